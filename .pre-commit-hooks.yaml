@@ -10,7 +10,7 @@
   pass_filenames: false
 - id: gitmesh-catalogue-lint
   name: gitmesh catalogue lint
-  description: Definitions that break a rule, assigned or not, or more exceptions than the ratchet allows, are refused.
+  description: Definitions that break a rule, assigned or not, are refused.
   entry: gitmesh catalogue lint --staged
   language: python
   always_run: true

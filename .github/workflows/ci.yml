@@ -31,7 +31,7 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - name: Install the servers that tests start themselves
-        run: sudo apt-get update -qq && sudo apt-get install -y -qq postgresql openssh-server graphviz strace
+        run: sudo apt-get update -qq && sudo apt-get install -y -qq postgresql openssh-server graphviz rsync skopeo strace
       - name: Lint and test
         run: ./dev lint && ./dev test
 
