@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 
 from gitmesh.core.answer import Answered, Secret, open_answers
-from gitmesh.core.checking import hand_over, may_say
+from gitmesh.core.checking import hand_over, suggest
+from gitmesh.core.fixed_secrets import counts_anew
 from gitmesh.core.model import Mesh, Requirement
-from gitmesh.core.refusal import Answer, At, Code, Refusal, Related
+from gitmesh.core.refusal import Answer, At, Code, Drop, Refusal, Related
 
 
 def check_acts(
@@ -33,7 +34,9 @@ def check_acts(
                 yield _no_secret(At(file, (id_,)), id_, answered.requirement, able)
     for id_ in mesh.rotations:
         secret = secrets.get(id_)
-        if secret is not None and secret.rotation == "never" and id_ not in accepts:
+        if secret is None or id_ in accepts or (secret.own and counts_anew(mesh, id_)):
+            continue
+        if secret.rotation == "never":
             yield _never(At("rotations.yaml", (id_,)), secret, answers[_parts(id_)].requirement)
 
 
@@ -50,7 +53,7 @@ def _no_secret(at: At, id_: str, requirement: Requirement, secrets: Collection[s
         f"`{requirement.name}` brings no secret of its own",
         at,
         related=(Related(requirement.at, "required here"),),
-        answers=(Answer(may_say(id_, mine, "secret")),),
+        answers=(suggest(id_, mine, "secret"),),
     )
 
 
@@ -75,5 +78,5 @@ def _never(at: At, secret: Secret, requirement: Requirement) -> Refusal:
         f"this secret can't be rotated: {why}",
         at,
         related=(Related(requirement.at, "required here"),),
-        answers=(answer, *more, Answer("remove the line from rotations.yaml")),
+        answers=(answer, *more, Answer("remove the line from rotations.yaml", edits=(Drop(),))),
     )

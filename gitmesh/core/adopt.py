@@ -4,18 +4,20 @@ identity (E6, G13, B14). Pure; whatever can't be kept is said, and no secret is.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from gitmesh.core.adopt_found import databases, left_behind, migrated
 from gitmesh.core.assignment_schema import is_handed, value_schemas
 from gitmesh.core.identity import mint
 from gitmesh.core.inspected import Inspected, Mounted
-from gitmesh.core.learn import Learnt, captured, learn, variable_of
+from gitmesh.core.learn import Learnt, captured, learn, printing, reads_secret
 from gitmesh.core.model import Container, Json, Kind, Mesh, Module, Mount, Node, Requirement, Takes
 from gitmesh.core.reference import Ref
 
 _AS = re.compile(r"[a-z0-9_]{1,18}", re.ASCII)
+_SERVERS = frozenset(("PG_MAJOR", "MARIADB_VERSION", "MYSQL_VERSION", "MONGO_VERSION"))
+"""Variables by which the images of database servers, and those built on them, are known."""
 
 
 @dataclass(slots=True)
@@ -39,8 +41,11 @@ class Adoption:
     """what a person should know besides"""
 
 
-def adopt(mesh: Mesh, node: Node, module: Module, there: Mapping[str, Inspected]) -> Adoption:
-    """What the assignment of `module` to `node` says, for its containers that run there."""
+def adopt(
+    mesh: Mesh, node: Node, module: Module, there: Mapping[str, Inspected], copied: Collection[str] = ()
+) -> Adoption:
+    """What the assignment of `module` to `node` says, for its containers that run there. The databases that
+    are `copied` need not keep their names."""
     adoption = Adoption(module.name, there)
     for name, running in there.items():
         container = module.containers[name]
@@ -54,8 +59,10 @@ def adopt(mesh: Mesh, node: Node, module: Module, there: Mapping[str, Inspected]
         _ports(adoption, module, container, running)
     learnt = learn(mesh, module, there)
     adoption.values = _values(mesh, module, learnt)
-    _identity(adoption, mesh, module, node, learnt)
-    made = {name for name, _ in _called(mesh, module, learnt)}
+    _identity(
+        adoption, mesh, module, node, {key: each for key, each in learnt.items() if key[0] not in copied}
+    )
+    made = {*copied, *(name for name, _ in _called(mesh, module, learnt))}
     standing = mesh.assignments.get(f"{module.name}@{node.name}")
     if standing is not None and standing.as_ is not None:
         # What nobody could read there a person has said.
@@ -198,9 +205,10 @@ def _secrets(adoption: Adoption, module: Module, node: str) -> None:
         hand = _hand(adoption, module, node, name)
         if is_handed(requirement):
             adoption.first.append(f"hand over its `{name}`: {hand}")
-        elif requirement.takes is Takes.NEVER:
+        elif requirement.takes is Takes.NEVER or _is_login(adoption, module, requirement):
+            why = "can never change" if requirement.takes is Takes.NEVER else "is known to its database"
             adoption.first.append(
-                f"its `{name}` can never change: say `source: operator` for it in "
+                f"its `{name}` {why}: say `source: operator` for it in "
                 f"modules/{module.name}/module.yaml, then {hand}"
             )
         elif requirement.takes is Takes.APPLY:
@@ -209,12 +217,20 @@ def _secrets(adoption: Adoption, module: Module, node: str) -> None:
             )
 
 
+def _is_login(adoption: Adoption, module: Module, secret: Requirement) -> bool:
+    """Whether a database server in the module reads the secret, as it does at its first start alone."""
+    return secret.takes is not Takes.APPLY and any(
+        not _SERVERS.isdisjoint(running.env) and reads_secret(module.containers[name], running, secret.name)
+        for name, running in adoption.there.items()
+    )
+
+
 def _hand(adoption: Adoption, module: Module, node: str, name: str) -> str:
     """The command that hands over a secret; where a variable has it, without showing it to anybody."""
     hand = f"gitmesh hand {module.name}@{node}.{name}"
     for container, running in adoption.there.items():
-        variable = variable_of(module.containers[container], running, name)
-        if variable is not None:
-            there = f"{running.engine} exec {running.name} printenv {variable}"
+        prints = printing(module.containers[container], running, name)
+        if prints is not None:
+            there = f"{running.engine} exec {running.name} {prints}"
             return f"ssh {node} {there} | {hand} --strip-newline"
     return hand

@@ -6,12 +6,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 
 from gitmesh.core.database_images import image_of, reads_snapshot, writes_append_only
-from gitmesh.core.image_versions import compare, is_read, version_in, version_of
+from gitmesh.core.image_versions import compare, is_read, sorts_otherwise, tag_of, version_in, version_of
 from gitmesh.core.inspected import Inspected
 from gitmesh.core.model import Assignment, Container, Kind, Mesh, Module, Upgrade
 from gitmesh.core.recognize import repository
 from gitmesh.core.reference import Text
 from gitmesh.core.settled import with_content
+from gitmesh.core.upgrades import REBUILT
 
 _PAGE = "docs/adopting.md"
 _VERSION = "org.opencontainers.image.version"
@@ -53,6 +54,9 @@ def migrated(mesh: Mesh, module: Module, there: Mapping[str, Inspected]) -> Iter
         if versions is not None and is_read(*versions) and compare(versions[0], versions[1]):
             old, new, _ = versions
             yield f"its data goes from version {old} to {new}, and there is no way back: save it before"
+        image = module.containers[name].image
+        if versions is not None and versions[2].manual and sorts_otherwise(running.image, image):
+            yield f"its image goes from {tag_of(running.image)} to {tag_of(image)}: {REBUILT}"
         if _has_snapshot_alone(module.containers[name], running) and _loads_it(module):
             yield "its snapshot is loaded first, and an append-only file is written from then on"
 

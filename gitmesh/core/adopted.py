@@ -3,12 +3,17 @@ empty where they go on as they are (E6, G13). Pure; nothing of what they were to
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 
 from gitmesh.core.declaration import AssignmentSpec, ContainerSpec, PublishSpec, qualified
 from gitmesh.core.inspected import Inspected, Published
 
 _OF_ANY_IMAGE = {"PATH", "HOME", "HOSTNAME", "TERM", "LANG", "container"}
+_OPTION = re.compile(r"--[^=\s]+|-[A-Za-z]")
+"""An option without its value, which may be a password: `--name` of `--name=value`, `-p` of `-pvalue`."""
+_SETTING = re.compile(r"[A-Za-z0-9_.-]+(?==)")
+"""What an option `-c` sets, as PostgreSQL has it: `-c max_connections=200`."""
 
 
 def changes(spec: AssignmentSpec, there: Mapping[str, Inspected]) -> Iterator[str]:
@@ -26,15 +31,26 @@ def changes(spec: AssignmentSpec, there: Mapping[str, Inspected]) -> Iterator[st
 
 def _program(container: ContainerSpec, running: Inspected) -> Iterator[str]:
     image, was = (qualified(each.partition("@")[0]) for each in (container.image, running.image))
-    if image != was:
+    if image not in (was, f"{was}:latest"):
         yield f"its image is {image}, and was {was}"
     if container.user is not None and container.user != running.user:
         before = f"as {running.user}" if running.user else "as whom its image says"
         yield f"it runs as {container.user}, and did {before}: its data has to belong to that"
-    # Without a command of its own a container runs that of its image, which nobody can tell apart from here.
     said = (*container.entrypoint, *container.command)
     if said and running.command[-len(said) :] != said:
         yield "its command is the module's, and was another"
+    options = () if said else dict.fromkeys(_options(running.command))
+    if options:
+        # What a person added to the image's own command nobody can tell apart from here.
+        yield f"it has the options {', '.join(options)}: those that are not its image's own are gone"
+
+
+def _options(command: tuple[str, ...]) -> Iterator[str]:
+    for word, following in zip(command, (*command[1:], ""), strict=True):
+        option = _OPTION.match(word)
+        setting = _SETTING.match(following) if word == "-c" else None
+        if option is not None:
+            yield option[0] if setting is None else f"{option[0]} {setting[0]}"
 
 
 def _mounts(container: ContainerSpec, running: Inspected) -> Iterator[str]:
@@ -48,9 +64,10 @@ def _mounts(container: ContainerSpec, running: Inspected) -> Iterator[str]:
             yield f"{path} is {mount.location}, and was {was.source}"
         elif was.writable is mount.read_only:
             yield f"{path} is {'read-only' if mount.read_only else 'writable'}, and was not"
-    known = container.mounts.keys() | container.files.keys()
     for path, each in sorted(running.mounts.items()):
-        if path not in known and each.writable:
+        if path in container.files or path in container.folders:
+            yield f"{path} is the module's own, and was {each.source}: what that says counts no more"
+        elif path not in container.mounts:
             yield f"the module does not mount {each.source} at {path}"
 
 

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 
+from gitmesh.core.checking import place_it, set_it
 from gitmesh.core.contract import check_value, narrow
 from gitmesh.core.identity import dns, identity_of, logins
 from gitmesh.core.model import (
@@ -21,7 +24,7 @@ from gitmesh.core.model import (
     Takes,
 )
 from gitmesh.core.reference import references
-from gitmesh.core.refusal import Answer, At, Code, Refusal, Related
+from gitmesh.core.refusal import Answer, At, Code, Put, Quote, Refusal, Related
 from gitmesh.core.schedule import seconds
 
 
@@ -164,7 +167,7 @@ def _placed(node: Node, assignment: Assignment, requirement: Requirement) -> Ans
             assignment.at,
             f"no place for `{requirement.name}`",
             related=(Related(requirement.at, "required here"),),
-            answers=(Answer(f"say so in {assignment.at.file}: `place: {{{requirement.name}: /a/path}}`"),),
+            answers=(place_it(assignment, requirement, "say where"),),
         )
     parts = placed.split("/") if isinstance(placed, str) else []
     # A directory is owned and has its mode set: the root of the machine is nobody's.
@@ -178,7 +181,7 @@ def _placed(node: Node, assignment: Assignment, requirement: Requirement) -> Ans
             else "a place on a node is an absolute path without `..`",
             assignment.at.child("place", requirement.name).of_value(),
             related=(Related(requirement.at, "required here"),),
-            answers=(Answer(f"write `place: {{{requirement.name}: /a/path}}`"),),
+            answers=(place_it(assignment, requirement, "place it elsewhere"),),
         )
     return _answered(assignment, requirement, node.name, "placed", {"location": placed})
 
@@ -205,16 +208,15 @@ def _operator(mesh: Mesh, assignment: Assignment, requirement: Requirement) -> A
     if not found and requirement.has_default:
         return _answered(assignment, requirement, "operator", "default", {"value": requirement.default})
     if not found:
-        return value_missing(assignment, requirement, requirement.name)
-    wrong = check_value(requirement.schema or {}, value)
-    if wrong is not None:
-        return value_type(assignment, requirement, requirement.name, at, wrong)
+        return value_missing(assignment, requirement, requirement.name, requirement.schema or {})
+    if wrong := value_type(assignment, requirement, at, requirement.schema or {}, value):
+        return wrong
     return _answered(assignment, requirement, "operator", "the operator's value", {"value": value})
 
 
-def value_missing(assignment: Assignment, requirement: Requirement, key: str) -> Refusal:
+def value_missing(assignment: Assignment, requirement: Requirement, key: str, schema: Schema) -> Refusal:
     """The refusal of a value that only a person can give (B5); an ask is given by the assignment alone."""
-    here = Answer("give one for this assignment", f"gitmesh set {assignment.id} {key} VALUE")
+    here = set_it(assignment.id, key, schema, "give one for this assignment")
     many = Answer(f"give one for many in values/{assignment.module}.yaml, under `mesh` or a label")
     ask = requirement.kind is Kind.MODULE
     return Refusal(
@@ -231,16 +233,31 @@ def value_missing(assignment: Assignment, requirement: Requirement, key: str) ->
     )
 
 
-def value_type(assignment: Assignment, requirement: Requirement, key: str, at: At, wrong: str) -> Refusal:
-    """The refusal of an operator's value outside its type."""
+def value_type(
+    assignment: Assignment, requirement: Requirement, at: At, schema: Schema, value: Json
+) -> Refusal | None:
+    """The refusal of an operator's value, which stands at `at`, if it is outside its type."""
+    wrong, key = check_value(schema, value), str(at.keys[-1])
+    if wrong is None:
+        return None
     return Refusal(
         Code.VALUE_TYPE,
         f"{assignment.id}.{key}",
         wrong,
-        at.of_value() if at.keys else assignment.at,
+        at.of_value(),
         related=(Related(requirement.at, "its type is said here"),),
-        answers=(Answer("give another", f"gitmesh set {assignment.id} {key} VALUE"),),
+        answers=(*_retyped(at, schema, value), set_it(assignment.id, key, schema, "give another")),
     )
+
+
+def _retyped(at: At, schema: Schema, value: Json) -> tuple[Answer, ...]:
+    """The answer to a value that would fit with quotes, or without them."""
+    if isinstance(value, int) and check_value(schema, json.dumps(value)) is None:
+        return (Answer("if it is text, quote it", edits=(Quote(),)),)
+    bare = isinstance(value, str) and re.fullmatch("true|false|0|-?[1-9][0-9]{0,14}", value)
+    if bare and check_value(schema, json.loads(value)) is None:
+        return (Answer("write it without quotes", edits=(Put(at, json.loads(value)),)),)
+    return ()
 
 
 def secret_of(mesh: Mesh, answered: Answered) -> Secret | None:

@@ -100,23 +100,38 @@ def is_handed(requirement: Requirement) -> bool:
 def _about(mesh: Mesh, module: Module, assignment: Assignment | None) -> dict[str, Json]:
     requires = module.requires.values()
     optional = [each.name for each in requires if each.optional]
+    content = _and_earlier(module, with_content(module, mesh.contracts))
     place = closed("Where things lie on the node.", _places(requires), _unplaced(requires))
     return {
         "pins": _or_as_before(
             module, closed("Which provider answers a requirement.", _pins(mesh, requires), ())
         ),
-        "uses": _listed("Optional requirements that are used.", optional),
+        "uses": _listed("Optional requirements that are used.", _and_earlier(module, optional)),
         "values": _or_as_before(module, _values(mesh, module, assignment)),
         "place": _or_as_before(module, place),
         "holds": _listed("Seats that this assignment holds.", module.seats),
-        "grants": _listed("Rights beyond a container's own.", possible_grants(module)),
+        "grants": _listed("Rights beyond a container's own.", _and_earlier(module, possible_grants(module))),
         "fresh": {
             "description": "What begins anew: all that it has, or these. It counts once.",
             "if": {"type": "array"},
-            "then": _listed("Its directories and databases.", with_content(module, mesh.contracts)),
+            "then": _listed("Its directories and databases.", content),
             "else": {"type": "boolean"},
         },
+        "moved": {
+            "description": "Whose data is where it is to be now. It counts once.",
+            "if": {"type": "array"},
+            "then": _listed("Its directories and databases.", content),
+        },
     }
+
+
+def _and_earlier(module: Module, words: Iterable[str]) -> list[str]:
+    """`words` that end in a requirement's name, `media` or `access:media`, and the same by an earlier one."""
+    found = list(words)
+    for kind, colon, name in [each.rpartition(":") for each in found]:
+        if name in module.requires and (was := module.requires[name].was):
+            found.append(f"{kind}{colon}{was}")
+    return found
 
 
 def _or_as_before(module: Module, said: dict[str, Json]) -> dict[str, Json]:

@@ -50,7 +50,16 @@ def candidates_among(
             able.append(provider)
         else:
             out[provider] = wrong
-    return Candidates(tuple(able), out)
+    return Candidates(tuple(able), out, {} if able else _unfit(mesh, requirement, contract))
+
+
+def _unfit(mesh: Mesh, requirement: Requirement, contract: Contract) -> dict[str, str]:
+    return {
+        name: why
+        for name, module in mesh.modules.items()
+        if contract.name in module.provides
+        and (why := _not_accepted(module.provides[contract.name].accepts, requirement, contract))
+    }
 
 
 def _not_accepted(

@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from gitmesh.core.declaration import registry_of
 from gitmesh.core.model import Assignment, Json, Kind, Layers, Mesh, Requirement
+from gitmesh.core.refusal import At
 from gitmesh.core.resolve import Resolution, used
 
 
@@ -96,7 +97,13 @@ def _modules(old: Resolution, new: Resolution) -> Iterator[Cause]:
             if each.module == name
         ]
         served = before.get(name, module).provides != after.get(name, module).provides
-        yield _cause(module.at.file, [*own, *(_served(old, new, name) if served else ())])
+        touched = [*own, *(_served(old, new, name) if served else ())]
+        overridden = old.mesh.overrides.get(name) != new.mesh.overrides.get(name)
+        if overridden:
+            yield _cause(f"modules/{name}/module.override.yaml", touched)
+        as_pinned = module.at.file.startswith("catalogue/") and old.mesh.catalogues == new.mesh.catalogues
+        if not (overridden and as_pinned):
+            yield _cause(module.at.file, touched)
 
 
 def _served(old: Resolution, new: Resolution, module: str) -> Iterator[Touched]:
@@ -144,13 +151,15 @@ def _values(old: Mesh, new: Mesh) -> Iterator[Cause]:
 
 def _reveals(old: Mesh, new: Mesh) -> Iterator[Cause]:
     """Whose secret is shown to a person, and to whom; of one that was, nothing is to be said."""
-    said: dict[str, list[str]] = {}
+    said: dict[str, dict[str, list[str]]] = {}
     for id_ in _changed(old.reveals, new.reveals):
         if id_ in new.reveals:
             assignment, _, requirement = id_.rpartition(".")
-            said.setdefault(assignment, []).append(f"its {requirement} is revealed to {new.reveals[id_]}")
-    if said:
-        yield _cause("reveals.yaml", (Touched(each, "; ".join(lines)) for each, lines in said.items()))
+            at = At("reveals.yaml", (id_,))
+            lines = said.setdefault(new.dropped_in.get(at, at).file, {}).setdefault(assignment, [])
+            lines.append(f"its {requirement} is revealed to {new.reveals[id_]}")
+    for file, whose in said.items():
+        yield _cause(file, (Touched(each, "; ".join(lines)) for each, lines in whose.items()))
 
 
 def _handed(old: Resolution, new: Resolution) -> Iterator[Cause]:
@@ -210,7 +219,8 @@ def _mesh(old: Mesh, new: Mesh) -> Iterator[Cause]:
             _asks_for(contract),
             lambda each: f"asks for it as {each.name}",
         )
-        yield _cause(f"mesh.yaml choose.{contract}", asked)
+        own = (new if contract in new.choose else old).dropped_in.get(At("mesh.yaml", ("choose", contract)))
+        yield _cause(own.file if own else f"mesh.yaml choose.{contract}", asked)
     for host in _changed(old.registries, new.registries):
         yield _cause(f"mesh.yaml registries.{host}", _pulling(old, new, host))
     for seat in _changed(old.seats, new.seats):

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from difflib import get_close_matches
 
 from gitmesh.core.contract_builtin import contract_of
-from gitmesh.core.model import Contract, Module, Requirement
-from gitmesh.core.refusal import Answer, At, Code, Refusal, Related
+from gitmesh.core.model import Assignment, Contract, Module, Requirement, Schema
+from gitmesh.core.refusal import Answer, At, Code, Refusal, Related, Respell, as_answers
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +31,7 @@ class Checking:
         name: str,
         message: str,
         at: At,
-        *answers: str,
+        *answers: str | Answer,
         related: tuple[Related, ...] = (),
         root: str = "",
     ) -> None:
@@ -40,12 +40,17 @@ class Checking:
         if any((each.code, each.at, each.message) == (code, at, message) for each in self.refusals):
             return
         subject = f"{self.module.name}.{name}" if name else f"module {self.module.name}"
-        said = tuple(Answer(each) for each in answers)
+        said = as_answers(answers)
         self.refusals.append(Refusal(code, subject, message, at, related=related, answers=said, root=root))
 
     def lacks(self, requirement: str) -> str:
         """The root of what is refused since the module has no such requirement; empty where it has."""
         return "" if requirement in self.module.requires else f"{self.module.name} requires {requirement}"
+
+
+def of_module(module: Module, code: Code, message: str, at: At, *answers: str | Answer) -> Refusal:
+    """A refusal about a module as a whole."""
+    return Refusal(code, f"module {module.name}", message, at, answers=as_answers(answers))
 
 
 def nearest(name: str, known: Iterable[str]) -> str | None:
@@ -58,13 +63,28 @@ def hand_over(name: str, text: str) -> Answer:
     return Answer(text, f"gitmesh hand {name}")
 
 
-def may_say(name: str, known: Iterable[str], what: str) -> str:
-    """The answer to an unknown name: the nearest known one first, then all of them."""
+def set_it(assignment: str, key: str, schema: Schema, text: str) -> Answer:
+    """The answer to an operator's value that is missing or wrong, and has to fit `schema`."""
+    return Answer(text, f"gitmesh set {assignment} {key} VALUE", types={"VALUE": schema})
+
+
+def place_it(assignment: Assignment, requirement: Requirement, text: str) -> Answer:
+    """The answer to a place that is missing or wrong. A command would take one node out of a spread."""
+    where = "NUMBER" if requirement.contract == "port" else "PATH"
+    if assignment.spread is not None:
+        return Answer(f"{text}: `place: {{{requirement.name}: {where}}}` in {assignment.at.file}")
+    return Answer(text, f"gitmesh place {assignment.id} {requirement.name} {where}")
+
+
+def suggest(name: str, known: Iterable[str], what: str, within: tuple[str, str] = ("", "")) -> Answer:
+    """The answer to an unknown name: the nearest known one first, then all of them. `within` is what stands
+    before and behind it in a reference."""
     names = list(known)
     if not names:
-        return f"there is no {what} here"
+        return Answer(f"there is no {what} here")
     near = nearest(name, names)
     meant = f"did you mean `{near}`? " if near else ""
     shown = names if len(names) <= 40 else names[:40]
     more = "" if len(names) <= 40 else f" and {len(names) - 40} more"
-    return f"{meant}there is: {', '.join(f'`{each}`' for each in shown)}{more}"
+    edits = (Respell(name.join(within), near.join(within)),) if near else ()
+    return Answer(f"{meant}there is: {', '.join(f'`{each}`' for each in shown)}{more}", edits=edits)

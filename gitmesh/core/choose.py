@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from gitmesh.core.checking import nearest
 from gitmesh.core.model import Assignment, Mesh, Requirement
-from gitmesh.core.refusal import Answer, Code, Refusal, Related
+from gitmesh.core.refusal import Answer, Code, Cost, Drop, Refusal, Related
 from gitmesh.core.seats import GUARDED, could_hold
 
 FOR_MESH = "chosen for the mesh"
@@ -20,6 +20,8 @@ class Candidates:
 
     able: tuple[str, ...]
     out: Mapping[str, str]
+    unfit: Mapping[str, str] = field(default_factory=dict)
+    """Where nobody is able: the modules that provide it and would be out wherever they ran, with why."""
     by_node: Mapping[str, list[str]] = field(init=False)
 
     def __post_init__(self) -> None:
@@ -72,9 +74,8 @@ def choose(
         if said or held.provider == recorded:
             return held
         return Unsaid(consumer, requirement, recorded, held, candidates.includes(recorded))
-    pin = consumer.pins.get(requirement.name)
-    if pin is not None:
-        return _by_pin(consumer, requirement, pin, candidates)
+    if requirement.name in consumer.pins:
+        return _by_pin(mesh, consumer, requirement, candidates, recorded)
     ruled = _by_rule(mesh, consumer, requirement, candidates)
     if recorded is not None and (ruled is not None or candidates.includes(recorded)):
         return _by_record(consumer, requirement, ruled, recorded, candidates.includes(recorded))
@@ -133,18 +134,24 @@ def seat_unheld(mesh: Mesh, seat: str, needed: Sequence[tuple[Assignment, Requir
         f"`{requirement.name}` needs `{seat}`",
         related=tuple(Related(each.at, f"{who.id} requires it here") for who, each in needed[:3]),
         answers=could_hold(mesh, seat),
+        missing=tuple(
+            f"assignments/*/{name}.yaml" for name, each in mesh.modules.items() if seat in each.seats
+        ),
         root=f"seat {seat}",
     )
 
 
 def _by_pin(
-    consumer: Assignment, requirement: Requirement, pin: str, candidates: Candidates
+    mesh: Mesh, consumer: Assignment, requirement: Requirement, candidates: Candidates, recorded: str | None
 ) -> Choice | Refusal:
+    pin = consumer.pins[requirement.name]
     if candidates.includes(pin):
         return Choice(pin, "pinned")
     why = candidates.out.get(pin)
+    near = nearest(pin, candidates.able)
+    likeliest = sorted(candidates.able, key=lambda each: (each != near, each != recorded))
+    module, _, node = pin.partition("@")
     if why is None:
-        near = nearest(pin, candidates.able)
         meant = f"; did you mean `{near}`?" if near else ""
         why = f"is no assignment that provides `{requirement.contract}`{meant}"
     return Refusal(
@@ -153,7 +160,8 @@ def _by_pin(
         f"pinned to `{pin}`, which {why}",
         consumer.at.child("pins", requirement.name).of_value(),
         related=(Related(requirement.at, "required here"),),
-        answers=_pins(consumer, requirement, candidates.able),
+        answers=_pins(mesh, consumer, requirement, likeliest, recorded),
+        missing=(f"assignments/{node}/{module}.yaml",),
     )
 
 
@@ -211,12 +219,23 @@ def _ambiguous(
 
 
 def _none(mesh: Mesh, consumer: Assignment, requirement: Requirement, candidates: Candidates) -> Refusal:
-    able = sorted(name for name, module in mesh.modules.items() if requirement.contract in module.provides)
+    providing = {name for name, module in mesh.modules.items() if requirement.contract in module.provides}
     answers = tuple(
-        Answer(f"assign `{name}`, which provides it", f"gitmesh assign {name} NODE") for name in able
+        Answer(
+            f"assign `{name}`, which provides it",
+            f"gitmesh assign {name} NODE",
+            types={"NODE": {"enum": sorted(mesh.nodes)}},
+        )
+        for name in sorted(providing - candidates.unfit.keys())
     )
-    if not able:
+    if not providing:
         answers = (Answer(f"no module of this mesh provides `{requirement.contract}`; add one that does"),)
+    elif not answers:
+        unfit = "; ".join(f"`{name}` {why}" for name, why in sorted(candidates.unfit.items()))
+        answers = (
+            Answer(f"add a module whose image can do it, and whose `accepts` says so ({unfit})"),
+            Answer(f"or ask for less in {requirement.at.file}"),
+        )
     out = "".join(f"; {each} is out: it {why}" for each, why in sorted(candidates.out.items()))
     return Refusal(
         Code.NO_PROVIDER,
@@ -225,13 +244,29 @@ def _none(mesh: Mesh, consumer: Assignment, requirement: Requirement, candidates
         consumer.at,
         related=(Related(requirement.at, "required here"),),
         answers=answers,
+        missing=tuple(f"assignments/*/{name}.yaml" for name in sorted(providing)),
     )
 
 
-def _pins(consumer: Assignment, requirement: Requirement, able: tuple[str, ...]) -> tuple[Answer, ...]:
+def cost_of_leaving(mesh: Mesh, requirement: Requirement) -> Cost | None:
+    """What it costs that another provider answers it from now on."""
+    contract = mesh.contracts.get(requirement.contract)
+    return Cost.NEEDS_DATA_MOVED if contract is not None and contract.keeps_content else None
+
+
+def _pins(
+    mesh: Mesh, consumer: Assignment, requirement: Requirement, able: list[str], recorded: str | None
+) -> tuple[Answer, ...]:
     if not able:
-        return (Answer(f"remove the pin of `{requirement.name}`"),)
-    return tuple(Answer(f"pin `{each}`", _pin(consumer, requirement, each)) for each in able)
+        command = None if consumer.spread else _pin(consumer, requirement, "--unset")
+        return (
+            Answer(f"remove the pin of `{requirement.name}`", command, edits=() if command else (Drop(),)),
+        )
+    cost = None if recorded is None else cost_of_leaving(mesh, requirement)
+    return tuple(
+        Answer(f"pin `{each}`", _pin(consumer, requirement, each), cost=None if each == recorded else cost)
+        for each in able
+    )
 
 
 def _pin(consumer: Assignment, requirement: Requirement, provider: str) -> str:

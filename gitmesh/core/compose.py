@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
 from gitmesh.core.accounts import accounts_of
 from gitmesh.core.answer import Answered, Secret, consumer_identity, open_answers, private_name
-from gitmesh.core.bring import commands
+from gitmesh.core.bring import COPIED, commands, from_outside
 from gitmesh.core.compose_container import Composer
 from gitmesh.core.contract import narrow
 from gitmesh.core.declaration import (
@@ -30,11 +30,15 @@ from gitmesh.core.declaration import (
     holes,
 )
 from gitmesh.core.identity import identity_of
-from gitmesh.core.model import Assignment, Json, Kind, Provision, Takes
+from gitmesh.core.model import Assignment, Json, Kind, Mesh, Module, Provision, Takes
+from gitmesh.core.orphans import moved_to
 from gitmesh.core.read import Reader, as_text
-from gitmesh.core.record import Recorded
+from gitmesh.core.record import Orphan, Record
 from gitmesh.core.registries import registries_of
+from gitmesh.core.release import V0_2, reads
 from gitmesh.core.resolve import Resolution, used, waits
+from gitmesh.core.settled import has_arrived, has_come
+from gitmesh.core.upgrades import earlier_in, without_versions
 
 
 def compose(resolution: Resolution) -> dict[str, Declaration]:
@@ -43,19 +47,39 @@ def compose(resolution: Resolution) -> dict[str, Declaration]:
     hosts = {private_name(mesh, name): node.address for name, node in sorted(mesh.nodes.items())}
     clients = _clients(resolution)
     specs = {id_: _assignment(resolution, each, clients) for id_, each in sorted(mesh.assignments.items())}
+    revoked = _revoked(mesh)
     on_node: dict[str, dict[str, AssignmentSpec]] = {}
     for id_, spec in specs.items():
-        spec = replace(spec, bring=commands(mesh.name, specs, id_)) if spec.moving else spec
+        if spec.moving:
+            # Nobody copies from a machine that was stolen.
+            bring = commands(mesh.name, specs, id_).items()
+            there = {name: each for name, each in bring if spec.moving[name].partition("@")[2] not in revoked}
+            spec = replace(spec, bring=there)
+        for name, source in mesh.assignments[id_].awaited.items():
+            command = (
+                None if source.node in revoked else from_outside(mesh.name, specs, f"{id_}.{name}", source)
+            )
+            there = {each: how for each, how in {**spec.bring, name: command}.items() if how is not None}
+            spec = replace(spec, moving={**spec.moving, name: source.where}, bring=there)
         on_node.setdefault(mesh.assignments[id_].node, {})[id_] = spec
     declarations = {}
     for name, node in sorted(mesh.nodes.items()):
         assignments = on_node.get(name, {})
         bare = Declaration(mesh.id, mesh.name, name, node.address, node.root, hosts, assignments)
-        purging = {id_: each for id_, each in resolution.record.purging.items() if each.node == name}
         registries = registries_of(mesh, name, assignments)
-        bare = replace(bare, registries=registries, purging=purging, gitmesh=mesh.gitmesh)
+        bare = replace(bare, registries=registries, purging=_purging(resolution, name), gitmesh=mesh.gitmesh)
         declarations[name] = _with_holes(resolution, bare)
     return declarations
+
+
+def _purging(resolution: Resolution, node: str) -> dict[str, Orphan]:
+    """What a node is to purge. An earlier place of a directory names the assignment that has it today, whose
+    report the node waits for."""
+    found = {id_: each for id_, each in resolution.record.purging.items() if each.node == node}
+    if reads(resolution.formats, V0_2):
+        for id_, each in found.items():
+            found[id_] = replace(each, assignment=moved_to(resolution.record, each) or each.assignment)
+    return without_versions(found)
 
 
 def _clients(resolution: Resolution) -> dict[tuple[str, str], list[Answered]]:
@@ -92,8 +116,10 @@ def _assignment(
         as_=identity_of(assignment, None),
         directories=_directories(
             mine,
-            (*module.containers.values(), *(job.spec for job in module.jobs.values())),
-            resolution.record.of(assignment.id),
+            module,
+            resolution.record,
+            assignment.id,
+            _revoked(mesh) if reads(resolution.formats, V0_2) else frozenset(),
         ),
         containers=containers,
         jobs=jobs,
@@ -107,6 +133,10 @@ def _assignment(
         checks=_checks(resolution, mine),
         moving=resolution.record.of(assignment.id).data_at,
     )
+
+
+def _revoked(mesh: Mesh) -> frozenset[str]:
+    return frozenset(name for name, node in mesh.nodes.items() if node.state == "revoked")
 
 
 def _with_jobs_in(
@@ -124,22 +154,27 @@ def _with_jobs_in(
 
 
 def _directories(
-    mine: Iterable[Answered], containers: Iterable[object], kept: Recorded
+    mine: Iterable[Answered], module: Module, record: Record, id_: str, revoked: Collection[str]
 ) -> dict[str, DirectorySpec]:
     subs: dict[str, set[str]] = {}
-    for container in containers:
-        for mount in getattr(container, "mounts", {}).values():
+    kept = record.of(id_)
+    earlier = earlier_in(module, kept, record)
+    for container in (*module.containers.values(), *(job.spec for job in module.jobs.values())):
+        for mount in container.mounts.values():
             if mount.sub:
                 subs.setdefault(mount.requirement, set()).add(mount.sub)
     return {
         each.requirement.name: DirectorySpec(
             str(each.fields["location"]),
-            str(each.requirement.asks.get("owner", "0:0")),
-            str(each.requirement.asks.get("mode", "0755")),
+            str(each.requirement.asks.get("owner", "")),
+            str(each.requirement.asks.get("mode", "")),
             tuple(sorted(subs.get(each.requirement.name, ()))),
             kept.moving.get(each.requirement.name),
             each.requirement.was,
             kept.begun.get(each.requirement.name, 0),
+            each.requirement.name in kept.moving and kept.moving[each.requirement.name].node in revoked,
+            has_come(kept, each.requirement.name),
+            earlier.get(each.requirement.name),
         )
         for each in mine
         if each.requirement.kind is Kind.HOST and each.requirement.contract == "directory"
@@ -171,14 +206,26 @@ def _provision(
         options=provisioner.options,
         consumers=consumers,
         accounts=accounts_of(resolution, assignment, provisioner),
+        left=_left(resolution, assignment, provision.contract),
     )
+
+
+def _left(resolution: Resolution, provider: Assignment, contract: str) -> dict[str, str]:
+    """Who had a login of that contract there, and left data behind."""
+    if not reads(resolution.formats, V0_2) or resolution.mesh.contracts[contract].credential is None:
+        return {}
+    return {
+        each.as_: f"{each.assignment}.{each.requirement}"
+        for each in (*resolution.record.orphans.values(), *resolution.record.purging.values())
+        if (each.kind, each.where, each.contract) == ("resource", provider.id, contract)
+    }
 
 
 def _consumer(resolution: Resolution, provision: Provision, client: Answered) -> ConsumerSpec:
     """The provider's entry for one consumer; every served value is read as the consumer reads it (B20)."""
     reader = resolution.reader
     consumer, requirement = client.consumer, client.requirement
-    id_ = f"{consumer.id}.{requirement.name}"
+    id_, kept = f"{consumer.id}.{requirement.name}", resolution.record.of(consumer.id)
     return ConsumerSpec(
         to=id_,
         as_=consumer_identity(client),
@@ -191,8 +238,17 @@ def _consumer(resolution: Resolution, provision: Provision, client: Answered) ->
         secret=id_ if id_ in resolution.secrets else None,
         login=reader.login(client) or None,
         answers=provision.answers,
-        begun=resolution.record.of(consumer.id).begun.get(requirement.name, 0),
+        begun=kept.begun.get(requirement.name, 0),
+        moved=client.contract.keeps_content
+        and reads(resolution.formats, V0_2)
+        and (has_arrived(kept, requirement.name) or consumer.was_copied(requirement.name)),
+        awaits=requirement.name in (*kept.data_at, *consumer.awaited) and _adapter(provision) in COPIED,
+        had=kept.had.get(requirement.name),
     )
+
+
+def _adapter(provision: Provision) -> str | None:
+    return None if provision.provisioner is None else provision.provisioner.adapter
 
 
 def _json(value: Json) -> Json:

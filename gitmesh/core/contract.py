@@ -15,6 +15,7 @@ from functools import partial
 
 from gitmesh.core.contract_schema import LEAST, NOTES, SHOWN, SPEAKS_OF, TYPES, check_schema
 from gitmesh.core.formats import FORMATS
+from gitmesh.core.hostname import STRAY, has_stray
 from gitmesh.core.model import Json, Schema
 from gitmesh.core.patterns import LONGEST_MATCHED, both, compiled
 
@@ -109,7 +110,8 @@ def _wrong_text(schema: Schema, value: str) -> str | None:
     if "format" in schema:
         wanted, fits = FORMATS[schema["format"]]
         if not fits(value):
-            return f"expected {wanted}"
+            stray = schema["format"] == "hostname" and has_stray(value)
+            return f"expected {wanted}; {STRAY}" if stray else f"expected {wanted}"
     if "pattern" in schema:
         if len(value) > LONGEST_MATCHED:
             return f"longer than {LONGEST_MATCHED} characters, the most that a pattern is held against"

@@ -13,7 +13,9 @@ _MODE: Schema = {"type": "string", "pattern": "0[0-7]{3}"}
 _LOCATION: Mapping[str, Field] = {"location": Field(_TEXT)}
 
 HOST: Mapping[str, Contract] = {
-    "directory": Contract("directory", _LOCATION, {"owner": Ask(_OWNER), "mode": Ask(_MODE)}),
+    "directory": Contract(
+        "directory", _LOCATION, {"owner": Ask(_OWNER, has_default=True), "mode": Ask(_MODE, has_default=True)}
+    ),
     "volume": Contract("volume", _LOCATION),
     "access": Contract("access", _LOCATION, {"allow": Ask({"enum": ["read", "write"]})}),
     "device": Contract("device", _LOCATION),

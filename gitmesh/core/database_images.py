@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from gitmesh.core.model import Upgrade
+from gitmesh.core.recognize import repository
 
 SNAPSHOT = "dump.rdb"
 """Redis' snapshot, which a server that writes an append-only file does not read at its start."""
@@ -21,14 +22,15 @@ APPEND_ONLY = ("appendonlydir/appendonly.aof.manifest", "appendonly.aof")
 @dataclass(frozen=True, slots=True)
 class DatabaseImage:
     """A server whose images have its version in the variable `version`. Its data is in the folder that the
-    variable `folder` names, else in `usual`, and tells its own version in `file`."""
+    variable `folder` names, else in `usual`, and tells its own version in one of `files`, the first that is
+    there."""
 
     name: str
     repository: str
     version: str
     folder: str
     usual: str
-    file: str
+    files: tuple[str, ...]
     upgrade: Upgrade
 
 
@@ -39,7 +41,7 @@ IMAGES = (
         version="PG_MAJOR",
         folder="PGDATA",
         usual="/var/lib/postgresql/data",
-        file="PG_VERSION",
+        files=("PG_VERSION",),
         upgrade=Upgrade(1, manual=True),
     ),
     DatabaseImage(
@@ -48,7 +50,7 @@ IMAGES = (
         version="MARIADB_VERSION",
         folder="MARIADB_DATADIR",
         usual="/var/lib/mysql",
-        file="mariadb_upgrade_info",
+        files=("mariadb_upgrade_info", "mysql_upgrade_info"),  # the second up to 10.11
         upgrade=Upgrade(2, manual=False),
     ),
 )
@@ -57,6 +59,12 @@ IMAGES = (
 def image_of(variables: Mapping[str, str]) -> DatabaseImage | None:
     """Whose image has these variables; None for all others."""
     return next((each for each in IMAGES if each.version in variables), None)
+
+
+def server_in(image: str) -> DatabaseImage | None:
+    """The server whose makers' `image` this is."""
+    name = repository(image)
+    return next((each for each in IMAGES if each.repository == name), None)
 
 
 def writes_append_only(command: Sequence[str]) -> bool:

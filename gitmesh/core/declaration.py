@@ -201,15 +201,21 @@ class DirectorySpec:
     """A directory that the host makes and keeps. `subs` are made below it with the same owner. `moving` is
     where its data was before, until a commit says that it is here (G8). `was` is the first name of a renamed
     requirement. `begun` counts how often a commit said that it begins anew: an empty one is taken for a new
-    one once for each, and else for one that lost its content."""
+    one once for each, and else for one that lost its content. `lost`: the node that it is `moving` from is
+    revoked, so that its data comes from a backup. `moved`: a commit said that its data has come from another
+    node, so that it is missed where it is not there. `earlier` is the version at its last place, where the
+    image does not read that. Without `owner` and `mode` its image tells them."""
 
     location: str
-    owner: str
-    mode: str
+    owner: str = ""
+    mode: str = ""
     subs: tuple[str, ...] = ()
     moving: Origin | None = None
     was: str | None = None
     begun: int = 0
+    lost: bool = False
+    moved: bool = False
+    earlier: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -230,6 +236,14 @@ class ConsumerSpec:
     answers: tuple[str, ...] = ()
     begun: int = 0
     """how often a commit said that its resource begins anew, as for a directory"""
+    moved: bool = False
+    """whether a commit said that its data is there, so that one that is not there is missed and not made"""
+    awaits: bool = False
+    """whether its resource is still to come, with its data, from the provider before: none is made meanwhile,
+    which would be taken for it"""
+    had: int | None = None
+    """how often that was when its provider got this machine or name: it had its resource by then, and has one
+    made anew only where a commit says so again; None where it had none"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -265,6 +279,9 @@ class ProvisionSpec:
     consumers: tuple[ConsumerSpec, ...] = ()
     accounts: AccountsSpec | None = None
     """of nodes, where this is the mesh's git"""
+    left: Mapping[str, str] = field(default_factory=dict)
+    """by the identity of a consumer that left and whose data it keeps, the requirement that this was for:
+    nobody signs in as it any more, whatever a restored backup says"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from graphlib import CycleError, TopologicalSorter
 
-from gitmesh.core.checking import Checking, may_say, nearest
+from gitmesh.core.checking import Checking, nearest, suggest
 from gitmesh.core.contract import check_value, narrow
 from gitmesh.core.contract_schema import check_schema
 from gitmesh.core.definition_containers import check_containers
@@ -16,7 +16,7 @@ from gitmesh.core.definition_made import can_be_met
 from gitmesh.core.definition_provides import check_provides
 from gitmesh.core.definition_reads import check_reads, plain, tree_references
 from gitmesh.core.model import Ask, Contract, FieldName, Json, Kind, Module, Requirement, Takes
-from gitmesh.core.refusal import Code, Refusal, Related
+from gitmesh.core.refusal import Answer, Code, Refusal, Related, Respell
 
 VAULT = "mesh-vault"
 
@@ -58,7 +58,7 @@ def _check_seats(checking: Checking) -> None:
                 "",
                 f"`{seat}` is no seat of this mesh",
                 at,
-                may_say(seat, checking.seats, "seat"),
+                suggest(seat, checking.seats, "seat"),
                 root=f"{module.name} holds {nearest(seat, checking.seats) or seat}",
             )
             continue
@@ -120,7 +120,7 @@ def _contract_unknown(checking: Checking, requirement: Requirement) -> None:
         requirement.name,
         f"there is no contract `{requirement.contract}`",
         requirement.at.child("module").of_value(),
-        may_say(requirement.contract, checking.contracts, "contract"),
+        suggest(requirement.contract, checking.contracts, "contract"),
         f"or add contracts/{requirement.contract}.yaml",
         root=f"contract {requirement.contract}",
     )
@@ -162,7 +162,7 @@ def _check_asks(checking: Checking, requirement: Requirement, contract: Contract
                 requirement.at.child(name),
                 f"leave it out; an assignment says `values: {{{requirement.name}.{name}: …}}`"
                 if ask
-                else _nearest_option(name, may) or may_say(name, may, "ask"),
+                else _nearest_option(name, may) or suggest(name, may, "ask"),
                 related=(Related(contract.at.child("asks", name) if ask else contract.at, "the contract"),),
                 root=_unasked(checking, requirement, contract, name),
             )
@@ -185,10 +185,12 @@ def _check_asks(checking: Checking, requirement: Requirement, contract: Contract
 _OPTIONS = ("narrow", "takes", "optional", "as", "was", "seat", "max-age")
 
 
-def _nearest_option(name: str, asks: list[str]) -> str | None:
+def _nearest_option(name: str, asks: list[str]) -> Answer | None:
     """The answer to an unknown ask that is a misspelt option."""
     near = nearest(name, [*asks, *_OPTIONS])
-    return f"did you mean the option `{near}`?" if near in _OPTIONS else None
+    if near is None or near not in _OPTIONS:
+        return None
+    return Answer(f"did you mean the option `{near}`?", edits=(Respell(name, near),))
 
 
 def _unasked(checking: Checking, requirement: Requirement, contract: Contract, name: str) -> str:
@@ -227,7 +229,7 @@ def _check_narrow(checking: Checking, requirement: Requirement, contract: Contra
                 f"{requirement.name}.{name}",
                 f"`{name}` is no field of `{contract.name}`",
                 at,
-                may_say(name, contract.fields, "field"),
+                suggest(name, contract.fields, "field"),
             )
             continue
         schema, wrong = narrow(field.schema, narrowing)
@@ -367,7 +369,7 @@ def _check_unused(checking: Checking) -> None:
                 name,
                 f"`unused` names `{name}`, which is no requirement",
                 module.at.child("unused", name),
-                may_say(name, module.requires, "requirement"),
+                suggest(name, module.requires, "requirement"),
                 root=checking.lacks(name),
             )
             continue
@@ -379,5 +381,5 @@ def _check_unused(checking: Checking) -> None:
                     f"{name}.{field}",
                     f"`unused` names `{field}`, which is no field of `{contract.name}`",
                     module.at.child("unused", name, field),
-                    may_say(field, contract.fields, "field"),
+                    suggest(field, contract.fields, "field"),
                 )

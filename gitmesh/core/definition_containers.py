@@ -8,7 +8,7 @@ from functools import partial
 from graphlib import CycleError, TopologicalSorter
 
 from gitmesh.core import schedule
-from gitmesh.core.checking import Checking, may_say
+from gitmesh.core.checking import Checking, suggest
 from gitmesh.core.contract import check_value
 from gitmesh.core.definition_files import below, check_files, sides
 from gitmesh.core.definition_variables import Part, check_variables, parts, secret_files, shown
@@ -71,7 +71,7 @@ def container_unknown(checking: Checking, name: str, container: str, at: At) -> 
         name,
         f"the module has no container `{container}`",
         at,
-        may_say(container, checking.module.containers, "container"),
+        suggest(container, checking.module.containers, "container"),
         root=f"{checking.module.name} has the container {container}",
     )
 
@@ -120,7 +120,7 @@ def _named(
             name,
             f"`{requirement}` is no requirement of a {what}",
             at,
-            may_say(requirement, fit, f"{what} requirement"),
+            suggest(requirement, fit, f"{what} requirement"),
             root=checking.lacks(requirement),
         )
         return None
@@ -145,7 +145,7 @@ def _check_when(checking: Checking, name: str, used: str, at: At) -> None:
             name,
             f"the module has no requirement `{used}`",
             at,
-            may_say(used, optional, "optional requirement"),
+            suggest(used, optional, "optional requirement"),
             root=checking.lacks(used),
         )
     elif not requirement.optional:
@@ -210,7 +210,7 @@ def _check_env_from(checking: Checking, container: Container, name: str) -> None
             name,
             f"`{container.env_from}` is no operator requirement whose value is a map of text",
             container.place("env-from").of_value(),
-            may_say(container.env_from, operators, "operator requirement"),
+            suggest(container.env_from, operators, "operator requirement"),
             "its type is `{type: object, additionalProperties: {type: string}}`",
             root=checking.lacks(container.env_from),
         )
@@ -237,6 +237,10 @@ def _check_after(checking: Checking) -> None:
         for number, each in enumerate(graph[container.name]):
             if each not in checking.module.containers:
                 container_unknown(checking, container.name, each, container.place("after", number))
+    for job in checking.module.jobs.values():
+        for number, each in enumerate(job.spec.plain.get("after", ())):
+            if each not in checking.module.containers:
+                container_unknown(checking, f"jobs.{job.name}", each, job.at.child("after", number))
     try:
         TopologicalSorter(graph).prepare()
     except CycleError as error:
@@ -260,7 +264,7 @@ def _check_paths(checking: Checking, container: Container, name: str, inside: Co
         for each in (container, inside):
             there += [side for other in parts(each) if other.used == part.used for side in sides(other)]
         for variable, text, at in _environment(part):
-            if any(not any(below(path, each) for each in there) for path in _PATH.findall(shown(text))):
+            if any(not any(below(path, each) for each in there) for path in named_paths(text)):
                 checking.refuse(
                     Code.HOST_PATH_EXPOSED,
                     name,
@@ -269,6 +273,11 @@ def _check_paths(checking: Checking, container: Container, name: str, inside: Co
                     "mount something there, or give the file under `files`",
                     "if the image brings it along, list it under `image-paths`",
                 )
+
+
+def named_paths(text: Text) -> list[str]:
+    """The absolute paths that a variable's text names."""
+    return _PATH.findall(shown(text))
 
 
 def _environment(part: Part) -> Iterator[tuple[str, Text, At]]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from gitmesh.core.checking import Checking, may_say
+from gitmesh.core.checking import Checking, suggest
 from gitmesh.core.definition_variables import Part, parts, shown
 from gitmesh.core.file_formats import Unwritable, render
 from gitmesh.core.model import Container, Content, Json, Kind, Tree
@@ -170,7 +170,7 @@ def _check_each(checking: Checking, name: str, path: Text, content: Content) -> 
             name,
             f"`each` names `{content.each}`, which the module does not provide",
             content.at.child("each").of_value(),
-            may_say(content.each, checking.module.provides, "provision"),
+            suggest(content.each, checking.module.provides, "provision"),
         )
     elif not any(isinstance(each, Ref) and each.requirement == "consumer" for each in path):
         checking.refuse(

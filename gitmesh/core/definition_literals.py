@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from gitmesh.core.checking import Checking
 from gitmesh.core.definition_reads import spots
 from gitmesh.core.model import Contract, Json, Module
+from gitmesh.core.reference import Text
 from gitmesh.core.refusal import At
 
 _LABEL = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
@@ -59,11 +60,15 @@ def literals(module: Module, contracts: Mapping[str, Contract], names: Collectio
     )
 
 
+def written(text: Text) -> str:
+    """The literal pieces of a text. A reference becomes `$`, which no domain name holds: a name that is
+    partly an answer is not written out."""
+    return "".join(each if isinstance(each, str) else "$" for each in text)
+
+
 def _texts(checking: Checking) -> Iterator[tuple[str, At]]:
-    """The literal pieces of every text. A reference becomes `$`, which no domain name holds: a name that
-    is partly an answer is not written out."""
     for spot in spots(checking):
-        yield "".join(each if isinstance(each, str) else "$" for each in spot.text), spot.at
+        yield written(spot.text), spot.at
     for requirement in checking.module.requires.values():
         for text in _strings(requirement.default):
             yield text, requirement.at.child("default")

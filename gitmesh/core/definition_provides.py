@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from gitmesh.core.checking import Checking, may_say, nearest
+from gitmesh.core.checking import Checking, nearest, suggest
 from gitmesh.core.contract import check_value, narrow
 from gitmesh.core.definition_containers import container_unknown
 from gitmesh.core.definition_made import always_fits
@@ -42,7 +42,7 @@ def check_provides(checking: Checking) -> None:
                 provision.contract,
                 f"there is no contract `{provision.contract}`",
                 provision.at,
-                may_say(provision.contract, checking.contracts, "contract"),
+                suggest(provision.contract, checking.contracts, "contract"),
                 f"or add contracts/{provision.contract}.yaml",
                 root=_claim(checking, provision.contract),
             )
@@ -73,7 +73,7 @@ def _check_fields(checking: Checking, provision: Provision, contract: Contract) 
                 f"provides.{contract.name}.{name}",
                 fault,
                 provision.at.child(*keys),
-                may_say(name, _may_serve(contract), "field to serve or answer"),
+                suggest(name, _may_serve(contract), "field to serve or answer"),
                 root="" if name in contract.fields else f"{contract.name} has {name}",
                 related=(Related(contract.at.child("fields", name), "the contract"),),
             )
@@ -244,7 +244,7 @@ def _check_accepts(checking: Checking, provision: Provision, contract: Contract)
                 f"provides.{contract.name}.{name}",
                 f"`{name}` is nothing that `{contract.name}` is asked",
                 at,
-                may_say(name, contract.asks, "ask"),
+                suggest(name, contract.asks, "ask"),
             )
             continue
         _, wrong = narrow(ask.schema, schema)
@@ -316,7 +316,7 @@ def _check_reached(checking: Checking, name: str, named: str, wanted: str, at: A
             name,
             f"`{named}` is no {wanted} requirement, which the adapter needs",
             at,
-            may_say(named, fit, f"{wanted} requirement"),
+            suggest(named, fit, f"{wanted} requirement"),
             root=checking.lacks(named),
         )
 
@@ -334,7 +334,7 @@ def _check_admin(checking: Checking, name: str, provision: Provision, admin: str
             name,
             f"`{admin}` is no secret requirement, which the administrator's password is",
             at,
-            may_say(admin, secrets, "secret requirement"),
+            suggest(admin, secrets, "secret requirement"),
             root=checking.lacks(admin),
         )
     elif requirement.takes not in (None, Takes.START, Takes.APPLY):

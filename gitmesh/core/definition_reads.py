@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import Enum
 from functools import partial
 
-from gitmesh.core.checking import Checking, may_say
+from gitmesh.core.checking import Checking, suggest
 from gitmesh.core.model import (
     Container,
     Content,
@@ -54,6 +54,8 @@ class Spot:
     served: str | None = None
     on_host: bool = False
     structure: bool = False
+    format: str | None = None
+    """Of the structured file or the env-file that it is a value in."""
 
     @property
     def where(self) -> At:
@@ -141,14 +143,23 @@ def _of_part(
         else:
             yield Spot(value, place("env", name), Place.ENV, used, on_host=on_host)
     for name, text in env_file.items():
-        yield Spot(text, place("env-file", "env", name), Place.ENV_FILE, used, on_host=on_host)
+        yield Spot(text, place("env-file", "env", name), Place.ENV_FILE, used, on_host=on_host, format="env")
     for path, content in files.items():
         yield Spot(path, content.at, Place.PATH, used, content.each)
         if content.format == "text":
             yield Spot(content.text, content.at, Place.FILE, used, content.each, on_host=on_host)
         for keys, text in _leaves(content.tree, ()):
             here = content.at.child(content.format, *keys)
-            yield Spot(text, here, Place.FILE, used, content.each, on_host=on_host, structure=True)
+            yield Spot(
+                text,
+                here,
+                Place.FILE,
+                used,
+                content.each,
+                on_host=on_host,
+                structure=True,
+                format=content.format,
+            )
 
 
 # --- whether it may ------------------------------------------------------------------------------------
@@ -193,7 +204,7 @@ def _unknown_requirement(checking: Checking, spot: Spot, ref: Ref) -> None:
         str(ref),
         f"the module has no requirement `{ref.requirement}`",
         spot.where,
-        may_say(ref.requirement, checking.module.requires, "requirement"),
+        suggest(ref.requirement, checking.module.requires, "requirement", ("${", ":")),
         root=checking.lacks(ref.requirement),
     )
 
@@ -223,7 +234,7 @@ def _check_field(
             str(ref),
             f"`{contract.name}` has no field `{ref.field}`",
             spot.where,
-            may_say(ref.field, known, "field"),
+            suggest(ref.field, known, "field", (f"${{{ref.requirement}:", "}")),
             related=(Related(requirement.at, "required here"),),
             root=f"{contract.name} has {ref.field}",
         )

@@ -8,26 +8,44 @@ be told from a word that happens to be the same, so nothing is searched for: the
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
 
-from gitmesh.core.checking import Checking
+from gitmesh.core.checking import Checking, of_module
 from gitmesh.core.definition_reads import spots
 from gitmesh.core.model import Contract, FieldName, Kind, Module, Requirement
 from gitmesh.core.reference import references
 from gitmesh.core.refusal import At, Code, Refusal, Related
 
-Consumed = Mapping[str, Mapping[str, At]]
-"""By contract, the fields that speak of the consumer, and where a provider says so."""
+_ENFORCED = {("redis", "prefix"): "its login reaches no key that begins otherwise"}
+"""By adapter and field: why a consumer can't do without it."""
+_OWN_SERVER = (
+    "where the software has no such setting, give it a server of its own, as a container of the module"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Served:
+    """Where a provider serves a field for each consumer, and why that is `needed`, if it enforces it."""
+
+    at: At
+    needed: str | None
+
+
+Consumed = Mapping[str, Mapping[str, Served]]
+"""By contract, the fields that speak of the consumer."""
 
 
 def consumed_fields(modules: Iterable[Module]) -> Consumed:
     """The fields that any of `modules` serves with `${consumer:…}`."""
-    found: dict[str, dict[str, At]] = {}
+    found: dict[str, dict[str, Served]] = {}
     for module in modules:
         for provision in module.provides.values():
+            adapter = provision.provisioner.adapter if provision.provisioner else ""
             for name, text in provision.serves.items():
                 if any(ref.requirement == "consumer" for ref in references(text)):
                     fields = found.setdefault(provision.contract, {})
-                    fields.setdefault(name, provision.at.child("serves", name))
+                    served = Served(provision.at.child("serves", name), _ENFORCED.get((adapter, name)))
+                    fields.setdefault(name, served)
     return found
 
 
@@ -45,20 +63,33 @@ def check_unread(module: Module, contracts: Mapping[str, Contract], consumed: Co
     return checking.refusals
 
 
+def needed_yet_unused(module: Module, consumed: Consumed) -> Iterator[Refusal]:
+    """What is listed under `unused` although its provider enforces it. That is a warning: a consumer that
+    keeps nothing there, such as an exporter of metrics, works."""
+    for requirement in module.requires.values():
+        for name, served in consumed.get(requirement.contract, {}).items():
+            if served.needed and name in module.unused.get(requirement.name, {}):
+                at = module.at.child("unused", requirement.name, name)
+                message = f"`{name}` is listed as unused, and {served.needed}"
+                read = f"read `${{{requirement.name}:{name}}}`"
+                yield of_module(module, Code.FIELD_UNREAD, message, at, read, _OWN_SERVER)
+
+
 def _check_requirement(
-    checking: Checking, requirement: Requirement, fields: Mapping[str, At], read: set[str]
+    checking: Checking, requirement: Requirement, fields: Mapping[str, Served], read: set[str]
 ) -> None:
     listed = checking.module.unused.get(requirement.name, {})
-    for name, at in fields.items():
+    for name, served in fields.items():
         if name not in read and name not in listed:
+            unused = f"or say why it is not needed: `unused: {{{requirement.name}: {{{name}: REASON}}}}`"
             checking.refuse(
                 Code.FIELD_UNREAD,
                 f"{requirement.name}.{name}",
                 f"`{name}` is made for each consumer, and this one does not read it",
                 requirement.at,
                 f"write `${{{requirement.name}:{name}}}` where the module says it as a literal",
-                f"or say why it is not needed: `unused: {{{requirement.name}: {{{name}: REASON}}}}`",
-                related=(Related(at, "made for each consumer here"),),
+                f"{served.needed}: {_OWN_SERVER}" if served.needed else unused,
+                related=(Related(served.at, "made for each consumer here"),),
             )
 
 

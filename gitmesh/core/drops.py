@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from gitmesh.core.model import Mesh
 from gitmesh.core.record import Record
-from gitmesh.core.refusal import Answer, Code, Refusal
+from gitmesh.core.refusal import Answer, Code, Cost, Drop, Put, Refusal
 
 MANY = 3
 """Fewer than that are no mass, even where they are more than half."""
@@ -39,7 +39,7 @@ def check_drops(mesh: Mesh, record: Record, refused: Collection[str]) -> Iterato
                 name,
                 f"nothing is left to drop from `{name}` that this would allow",
                 mesh.at.child("allow", "drop", number),
-                answers=(Answer(f"remove `{name}` from `allow: drop` in mesh.yaml"),),
+                answers=(Answer(f"remove `{name}` from `allow: drop` in mesh.yaml", edits=(Drop(),)),),
             )
 
 
@@ -79,7 +79,8 @@ def _unsaid(mesh: Mesh, massive: Mapping[str, list[str]]) -> Refusal:
     nodes = sorted(massive)
     dropped = [each for name in nodes for each in massive[name]]
     shown = ", ".join(dropped[:5]) + (f" and {len(dropped) - 5} more" if len(dropped) > 5 else "")
-    names = ", ".join(sorted({*mesh.allow_drop, *nodes}))
+    allowed = sorted({*mesh.allow_drop, *nodes})
+    names = ", ".join(allowed)
     return Refusal(
         Code.DROP_UNSAID,
         "mesh.yaml",
@@ -87,7 +88,12 @@ def _unsaid(mesh: Mesh, massive: Mapping[str, list[str]]) -> Refusal:
         mesh.at,
         "nothing here allows it",
         answers=(
-            Answer(f"if that is meant: `allow: {{drop: [{names}]}}` in mesh.yaml; the data stays"),
+            Answer(
+                f"if that is meant: `allow: {{drop: [{names}]}}` in mesh.yaml; the data stays",
+                edits=(Put(mesh.at.child("allow", "drop"), allowed),),
+                cost=Cost.STOPS_SERVICE,
+            ),
             Answer("else bring the files of these assignments back"),
         ),
+        missing=tuple(path for name in nodes for path in (f"nodes/{name}.yaml", f"assignments/{name}/*")),
     )

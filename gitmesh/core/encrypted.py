@@ -13,10 +13,12 @@ from dataclasses import dataclass
 from gitmesh.core.model import Json
 
 _SEALED = re.compile(
-    r"ENC\[AES256_GCM,data:[A-Za-z0-9+/=]+,iv:[A-Za-z0-9+/=]+,tag:[A-Za-z0-9+/=]+,type:(?:str|int|float|bool)\]",
+    r"ENC\[AES256_GCM,data:[A-Za-z0-9+/=]+,iv:[A-Za-z0-9+/=]+,tag:[A-Za-z0-9+/=]+,type:(?:str|int|float|bool|time|bytes)\]",
     re.ASCII,
 )
+_COMMENT = re.compile(r"ENC\[AES256_GCM,.+,type:comment\]", re.ASCII)
 _LIKE_ONE = re.compile(r"ENC\[.+\]")
+_NO_TEXT = re.compile(r"ENC\[.+,type:(?!str\]).+\]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +45,23 @@ def fault_of(document: Mapping[str, Json], *, exact: bool = True) -> Fault | Non
     return next(_below((), values, _SEALED if exact else _LIKE_ONE), None)
 
 
+def is_comment(item: Json) -> bool:
+    """Whether an item of a list is none: sops writes a comment between them so. Its checksum leaves comments
+    out, and so finds out a value that was made one."""
+    return isinstance(item, str) and _COMMENT.fullmatch(item) is not None
+
+
+def no_text(value: Json, path: tuple[str | int, ...] = ()) -> Fault | None:
+    """The first value that was no text to sops, as a date or a number without quotes. It may be spelt in
+    another way by now: `0123` was taken for 83."""
+    if isinstance(value, dict):
+        below = (no_text(each, (*path, name)) for name, each in value.items() if name != "sops")
+        return next((each for each in below if each is not None), None)
+    if isinstance(value, str) and _NO_TEXT.fullmatch(value):
+        return Fault(path, "sops took it for a number or a date, and not for text: there it wants quotes")
+    return None
+
+
 def _below(path: tuple[str | int, ...], value: Json, sealed: re.Pattern[str]) -> Iterator[Fault]:
     """Values that are not encrypted, and names that hide where they stand: sops joins names with `:`."""
     if path and ":" in str(path[-1]):
@@ -52,6 +71,7 @@ def _below(path: tuple[str | int, ...], value: Json, sealed: re.Pattern[str]) ->
             yield from _below((*path, name), each, sealed)
     elif isinstance(value, list):
         for number, each in enumerate(value):
-            yield from _below((*path, number), each, sealed)
+            if not is_comment(each):
+                yield from _below((*path, number), each, sealed)
     elif not (isinstance(value, str) and sealed.fullmatch(value)):
         yield Fault(path, "a value in it is not encrypted", clear=True)

@@ -65,6 +65,16 @@ def explained(
     )
 
 
+def asked(resolution: Resolution, assignment: str, requirement: str) -> tuple[Part, ...]:
+    """What the consumer asks of the provider of a requirement, such as the `name` of a route."""
+    answered = resolution.answers.get((assignment, requirement))
+    if answered is None or answered.requirement.kind is not Kind.MODULE:
+        return ()
+    return tuple(
+        _part(resolution, answered.consumer, answered.requirement, each) for each in answered.contract.asks
+    )
+
+
 def _explained(
     resolution: Resolution, record: Record, consumer: Assignment, requirement: Requirement
 ) -> Explained:

@@ -11,8 +11,8 @@ from gitmesh.core.answer import Secret
 from gitmesh.core.contract import ALPHABETS, MADE_LENGTH, can_be_made, check_value, made_length
 from gitmesh.core.model import Assignment, Mesh, Schema
 from gitmesh.core.record import FixedSecret, Record, Recorded
-from gitmesh.core.refusal import Answer, Code, Refusal, Related
-from gitmesh.core.release import V0_2, reads, release_needed
+from gitmesh.core.refusal import Answer, At, Code, Cost, Drop, Refusal, Related
+from gitmesh.core.release import V0_2, raise_first, reads, release_needed
 
 _MOST = 8
 """Assignments whose command a refusal names at most."""
@@ -33,15 +33,55 @@ def check_fixed_secrets(
         assignment, had = mesh.assignments[id_], before.of(id_)
         named = () if isinstance(assignment.fresh, bool) else assignment.fresh
         for name in kept.secrets:
+            if name in named:
+                yield from _check_count(mesh, assignment, had, name)
             if name in named and not reads(formats, V0_2):
                 at = assignment.at.child("fresh", named.index(name))
-                yield release_needed(f"{id_}.{name}", f"`{name}` is to be made anew", at, V0_2)
+                yield release_needed(f"{id_}.{name}", f"`{name}` is to be made anew", at, mesh.gitmesh)
             elif name in had.secrets and (name not in named or name in had.fresh):
                 why = _misfit(secrets[f"{id_}.{name}"].schema, had.secrets[name])
                 if why:
                     unfit.setdefault((assignment.module, name), []).append((assignment, why))
     for (_, name), group in unfit.items():
-        yield _unfit(mesh, name, group)
+        yield _unfit(mesh, name, group, reads(formats, V0_2))
+
+
+def counts_anew(mesh: Mesh, secret: str) -> bool:
+    """Whether a secret's line in rotations.yaml asks for no rotation, but says how often it is made anew."""
+    id_, _, name = secret.partition(".")
+    fresh = mesh.assignments[id_].fresh
+    return not isinstance(fresh, bool) and name in fresh and mesh.rotations.get(secret, 0) > 1
+
+
+def _check_count(mesh: Mesh, assignment: Assignment, had: Recorded, name: str) -> Iterator[Refusal]:
+    """From the second time on `fresh` needs a number beside it. A revert brings the word back, and the data
+    would lose its key; it can't bring a number that never stood there."""
+    secret, anew = f"{assignment.id}.{name}", name not in had.fresh
+    count = had.begun.get(name, 0) + anew
+    if mesh.rotations.get(secret) == count:
+        return
+    if anew and count > 1:
+        yield Refusal(
+            Code.MOVED_LEFTOVER,
+            secret,
+            f"`fresh` made `{name}` anew before, and would again: its data may need the value that there is",
+            assignment.at.child("fresh"),
+            answers=(
+                Answer(f"keep the value: remove `{name}` from `fresh` in {assignment.at.file}"),
+                Answer(
+                    f"no data needs it: say `{secret}: {count}` in rotations.yaml as well",
+                    cost=Cost.LOSES_DATA,
+                ),
+            ),
+        )
+    elif counts_anew(mesh, secret):
+        yield Refusal(
+            Code.ROTATION_REFUSED,
+            secret,
+            "this secret can't be rotated: its module takes no new value",
+            At("rotations.yaml", (secret,)),
+            answers=(Answer("remove the line from rotations.yaml", edits=(Drop(),)),),
+        )
 
 
 def _misfit(schema: Schema, made: FixedSecret) -> str:
@@ -52,7 +92,7 @@ def _misfit(schema: Schema, made: FixedSecret) -> str:
     return check_value(schema, (alphabet * made.length)[: made.length]) or "none such fits"
 
 
-def _unfit(mesh: Mesh, name: str, group: Sequence[tuple[Assignment, str]]) -> Refusal:
+def _unfit(mesh: Mesh, name: str, group: Sequence[tuple[Assignment, str]], counts: bool) -> Refusal:
     (first, why), others = group[0], [each.id for each, _ in group[1:]]
     shown = ", ".join(others[:3]) + (f" and {len(others) - 3} more" if len(others) > 3 else "")
     also = f", as does that of {shown}" if others else ""
@@ -64,6 +104,7 @@ def _unfit(mesh: Mesh, name: str, group: Sequence[tuple[Assignment, str]]) -> Re
         related=(Related(first.at, "whose data it is"),),
         answers=(
             Answer("allow it; `length` and `form` say how a new one is made"),
+            *(() if counts else (raise_first(mesh.gitmesh, "the following"),)),
             *_anew(name, [each for each, _ in group]),
         ),
     )

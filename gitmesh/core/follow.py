@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from gitmesh.core.identity import identity_of
 from gitmesh.core.model import Mesh
-from gitmesh.core.record import Origin, Record, Recorded
+from gitmesh.core.record import Origin, Orphan, Record, Recorded
 
 
 def follow(record: Record, names: Mapping[str, str]) -> Record:
@@ -25,10 +25,21 @@ def follow(record: Record, names: Mapping[str, str]) -> Record:
             leaving=_renamed(kept.leaving, names),
             data_at=_renamed(kept.data_at, names),
         )
-    orphans = {
-        id_: replace(each, where=names.get(each.where, each.where)) for id_, each in record.orphans.items()
+    return replace(
+        record,
+        assignments=assignments,
+        orphans=_with_providers(record.orphans, names),
+        purging=_with_providers(record.purging, names),
+        holders=_renamed(record.holders, names),
+    )
+
+
+def _with_providers(orphans: Mapping[str, Orphan], names: Mapping[str, str]) -> dict[str, Orphan]:
+    """An orphaned resource goes where its provider goes: that node closes its logins, and purges it."""
+    return {
+        id_: replace(each, where=new, node=new.partition("@")[2]) if (new := names.get(each.where)) else each
+        for id_, each in orphans.items()
     }
-    return replace(record, assignments=assignments, orphans=orphans, holders=_renamed(record.holders, names))
 
 
 def under_new_nodes(mesh: Mesh, record: Record) -> Record:
@@ -93,12 +104,13 @@ def successors(mesh: Mesh, record: Record) -> dict[str, str]:
 
 
 def _carried(old: str, new: str, kept: Recorded) -> Recorded:
-    """What is kept of `old`, as `new` takes it over: its ports and places only on the same machine."""
+    """What is kept of `old`, as `new` takes it over: its ports and places only on the same machine. What was
+    said of its data stays said, so that it counts for no later move."""
     node = old.partition("@")[2]
     if new.partition("@")[2] == node:
         return kept
     moving = {name: Origin(node, where) for name, where in kept.places.items()} | dict(kept.moving)
-    return replace(kept, ports={}, places={}, moving=moving, moved=False)
+    return replace(kept, ports={}, places={}, moving=moving)
 
 
 def _renamed(said: Mapping[str, str], names: Mapping[str, str]) -> dict[str, str]:

@@ -7,7 +7,7 @@ from ipaddress import ip_address, ip_network
 
 from gitmesh.core.answer import Answered
 from gitmesh.core.model import Assignment, Container, Kind, Mesh, Module
-from gitmesh.core.refusal import Answer, At, Code, Refusal, Related
+from gitmesh.core.refusal import Answer, At, Code, Cost, Put, Refusal, Related
 
 
 def check_grants(
@@ -26,12 +26,21 @@ def check_grants(
                         assignment.at.child("grants"),
                         f"no grant of `{grant}`",
                         related=(Related(at, "needed here"),),
-                        answers=(
-                            Answer(f"if that is meant, write `grants: [{grant}]` in {assignment.at.file}"),
-                        ),
+                        answers=(_grant_it(assignment, grant),),
+                        root=f"grant {assignment.id} {grant}",
                     )
                 )
     return refusals
+
+
+def _grant_it(assignment: Assignment, grant: str) -> Answer:
+    if assignment.spread is not None:
+        return Answer(
+            f"if that is meant, write `grants: [{grant}]` in {assignment.at.file}",
+            edits=(Put(assignment.at.child("grants"), [*assignment.grants, grant]),),
+            cost=Cost.WIDENS_ACCESS,
+        )
+    return Answer("if that is meant", f"gitmesh assign {assignment.module} {assignment.node} --grant {grant}")
 
 
 def possible_grants(module: Module) -> list[str]:

@@ -2,10 +2,20 @@
 
 from __future__ import annotations
 
+import re
 import unicodedata
 
 _DOTS = str.maketrans({"\u3002": ".", "\uff0e": ".", "\uff61": "."})
 """The full stops that IDNA counts as one."""
+_OF_NAMES = frozenset(("Ll", "Lo", "Lm", "Mn", "Mc", "Nd", "So"))
+"""Unicode's letters, marks and digits (RFC 5892), and the emoji that browsers and some registries take."""
+_IN_CONTEXT = re.compile(
+    r"(?<=l)\u00b7(?=l)|(?<=[^\0-\u036f])[\u200c\u200d]|[\u0375\u05f3\u05f4\u0f0b\u3007\u30fb]"
+)
+"""What some scripts need besides."""
+_INVISIBLE_MARKS = re.compile(r"[\u034f\u180b-\u180d\ufe00-\ufe0f]")
+
+STRAY = "it has a character that no name has, such as a typographic quote or dash or an invisible space"
 
 
 def canonical(name: str) -> str:
@@ -16,8 +26,20 @@ def canonical(name: str) -> str:
     """
     if name.isascii():
         return name.lower().removesuffix(".")
-    mapped = unicodedata.normalize("NFC", unicodedata.normalize("NFKC", name.translate(_DOTS)).lower())
-    return ".".join(_label(each) for each in mapped.removesuffix(".").split("."))
+    return ".".join(_label(each) for each in _mapped(name).removesuffix(".").split("."))
+
+
+def has_stray(name: str) -> bool:
+    """Whether `name` has a character beyond ASCII that no host name has. Copied text brings them along, and
+    each would make it another name, `xn--…`, that looks the same."""
+    if name.isascii():
+        return False
+    rest = "".join(each for each in _IN_CONTEXT.sub("", _mapped(name)) if not each.isascii())
+    return not _OF_NAMES.issuperset(map(unicodedata.category, rest)) or bool(_INVISIBLE_MARKS.search(rest))
+
+
+def _mapped(name: str) -> str:
+    return unicodedata.normalize("NFC", unicodedata.normalize("NFKC", name.translate(_DOTS)).lower())
 
 
 def _label(label: str) -> str:

@@ -9,6 +9,10 @@ from gitmesh.core.model import Upgrade
 
 _VERSION = re.compile(r"v?([0-9]+(?:\.[0-9]+)*)(?=$|[-+_]|alpha|beta|rc)")
 """What a tag begins with where it says a version: `17.6-alpine`, `v2.4`, `18beta1`."""
+_POSTGRES = re.compile(r"(?:^|[-_.])pg([0-9]+)(?=$|[-_.])")
+"""How images that add to PostgreSQL say its version, behind or without one of their own: `0.8.1-pg18`."""
+_BASE = re.compile(r"-(alpine|buster|bullseye|bookworm|trixie|forky)(?=$|[-_.0-9])")
+"""The base system of an image where its tag says one, as `17.6-alpine3.22` does. Plain tags are of Debian."""
 _SAID = re.compile(r"(?:[0-9]+:)?([0-9]+(?:\.[0-9]+)*)")
 """A version in other words, perhaps behind the epoch of Debian's packages: `1:11.8.3+maria~ubu2404`."""
 
@@ -18,14 +22,16 @@ def tag_of(image: str) -> str:
     return image.partition("@")[0].rpartition(":")[2]
 
 
-def tells_version(tag: str) -> bool:
-    """Whether a tag begins with a version."""
-    return _VERSION.match(tag) is not None
+def major_of(image: str) -> str | None:
+    """The first number of an image's version, where its tag says one."""
+    found = _VERSION.match(tag_of(image))
+    return None if found is None else found[1].partition(".")[0]
 
 
 def version_of(image: str, upgrade: Upgrade) -> str | None:
     """The version of data that `image` reads. None where neither its tag nor its module tells."""
-    found = _VERSION.match(tag_of(image))
+    tag = tag_of(image)
+    found = (_POSTGRES.search(tag) if upgrade.manual else None) or _VERSION.match(tag)
     said = upgrade.version or (None if found is None else found[1])
     return None if said is None else _shortened(said, upgrade)
 
@@ -48,6 +54,13 @@ def compare(one: str, other: str) -> int:
 
 def _numbers(version: str) -> Iterator[int]:
     return map(int, version.split("."))
+
+
+def sorts_otherwise(one: str, other: str) -> bool:
+    """Whether the tags of two images tell that their C libraries sort text in another order. Two releases of
+    Debian do, where both are said."""
+    bases = [None if found is None else found[1] for found in map(_BASE.search, map(tag_of, (one, other)))]
+    return bases[0] != bases[1] and ("alpine" in bases or None not in bases)
 
 
 def is_read(data: str, image: str, upgrade: Upgrade) -> bool:

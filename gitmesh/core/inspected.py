@@ -64,6 +64,24 @@ class Inspected:
     """whether it is of a user's own podman or docker, which root's does not see"""
     goes_with_volumes: bool = False
     """whether its anonymous volumes are removed once it ends (`--rm`)"""
+    config: Mapping[str, Json] = field(default_factory=dict, repr=False, compare=False)
+    host_config: Mapping[str, Json] = field(default_factory=dict, repr=False, compare=False)
+    """both as the engine prints them"""
+    aliases: tuple[str, ...] = ()
+    """what else it is called in its networks"""
+
+    @property
+    def project(self) -> str:
+        """The compose project that started it; empty where none did."""
+        return self._of_compose("project")
+
+    @property
+    def part(self) -> str:
+        """What it is called in its compose file; else its name."""
+        return self._of_compose("service") or self.name
+
+    def _of_compose(self, key: str) -> str:
+        return self.labels.get(f"com.docker.compose.{key}") or self.labels.get(f"io.podman.compose.{key}", "")
 
     @property
     def is_of_gitmesh(self) -> bool:
@@ -83,6 +101,11 @@ def inspected(said: Json) -> tuple[Inspected, ...]:
 def _inspected(said: Mapping[str, Json]) -> Inspected:
     config, host = _map(said["Config"]), _map(said.get("HostConfig"))
     env = (each.partition("=") for each in _texts(config.get("Env")))
+    networks = _map(_map(said.get("NetworkSettings")).get("Networks")).values()
+    names = [
+        config.get("Hostname"),
+        *(name for each in networks for name in _texts(_map(each).get("Aliases"))),
+    ]
     return Inspected(
         name=str(said.get("Name", "")).removeprefix("/"),
         engine="podman" if "ImageName" in said else "docker",
@@ -96,6 +119,9 @@ def _inspected(said: Mapping[str, Json]) -> Inspected:
         labels={name: str(value) for name, value in _map(config.get("Labels")).items()},
         is_rootless=_OF_USER.match(str(said.get("ResolvConfPath") or "")) is not None,
         goes_with_volumes=bool(host.get("AutoRemove")),
+        config=config,
+        host_config=host,
+        aliases=tuple(filter(None, _texts(names))),
     )
 
 

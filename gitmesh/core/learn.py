@@ -16,6 +16,8 @@ Hole = TypeVar("Hole", Ref, FieldName)
 Learnt = dict[tuple[str, str], set[str]]
 """By requirement and field, what runs has there: more than one where it says several."""
 
+_FILE = re.compile("_+FILE$|^FILE_+")
+_PATH = re.compile(r"/[\w./-]+")
 _FIRST = 0xE000
 """Characters that no text has stand for its holes, from this one on."""
 
@@ -31,10 +33,29 @@ def learn(mesh: Mesh, module: Module, there: Mapping[str, Inspected]) -> Learnt:
     return learnt
 
 
-def variable_of(container: Container, running: Inspected, secret: str) -> str | None:
-    """The variable in which what runs has the value of a module's own secret, if it has it in one."""
-    whole = (Ref(secret, "value"),)
-    return next((variable for text, variable in _said(container, running) if text == whole), None)
+def printing(container: Container, running: Inspected, secret: str) -> str | None:
+    """The command that prints, in what runs, the value of a module's own secret, if a variable or a file has
+    it. What the module itself writes around a key, `base64:` and padding, is cut off."""
+    ref = Ref(secret, "value")
+    for text, variable in _said(container, running):
+        around = re.fullmatch(rf"(base64:)?{re.escape(str(ref))}(=*)", "".join(map(str, text)))
+        if around is None:
+            continue
+        cut = " | sed 's/^base64://'" * bool(around[1]) + " | sed 's/=*$//'" * bool(around[2])
+        if not isinstance(container.env.get(variable), EnvFile):
+            return f"printenv {variable}{cut}"
+        # The variable names a file. Only a path that is mounted is surely no secret itself.
+        path = running.env[variable]
+        if _PATH.fullmatch(path) and any(f"{path}/".startswith(f"{each}/") for each in running.mounts):
+            return f"cat {path}{cut}"
+        if not _FILE.search(variable) and not path.startswith(("/", "file:")):
+            return f"printenv {variable}{cut}"
+    return None
+
+
+def reads_secret(container: Container, running: Inspected, secret: str) -> bool:
+    """Whether what runs has a variable into which the module puts its own secret."""
+    return any(Ref(secret, "value") in text for text, _ in _said(container, running))
 
 
 def _said(container: Container, running: Inspected) -> Iterator[tuple[Text, str]]:
@@ -42,7 +63,7 @@ def _said(container: Container, running: Inspected) -> Iterator[tuple[Text, str]
     for name, said in {**container.env, **container.env_file}.items():
         text = said.text if isinstance(said, EnvFile) else said
         # What a module reads from a file stands in most compose files itself, under the shorter name.
-        for each in dict.fromkeys((name, re.sub("_+FILE$", "", name))):
+        for each in dict.fromkeys((name, _FILE.sub("", name))):
             if each in running.env:
                 yield text, each
 

@@ -107,6 +107,12 @@ class Contract:
         """Whether its provider keeps data for each consumer: one signs in there, as at a database."""
         return self.credential is not None and self.credential.check != "none"
 
+    @property
+    def may_begin_anew(self) -> bool:
+        """Whether a provider misses what it had for a consumer until a commit says that it begins anew: it
+        keeps data, or issues the credential of an account."""
+        return self.keeps_content or (self.credential is not None and self.credential.by == "provider")
+
 
 # --- modules -------------------------------------------------------------------------------------------
 
@@ -181,6 +187,7 @@ class When:
 
     env: Mapping[str, Text | EnvFile] = field(default_factory=dict)
     env_file: Mapping[str, Text] = field(default_factory=dict)
+    env_file_reason: str = ""
     files: Mapping[Text, Content] = field(default_factory=dict)
     mounts: Mapping[str, Mount] = field(default_factory=dict)
     publish: tuple[str, ...] = ()
@@ -240,7 +247,7 @@ class Container:
 @dataclass(frozen=True, slots=True)
 class Job:
     """A job. `where` is `in`, `like` or `host`; `spec` holds its command (on the host its program), env,
-    files and mounts."""
+    files and mounts. One with an `image` of its own is `like`, and names no `container`."""
 
     name: str
     at: At
@@ -294,6 +301,11 @@ class Module:
     sources: Mapping[str, bytes] = field(default_factory=dict)
     """The files beside the module that a `from:` names."""
 
+    @property
+    def runs(self) -> tuple[Container, ...]:
+        """All that it runs: its containers, then its jobs."""
+        return (*self.containers.values(), *(job.spec for job in self.jobs.values()))
+
 
 # --- nodes, assignments, the mesh ----------------------------------------------------------------------
 
@@ -343,6 +355,25 @@ class Node:
 
 
 @dataclass(frozen=True, slots=True)
+class Source:
+    """A database in a container that is not the mesh's. `password_in` is the container's variable with the
+    password of `user`, and `stop` are the containers that end with the copy."""
+
+    node: str
+    engine: str
+    container: str
+    database: str
+    user: str
+    password_in: str = ""
+    stop: tuple[str, ...] = ()
+
+    @property
+    def where(self) -> str:
+        """For people."""
+        return f"{self.container} on {self.node}"
+
+
+@dataclass(frozen=True, slots=True)
 class Assignment:
     """A module on a node, and what the operator says of it. `spread` names the spread it comes from."""
 
@@ -360,8 +391,10 @@ class Assignment:
     fresh: bool | tuple[str, ...] = False
     """What begins anew, all of it or these requirements: orphaned data is refused, not taken up again, and
     nothing is brought along (G8)."""
-    moved: bool = False
-    """The data of its directories is where they are now, and of the version that is read (G8)."""
+    moved: bool | tuple[str, ...] = False
+    """Whose data is where it is to be now, and of the version that is read: all of it, or these (G8)."""
+    from_: Mapping[str, Source] = field(default_factory=dict)
+    """By requirement, where its database was before the mesh ran it (G8)."""
 
     @property
     def id(self) -> str:
@@ -371,6 +404,23 @@ class Assignment:
     def begins_anew(self, requirement: str) -> bool:
         """Whether it says so of a requirement's data."""
         return self.fresh if isinstance(self.fresh, bool) else requirement in self.fresh
+
+    def has_moved(self, requirement: str) -> bool:
+        """Whether it says that a requirement's data is there."""
+        return self.moved if isinstance(self.moved, bool) else requirement in self.moved
+
+    @property
+    def awaited(self) -> dict[str, Source]:
+        """Those of `from_` that are still to be copied."""
+        return {
+            name: each
+            for name, each in self.from_.items()
+            if not (self.has_moved(name) or self.begins_anew(name))
+        }
+
+    def was_copied(self, requirement: str) -> bool:
+        """Whether it says that one of `from_` is at its provider."""
+        return requirement in self.from_ and self.has_moved(requirement) and not self.begins_anew(requirement)
 
 
 @dataclass(frozen=True, slots=True)
@@ -435,8 +485,16 @@ class Mesh:
     """Ids of orphaned data to remove."""
     reveals: Mapping[str, str] = field(default_factory=dict)
     """Secret id to the approver's key that it is revealed to."""
+    catalogues: Mapping[str, Json] = field(default_factory=dict)
+    """The pin of each vendored catalogue."""
+    overrides: Mapping[str, Mapping[str, bytes]] = field(default_factory=dict)
+    """By module, its override and the files beside that."""
+    dropped_in: Mapping[At, At] = field(default_factory=dict)
+    """Where an entry of a drop-in folder or an override stands, by its place in the file that it adds to."""
     vault: str | None = None
     """The node that the newest root names as the vault's; None before the first root."""
+    next_vault: str | None = None
+    """The one that a root names which waits to be signed."""
     broken: frozenset[str] = frozenset()
     """Ids (`modules/x`, `nodes/y`, `contracts/z`, `module@node`) whose file was refused: what depends on
     one of them is silent, so that one mistake gives one refusal."""

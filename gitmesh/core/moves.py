@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from gitmesh.core.model import Assignment, Mesh
+from gitmesh.core.orphans import TakenUp
 from gitmesh.core.record import Record, Recorded
-from gitmesh.core.refusal import Answer, Code, Refusal, Related
-from gitmesh.core.release import V0_2
+from gitmesh.core.refusal import Answer, Code, Cost, Drop, Put, Refusal, Related
+from gitmesh.core.release import raise_first, release_needed
 from gitmesh.core.renames import Lost, lost_by_rename, rename_unsaid
 from gitmesh.core.settled import goes_again, left_at
 
@@ -18,15 +19,21 @@ def check_moves(mesh: Mesh, record: Record, now: Mapping[str, Recorded], counts:
     emptied: dict[tuple[str, str], list[tuple[Assignment, str]]] = {}
     renamed: dict[tuple[str, str], list[Lost]] = {}
     for id_, fresh in now.items():
-        kept = record.assignments.get(id_)
-        if kept is None or _kept_of(kept) == _kept_of(fresh):
+        each, kept = mesh.assignments[id_], record.assignments.get(id_)
+        for name in () if counts else each.awaited:
+            said = f"`{name}` waits for its data"
+            yield release_needed(f"{id_}.{name}", said, each.at.child("from", name), mesh.gitmesh)
+        if kept is None:
             continue
-        each = mesh.assignments[id_]
+        if counts and each.moved is True and not kept.moved:
+            yield from _all_moved(mesh, each, kept, fresh)
+        if _kept_of(kept) == _kept_of(fresh):
+            continue
         yield from _changed(mesh, each, kept, fresh)
         for lost in lost_by_rename(each, kept, fresh):
             renamed.setdefault((each.module, lost.name), []).append(lost)
-        for name, old in {} if counts or each.moved else left_at(mesh, kept, fresh).items():
-            if not each.begins_anew(name):
+        for name, old in {} if counts else left_at(mesh, kept, fresh).items():
+            if not (each.has_moved(name) or each.begins_anew(name)):
                 emptied.setdefault((old, fresh.providers[name]), []).append((each, name))
     for (old, new), consumers in emptied.items():
         yield _emptied(mesh, old, new, consumers)
@@ -43,7 +50,7 @@ def _changed(mesh: Mesh, each: Assignment, kept: Recorded, now: Recorded) -> Ite
         if kept.places or kept.resources:
             yield _identity(each, kept.as_, now.as_)
         return
-    if each.moved and goes_again(mesh, kept, now):
+    if any(map(each.has_moved, goes_again(mesh, kept, now))):
         yield _leftover(each, "moved", "its data moves", "say it again once the data is there")
     moving = [name for name in left_at(mesh, kept, now) if now.providers[name] != kept.providers.get(name)]
     moving += [name for name, where in now.places.items() if kept.places.get(name, where) != where]
@@ -53,6 +60,42 @@ def _changed(mesh: Mesh, each: Assignment, kept: Recorded, now: Recorded) -> Ite
         yield _leftover(each, "fresh", said, "to begin anew once more, say it in a commit after that")
 
 
+def _all_moved(mesh: Mesh, each: Assignment, kept: Recorded, now: Recorded) -> Iterator[Refusal]:
+    """`moved` of all at once, while the data of several is on its way: who brought one database over would
+    have the other begin empty."""
+    left = left_at(mesh, kept, now)
+    places = (name for name, where in now.places.items() if kept.places.get(name, where) != where)
+    under_way = sorted({name for name in (*left, *kept.moving, *places) if not each.begins_anew(name)})
+    if left and len(under_way) > 1:
+        yield Refusal(
+            Code.MOVE_UNSAID,
+            each.id,
+            f"the data of {' and '.join(f'`{name}`' for name in under_way)} is on its way: which is there?",
+            each.at.child("moved"),
+            answers=tuple(
+                Answer(f"that of `{name}`", f"gitmesh assign {each.module} {each.node} --moved {name}")
+                for name in under_way
+            ),
+        )
+
+
+def check_returns(mesh: Mesh, before: Record, now: Record, taken: Mapping[str, TakenUp]) -> Iterator[Refusal]:
+    """Refuse `moved` in the very commit that has data go back to where it was before. Whoever reverts commits
+    brings back the word of that time, which speaks of the older copy that lies there."""
+    back = {(each.assignment, each.requirement) for each in taken.values()}
+    for id_, kept in before.assignments.items():
+        if id_ in now.assignments:
+            providers = now.assignments[id_].providers
+            back |= {(id_, name) for name, left in kept.leaving.items() if providers.get(name) == left}
+    for id_, name in sorted(back):
+        each, kept = mesh.assignments[id_], before.of(id_)
+        had = name in kept.places or name in kept.moving or name in kept.resources
+        known = name in kept.data_at or name in goes_again(mesh, kept, now.assignments[id_])
+        if had and each.has_moved(name) and not known:
+            said = f"the data of `{name}` moves back to where an older copy is"
+            yield _leftover(each, "moved", said, "say it again once the data is there")
+
+
 def _leftover(each: Assignment, word: str, moves: str, again: str) -> Refusal:
     """A word that counts once stands there since it did."""
     return Refusal(
@@ -60,7 +103,7 @@ def _leftover(each: Assignment, word: str, moves: str, again: str) -> Refusal:
         each.id,
         f"{moves}, and `{word}` speaks of an earlier move",
         each.at.child(word),
-        answers=(Answer(f"remove `{word}` from {each.at.file}; {again}"),),
+        answers=(Answer(f"remove `{word}` from {each.at.file}; {again}", edits=(Drop(),)),),
     )
 
 
@@ -78,7 +121,7 @@ def _emptied(mesh: Mesh, old: str, new: str, consumers: Sequence[tuple[Assignmen
         first.at.child("pins", name),
         related=(Related(requirement.at, "required here"),),
         answers=(
-            Answer(f"bring the data along: deploy `gitmesh: '{V0_2}'` in mesh.yaml alone, then this"),
+            raise_first(mesh.gitmesh, "this, which brings the data along"),
             Answer("begin anew there", f"gitmesh assign {first.module} {first.node} --fresh {name}"),
             Answer(f"stay with {old}", stay),
         ),
@@ -93,7 +136,10 @@ def _identity(each: Assignment, old: str, new: str) -> Refusal:
         f"it is called `{old}` everywhere, and this commit would call it `{new}`; its data is `{old}`'s",
         each.at if each.as_ is None else each.at.child("as"),
         answers=(
-            Answer(keep),
-            Answer("begin anew: unassign it, and assign it again in a commit after that one"),
+            Answer(keep, edits=() if each.spread else (Put(each.at.child("as"), old),)),
+            Answer(
+                "begin anew: unassign it, and assign it again with `fresh: true` in a commit after that one",
+                cost=Cost.LOSES_DATA,
+            ),
         ),
     )

@@ -23,11 +23,12 @@ class Told:
 @dataclass(frozen=True, slots=True)
 class Pace:
     """In seconds: how long a cause lasts before it is told, after how long it is told again, and how long it
-    is gone before that is told."""
+    is gone before that is told. What has a key that begins with `once` is told no second time."""
 
     again: int
     first: int = 0
     over: int = 0
+    once: str = "\0"
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +55,7 @@ def news(standing: Mapping[str, str], before: Mapping[str, Told], now: int, pace
         if not cause.told and now >= cause.since + pace.first:
             new[key] = cause = replace(cause, told=now)
         # A clock that was set back may have told it in what is now the future.
-        elif cause.told and not cause.told <= now < cause.told + pace.again:
+        elif cause.told and not (key.startswith(pace.once) or cause.told <= now < cause.told + pace.again):
             again[key] = cause = replace(cause, told=now)
         kept[key] = cause
     for key, cause in before.items():

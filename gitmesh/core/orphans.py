@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from gitmesh.core.model import Mesh
+from gitmesh.core.model import Json, Mesh, Module
 from gitmesh.core.record import Orphan, Record, Recorded
-from gitmesh.core.refusal import Answer, At, Code, Refusal
+from gitmesh.core.refusal import Answer, At, Code, Cost, Drop, Put, Refusal
+from gitmesh.core.release import V0_2, formats_of, reads
 
 Key = tuple[str, ...]
 """What makes data the same: (directory, node, location) or (resource, provider, contract, name)."""
@@ -22,14 +23,19 @@ class TakenUp:
     orphan: Orphan
 
 
-def orphaned(mesh: Mesh, before: Record, now: Record) -> tuple[Record, dict[str, TakenUp]]:
+def orphaned(
+    mesh: Mesh, before: Record, now: Record, on_the_way: Iterable[Orphan] = ()
+) -> tuple[Record, dict[str, TakenUp]]:
     """The record `now` with the orphans of `before` and those that came, and what was taken up, by id."""
-    left = list(_left(before, now))
+    left = [*_left(before, now), *on_the_way]
     if not (left or before.orphans or before.purging):
         return replace(now, next_orphan=before.next_orphan), {}
     live = _live(now)
-    # One whose line left purges.yaml is gone.
-    purging = {id_: each for id_, each in before.purging.items() if id_ in mesh.purges}
+    purging = {
+        id_: replace(each, gone=False)
+        for id_, each in before.purging.items()
+        if id_ in mesh.purges or _is_kept(mesh, before, each)
+    }
     known = {**before.orphans, **purging}
     taken = {id_: TakenUp(*live[_key(each)], each) for id_, each in known.items() if _key(each) in live}
     orphans = {id_: each for id_, each in known.items() if id_ not in taken}
@@ -46,6 +52,20 @@ def orphaned(mesh: Mesh, before: Record, now: Record) -> tuple[Record, dict[str,
     return replace(now, orphans=orphans, purging=purging, next_orphan=number), taken
 
 
+def _is_kept(mesh: Mesh, before: Record, orphan: Orphan) -> bool:
+    """Whether data is still there whose line left purges.yaml: the purge was taken back before its node said
+    that it is gone. Older formats can't say that, and nobody waits for a node that is no more."""
+    node = mesh.nodes.get(orphan.node)
+    if orphan.gone or node is None or node.state == "revoked":
+        return False
+    if not reads(formats_of(mesh.gitmesh, before), V0_2):
+        return False
+    if orphan.kind == "directory" or orphan.where in mesh.assignments:
+        return True
+    left = (*before.orphans.values(), *before.purging.values())
+    return any(each.assignment == orphan.where and not each.gone for each in left)
+
+
 def _left(before: Record, now: Record) -> Iterator[Orphan]:
     """What assignments had before, and may still have: only of those that changed."""
     for id_, kept in before.assignments.items():
@@ -57,13 +77,23 @@ def _of(id_: str, kept: Recorded) -> Iterator[Orphan]:
     """Everything an assignment has, as it would be orphaned."""
     node = id_.partition("@")[2]
     for name, where in kept.places.items():
-        yield Orphan("directory", id_, name, node, where)
+        yield Orphan("directory", id_, name, node, where, as_=kept.as_)
     for name, origin in kept.moving.items():
-        yield Orphan("directory", id_, name, origin.node, origin.location)
+        yield Orphan("directory", id_, name, origin.node, origin.location, as_=kept.as_)
     for name, made in kept.resources.items():
         for provider in {kept.providers.get(name), kept.leaving.get(name)} - {None}:
             where = str(provider)
             yield Orphan("resource", id_, name, where.partition("@")[2], where, made.contract, made.as_)
+
+
+def left_on_the_way(record: Record, names: Mapping[str, str]) -> Iterator[Orphan]:
+    """The directories of assignments that go on to another machine, by their old names in `names`, before
+    their data had come. An older copy may be there."""
+    for old, new in names.items():
+        kept, node = record.of(old), old.partition("@")[2]
+        if new.partition("@")[2] != node:
+            for name in kept.places.keys() & kept.moving.keys():
+                yield Orphan("directory", new, name, node, kept.places[name], as_=kept.as_)
 
 
 def _live(now: Record) -> dict[Key, tuple[str, str]]:
@@ -80,6 +110,22 @@ def _key(each: Orphan) -> Key:
     return "resource", each.where, each.contract, each.as_
 
 
+def moved_to(record: Record, orphan: Orphan) -> str | None:
+    """The assignment that has an orphaned directory at another place now. Until that works there, the orphan
+    may be the only copy: a commit can say `moved` too early."""
+    if orphan.kind == "directory":
+        for id_, kept in record.assignments.items():
+            if kept.as_ == orphan.as_ and orphan.requirement in (*kept.places, *kept.was.values()):
+                return id_
+    return None
+
+
+def holds_any(folder: str, locations: Iterable[str]) -> bool:
+    """Whether one of `locations` is `folder` or lies below it, so that it would be deleted with that."""
+    above = f"{folder.rstrip('/')}/"
+    return any(f"{each}/".startswith(above) for each in locations)
+
+
 def _order(each: Orphan) -> Key:
     return each.assignment, each.requirement, *_key(each)
 
@@ -88,11 +134,15 @@ def _order(each: Orphan) -> Key:
 
 
 def check_orphans(mesh: Mesh, before: Record, now: Record, taken: Mapping[str, TakenUp]) -> Iterator[Refusal]:
-    """Refuse to take up data for one that is to begin `fresh`, and purges of what is no orphan."""
+    """Refuse to take up data for one that is to begin `fresh`, to begin empty beside data that the assignment
+    had when it stood last, to move data onto another's, and purges of what is no orphan."""
+    yield from _passed_over(mesh, before, now, taken)
     for id_, each in taken.items():
         assignment = mesh.assignments[each.assignment]
         if assignment.begins_anew(each.requirement) and id_ not in mesh.purges:
             yield _found(mesh, id_, each)
+        elif id_ not in mesh.purges and _is_in_the_way(now.assignments[each.assignment], each):
+            yield _in_the_way(mesh, id_, each, now.assignments[each.assignment].as_)
     for number, id_ in enumerate(mesh.purges):
         if id_ not in now.purging:
             yield _purge(At("purges.yaml", (number,)), id_, taken.get(id_), before.orphans)
@@ -106,10 +156,109 @@ def _found(mesh: Mesh, id_: str, each: TakenUp) -> Refusal:
         f"it is to begin fresh, and orphaned data is there: {id_}, {said(each.orphan)}",
         assignment.at.child("fresh"),
         answers=(
-            Answer("take it up again: remove `fresh`"),
-            Answer(f"purge it first: add `{id_}` to purges.yaml in a commit before this one"),
+            Answer("take it up again: remove `fresh`", edits=(Drop(),)),
+            Answer(
+                f"purge it first: add `{id_}` to purges.yaml in a commit before this one",
+                cost=Cost.LOSES_DATA,
+            ),
         ),
     )
+
+
+def _is_in_the_way(kept: Recorded, each: TakenUp) -> bool:
+    """Whether data is to be copied to where another identity left its own. That would be an orphan no more,
+    and the two would be mixed."""
+    return each.requirement in kept.moving and each.orphan.as_ not in ("", kept.as_)
+
+
+def _in_the_way(mesh: Mesh, id_: str, each: TakenUp, as_: str) -> Refusal:
+    beside = f"{each.orphan.where.rstrip('/')}-{as_}"
+    return Refusal(
+        Code.ORPHAN_FOUND,
+        f"{each.assignment}.{each.requirement}",
+        f"its data is to move to where that of {each.orphan.as_} is kept: {id_}, {said(each.orphan)}",
+        mesh.assignments[each.assignment].at,
+        answers=(
+            Answer("give it another place", f"gitmesh place {each.assignment} {each.requirement} {beside}"),
+            Answer(
+                f"purge that first: add `{id_}` to purges.yaml in a commit before this one",
+                cost=Cost.LOSES_DATA,
+            ),
+        ),
+    )
+
+
+def left_by(orphans: Mapping[str, Orphan], id_: str) -> dict[str, Orphan]:
+    """What an assignment had when it stood last, by its requirement, of the `orphans` by their ids."""
+    ids = sorted(orphans, key=lambda each: (len(each), each))  # o10 came after o9
+    return {orphans[each].requirement: orphans[each] for each in ids if orphans[each].assignment == id_}
+
+
+def says_again(
+    module: Module, left: Mapping[str, Orphan], as_: str, usual: Collection[str] = ()
+) -> dict[str, Json]:
+    """What an assignment of `module`, which is called `as_` by itself and has its directories at the `usual`
+    places, has to say to have what it `left` again."""
+    # What a provider made for a requirement with a word of its own is called by that too.
+    plain = {name for name, each in module.requires.items() if each.as_word is None}
+    called = {each.as_ for name, each in left.items() if name in plain} - {"", as_}
+    pins: dict[str, Json] = {name: each.where for name, each in left.items() if each.kind == "resource"}
+    place: dict[str, Json] = {
+        name: each.where
+        for name, each in left.items()
+        if each.kind == "directory" and each.where not in usual
+    }
+    said: dict[str, Json] = {"as": called.pop() if len(called) == 1 else None, "pins": pins, "place": place}
+    return {key: each for key, each in said.items() if each}
+
+
+def _passed_over(mesh: Mesh, before: Record, now: Record, taken: Mapping[str, TakenUp]) -> Iterator[Refusal]:
+    standing = {each.as_ for each in before.assignments.values()}
+    has = {(each.assignment, each.requirement) for each in taken.values()}
+    known = {id_: each for id_, each in before.orphans.items() if id_ in now.orphans}
+    for id_ in sorted({each.assignment for each in known.values()} & now.assignments.keys()):
+        kept, assignment = now.assignments[id_], mesh.assignments[id_]
+        if id_ in before.assignments or kept.as_ in standing:
+            continue
+        empty = {
+            name: each
+            for name, each in left_by(known, id_).items()
+            if name in (kept.places if each.kind == "directory" else kept.resources)
+            and (id_, name) not in has
+            and not assignment.begins_anew(name)
+        }
+        if empty:
+            had = says_again(mesh.modules[assignment.module], empty, kept.as_)
+            again = " and ".join(f"`{key}: {_flow(each)}`" for key, each in had.items())
+            anew = "".join(f" --fresh {name}" for name in empty)
+            yield Refusal(
+                Code.MOVE_UNSAID,
+                id_,
+                f"it would begin empty, and what it had is there: {', '.join(map(said, empty.values()))}",
+                assignment.at,
+                answers=(
+                    Answer(
+                        f"go on with that: say {again} in {assignment.at.file}",
+                        edits=() if assignment.spread else tuple(_puts(assignment.at, had)),
+                    ),
+                    Answer("begin anew", f"gitmesh assign {assignment.module} {assignment.node}{anew}"),
+                ),
+            )
+
+
+def _puts(at: At, value: Json) -> Iterator[Put]:
+    """Key by key, so that what a map has besides stays."""
+    if isinstance(value, Mapping):
+        for key, each in value.items():
+            yield from _puts(at.child(key), each)
+    else:
+        yield Put(at, value)
+
+
+def _flow(value: Json) -> str:
+    if not isinstance(value, Mapping):
+        return str(value)
+    return "{" + ", ".join(f"{key}: {each}" for key, each in value.items()) + "}"
 
 
 def _purge(at: At, id_: str, taken: TakenUp | None, orphans: Mapping[str, Orphan]) -> Refusal:
@@ -118,7 +267,8 @@ def _purge(at: At, id_: str, taken: TakenUp | None, orphans: Mapping[str, Orphan
     else:
         known = ", ".join(f"`{each}`" for each in sorted(orphans, key=lambda each: (len(each), each)))
         why = f"no orphan has this id; there is {known or 'none'}"
-    return Refusal(Code.PURGE_REFUSED, id_, why, at, answers=(Answer(f"remove `{id_}` from purges.yaml"),))
+    remove = Answer(f"remove `{id_}` from purges.yaml", f"gitmesh purge {id_} --done")
+    return Refusal(Code.PURGE_REFUSED, id_, why, at, answers=(remove,))
 
 
 def said(orphan: Orphan) -> str:

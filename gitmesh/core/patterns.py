@@ -23,6 +23,7 @@ _MOST_WAYS = 4096
 two optional ones, say. Matching is then quadratic at the worst."""
 _QUANTIFIER = re.compile(r"[*+?]|\{(\d{1,4})(?:(,)(\d{1,4})?)?\}")
 _CLASS = re.compile(r"\[\^?\]?(?:\\.|[^\]\\])*\]")
+_MEMBER = re.compile(r"(\\.|.)(?:-(\\.|.))?")
 _ESCAPE = re.compile(r"\\(?:[dDwWsSntr]|[^A-Za-z0-9])")
 _LINE = re.compile("[^\x00-\x1f\x7f\x85\u2028\u2029]+")
 _ALL = frozenset(chr(number) for number in range(128))
@@ -115,7 +116,7 @@ class _Reading:
             raise Bad("has a quantifier with nothing before it")
         text = self._single(character)
         self.position += len(text)
-        one = re.compile(text, re.ASCII | re.DOTALL)
+        one = re.compile(_escaped(text), re.ASCII | re.DOTALL)
         return _Part(frozenset(each for each in _ALL if one.fullmatch(each)), False), False
 
     def _single(self, character: str) -> str:
@@ -169,7 +170,7 @@ def wrong_with(pattern: str) -> str | None:
         return "is empty, or not one line of text"
     reading = _Reading(pattern)
     try:
-        re.compile(pattern, re.ASCII)
+        compiled(pattern)
         reading.alternatives(0)
     except (re.error, OverflowError):
         return "is no regular expression"
@@ -181,7 +182,22 @@ def wrong_with(pattern: str) -> str | None:
 @lru_cache(maxsize=1024)
 def compiled(pattern: str) -> re.Pattern[str]:
     """The pattern, ready to be held against whole values with `fullmatch`."""
-    return re.compile(pattern, re.ASCII)
+    return re.compile(_escaped(pattern), re.ASCII)
+
+
+def _escaped(pattern: str) -> str:
+    """The same pattern, in which Python takes no `[[`, `--`, `&&`, `||` or `~~` of a class for a set
+    operation: it warns of those, and may read them otherwise one day."""
+
+    def member(found: re.Match[str]) -> str:
+        return "-".join(f"\\{end}" if end in "[-&|~" else end for end in found.groups() if end)
+
+    def whole(found: re.Match[str]) -> str:
+        text = found.group()
+        start = 2 if text.startswith("[^") else 1
+        return text[:start] + _MEMBER.sub(member, text[start:-1]) + text[-1]
+
+    return re.sub(rf"\\.|{_CLASS.pattern}", whole, pattern)
 
 
 def both(first: str, second: str) -> str:

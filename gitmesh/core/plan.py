@@ -15,6 +15,7 @@ from gitmesh.core.compare import Fate, changed_keys, decide, marks
 from gitmesh.core.declaration import (
     AnswerHole,
     AssignmentSpec,
+    ConsumerSpec,
     ContainerSpec,
     Declaration,
     DirectorySpec,
@@ -44,11 +45,13 @@ class AssignmentPlan:
 @dataclass(frozen=True, slots=True)
 class Version:
     """Which value of a secret is asked for: its generation, the digest of the file it was handed in, which is
-    compared and never shown, and of a hash what it is of, and by what."""
+    compared and never shown, and of a hash what it is of, and by what. `begun` counts how often one that is
+    never rotated was made anew."""
 
     generation: int = 0
     handed: str | None = field(default=None, repr=False)
     hashed: str | None = None
+    begun: int = 0
 
 
 Versions = Mapping[str, Version]
@@ -168,6 +171,8 @@ def in_order(needs: Mapping[str, Iterable[str]]) -> list[str]:
 
 def renewal(id_: str, before: Version, after: Version) -> Step | None:
     """What a secret of another version does: it rotates, or what was handed over anew is taken."""
+    if after.begun > before.begun:
+        return Step(Verb.ROTATE_SECRET, id_, ("made anew", "what the old value encrypts can't be read"))
     if before.generation != after.generation:
         return Step(Verb.ROTATE_SECRET, id_, (f"generation {before.generation} to {after.generation}",))
     if before.handed != after.handed:
@@ -266,8 +271,11 @@ def _directories(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step
 
 
 def _by_first_name(spec: AssignmentSpec) -> dict[str, tuple[str, DirectorySpec]]:
-    """A renamed directory is the same one."""
-    return {each.was or name: (name, replace(each, was=None)) for name, each in spec.directories.items()}
+    """A renamed directory is the same one, and so is one whose copy of an earlier version is purged."""
+    return {
+        each.was or name: (name, replace(each, was=None, earlier=None))
+        for name, each in spec.directories.items()
+    }
 
 
 def _volumes(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
@@ -339,7 +347,7 @@ def _version(declaration: Declaration, versions: Versions) -> Callable[[Hole], J
         spec, asked = declaration.secrets.get(hole.secret), versions.get(hole.secret, none)
         if isinstance(hole, LoginHole) and (spec is None or spec.logins is None):
             return None
-        return [asked.generation, asked.handed, asked.hashed]
+        return [asked.generation, asked.handed, asked.hashed, asked.begun]
 
     return version
 
@@ -387,19 +395,25 @@ def _consumers(change: _Change, contract: str, old: ProvisionSpec, new: Provisio
     """What a login reached stays when it is retired (D5)."""
     was = {each.to: each for each in old.consumers}
     now = {each.to: each for each in new.consumers}
+    in_use = {each.as_ for each in new.consumers}  # a consumer that moves keeps its identity
     for to in sorted(was.keys() | now.keys()):
         if to not in now:
-            yield Step(Verb.RETIRE_LOGIN, to)
-            if old.adapter is not None:
+            yield Step(Verb.RETIRE_LOGIN if was[to].secret else Verb.STOP_SERVING, to)
+            if old.adapter is not None and was[to].secret and was[to].as_ not in in_use:
                 yield Step(Verb.KEEP_DATA, f"{contract} {was[to].as_}", (f"of {to}",))
         elif to not in was:
-            yield Step(Verb.ENSURE_LOGIN, to, (now[to].as_,))
+            yield Step(_serves(now[to]), to, (now[to].as_,))
         else:
-            keys = tuple(changed_keys(was[to], now[to]))
+            keys = tuple(changed_keys(replace(was[to], moved=now[to].moved), now[to]))
             if now[to].secret in change.renewed:
                 keys += (f"secret {now[to].secret}",)
             if keys:
-                yield Step(Verb.ENSURE_LOGIN, to, keys)
+                yield Step(_serves(now[to]), to, keys)
+
+
+def _serves(consumer: ConsumerSpec) -> Verb:
+    """What comes without a credential, as a route does, has no login."""
+    return Verb.ENSURE_LOGIN if consumer.secret else Verb.SERVE
 
 
 def _images(assignments: Iterable[AssignmentSpec]) -> Iterator[str]:

@@ -9,10 +9,12 @@ from gitmesh.core.answer import generation_of
 from gitmesh.core.causes import Cause, causes
 from gitmesh.core.compose import compose
 from gitmesh.core.declaration import AnswerHole, Declaration, assignment_holes
+from gitmesh.core.marker import marker_of
 from gitmesh.core.model import Mesh
 from gitmesh.core.orphans import said
 from gitmesh.core.plan import AssignmentPlan, Version, hosts, plan, renewal
-from gitmesh.core.record import Record, Recorded
+from gitmesh.core.plan_review import Changed, changed_values, held_back
+from gitmesh.core.record import Origin, Record, Recorded
 from gitmesh.core.resolve import Resolution
 from gitmesh.core.steps import Step, Verb, in_verbs_order
 from gitmesh.core.upgrades import upgrade_steps
@@ -34,7 +36,8 @@ class MeshPlan:
     """Everything that a commit does. `nodes` without a change are not in it; `everywhere` is done on every
     node; `kept` is data that stays, moves, is taken up again or purged; `moved` by their old ids are
     assignments with another; `dropped` are those that the record had and that are gone; `tentative` is what
-    was given out for the first time, and holds if nothing merges before."""
+    was given out for the first time, and holds if nothing merges before; `values` are what changes from what
+    to what; `held` the assignments that a rollout holds back."""
 
     nodes: Mapping[str, tuple[AssignmentPlan, ...]]
     everywhere: tuple[Step, ...] = ()
@@ -44,6 +47,8 @@ class MeshPlan:
     moved: Mapping[str, str] = field(default_factory=dict)
     dropped: tuple[str, ...] = ()
     tentative: tuple[str, ...] = ()
+    values: tuple[Changed, ...] = ()
+    held: tuple[str, ...] = ()
 
     @property
     def changed(self) -> frozenset[str]:
@@ -58,18 +63,21 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
     planned = {
         node: plan(was.get(node), now.get(node), before, after) for node in sorted(was.keys() | now.keys())
     }
-    stays = _same_secrets(old, new)
+    stays = _same_secrets(old, new) | dict.fromkeys(_come_back(old, new), "kept with its data")
     nodes = {node: tuple(_with_moves(each, stays) for each in its) for node, its in planned.items() if its}
     moved = _moved(old.record, new.record)
+    changed = {each.assignment for its in nodes.values() for each in its}
     return MeshPlan(
         nodes,
         hosts(_hosts(was), _hosts(now)),
         tuple(_secrets(old, new, nodes, was, now, stays)),
-        (*_kept(old, new), *upgrade_steps(old.mesh, old.record, new.mesh, new.record, moved)),
+        (*_kept(old, new, now), *upgrade_steps(old.mesh, old.record, new.mesh, new.record, moved)),
         causes(old, new),
         moved,
         tuple(sorted(old.record.assignments.keys() - new.record.assignments.keys() - moved.keys())),
         tuple(_given(old.record, new.record)),
+        tuple(changed_values(old, new, changed)),
+        held_back(old.mesh, new.mesh, changed),
     )
 
 
@@ -80,9 +88,16 @@ def _versions(resolution: Resolution) -> dict[str, Version]:
             generation_of(mesh, each),
             None if each.handed is None else mesh.handed.get(each.handed),
             None if each.of is None else f"{each.form} of {each.of}",
+            _begun(resolution.record, id_),
         )
         for id_, each in resolution.secrets.items()
     }
+
+
+def _begun(record: Record, secret: str) -> int:
+    assignment, _, name = secret.partition(".")
+    kept = record.of(assignment)
+    return kept.begun.get(name, 0) if name in kept.secrets else 0
 
 
 def _same_secrets(old: Resolution, new: Resolution) -> dict[str, str]:
@@ -90,6 +105,16 @@ def _same_secrets(old: Resolution, new: Resolution) -> dict[str, str]:
     gone = {old.record.known_as(id_): id_ for id_ in old.secrets.keys() - new.secrets.keys()}
     come = {id_: new.record.known_as(id_) for id_ in new.secrets.keys() - old.secrets.keys()}
     return {id_: gone[known] for id_, known in come.items() if known in gone}
+
+
+def _come_back(old: Resolution, new: Resolution) -> Iterator[str]:
+    """The secrets that the vault has kept for an application which is assigned again (G8)."""
+    for id_ in new.secrets.keys() - old.secrets.keys():
+        assignment, _, name = id_.partition(".")
+        now = new.record.of(assignment)
+        had = old.record.unassigned.get(now.as_)
+        if had is not None and name in had.secrets and now.begun.get(name) == had.begun.get(name):
+            yield id_
 
 
 def _with_moves(planned: AssignmentPlan, stays: Mapping[str, str]) -> AssignmentPlan:
@@ -203,7 +228,14 @@ def _moved(old: Record, new: Record) -> dict[str, str]:
     }
 
 
-def _kept(old: Resolution, new: Resolution) -> Iterator[Step]:
+def _copied_in(old: Mesh, new: Mesh, id_: str) -> Iterator[Step]:
+    """The databases that an assignment waits for from now on, which are outside the mesh."""
+    before, now = (each.assignments[id_].awaited if id_ in each.assignments else {} for each in (old, new))
+    for name in sorted(now.keys() - before.keys()):
+        yield Step(Verb.MOVE_DATA, f"{id_}.{name}", (f"from {now[name].where}", "waits until it is there"))
+
+
+def _kept(old: Resolution, new: Resolution, declared: Mapping[str, Declaration]) -> Iterator[Step]:
     """Data that becomes nobody's, is somebody's again, is purged, or lies elsewhere than it is to be (G8)."""
     before, now = old.record, new.record
     for id_ in sorted(now.orphans.keys() - before.orphans.keys()):
@@ -220,9 +252,10 @@ def _kept(old: Resolution, new: Resolution) -> Iterator[Step]:
     taken_up = {(taken.assignment, taken.requirement) for taken in new.taken_up.values()}
     for id_, each in sorted(now.assignments.items()):
         was = before.of(names.get(id_, id_))
-        for name, where in _begins_empty(new.mesh, was, each, renamed):
+        for name, why_empty in _begins_empty(new.mesh, was, each, renamed):
             if (id_, name) not in taken_up:
-                yield Step(Verb.BEGIN_EMPTY, f"{id_}.{name}", (f"at {where}",))
+                yield Step(Verb.BEGIN_EMPTY, f"{id_}.{name}", why_empty)
+        yield from _copied_in(old.mesh, new.mesh, id_)
         for name, provider in sorted(each.data_at.items()):
             if was.data_at.get(name) != provider:
                 why = (f"from {provider}", "waits until it is there")
@@ -230,16 +263,31 @@ def _kept(old: Resolution, new: Resolution) -> Iterator[Step]:
         for name, origin in sorted(each.moving.items()):
             if was.moving.get(name) != origin:
                 why = (f"from {origin.location} on {origin.node}", "waits until it is there")
+                if _is_recovered(declared, id_, name, origin):
+                    why = ("from its backup", "gitmesh vault recover brings it")
                 yield Step(Verb.MOVE_DATA, f"{id_}.{name}", why)
         for name, provider in sorted(each.leaving.items()):
             if was.leaving.get(name) != provider:
                 yield Step(Verb.LEAVE_PROVIDER, f"{id_}.{name}", (provider, "what it made stays there"))
 
 
+def _is_recovered(declared: Mapping[str, Declaration], id_: str, name: str, origin: Origin) -> bool:
+    """Whether a directory is the vault's store on another node, where nobody copies it to."""
+    node = id_.partition("@")[2]
+    spec = declared[node].assignments.get(id_) if node in declared else None
+    return (
+        spec is not None
+        and name in spec.directories
+        and origin.node != node
+        and marker_of("", spec, name) is None
+    )
+
+
 def _begins_empty(
     mesh: Mesh, was: Recorded, now: Recorded, renamed: Mapping[str, str]
-) -> Iterator[tuple[str, str]]:
-    """The directories and the content at providers that an assignment did not have before, and where."""
+) -> Iterator[tuple[str, tuple[str, ...]]]:
+    """The directories and the content at providers that an assignment did not have before, and where.
+    `fresh` removes nothing, and no plan can tell whether what it had at the same place is still there."""
     had = {was.was.get(name, name): name for name in (*was.places, *was.resources)}
     where = dict(now.places)
     for name, made in now.resources.items():
@@ -248,8 +296,20 @@ def _begins_empty(
     for name, place in sorted(where.items()):
         old = had.get(now.was.get(name, name), "")
         anew = now.begun.get(name, 0) > was.begun.get(old, 0)
-        provider = was.providers.get(old)
+        provider = was.data_at.get(old, was.providers.get(old))
         elsewhere = name in now.resources and renamed.get(str(provider), provider) != place
-        under_way = name in now.data_at or name in now.moving or now.moved
-        if anew or ((not old or elsewhere) and not under_way):
-            yield name, place
+        under_way = name in now.data_at or name in now.moving or now.has_moved(name)
+        if _had_there(was, now, name, renamed):
+            if anew:
+                yield name, (f"at {place}", "only if nothing is there: what is there stays in use")
+        elif anew or ((not old or elsewhere) and not under_way):
+            yield name, (f"at {place}",)
+
+
+def _had_there(was: Recorded, now: Recorded, name: str, renamed: Mapping[str, str]) -> bool:
+    """Whether the content of a requirement was at the same place before, whatever that was called then."""
+    if name in now.places:
+        return now.places[name] in was.places.values()
+    same = (old for old, made in was.resources.items() if made == now.resources[name])
+    providers = (was.data_at.get(old, was.providers[old]) for old in same)
+    return any(renamed.get(each, each) == now.providers[name] for each in providers)

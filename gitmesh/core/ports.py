@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from gitmesh.core.checking import place_it
 from gitmesh.core.model import Assignment, Json, Mesh, Node, Requirement
 from gitmesh.core.record import Record
 from gitmesh.core.refusal import Answer, At, Code, Refusal, Related
@@ -135,7 +136,7 @@ def _held(each: Wanted, number: int, other: Wanted) -> Refusal:
         f"port {number} of `{each.assignment.node}` is held by {holder} already",
         each.at,
         related=(Related(each.requirement.at, "required here"), Related(other.at, "held here")),
-        answers=(Answer(f"place it at another port: `place: {{{name}: NUMBER}}`"),),
+        answers=(place_it(each.assignment, each.requirement, "place it at another port"),),
     )
 
 

@@ -13,7 +13,7 @@ from gitmesh.core.hostname import canonical
 from gitmesh.core.identity import dns
 from gitmesh.core.model import Ask, FieldName, Json, Kind, Mesh, Requirement, Tree
 from gitmesh.core.reference import Ref, Text, references
-from gitmesh.core.refusal import Answer, Code, Refusal, Related
+from gitmesh.core.refusal import Answer, Code, Cost, Put, Refusal, Related
 
 Value = Json
 """A JSON value, or `Holed` text."""
@@ -110,6 +110,10 @@ class Reader:
         requirement, node = answered.requirement, self.mesh.nodes[answered.consumer.node]
         where = self.mesh.at if requirement.kind is Kind.MESH else node.at
         say = f"machine: {{{name}: …}}" if name in ("arch", "cpus", "memory") else f"{name}:"
+        answer = Answer(f"say `{say}` in {where.file}")
+        if name in ("public", "domain"):
+            types = {"<HOST>": {"type": "string", "format": "hostname"}}
+            answer = Answer(answer.text, edits=(Put(where.child(name), "<HOST>"),), types=types)
         raise Unread(
             Refusal(
                 Code.VALUE_MISSING,
@@ -118,7 +122,7 @@ class Reader:
                 where,
                 f"no `{name}`",
                 related=(Related(requirement.at, "required here"),),
-                answers=(Answer(f"say `{say}` in {where.file}"),),
+                answers=(answer,),
             )
         )
 
@@ -157,12 +161,10 @@ class Reader:
         if key not in consumer.values:
             if ask.has_default:
                 return ask.default
-            raise Unread(value_missing(consumer, requirement, key))
+            raise Unread(value_missing(consumer, requirement, key, ask.schema))
         value = consumer.values[key]
-        wrong = check_value(ask.schema, value)
-        if wrong is not None:
-            at = consumer.at.child("values", key)
-            raise Unread(value_type(consumer, requirement, key, at, wrong))
+        if wrong := value_type(consumer, requirement, consumer.at.child("values", key), ask.schema, value):
+            raise Unread(wrong)
         return canonical(value) if ask.schema.get("format") == "hostname" else value
 
     def _check_leaving(self, answered: Answered, text: Text) -> None:
@@ -192,7 +194,11 @@ class Reader:
                 "are on different nodes",
                 answered.consumer.at,
                 related=(Related(read.at, "`reach: local`"),),
-                answers=(Answer("let the port have `reach: mesh`, or assign both to one node"),),
+                answers=(
+                    Answer(
+                        "let the port have `reach: mesh`, or assign both to one node", cost=Cost.WIDENS_ACCESS
+                    ),
+                ),
             )
         )
 

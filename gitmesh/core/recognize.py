@@ -9,9 +9,6 @@ from gitmesh.core.declaration import qualified
 from gitmesh.core.inspected import Inspected
 from gitmesh.core.model import Container, Mesh, Module
 
-_SERVICE = ("com.docker.compose.service", "io.podman.compose.service")
-"""The labels with which compose says what a container is called in its file."""
-
 
 @dataclass(frozen=True, slots=True)
 class Unrecognized:
@@ -34,7 +31,7 @@ def recognize(mesh: Mesh, running: Iterable[Inspected], said: Mapping[str, str])
     """Find the module of each container that no mesh started; `said` is what a person says, by its name."""
     found = Recognized()
     foreign = sorted((each for each in running if not each.is_of_gitmesh), key=lambda each: each.name)
-    for each in sorted(foreign, key=lambda each: each.name not in said):
+    for each in sorted(foreign, key=lambda each: (each.name not in said, not _is_imported(mesh, each))):
         modules = [mesh.modules[said[each.name]]] if each.name in said else _modules(mesh, each)
         if len(modules) == 1:
             _take(found, modules[0], each, each.name in said)
@@ -53,6 +50,8 @@ def repository(image: str) -> str:
 
 def _modules(mesh: Mesh, there: Inspected) -> list[Module]:
     """Those that run its image; of several those that mount the most where it has something mounted."""
+    if _is_imported(mesh, there):
+        return [mesh.modules[_as_name(there.project)]]
     fits = {
         name: max(_fit(each, there) for each in same)
         for name, module in mesh.modules.items()
@@ -61,13 +60,30 @@ def _modules(mesh: Mesh, there: Inspected) -> list[Module]:
     return [mesh.modules[name] for name, fit in sorted(fits.items()) if fit == max(fits.values())]
 
 
+def is_same(there: Inspected, module: str, container: str, image: str) -> bool:
+    """Whether it is the service of a compose project that the module's container was made of."""
+    called = (_as_name(there.project), _as_name(there.part))
+    return called == (module, container) and repository(there.image) == repository(image)
+
+
+def _is_imported(mesh: Mesh, there: Inspected) -> bool:
+    module = mesh.modules.get(_as_name(there.project))
+    return module is not None and any(
+        is_same(there, module.name, name, each.image) for name, each in module.containers.items()
+    )
+
+
+def _as_name(text: str) -> str:
+    return text.lower().replace("_", "-")
+
+
 def _same_image(module: Module, there: Inspected) -> list[Container]:
     wanted = repository(there.image)
     return [each for each in module.containers.values() if repository(each.image) == wanted]
 
 
 def _fit(container: Container, there: Inspected) -> tuple[int, bool]:
-    named = container.name in [there.labels.get(label) for label in _SERVICE]
+    named = container.name == _as_name(there.part)
     return len(container.mounts.keys() & there.mounts.keys()), named
 
 

@@ -8,7 +8,17 @@ from dataclasses import dataclass, field
 from gitmesh.core.codec import Malformed, decode, encode
 from gitmesh.core.model import Json
 
-_MAY_HAVE = ("orphans", "purging", "next-orphan", "holders", "dropped", "gitmesh", "formats")
+_MAY_HAVE = (
+    "orphans",
+    "purging",
+    "next-orphan",
+    "holders",
+    "dropped",
+    "gitmesh",
+    "formats",
+    "unassigned",
+    "renamed",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,13 +51,16 @@ class Recorded:
     providers, the providers it is `leaving`, where its directories are, what its providers made for it and
     where the data of a directory is `moving` from (B14, B17, G1, D9, G8).
 
-    `moved` tells that it said `moved: {data: true}`, which counts for one move. `was` has, by a renamed
-    requirement, its first name: its secrets and data are known by that and by the identity for ever.
+    `moved` tells whose data it said to be there, all of it or these, which counts for one move. `was` has, by
+    a renamed requirement, its first name: its secrets and data are known by that and the identity for ever.
     `fresh` are the requirements said to begin anew, and `begun` counts, by requirement, how often they were:
     the word counts once, so that data which is lost later is missed. `data_at` has, by requirement, the
     provider where its data still is, while it has another. `versions` has, by container, which version of its
     data the image reads, and `earlier` the one that the data has where it still lies (`core.upgrades`).
     `secrets` are, by requirement, its own that last as long as its data, since it takes no other value.
+    `had` are the requirements that had their resource before its provider got another machine or name, each
+    with what `begun` was then: wherever that provider is now, it is to have them. So is its node of
+    the directories that it had on another machine.
     """
 
     as_: str
@@ -57,7 +70,7 @@ class Recorded:
     places: Mapping[str, str] = field(default_factory=dict)
     resources: Mapping[str, Resource] = field(default_factory=dict)
     moving: Mapping[str, Origin] = field(default_factory=dict)
-    moved: bool = False
+    moved: bool | tuple[str, ...] = False
     was: Mapping[str, str] = field(default_factory=dict)
     fresh: tuple[str, ...] = ()
     begun: Mapping[str, int] = field(default_factory=dict)
@@ -65,13 +78,18 @@ class Recorded:
     earlier: Mapping[str, str] = field(default_factory=dict)
     data_at: Mapping[str, str] = field(default_factory=dict)
     secrets: Mapping[str, FixedSecret] = field(default_factory=dict)
+    had: Mapping[str, int] = field(default_factory=dict)
+
+    def has_moved(self, requirement: str) -> bool:
+        """Whether it said that a requirement's data is there."""
+        return self.moved if isinstance(self.moved, bool) else requirement in self.moved
 
 
 @dataclass(frozen=True, slots=True)
 class Orphan:
     """Data that no assignment has any more: a `directory`, `where` it lies on `node`, or a `resource`, which
     the provider `where` made under the name `as_`. `assignment` and `requirement` had it last, by whose
-    containers it has one of `versions`."""
+    containers it has one of `versions`. `gone`: its node said so (`core.leaving`); no document has that."""
 
     kind: str
     assignment: str
@@ -81,6 +99,7 @@ class Orphan:
     contract: str = ""
     as_: str = ""
     versions: Mapping[str, str] = field(default_factory=dict)
+    gone: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +109,8 @@ class Record:
     `orphans` by id, and those that purges.yaml names in `purging`; an id is given once, since `next_orphan`
     only grows. `holders` by seat. `dropped` are the nodes whose allowance to drop was used (G3). `gitmesh` is
     the release that mesh.yaml named and `formats` the one whose formats the deploy is in, from the first that
-    grew on (`core.release`).
+    grew on (`core.release`). `unassigned` has, by identity, what an application whose data is orphaned needs
+    to come back (`core.unassigned`), and `renamed` the keys of renamed nodes (`core.renamed_nodes`).
     """
 
     assignments: Mapping[str, Recorded] = field(default_factory=dict)
@@ -101,6 +121,8 @@ class Record:
     dropped: tuple[str, ...] = ()
     gitmesh: str | None = None
     formats: str | None = None
+    unassigned: Mapping[str, Recorded] = field(default_factory=dict)
+    renamed: Mapping[str, str] = field(default_factory=dict)
 
     def of(self, assignment: str) -> Recorded:
         """What is kept for `assignment`; nothing for a new one."""

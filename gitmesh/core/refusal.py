@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 
@@ -42,11 +43,13 @@ class Code(StrEnum):
     AS_NEEDED = "as-needed"
     RENAME_REFUSED = "rename-refused"
     FIELD_UNREAD = "field-unread"
+    # What can't run: refused by a check where the module is assigned.
+    IMAGE_DIFFERS = "image-differs"
+    COMMAND_IGNORED = "command-ignored"
+    SCRIPT_CRLF = "script-crlf"
     # What a catalogue is refused for: by `gitmesh catalogue lint`, and as a vendored one.
     NAME_WRITTEN_OUT = "name-written-out"
     PATH_WRITTEN_OUT = "path-written-out"
-    IMAGE_DIFFERS = "image-differs"
-    RATCHET_GROWN = "ratchet-grown"
     DEFINED_TWICE = "defined-twice"
     CATALOGUE_CHANGED = "catalogue-changed"
     CATALOGUE_UNPINNED = "catalogue-unpinned"
@@ -100,6 +103,11 @@ class Code(StrEnum):
     SOPS_RULES = "sops-rules"
 
 
+CANNOT_RUN = frozenset((Code.IMAGE_DIFFERS, Code.COMMAND_IGNORED, Code.SCRIPT_CRLF))
+"""These leave a resolution whole, and each release knows more of them: a commit of the past is not held
+against them, for it may have been deployed."""
+
+
 @dataclass(frozen=True, slots=True)
 class Span:
     """A stretch of a file; lines and columns count from 1, columns in characters, the end excluded."""
@@ -148,11 +156,62 @@ class Related:
 
 
 @dataclass(frozen=True, slots=True)
+class Respell:
+    """Write `new` for the name or the reference `old`, at the place that is refused."""
+
+    old: str
+    new: str
+
+
+@dataclass(frozen=True, slots=True)
+class Quote:
+    """Put the scalar that is refused in quotes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Drop:
+    """Take out the key or the item that is refused."""
+
+
+@dataclass(frozen=True, slots=True)
+class Put:
+    """Let a JSON value stand at a place."""
+
+    at: At
+    value: object
+
+
+Edit = Respell | Quote | Drop | Put
+
+
+class Cost(StrEnum):
+    """What is given up by following an answer; docs/commands.md says what each means."""
+
+    LOSES_DATA = "loses-data"
+    NEEDS_DATA_MOVED = "needs-data-moved"
+    STOPS_SERVICE = "stops-service"
+    WIDENS_ACCESS = "widens-access"
+    DISCARDS_TEXT = "discards-text"
+
+
+@dataclass(frozen=True, slots=True)
 class Answer:
-    """One way out: what to do, and where there is one, the command that does it."""
+    """One way out: what to do, and where there is one, the command or the edits that do it.
+
+    `types` are the JSON Schemas of its placeholders. They and the `cost` are said only where
+    `report.answers` can't tell them from the command.
+    """
 
     text: str
     command: str | None = None
+    edits: tuple[Edit, ...] = field(default=(), compare=False)
+    types: Mapping[str, Mapping[str, object]] = field(default_factory=dict, compare=False)
+    cost: Cost | None = None
+
+
+def as_answers(said: Iterable[str | Answer]) -> tuple[Answer, ...]:
+    """Answers, of which some are words alone."""
+    return tuple(Answer(each) if isinstance(each, str) else each for each in said)
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,7 +222,7 @@ class Refusal:
     `message` says what is wrong, `label` what stands at `at`; `answers` say what would be right.
     No text of a refusal quotes a file's content beyond names (SECURITY §2b). `root` names the mistake
     where several refusals may come of it (a requirement that is gone and was read in five places): those
-    that share one are shown as one.
+    that share one are shown as one. `missing` are globs of the files whose removal would cause it.
     """
 
     code: Code
@@ -174,6 +233,27 @@ class Refusal:
     related: tuple[Related, ...] = ()
     answers: tuple[Answer, ...] = ()
     root: str = ""
+    missing: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Flaw:
+    """What looks wrong in a definition. Only one that is `sure` not to work keeps a commit from deploying."""
+
+    refusal: Refusal
+    sure: bool
+
+
+def relocated(refusal: Refusal, places: Mapping[At, At]) -> Refusal:
+    """A refusal of one of `places`, or of something within it, at the place where that really stands."""
+    at = refusal.at
+    for depth in range(len(at.keys), 0, -1):
+        if (real := places.get(At(at.file, at.keys[:depth]))) is not None:
+            answers = (replace(each, text=each.text.replace(at.file, real.file)) for each in refusal.answers)
+            there = replace(at, file=real.file, keys=(*real.keys, *at.keys[depth:]))
+            subject = real.file if refusal.subject == at.file else refusal.subject
+            return replace(refusal, subject=subject, at=there, answers=tuple(answers))
+    return refusal
 
 
 _MOST_PLACES = 8

@@ -50,13 +50,22 @@ def formats_of(named: str | None, record: Record) -> str:
     return known[-1] if known else FIRST
 
 
-def release_needed(subject: str, message: str, at: At, since: str) -> Refusal:
-    """The refusal of what a deploy can't say before it is in the formats of the release `since`."""
-    deploy = f"deploy `gitmesh: '{since}'` in mesh.yaml alone, then this (docs/formats.md, How formats grow)"
+def raise_first(named: str | None, then: str, since: str = V0_2) -> Answer:
+    """The answer that has mesh.yaml, which names `named`, name the release `since`. What needs that
+    comes `then`, in a commit of its own."""
+    alone = f"deploy `gitmesh: '{since}'` in mesh.yaml alone, then {then} (docs/formats.md, How formats grow)"
+    if reads(named or FIRST, since):
+        return Answer(alone)
+    edit = f"\\$a gitmesh: '{since}'" if named is None else f"s/^gitmesh: *[^ ]*/gitmesh: '{since}'/"
+    return Answer(alone, f'sed -i "{edit}" mesh.yaml')
+
+
+def release_needed(subject: str, message: str, at: At, named: str | None) -> Refusal:
+    """The refusal of what no deploy can say before it is in the formats of 0.2.0. mesh.yaml names `named`."""
     return Refusal(
         Code.RELEASE_NEEDED,
         subject,
-        f"{message}: that needs the formats of gitmesh {since}, and the mesh is in older ones",
+        f"{message}: that needs the formats of gitmesh {V0_2}, and the mesh is in older ones",
         at,
-        answers=(Answer(deploy),),
+        answers=(raise_first(named, "this"),),
     )

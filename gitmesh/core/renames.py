@@ -12,8 +12,9 @@ from typing import Any
 
 from gitmesh.core.model import Assignment, Mesh, Requirement
 from gitmesh.core.record import Record, Recorded
-from gitmesh.core.refusal import Answer, Code, Refusal, Related
-from gitmesh.core.release import V0_2, reads, release_needed
+from gitmesh.core.refusal import Answer, Code, Put, Refusal, Related
+from gitmesh.core.release import V0_2, raise_first, reads, release_needed
+from gitmesh.core.settled import lasts
 
 
 def under_new_names(mesh: Mesh, record: Record) -> Record:
@@ -23,10 +24,15 @@ def under_new_names(mesh: Mesh, record: Record) -> Record:
         assignment = mesh.assignments.get(id_)
         module = None if assignment is None else mesh.modules.get(assignment.module)
         if module is not None:
-            names = {before: name for name, before in _before(module.requires, kept).items()}
+            names = new_names(module.requires, kept)
             if names:
-                changed[id_] = _renamed(kept, names, first_names(module.requires, kept))
+                changed[id_] = renamed(kept, names, first_names(module.requires, kept))
     return replace(record, assignments={**record.assignments, **changed}) if changed else record
+
+
+def new_names(requires: Mapping[str, Requirement], kept: Recorded) -> dict[str, str]:
+    """By the name that a requirement had when `kept` was recorded, the other one that it has now."""
+    return {before: name for name, before in _before(requires, kept).items()}
 
 
 def first_names(requires: Mapping[str, Requirement], kept: Recorded) -> dict[str, str]:
@@ -59,7 +65,9 @@ def _known(kept: Recorded) -> set[str]:
     return {*kept.ports, *kept.providers, *kept.places, *kept.moving, *kept.was, *kept.secrets}
 
 
-def _renamed(kept: Recorded, names: Mapping[str, str], firsts: Mapping[str, str]) -> Recorded:
+def renamed(kept: Recorded, names: Mapping[str, str], firsts: Mapping[str, str]) -> Recorded:
+    """What is kept under the new `names` of requirements, whose first ones are `firsts`."""
+
     def named(said: Mapping[str, Any]) -> dict[str, Any]:
         return {names.get(name, name): each for name, each in said.items()}
 
@@ -72,10 +80,14 @@ def _renamed(kept: Recorded, names: Mapping[str, str], firsts: Mapping[str, str]
         resources=named(kept.resources),
         moving=named(kept.moving),
         was=firsts,
+        moved=kept.moved
+        if isinstance(kept.moved, bool)
+        else tuple(names.get(name, name) for name in kept.moved),
         fresh=tuple(names.get(name, name) for name in kept.fresh),
         begun=named(kept.begun),
         data_at=named(kept.data_at),
         secrets=named(kept.secrets),
+        had=named(kept.had),
     )
 
 
@@ -118,7 +130,7 @@ def check_renames(
             at = requires[name].at
             if not reads(formats, V0_2):
                 said = f"`{name}` goes on with what `{first}` had"
-                yield release_needed(f"{assignment.module}.{name}", said, at.child("was"), V0_2)
+                yield release_needed(f"{assignment.module}.{name}", said, at.child("was"), mesh.gitmesh)
             elif first in requires and first not in names:
                 yield _taken(assignment.module, requires[first], requires[name])
 
@@ -186,10 +198,22 @@ def rename_unsaid(mesh: Mesh, group: Sequence[Lost], counts: bool) -> Refusal:
     requirement = mesh.modules[first.module].requires[name]
     had = ", ".join(f"`{old}` ({what})" for old, what in group[0].gone.items())
     more = f"; so it is for {len(group) - 1} more of `{first.module}`" if group[1:] else ""
-    was = next(iter(group[0].gone))
-    since = "" if counts else f", once mesh.yaml names gitmesh {V0_2} (gitmesh explain release-needed)"
-    same = Answer(f"it is the same one: say `was: {was}` for it in {requirement.at.file}{since}")
-    here = Answer("or say so here", f"gitmesh place {first.id} {name} {group[0].gone[was]}")
+    was, file = next(iter(group[0].gone)), requirement.at.file
+    if counts:
+        same = [
+            Answer(
+                f"it is the same one: say `was: {was}` for it in {file}",
+                edits=(Put(requirement.at.child("was"), was),),
+            )
+        ]
+    else:
+        same = [
+            Answer(f"it is the same one: go on calling it `{was}` in {file}"),
+            raise_first(mesh.gitmesh, f"say `was: {was}` for it"),
+        ]
+    if group[0].place is not None:
+        same.append(Answer("or say so here", f"gitmesh place {first.id} {name} {group[0].gone[was]}"))
+    since = "" if counts or not lasts(requirement) else ", once that is deployed"
     return Refusal(
         Code.MOVE_UNSAID,
         f"{first.id}.{name}",
@@ -197,8 +221,7 @@ def rename_unsaid(mesh: Mesh, group: Sequence[Lost], counts: bool) -> Refusal:
         first.at,
         related=(Related(requirement.at, "required here"),),
         answers=(
-            same,
-            *((here,) if group[0].place is not None else ()),
-            Answer("it is another one", f"gitmesh assign {first.module} {first.node} --fresh {name}"),
+            *same,
+            Answer(f"it is another one{since}", f"gitmesh assign {first.module} {first.node} --fresh {name}"),
         ),
     )

@@ -5,7 +5,7 @@ Pure: the same inputs give the same resolution on any machine (B22).
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from graphlib import CycleError, TopologicalSorter
 from operator import itemgetter
@@ -32,22 +32,25 @@ from gitmesh.core.follow import follow, successors, under_new_nodes
 from gitmesh.core.grants import check_addresses, check_grants
 from gitmesh.core.identity import identity_of, logins
 from gitmesh.core.model import Assignment, Contract, Kind, Mesh, Requirement
-from gitmesh.core.moves import check_moves
-from gitmesh.core.orphans import TakenUp, check_orphans, orphaned
+from gitmesh.core.moves import check_moves, check_returns
+from gitmesh.core.newer_keys import check_newer_keys
+from gitmesh.core.orphans import TakenUp, check_orphans, left_on_the_way, orphaned
 from gitmesh.core.ports import Wanted, give
 from gitmesh.core.read import Reader
 from gitmesh.core.readable import check_readable
-from gitmesh.core.record import FixedSecret, Record, Recorded, Resource
-from gitmesh.core.refusal import Answer, Code, Refusal, Related, ordered
+from gitmesh.core.record import FixedSecret, Orphan, Record, Recorded, Resource
+from gitmesh.core.refusal import Answer, Code, Refusal, Related, ordered, relocated
 from gitmesh.core.registries import credentials
 from gitmesh.core.release import FIRST, V0_2, formats_of, later, reads
+from gitmesh.core.renamed_nodes import check_renamed_nodes, renamed_nodes
 from gitmesh.core.renames import as_recorded, check_renames, first_names, under_new_names
 from gitmesh.core.seats import check_guarded, hold, kept_holders
 from gitmesh.core.settled import Settling, lasts
 from gitmesh.core.spread import once_for_a_spread
 from gitmesh.core.standing import check_unassigned, provider_changed, stands_on_gone
+from gitmesh.core.unassigned import follow_renames, with_returning, with_unassigned
 from gitmesh.core.unique import check_names, check_places
-from gitmesh.core.unsaid import as_if_said, moves_unsaid, unsaid_moves
+from gitmesh.core.unsaid import as_if_said, moves_unsaid, unsaid_machines, unsaid_moves
 from gitmesh.core.upgrades import with_versions
 
 
@@ -76,11 +79,15 @@ class Resolution:
         return Reader(self.mesh, self.answers)
 
 
-def resolve(mesh: Mesh, record: Record) -> Resolution:
-    """The resolution of `mesh`, given what must not move."""
+def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resolution:
+    """The resolution of `mesh`, given what must not move. The mesh as it was `earlier` only tells which
+    of two with one name is refused."""
+    before = record
+    mesh, refusals = check_renamed_nodes(mesh, record)
     kept, names = _followed(mesh, record)
-    unsaid = unsaid_moves(mesh, kept, (each for each in mesh.assignments.values() if whole(mesh, each)))
-    refusals = list(moves_unsaid(mesh, unsaid))
+    unsaid = unsaid_machines(mesh, under_new_nodes(mesh, record), names)
+    unsaid += unsaid_moves(mesh, kept, (each for each in mesh.assignments.values() if whole(mesh, each)))
+    refusals += moves_unsaid(mesh, unsaid)
     if unsaid:
         mesh = as_if_said(mesh, kept, unsaid)
         kept, names = _followed(mesh, record)
@@ -90,8 +97,9 @@ def resolve(mesh: Mesh, record: Record) -> Resolution:
     record = kept
     formats = formats_of(mesh.gitmesh, record)
     assignments = [each for _, each in sorted(mesh.assignments.items()) if whole(mesh, each)]
+    known = with_returning(record, assignments)
     firsts = {
-        each.id: first_names(mesh.modules[each.module].requires, record.of(each.id)) for each in assignments
+        each.id: first_names(mesh.modules[each.module].requires, known.of(each.id)) for each in assignments
     }
     refusals += check_renames(mesh, ((each, firsts[each.id]) for each in assignments), formats)
     needed = [
@@ -117,24 +125,27 @@ def resolve(mesh: Mesh, record: Record) -> Resolution:
     refusals += check_facts(mesh, reader, assignments, answers)
     refusals += check_environments(mesh, assignments, answers)
     secrets = _secrets(mesh, answers)
-    refusals += check_names(mesh, reader, answers)
+    refusals += check_names(reader, answers, record, earlier)
     refusals += check_places(mesh, answers)
+    refusals += check_newer_keys(mesh, assignments, formats)
     refusals += check_grants(mesh, assignments, answers)
     refusals += check_addresses(mesh, answers)
     refusals += _check_handed(mesh, secrets)
     refusals += check_acts(mesh, answers, secrets)
-    refusals += _check_identities(needed)
+    refusals += _check_identities(record, needed)
     in_use = [*check_unassigned(mesh, record, needed)]
     refusals += in_use
     refusals += _check_cycles(mesh, answers)
     secrets |= credentials(mesh, assignments)
     now = _record(mesh, assignments, answers, ports, firsts, secrets)
-    refusals += check_fixed_secrets(mesh, now, record, secrets, formats)
+    refusals += check_fixed_secrets(mesh, now, known, secrets, formats)
     counts = reads(formats, V0_2)
-    refusals += check_moves(mesh, record, now, counts)
+    refusals += check_moves(mesh, known, now, counts)
     refusals += check_drops(mesh, record, {each.subject for each in in_use})
-    settling = Settling(mesh, counts, frozenset(names.values()))
-    next_record, taken_up, refused = _settle(settling, record, holders, now)
+    elsewhere = record.assignments.keys() - before.assignments.keys()
+    settling = Settling(mesh, counts, frozenset(names.values()), elsewhere)
+    left = left_on_the_way(under_new_nodes(mesh, before), names)
+    next_record, taken_up, refused = _settle(settling, record, holders, now, left)
     refusals += refused
     return Resolution(
         mesh,
@@ -142,7 +153,7 @@ def resolve(mesh: Mesh, record: Record) -> Resolution:
         secrets,
         holders,
         next_record,
-        once_for_a_spread(mesh, ordered(refusals)),
+        once_for_a_spread(mesh, ordered([relocated(each, mesh.dropped_in) for each in refusals])),
         ports,
         taken_up,
         formats,
@@ -153,7 +164,7 @@ def _followed(mesh: Mesh, record: Record) -> tuple[Record, dict[str, str]]:
     """The record under the names of today, and by their old ones the assignments that had others."""
     record = under_new_nodes(mesh, record)
     names = successors(mesh, record)
-    return under_new_names(mesh, follow(record, names)), names
+    return follow_renames(mesh, under_new_names(mesh, follow(record, names))), names
 
 
 def used(mesh: Mesh, assignment: Assignment) -> tuple[Requirement, ...]:
@@ -255,11 +266,14 @@ def _secrets(mesh: Mesh, answers: Mapping[tuple[str, str], Answered]) -> dict[st
     return secrets | {each.id: each for each in hashes}
 
 
-def _check_identities(needed: list[tuple[Assignment, tuple[Requirement, ...]]]) -> list[Refusal]:
-    """Identities and the logins made of them are unique in the mesh (B14)."""
+def _check_identities(
+    record: Record, needed: list[tuple[Assignment, tuple[Requirement, ...]]]
+) -> list[Refusal]:
+    """Identities and the logins made of them are unique in the mesh (B14). Whoever was deployed with one has
+    it, and not a copy of its file."""
     refusals = []
     held: dict[str, tuple[Assignment, str]] = {}
-    for each, requirements in needed:
+    for each, requirements in sorted(needed, key=lambda one: one[0].id not in record.assignments):
         names = {requirement_identity(each, requirement) for requirement in requirements}
         for identity in (own := identity_of(each, None), *sorted(names - {own})):
             taken = [held[name] for name in (identity, *logins(identity)) if name in held]
@@ -276,7 +290,10 @@ def _identity_held(each: Assignment, identity: str, other: Assignment) -> Refusa
         f"its identity `{identity}`, or a login of it, is {other.id}'s already",
         each.at,
         related=(Related(other.at, "held here"),),
-        answers=(Answer(f"give one of the two another: `as: NAME` in {each.at.file}"),),
+        answers=(
+            Answer(f"both are meant: give this one another, `as: NAME` in {each.at.file}"),
+            Answer("only one is, which was copied or moved", f"gitmesh unassign {each.module} {each.node}"),
+        ),
     )
 
 
@@ -396,7 +413,11 @@ def _record(
 
 
 def _settle(
-    settling: Settling, before: Record, holders: Mapping[str, str], now: Mapping[str, Recorded]
+    settling: Settling,
+    before: Record,
+    holders: Mapping[str, str],
+    now: Mapping[str, Recorded],
+    left: Iterable[Orphan],
 ) -> tuple[Record, dict[str, TakenUp], list[Refusal]]:
     """The next record, what was taken up, and what is refused for the sake of what `before` holds."""
     mesh = settling.mesh
@@ -407,8 +428,9 @@ def _settle(
         dropped=used_allowances(mesh, before),
         gitmesh=later(mesh.gitmesh),
         formats=later(formats_of(mesh.gitmesh, before)),
+        renamed=renamed_nodes(mesh) if settling.counts else {},
     )
-    record, taken = orphaned(mesh, before, standing)
-    refused = [*check_orphans(mesh, before, record, taken)]
+    record, taken = orphaned(mesh, before, standing, left)
+    refused = [*check_orphans(mesh, before, record, taken), *check_returns(mesh, before, record, taken)]
     record, unsaid = with_versions(mesh, before, record, taken, formats_of(mesh.gitmesh, before))
-    return record, taken, refused + unsaid
+    return with_unassigned(before, record), taken, refused + unsaid

@@ -4,6 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from gitmesh.core.model import Mesh
+
+
+def first_nodes(mesh: Mesh, label: str) -> tuple[str, ...]:
+    """The nodes that come first: one that is gone would hold up the others for ever."""
+    return tuple(
+        name
+        for name, node in sorted(mesh.nodes.items())
+        if label in node.labels and node.keys is not None and node.state != "revoked"
+    )
+
 
 def next_rollout(
     standing: Mapping[str, int],

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from gitmesh.core.checking import may_say, nearest
+from gitmesh.core.checking import nearest, suggest
 from gitmesh.core.model import Assignment, Mesh
-from gitmesh.core.refusal import Answer, Code, Refusal, Related
+from gitmesh.core.refusal import Answer, Code, Cost, Drop, Refusal, Related
 
 
 def hold(mesh: Mesh) -> tuple[dict[str, str], list[Refusal]]:
@@ -37,7 +37,7 @@ def _refuse(
             assignment.id,
             f"`{seat}` is no seat of this mesh",
             at,
-            answers=(Answer(may_say(seat, sorted(mesh.seats), "seat")),),
+            answers=(suggest(seat, sorted(mesh.seats), "seat"),),
             root=f"seat {nearest(seat, mesh.seats) or seat}",
         )
     module = mesh.modules.get(assignment.module)
@@ -48,7 +48,11 @@ def _refuse(
             f"module `{module.name}` does not declare the seat `{seat}`",
             at,
             related=(Related(module.at, "its `seats` are declared here"),),
-            answers=(Answer(f"remove it from `holds`, or let `{module.name}` declare it in `seats`"),),
+            answers=(
+                Answer(
+                    f"remove it from `holds`, or let `{module.name}` declare it in `seats`", edits=(Drop(),)
+                ),
+            ),
         )
     if seat in holders:
         first = mesh.assignments[holders[seat]]
@@ -70,35 +74,57 @@ GUARDED = ("mesh-vault", "mesh-git", "mesh-controller", "mesh-broker")
 def check_guarded(mesh: Mesh, held: Mapping[str, str], holders: Mapping[str, str]) -> Iterator[Refusal]:
     """Refuse that a seat everything stands on moves from who `held` it, unless that node is revoked.
 
-    Raising one for the first time is no move. The vault is where the root says, whoever held its seat.
+    Raising one for the first time is no move. The vault is where the root says, whoever held its seat; a root
+    that names another has to reach main to be signed there, and `awaits_root` holds back what came with it.
     """
     for seat in GUARDED:
         before, now = held.get(seat), holders.get(seat)
         if seat == "mesh-vault" and mesh.vault is not None:
-            if now is not None and mesh.assignments[now].node != mesh.vault:
-                yield _elsewhere(mesh.assignments[now], mesh.vault)
+            if now is not None and mesh.assignments[now].node not in (mesh.vault, mesh.next_vault):
+                yield _elsewhere(mesh, mesh.assignments[now], mesh.vault)
             continue
         if before is None or now is None or before == now or _is_revoked(mesh, before):
             continue
-        module, _, node = before.partition("@")
-        holder = mesh.assignments[now]
+        node, holder = before.partition("@")[2], mesh.assignments[now]
         yield Refusal(
             Code.SEAT_BREAK_GLASS,
             now,
             f"`{seat}` is held by {before}, and an assignment alone does not move it",
             holder.at.child("holds", holder.holds.index(seat)),
             answers=(
-                Answer(f"leave it with {before}", f"gitmesh assign {module} {node} --hold {seat}"),
+                _leave(mesh, holder, seat, before),
                 Answer(
                     f"if `{node}` is lost, break the glass: say `state: revoked` in nodes/{node}.yaml, keep "
                     "that file, and raise the seat here",
                     "gitmesh explain seat-break-glass",
+                    cost=Cost.STOPS_SERVICE,
                 ),
             ),
         )
 
 
-def _elsewhere(holder: Assignment, vault: str) -> Refusal:
+def awaits_root(mesh: Mesh) -> str:
+    """Why main can't be approved yet although it resolves, empty where it can: only a root that waits to be
+    signed names the vault where its seat is."""
+    for each in mesh.assignments.values():
+        if "mesh-vault" in each.holds and mesh.vault is not None and each.node != mesh.vault:
+            return f"the root that names the vault on {each.node} waits to be signed"
+    return ""
+
+
+def _leave(mesh: Mesh, holder: Assignment, seat: str, before: str) -> Answer:
+    """What lets the seat stay with who had it `before`."""
+    module, _, node = before.partition("@")
+    if before not in mesh.assignments and module == holder.module:
+        return Answer(f"leave it on {node}", f"gitmesh move {holder.id} {node}")
+    holds = before in mesh.assignments and seat in mesh.assignments[before].holds
+    return Answer(
+        f"leave it with {before}: take `{seat}` out of `holds` in {holder.at.file}",
+        None if holds else f"gitmesh assign {module} {node} --hold {seat}",
+    )
+
+
+def _elsewhere(mesh: Mesh, holder: Assignment, vault: str) -> Refusal:
     """The seat of the vault is on another node than the one whose keys the root names."""
     return Refusal(
         Code.SEAT_BREAK_GLASS,
@@ -106,10 +132,11 @@ def _elsewhere(holder: Assignment, vault: str) -> Refusal:
         f"`mesh-vault` is held on {holder.node}, and the vault that the newest root names is on {vault}",
         holder.at.child("holds", holder.holds.index("mesh-vault")),
         answers=(
-            Answer(f"leave it on {vault}", f"gitmesh assign {holder.module} {vault} --hold mesh-vault"),
+            _leave(mesh, holder, "mesh-vault", f"{holder.module}@{vault}"),
             Answer(
                 f"if it is to be on {holder.node}, name that vault in a new root, in the same commit",
                 "gitmesh explain seat-break-glass",
+                cost=Cost.STOPS_SERVICE,
             ),
         ),
     )

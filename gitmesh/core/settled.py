@@ -25,7 +25,9 @@ def with_content(module: Module, contracts: Mapping[str, Contract]) -> tuple[str
         if (each.kind is Kind.HOST and each.contract == "directory")
         or lasts(each)
         or (
-            each.kind is Kind.MODULE and each.contract in contracts and contracts[each.contract].keeps_content
+            each.kind is Kind.MODULE
+            and each.contract in contracts
+            and contracts[each.contract].may_begin_anew
         )
     )
 
@@ -33,25 +35,44 @@ def with_content(module: Module, contracts: Mapping[str, Contract]) -> tuple[str
 @dataclass(frozen=True, slots=True)
 class Settling:
     """What a commit says, against what was kept. `counts`: the formats say where the data of a resource is,
-    and how often any began anew. `followed` are the assignments that had another name."""
+    and how often any began anew. `followed` are the assignments that had another name, and `elsewhere` those
+    and all others that had another id, since their machine is called otherwise."""
 
     mesh: Mesh
     counts: bool
     followed: Collection[str]
+    elsewhere: Collection[str] = ()
 
     def settled(self, id_: str, kept: Recorded, now: Recorded) -> Recorded:
         """What is recorded `now` of an assignment, with the providers that are being left, the data that is
         under way and what began anew."""
         assignment = self.mesh.assignments[id_]
-        arrived = assignment.moved and not goes_again(self.mesh, kept, now)
+        again = goes_again(self.mesh, kept, now)
+        moving = _moving(assignment, kept, now, id_ in self.followed)
+        data_at = left_at(self.mesh, kept, now) if self.counts else {}
+        arrived = {name for name in (*moving, *data_at) if assignment.has_moved(name) and name not in again}
         found = replace(
             now,
-            leaving=_leaving(kept, now),
-            moving={} if arrived else _moving(assignment, kept, now, id_ in self.followed),
-            data_at={} if arrived or not self.counts else left_at(self.mesh, kept, now),
-            moved=assignment.moved,
+            leaving=_leaving(self.mesh, kept, now),
+            moving={name: each for name, each in moving.items() if name not in arrived},
+            data_at={name: each for name, each in data_at.items() if name not in arrived},
+            moved=assignment.moved if self.counts else bool(assignment.moved),
+            had=self._had(kept, now) | _came(assignment, kept, now) if self.counts else {},
         )
         return self._counted(assignment, kept, found) if self.counts else replace(found, secrets={})
+
+    def _had(self, kept: Recorded, now: Recorded) -> dict[str, int]:
+        """What its providers have for it since before they got another machine or name: the one that is there
+        now does not know of it, and is not to take it for new."""
+        found = {}
+        for name in now.resources:
+            provider = now.providers[name]
+            if name in kept.resources and kept.providers.get(name) == provider and name not in kept.data_at:
+                if provider in self.elsewhere:
+                    found[name] = kept.begun.get(name, 0)
+                elif name in kept.had:
+                    found[name] = kept.had[name]
+        return found
 
     def _counted(self, assignment: Assignment, kept: Recorded, now: Recorded) -> Recorded:
         """With what it says begins anew, which counts once: of that nothing is under way any more."""
@@ -79,6 +100,19 @@ class Settling:
         return assignment.begins_anew(name) and (counts or not isinstance(assignment.fresh, bool))
 
 
+def _came(assignment: Assignment, kept: Recorded, now: Recorded) -> dict[str, int]:
+    """The directories that it had on another machine, with how often they had begun anew by then. Its node
+    may never see a deploy in which they are still moving."""
+    away = (name for name, origin in kept.moving.items() if origin.node != assignment.node)
+    had = {**kept.had, **{name: kept.begun.get(name, 0) for name in away}}
+    return {name: begun for name, begun in had.items() if name in now.places}
+
+
+def has_come(kept: Recorded, name: str) -> bool:
+    """Whether a directory's data was said to have come from another machine, and did not begin anew since."""
+    return name not in kept.moving and kept.had.get(name) == kept.begun.get(name, 0)
+
+
 def left_at(mesh: Mesh, kept: Recorded, now: Recorded) -> dict[str, str]:
     """By requirement that has another provider, the one where its data is."""
     found = {}
@@ -92,12 +126,18 @@ def left_at(mesh: Mesh, kept: Recorded, now: Recorded) -> dict[str, str]:
     return found
 
 
-def _leaving(kept: Recorded, now: Recorded) -> dict[str, str]:
+def has_arrived(kept: Recorded, name: str) -> bool:
+    """Whether a resource was said to be at the provider that it moved to, with which nobody works yet."""
+    return name in kept.leaving and name not in kept.data_at and name not in kept.fresh
+
+
+def _leaving(mesh: Mesh, kept: Recorded, now: Recorded) -> dict[str, str]:
     """A provider is being left until the consumer works with the new one (`core.leaving`), or is back (D9).
-    Of two moves in a row the first one counts: nothing reads from the second provider yet."""
-    left = {}
+    Of two moves in a row the first one counts, since nothing reads from the second provider yet; but where
+    the data was brought over to that one, it is the one that still has it."""
+    left, data = {}, left_at(mesh, kept, now)
     for name in kept.resources:
-        provider = kept.leaving.get(name, kept.providers.get(name))
+        provider = data.get(name, kept.leaving.get(name, kept.providers.get(name)))
         current = now.providers.get(name)
         if None not in (provider, current) and provider != current:
             left[name] = str(provider)
@@ -120,11 +160,13 @@ def _moving(assignment: Assignment, kept: Recorded, now: Recorded, followed: boo
     return moving
 
 
-def goes_again(mesh: Mesh, kept: Recorded, now: Recorded) -> bool:
-    """Whether data moves of an assignment that says `moved` since an earlier move."""
+def goes_again(mesh: Mesh, kept: Recorded, now: Recorded) -> tuple[str, ...]:
+    """The requirements whose data moves, of which `moved` speaks since an earlier move."""
     if not kept.moved:
-        return False
-    elsewhere = any(now.places.get(name, where) != where for name, where in kept.places.items())
-    return elsewhere or any(
-        now.providers[name] != kept.providers.get(name) for name in left_at(mesh, kept, now)
-    )
+        return ()
+    left = left_at(mesh, kept, now)
+    elsewhere = [name for name, where in kept.places.items() if now.places.get(name, where) != where]
+    # On another machine it has no places yet (`core.follow`).
+    elsewhere += [name for name in now.places if name in kept.moving and name not in kept.places]
+    elsewhere += [name for name in left if now.providers[name] != kept.providers.get(name)]
+    return tuple(filter(kept.has_moved, elsewhere))

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from gitmesh.core.choose import Unsaid, seat_of
+from gitmesh.core.choose import Unsaid, cost_of_leaving, seat_of
 from gitmesh.core.model import Assignment, Mesh, Requirement
 from gitmesh.core.record import Record
-from gitmesh.core.refusal import Answer, Code, Refusal, Related
+from gitmesh.core.refusal import Answer, Code, Cost, Put, Refusal, Related
 from gitmesh.core.seats import GUARDED
 
 _SHOWN = 30
@@ -42,7 +42,7 @@ def _changed(mesh: Mesh, moved: list[Unsaid]) -> Refusal:
             Related(mesh.assignments[new.provider].at, f"{new.provider} is assigned here"),
             Related(first.requirement.at, "required here"),
         ),
-        answers=(_stay(mesh, first, also), _move(first, also)),
+        answers=(_stay(mesh, first, also), _move(first, also, cost_of_leaving(mesh, first.requirement))),
     )
 
 
@@ -57,12 +57,12 @@ def _stay(mesh: Mesh, first: Unsaid, also: list[str]) -> Answer:
     return Answer(f"stay with {old}", _pin(first, old, also))
 
 
-def _move(first: Unsaid, also: list[str]) -> Answer:
+def _move(first: Unsaid, also: list[str], cost: Cost | None) -> Answer:
     new = first.choice.provider
     said = f"move to {new}"
     if first.requirement.seat is not None:
-        return Answer(said, f"gitmesh choose {first.requirement.contract} {new}")
-    return Answer(said, _pin(first, new, also))
+        return Answer(said, f"gitmesh choose {first.requirement.contract} {new}", cost=cost)
+    return Answer(said, _pin(first, new, also), cost=cost)
 
 
 def _pin(first: Unsaid, provider: str, also: list[str]) -> str:
@@ -135,18 +135,25 @@ def _in_use(
         consumers[0][0].at,
         "this consumer stands",
         answers=(
-            *(Answer(f"{each} is the same one", f"gitmesh move {provider} {each}") for each in new),
+            *(
+                Answer(
+                    f"{each} is the same one", f"gitmesh move {provider} {each}", cost=Cost.NEEDS_DATA_MOVED
+                )
+                for each in new
+            ),
             Answer(
                 f"assign it again, or bring assignments/{node}/{module}.yaml back as it was",
                 f"gitmesh assign {module} {node}{hold}",
             ),
             Answer(
                 "then let another answer its consumers, and unassign it once that is done"
-                + (": their data is in it, and is brought over first" if data else "")
+                + (": their data is in it, and is brought over first" if data else ""),
+                cost=Cost.NEEDS_DATA_MOVED if data else None,
             ),
-            Answer("or unassign its consumers as well"),
+            Answer("or unassign its consumers as well", cost=Cost.STOPS_SERVICE),
         ),
         root=f"assignment {provider}",
+        missing=() if new else (f"assignments/{node}/{module}.yaml",),
     )
 
 
@@ -161,6 +168,11 @@ def _not_left(mesh: Mesh, provider: str, names: list[str]) -> Refusal:
         "this consumer moves",
         answers=(
             Answer("assign it again until that is confirmed", f"gitmesh assign {module} {node}"),
-            Answer(f"or let it go all the same: `allow: {{drop: [{node}]}}` in mesh.yaml"),
+            Answer(
+                f"or let it go all the same: `allow: {{drop: [{node}]}}` in mesh.yaml",
+                edits=(Put(mesh.at.child("allow", "drop"), [*mesh.allow_drop, node]),),
+                cost=Cost.LOSES_DATA,
+            ),
         ),
+        missing=(f"assignments/{node}/{module}.yaml",),
     )

@@ -47,6 +47,8 @@ class Verb(StrEnum):
     CHANGE_PROVISION = "change-provision"
     ENSURE_LOGIN = "ensure-login"
     RETIRE_LOGIN = "retire-login"
+    SERVE = "serve"
+    STOP_SERVING = "stop-serving"
     CHANGE_CHECK = "change-check"
     CHANGE_ORDER = "change-order"
     WAIT = "wait"

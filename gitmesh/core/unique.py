@@ -6,10 +6,12 @@ import json
 from collections.abc import Mapping
 
 from gitmesh.core.answer import Answered
+from gitmesh.core.checking import place_it, set_it
 from gitmesh.core.declaration import Holed
 from gitmesh.core.hostname import canonical
 from gitmesh.core.model import Json, Kind, Mesh
 from gitmesh.core.read import Reader, Unread
+from gitmesh.core.record import Record
 from gitmesh.core.refusal import Answer, At, Code, Refusal, Related
 
 
@@ -27,13 +29,17 @@ def _compared(reader: Reader, answered: Answered, name: str) -> str:
     return json.dumps(value.to_json() if isinstance(value, Holed) else value, sort_keys=True)
 
 
-def check_names(mesh: Mesh, reader: Reader, answers: Mapping[tuple[str, str], Answered]) -> list[Refusal]:
-    """Refuse asks that a contract calls unique and that two consumers share."""
+def check_names(
+    reader: Reader, answers: Mapping[tuple[str, str], Answered], record: Record, earlier: Mesh | None
+) -> list[Refusal]:
+    """Refuse asks that a contract calls unique and that two consumers share. Who came later is refused: the
+    answer would otherwise take its name from what runs."""
     held: dict[tuple[str, ...], Answered] = {}
     refusals = []
-    for _, answered in sorted(answers.items(), key=lambda item: item[0]):
-        if answered.requirement.kind is not Kind.MODULE or not answered.contract.unique:
-            continue
+    asking = (
+        each for each in answers.values() if each.requirement.kind is Kind.MODULE and each.contract.unique
+    )
+    for answered in sorted(asking, key=lambda each: _seniority(each, record, earlier)):
         try:
             asked = [_compared(reader, answered, name) for name in answered.contract.unique]
         except Unread:
@@ -42,6 +48,13 @@ def check_names(mesh: Mesh, reader: Reader, answers: Mapping[tuple[str, str], An
         if first is not answered:
             refusals.append(_held(answered, first, asked))
     return refusals
+
+
+def _seniority(answered: Answered, record: Record, earlier: Mesh | None) -> tuple[bool, bool, str, str]:
+    consumer, key = answered.consumer, _said(answered) or ""
+    was = None if earlier is None else earlier.assignments.get(consumer.id)
+    changed = was is None or was.values.get(key) != consumer.values.get(key)
+    return changed, consumer.id not in record.assignments, consumer.id, answered.requirement.name
 
 
 def _held(answered: Answered, first: Answered, asked: list[str]) -> Refusal:
@@ -56,7 +69,12 @@ def _held(answered: Answered, first: Answered, asked: list[str]) -> Refusal:
         answers=(
             Answer("let one of the two ask for something else")
             if name is None
-            else Answer("choose another", f"gitmesh set {answered.consumer.id} {name} VALUE"),
+            else set_it(
+                answered.consumer.id,
+                name,
+                answered.contract.asks[name.partition(".")[2]].schema,
+                "choose another",
+            ),
         ),
     )
 
@@ -100,5 +118,5 @@ def _overlap(first: Answered, second: Answered) -> Refusal:
         f"its directory lies in the one of {first.consumer.id}.{other}, or is the same",
         second.consumer.at.child("place", name).of_value(),
         related=(Related(first.consumer.at.child("place", other), "the other directory"),),
-        answers=(Answer(f"place it elsewhere: `place: {{{name}: /another/path}}`"),),
+        answers=(place_it(second.consumer, second.requirement, "place it elsewhere"),),
     )

@@ -6,12 +6,12 @@ refusal, whoever else names what is gone.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from gitmesh.core.model import Assignment, Mesh
 from gitmesh.core.record import Record, Recorded
-from gitmesh.core.refusal import Answer, Code, Refusal, Related
+from gitmesh.core.refusal import Answer, Code, Cost, Refusal, Related
 from gitmesh.core.settled import with_content
 
 
@@ -23,6 +23,10 @@ class Unsaid:
     gone: str
     like: tuple[Assignment, ...]
     what: str = ""
+    moved: bool = False
+    """Whether that it goes on is said, and only not on which machine."""
+    places: tuple[str, ...] = ()
+    """the directories that it had there"""
 
 
 def unsaid_moves(mesh: Mesh, record: Record, whole: Iterable[Assignment]) -> list[Unsaid]:
@@ -37,6 +41,20 @@ def unsaid_moves(mesh: Mesh, record: Record, whole: Iterable[Assignment]) -> lis
             each = _asked(mesh, new, known, id_, kept)
             if each.like:
                 found.setdefault(each.what or id_, each)
+    return list(found.values())
+
+
+def unsaid_machines(mesh: Mesh, record: Record, names: Mapping[str, str]) -> list[Unsaid]:
+    """Machines that are gone from the mesh whose assignments, by their old names in `names`, went on at a new
+    one with their directories. Was it only called otherwise, by somebody whose clone did not know its last
+    name, its data would be waited for where it is."""
+    known = {id_.partition("@")[2] for id_ in record.assignments}
+    found: dict[str, Unsaid] = {}
+    for old, new in sorted(names.items()):
+        node, now = old.partition("@")[2], mesh.assignments[new]
+        took_over = node not in mesh.nodes and now.node in mesh.nodes and now.node not in known
+        if took_over and record.of(old).places and not (now.moved or now.fresh):
+            found.setdefault(node, Unsaid(old, (now,), f"node {node}", True, tuple(record.of(old).places)))
     return list(found.values())
 
 
@@ -93,6 +111,9 @@ def moves_unsaid(mesh: Mesh, unsaid: Iterable[Unsaid]) -> Iterator[Refusal]:
     """One refusal for each, with the command that says which one it is."""
     for each in unsaid:
         first = each.like[0]
+        if each.moved:
+            yield _machine(each, first)
+            continue
         new = " and ".join(one.id for one in each.like) + (" is new" if len(each.like) == 1 else " are new")
         also = f", as is the {each.what}" if each.what else ""
         anew = "".join(
@@ -105,10 +126,36 @@ def moves_unsaid(mesh: Mesh, unsaid: Iterable[Unsaid]) -> Iterator[Refusal]:
             first.at,
             related=tuple(Related(one.at, "or is it this one?") for one in each.like[1:]),
             answers=(
-                *(Answer(f"{one.id} is the same one", _command(each, one)) for one in each.like),
+                *(
+                    Answer(
+                        f"{one.id} is the same one",
+                        _command(each, one),
+                        cost=None if each.what else Cost.NEEDS_DATA_MOVED,
+                    )
+                    for one in each.like
+                ),
                 Answer(f"{first.id} is another one", f"gitmesh assign {first.module} {first.node}" + anew),
             ),
         )
+
+
+def _machine(unsaid: Unsaid, now: Assignment) -> Refusal:
+    node = unsaid.gone.partition("@")[2]
+    return Refusal(
+        Code.MOVE_UNSAID,
+        now.id,
+        f"its data is that of {unsaid.gone}, whose node is gone: was that only called otherwise?",
+        now.at,
+        answers=(
+            Answer(f"{now.node} is the same machine, after `git fetch`", _command(unsaid, now)),
+            Answer(f"it is another one: keep nodes/{node}.yaml until the data is copied"),
+            Answer(
+                "it is another one, and the data is there",
+                f"gitmesh assign {now.module} {now.node}"
+                + "".join(f" --moved {name}" for name in unsaid.places),
+            ),
+        ),
+    )
 
 
 def _command(unsaid: Unsaid, like: Assignment) -> str:

@@ -12,11 +12,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from gitmesh.core.checking import Checking
-from gitmesh.core.image_versions import compare, is_read, tag_of, tells_version, version_of
+from gitmesh.core.database_images import server_in
+from gitmesh.core.image_versions import compare, is_read, sorts_otherwise, tag_of, version_of
 from gitmesh.core.model import Assignment, Container, Kind, Mesh, Module
 from gitmesh.core.orphans import TakenUp
 from gitmesh.core.record import Orphan, Record, Recorded
-from gitmesh.core.refusal import Answer, Code, Refusal, Related
+from gitmesh.core.refusal import Answer, Code, Cost, Refusal, Related
 from gitmesh.core.release import V0_2, reads
 from gitmesh.core.steps import Step, Verb
 
@@ -24,16 +25,36 @@ _NUMBERS = re.compile(r"[0-9]+(?:\.[0-9]+)*")
 _MOST = 8
 """Assignments whose command a refusal names at most."""
 _RECIPE = "docs/operating.md, A new major version of a database"
+REBUILT = (
+    "another base system sorts text otherwise, so that its indexes have to be rebuilt "
+    "(docs/operating.md, Another base system under PostgreSQL)"
+)
+
+
+def with_upgrade(module: Module) -> dict[str, Container]:
+    """The containers of a module whose image reads one version of data, each with its `upgrade`.
+
+    Where the module says none, that of a database server is known by its makers' image. One of several is the
+    server then, and the others help it."""
+    found = {name: each for name, each in module.containers.items() if each.upgrade is not None}
+    seen = {server_in(each.image) for each in found.values()}
+    for name, each in module.containers.items():
+        server = server_in(each.image)
+        keeps = any(not mount.read_only for mount in each.mounts.values())
+        if server is not None and server not in seen and keeps:
+            seen.add(server)
+            found[name] = replace(each, upgrade=server.upgrade)
+    return found
 
 
 def read_by(module: Module) -> dict[str, str]:
     """By container of the module, the version of data that it reads."""
-    found = {
-        name: version_of(each.image, each.upgrade)
-        for name, each in module.containers.items()
-        if each.upgrade is not None
-    }
+    found = {name: _version(each) for name, each in with_upgrade(module).items()}
     return {name: version for name, version in found.items() if version is not None}
+
+
+def _version(container: Container) -> str | None:
+    return None if container.upgrade is None else version_of(container.image, container.upgrade)
 
 
 def check_upgrade(checking: Checking, container: Container) -> None:
@@ -42,7 +63,7 @@ def check_upgrade(checking: Checking, container: Container) -> None:
     if upgrade is None or not container.image:
         return
     tag = tag_of(container.image)
-    if upgrade.version is None and not tells_version(tag):
+    if upgrade.version is None and version_of(container.image, upgrade) is None:
         checking.refuse(
             Code.SCHEMA,
             container.name,
@@ -74,7 +95,8 @@ class VersionChange:
     """A container of an assignment whose data has the version `old`, and that is to read `new`. `moving`: its
     directory has another place from this commit on, where nothing starts before the data was brought over.
     `said`: the assignment says that it was, and `again` that it did so before, of something else. `directory`
-    is the requirement of the first one that it has data in, and where that is."""
+    is the requirement of the first one that it has data in, and where that is; `data` are all that have its
+    data."""
 
     assignment: Assignment
     container: Container
@@ -84,6 +106,7 @@ class VersionChange:
     said: bool
     again: bool = False
     directory: tuple[str, str] | None = None
+    data: tuple[str, ...] = ()
 
     @property
     def manual(self) -> bool:
@@ -116,7 +139,7 @@ def _changes(
     mesh: Mesh, assignment: Assignment, was: Recorded, now: Recorded, had: Mapping[str, str]
 ) -> Iterator[VersionChange]:
     module = mesh.modules[assignment.module]
-    returned = _returned(assignment.node, was, now)
+    containers, returned = with_upgrade(module), _returned(assignment.node, was, now)
     for name, new in read_by(module).items():
         old, earlier = had.get(name), was.earlier.get(name)
         if returned and earlier is not None:
@@ -125,10 +148,11 @@ def _changes(
             # The data still is where it was, as it was.
             continue
         if old is not None and compare(old, new):
-            container = module.containers[name]
+            container = containers[name]
             kept_in = _directories(module, container)
-            if _began_anew(mesh, kept_in, was, now):
-                continue
+            data = _kept_by(mesh, kept_in, now)
+            if data and all(now.begun.get(each, 0) > was.begun.get(each, 0) for each in data):
+                continue  # it has no version yet
             yield VersionChange(
                 assignment,
                 container,
@@ -137,17 +161,17 @@ def _changes(
                 moving=any(
                     each in now.moving and was.places.get(each) != now.places[each] for each in kept_in
                 ),
-                said=assignment.moved and not was.moved,
-                again=assignment.moved and was.moved,
+                said=any(assignment.has_moved(each) and not was.has_moved(each) for each in data),
+                again=any(assignment.has_moved(each) and was.has_moved(each) for each in data),
                 directory=next(((each, was.places[each]) for each in kept_in if each in was.places), None),
+                data=data,
             )
 
 
-def _began_anew(mesh: Mesh, directories: list[str], was: Recorded, now: Recorded) -> bool:
-    """Whether this commit says that all the data there is begins anew, which then has no version yet."""
+def _kept_by(mesh: Mesh, directories: Iterable[str], now: Recorded) -> tuple[str, ...]:
+    """The requirements that have the data of a container: its directories, and what providers keep."""
     contracts = ((name, mesh.contracts.get(made.contract)) for name, made in now.resources.items())
-    names = [*directories, *(name for name, each in contracts if each is None or each.keeps_content)]
-    return bool(names) and all(now.begun.get(name, 0) > was.begun.get(name, 0) for name in names)
+    return (*directories, *(name for name, each in contracts if each is None or each.keeps_content))
 
 
 def _returned(node: str, was: Recorded, now: Recorded) -> bool:
@@ -164,16 +188,44 @@ def _directories(module: Module, container: Container) -> list[str]:
     return [each.name for each in found if each and each.kind is Kind.HOST and each.contract == "directory"]
 
 
+def earlier_in(module: Module, kept: Recorded, record: Record) -> dict[str, str]:
+    """By directory that a person has to bring over to another version, the one of the data at its last place.
+    That is an orphan once a commit says `moved`, which may be too early."""
+    found = {
+        directory: version
+        for name, version in kept.earlier.items()
+        for directory in _directories(module, module.containers[name])
+        if directory in kept.moving
+    }
+    for name, container in with_upgrade(module).items():
+        if name in kept.versions and container.upgrade is not None and container.upgrade.manual:
+            for directory in _directories(module, container):
+                version = _left_last(record, kept.as_, directory).get(name)
+                if directory not in kept.moving and version and compare(version, kept.versions[name]):
+                    found[directory] = version
+    return found
+
+
+def _left_last(record: Record, as_: str, directory: str) -> Mapping[str, str]:
+    """The versions of the newest orphan of a directory; none where it has no orphan."""
+    left = {**record.orphans, **record.purging}
+    ids = [id_ for id_, each in left.items() if (each.as_, each.requirement) == (as_, directory)]
+    return left[max(ids, key=lambda id_: (len(id_), id_))].versions if ids else {}
+
+
 def with_versions(
     mesh: Mesh, before: Record, now: Record, taken: Mapping[str, TakenUp], formats: str
 ) -> tuple[Record, list[Refusal]]:
     """The record `now` with the versions of all data, and what is refused: data that can't follow its image.
 
-    A record in older formats knows none; the first one that may notes what the modules say.
+    A record in older formats has none; the first one that may notes what the modules say.
     """
-    if not reads(formats, V0_2):
-        return replace(now, orphans=_without(now.orphans)), []
+    before = _as_called_now(mesh, before, now)
     changes = list(version_changes(mesh, before, now, taken))
+    refused = list(_refusals([each for each in changes if each.is_refused]))
+    if not reads(formats, V0_2):
+        orphans, purging = without_versions(now.orphans), without_versions(now.purging)
+        return replace(now, orphans=orphans, purging=purging), refused
     by_module = {name: read_by(module) for name, module in mesh.modules.items()}
     assignments = dict(now.assignments)
     for id_, kept in now.assignments.items():
@@ -187,15 +239,35 @@ def with_versions(
         if each.manual and each.moving:
             earlier = {each.container.name: each.old, **kept.earlier}
             assignments[each.assignment.id] = replace(kept, earlier=earlier)
+    known = before.orphans.keys() | before.purging.keys()
     orphans = {
-        id_: each if id_ in before.orphans else replace(each, versions=_of_orphan(before, each))
+        id_: each if id_ in known else replace(each, versions=_of_orphan(before, each))
         for id_, each in now.orphans.items()
     }
-    found = replace(now, assignments=assignments, orphans=orphans, purging=_without(now.purging))
-    return found, list(_refusals([each for each in changes if each.is_refused]))
+    return replace(now, assignments=assignments, orphans=orphans), refused
 
 
-def _without(orphans: Mapping[str, Orphan]) -> dict[str, Orphan]:
+def _as_called_now(mesh: Mesh, before: Record, now: Record) -> Record:
+    """The record with the versions of a container under its name of today: where one that had data is gone,
+    and a new one is there that reads a version, it is that one."""
+    found = dict(before.assignments)
+    for id_ in now.assignments:
+        kept = before.of(id_)
+        module = mesh.modules[mesh.assignments[id_].module]
+        gone = kept.versions.keys() - module.containers.keys()
+        new = read_by(module).keys() - kept.versions.keys() if gone else set()
+        if len(gone) == len(new) == 1:
+            names = dict(zip(gone, new, strict=True))
+            versions, earlier = (
+                {names.get(name, name): each for name, each in said.items()}
+                for said in (kept.versions, kept.earlier)
+            )
+            found[id_] = replace(kept, versions=versions, earlier=earlier)
+    return replace(before, assignments=found)
+
+
+def without_versions(orphans: Mapping[str, Orphan]) -> dict[str, Orphan]:
+    """The same orphans, without what older formats and nodes are not told."""
     return {id_: replace(each, versions={}) if each.versions else each for id_, each in orphans.items()}
 
 
@@ -259,14 +331,15 @@ def _bring_over(change: VersionChange) -> Answer:
         name, where = change.directory
         place = f"{where.rstrip('/').removesuffix(f'-{change.old}')}-{change.new}"
         said = f"bring it over, to a directory that nothing starts in before ({_RECIPE})"
-        return Answer(said, f"gitmesh place {id_} {name} {place}")
+        return Answer(said, f"gitmesh place {id_} {name} {place}", cost=Cost.NEEDS_DATA_MOVED)
     if change.again:
         return Answer(
             f"remove `moved` from {file}, which speaks of something earlier, and say it anew in a commit "
             f"after that, once the data is of version {change.new}"
         )
     said = f"if the data is of version {change.new}, as that of a backup is"
-    return Answer(said, f"gitmesh assign {change.assignment.module} {change.assignment.node} --moved")
+    moved = "".join(f" --moved {name}" for name in change.data)
+    return Answer(said, f"gitmesh assign {change.assignment.module} {change.assignment.node}{moved}")
 
 
 # --- what a plan says ----------------------------------------------------------------------------------
@@ -285,7 +358,7 @@ def upgrade_steps(
             continue
         assignment = new.assignments[id_]
         containers = old.modules[earlier.module].containers
-        for name, container in new.modules[assignment.module].containers.items():
+        for name, container in with_upgrade(new.modules[assignment.module]).items():
             if container.upgrade is None or name not in containers:
                 continue
             had = was.versions.get(name) or version_of(containers[name].image, container.upgrade)
@@ -296,6 +369,9 @@ def upgrade_steps(
                     f"{id_} {name}",
                     (f"{had} to {has}", _fate(container, kept, assignment, had)),
                 )
+            elif container.upgrade.manual and sorts_otherwise(containers[name].image, container.image):
+                tags = f"{tag_of(containers[name].image)} to {tag_of(container.image)}"
+                yield Step(Verb.UPGRADE_DATA, f"{id_} {name}", (tags, REBUILT))
 
 
 def _fate(container: Container, kept: Recorded, assignment: Assignment, old: str) -> str:

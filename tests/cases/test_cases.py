@@ -103,8 +103,10 @@ def test_every_code_has_a_case() -> None:
         # What a check takes and a lint refuses: proven in tests/catalogue.
         Code.NAME_WRITTEN_OUT.value,
         Code.PATH_WRITTEN_OUT.value,
+        # What a check and a lint judge differently: proven side by side in tests/catalogue/test_flaws.py.
         Code.IMAGE_DIFFERS.value,
-        Code.RATCHET_GROWN.value,
+        Code.COMMAND_IGNORED.value,
+        Code.SCRIPT_CRLF.value,
     }
     assert {code.value for code in Code} - covered - elsewhere == set()
     assert covered <= {code.value for code in Code}

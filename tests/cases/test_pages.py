@@ -23,10 +23,9 @@ from tests.cases.test_cases import HERE
 _LINTED = "a check takes it; tests/catalogue/test_lint.py lints the page's mesh"
 NOT_RUN = {
     Code.FILE_TOO_LARGE: "a page of more than 256 KiB is none; tests/repo/test_tree.py has the file",
+    Code.SCRIPT_CRLF: "a page has no CRLF; tests/catalogue/test_flaws.py has the file",
     Code.NAME_WRITTEN_OUT: _LINTED,
     Code.PATH_WRITTEN_OUT: _LINTED,
-    Code.IMAGE_DIFFERS: _LINTED,
-    Code.RATCHET_GROWN: _LINTED,
 }
 
 BLOCK = re.compile(r"^```(yaml|json)\n# (\S+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)

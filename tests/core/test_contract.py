@@ -451,3 +451,13 @@ def test_what_hosts_and_the_mesh_answer() -> None:
     assert set(HOST["volume"].asks) == set()
     assert set(HOST["port"].fields) == {"port", "listens", "host", "address"}
     assert {"name", "timezone"} <= set(MESH["facts"].fields)
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize(
+    ("pattern", "matched"),
+    [("[[a]", "[a"), ("[a&&||~~]", "&a|~"), ("[+--]", "+,-"), ("[a-b--/]", "-./ab"), (r"\[|[]&&-]", "&-[]")],
+)
+def test_what_looks_like_a_set_operation_is_plain_characters(pattern: str, matched: str) -> None:
+    assert wrong_with(pattern) is None
+    assert "".join(filter(compiled(pattern).fullmatch, map(chr, range(128)))) == matched

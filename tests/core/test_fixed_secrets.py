@@ -6,9 +6,10 @@ from dataclasses import replace
 
 import pytest
 
+from gitmesh.core.plan_mesh import plan_mesh
 from gitmesh.core.record import FixedSecret, Record
 from gitmesh.core.refusal import Code, Refusal
-from tests.core.test_moves import MESH, MOVED, SAID, after, follows
+from tests.core.followed import MESH, MOVED, SAID, after, follows
 from tests.core.test_renames import APP, MODULE
 
 OWN = "app@athens"
@@ -89,3 +90,31 @@ def test_records_of_before_know_none() -> None:
     assert after(old, NEVER, fresh)[1] == {Code.RELEASE_NEEDED}, "it would be made anew whenever it counts"
     new = follows(replace(old, gitmesh="0.2.0"), MESH, NEVER)
     assert new.of(OWN).secrets == {"key": FixedSecret("alnum", 43)}
+
+
+FRESH = {"assignments/athens/app.yaml": SAID + "fresh: [key]\n"}
+
+
+@pytest.mark.rule("G8", "D7")
+def test_a_revert_that_brings_fresh_back_makes_no_key_anew() -> None:
+    record = follows(follows(Record(), MESH, NEVER), MESH, NEVER, FRESH)
+    reverted: dict[str, str] = {}
+    for count in (2, 3):
+        counted = {"rotations.yaml": f"{OWN}.key: {count}\n"}
+        assert after(record, MESH, NEVER, FRESH, counted)[1] == {Code.ROTATION_REFUSED}, "it would do nothing"
+        record = follows(record, MESH, NEVER)
+        found, codes = after(record, MESH, NEVER, FRESH, reverted)
+        assert codes == {Code.MOVED_LEFTOVER}
+        assert f"`{OWN}.key: {count}`" in found.refusals[0].answers[1].text
+        record, reverted = follows(record, MESH, NEVER, FRESH, counted), counted
+        assert record.of(OWN).begun == {"key": count}
+
+
+@pytest.mark.rule("G8", "G2")
+def test_the_plan_names_a_key_that_is_made_anew() -> None:
+    old = after(Record(), MESH, NEVER)[0]
+    new = after(old.record, MESH, NEVER, FRESH)[0]
+    (planned,) = plan_mesh(old, new).secrets
+    assert (planned.step.subject, planned.step.why[0]) == (f"{OWN}.key", "made anew")
+    assert planned.restarts
+    assert not plan_mesh(new, after(new.record, MESH, NEVER)[0]).secrets

@@ -2,82 +2,31 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Mapping
 from dataclasses import replace
 
 import pytest
-from jsonschema import Draft202012Validator
 
-from gitmesh.core.codec import encode
 from gitmesh.core.compose import compose
-from gitmesh.core.declaration import Declaration
 from gitmesh.core.leaving import let_go
-from gitmesh.core.record import Origin, Orphan, Record, from_json, to_json
-from gitmesh.core.refusal import Code, ordered
-from gitmesh.core.resolve import Resolution, resolve
-from gitmesh.repo.load import load
+from gitmesh.core.record import Origin, Record
+from gitmesh.core.refusal import Code
 from tests.cases.test_cases import mesh_files
-from tests.core.test_resolve import APP, NOTHING
-from tests.real import PROJECT
-
-SAID = "values: {web.name: app.example.org}\n"
-MOVED = "assignments/delphi/app.yaml"
-STORE = "assignments/delphi/postgres.yaml"
-PINNED = SAID + "pins: {database: postgres@delphi}\n"
-MESH = {"mesh.yaml": mesh_files(NOTHING)["mesh.yaml"].decode() + "gitmesh: '0.2.0'\n"}
-DROP = mesh_files(NOTHING)["mesh.yaml"].decode() + "allow: {drop: [athens]}\n"
-SCHEMA, DECLARATION = (
-    Draft202012Validator(json.loads((PROJECT / f"schemas/{each}.json").read_text()))
-    for each in ("record", "declaration")
+from tests.core.followed import (
+    AT_SPARTA,
+    BOTH,
+    DROP,
+    MESH,
+    MOVED,
+    PINNED,
+    SAID,
+    STORE,
+    Changes,
+    after,
+    declared,
+    deployed,
+    follows,
 )
-
-Changes = Mapping[str, str | None]
-
-
-def after(record: Record, *changes: Changes) -> tuple[Resolution, set[Code]]:
-    """The base with files changed (None: gone) resolved with `record`, and the codes it is refused for.
-    Its record stands another resolution of the same commit, JSON and the schema."""
-    files = mesh_files(NOTHING)
-    for path, text in {path: text for each in changes for path, text in each.items()}.items():
-        if text is None:
-            del files[path]
-        else:
-            files[path] = text.encode()
-    mesh, refusals = load(files)
-    found = resolve(mesh, record)
-    codes = {each.code for each in ordered([*refusals, *found.refusals])}
-    written = to_json(found.record, mesh.id)
-    SCHEMA.validate(written)
-    assert from_json(json.loads(json.dumps(written))) == found.record
-    if not codes:
-        again = resolve(mesh, found.record)
-        # But for the formats, which follow one deploy after mesh.yaml.
-        same = replace(again.record, formats=found.record.formats)
-        assert (same, again.refusals) == (found.record, ()), "a commit resolved again changes nothing"
-    return found, codes
-
-
-def declared(resolution: Resolution, node: str = "athens") -> Declaration:
-    """A node's declaration, which fits its schema."""
-    found = compose(resolution)[node]
-    DECLARATION.validate({"v": 1, **encode(found)})
-    return found
-
-
-def deployed(*changes: Changes) -> Record:
-    """The record of a first deploy."""
-    found, codes = after(Record(), *changes)
-    assert not codes
-    return found.record
-
-
-def follows(record: Record, *changes: Changes) -> Record:
-    """The record of a commit that is not refused."""
-    found, codes = after(record, *changes)
-    assert not codes
-    return found.record
-
+from tests.core.test_resolve import APP, NOTHING
 
 # --- moves (G8) ----------------------------------------------------------------------------------------
 
@@ -160,6 +109,32 @@ def test_a_renamed_node_is_one_mistake_until_it_says_what_it_was() -> None:
 
 
 @pytest.mark.rule("G8")
+@pytest.mark.parametrize("was", ["", "was: sparta-of-old\n"], ids=["nothing", "another-name"])
+def test_a_machine_renamed_under_a_name_that_it_no_longer_has_is_asked_about(was: str) -> None:
+    """Whoever renames it did not know its last name, or renames it back: the deploy knows it."""
+    files = mesh_files(NOTHING)
+    node = files["nodes/athens.yaml"].decode()
+    corinth = "assignments/corinth/app.yaml"
+    renamed: dict[str, str | None] = {"nodes/athens.yaml": None, "nodes/corinth.yaml": node + was}
+    renamed |= {APP: None, corinth: SAID + "as: app_athens\n"}
+    before = deployed()
+    found, codes = after(before, renamed)
+    assert codes == {Code.MOVE_UNSAID}
+    (refusal,) = found.refusals
+    assert refusal.answers[0].command == "gitmesh node rename athens corinth"
+    record = follows(before, renamed, {"nodes/corinth.yaml": f"{node}was: athens\n"})
+    assert not record.of("app@corinth").moving
+    assert record.of("app@corinth").ports == before.of("app@athens").ports
+    # Another machine, with the old one still there to copy from, or with the data there already.
+    still = follows(
+        before, renamed, {"nodes/athens.yaml": node, "nodes/corinth.yaml": node.replace("11", "19")}
+    )
+    assert still.of("app@corinth").moving == {"data": Origin("athens", "/var/lib/mesh/app/data")}
+    there = follows(before, renamed, {corinth: SAID + "as: app_athens\nmoved: {data: true}\n"})
+    assert not there.of("app@corinth").moving
+
+
+@pytest.mark.rule("G8")
 @pytest.mark.parametrize(
     "change",
     [{APP: SAID + "place: {data: /srv/app}\n"}, {"nodes/athens.yaml": "address: 10.7.0.11\nroot: /srv\n"}],
@@ -192,57 +167,45 @@ def test_moved_counts_for_one_move() -> None:
     assert follows(record, {APP: SAID + "place: {data: /srv/two}\n"}).of("app@athens").moving
 
 
-# --- orphans (D5, G8) ----------------------------------------------------------------------------------
-
-
-@pytest.mark.rule("D5")
 @pytest.mark.rule("G8")
-def test_what_is_unassigned_is_orphaned_and_taken_up_again_under_ids_that_are_never_reused() -> None:
-    gone = {APP: None, "mesh.yaml": DROP}
-    record = follows(deployed(), gone)
-    assert record.orphans == {
-        "o1": Orphan("directory", "app@athens", "data", "athens", "/var/lib/mesh/app/data"),
-        "o2": Orphan(
-            "resource",
-            "app@athens",
-            "database",
-            "sparta",
-            "postgres@sparta",
-            "postgres-database",
-            "app_athens",
-        ),
-    }
-    back, codes = after(record)
-    assert not codes
-    assert {id_: each.requirement for id_, each in back.taken_up.items()} == {"o1": "data", "o2": "database"}
-    assert not back.record.orphans
-    assert set(follows(back.record, gone).orphans) == {"o3", "o4"}
+def test_moved_counts_for_no_move_to_another_machine_after_that() -> None:
+    here = {APP: SAID + "as: app_athens\n"}
+    there = {APP: None, MOVED: SAID + "as: app_athens\nmoved: [data]\n"}
+    at_delphi = follows(follows(deployed(), {APP: None, MOVED: SAID + "as: app_athens\n"}), there)
+    by_hand = {APP: there[MOVED]}
+    assert after(at_delphi, by_hand)[1] == {Code.MOVED_LEFTOVER}
+    waits = follows(at_delphi, here)
+    assert waits.of("app@athens").moving == {"data": Origin("delphi", "/var/lib/mesh/app/data")}
+    still = follows(waits, there)
+    assert still.of("app@delphi") == at_delphi.of("app@delphi"), "nobody said that anything came back"
+    assert [*still.orphans.values()] == [*at_delphi.orphans.values()], "athens has an older copy again"
+    back = follows(waits, by_hand)
+    assert not back.of("app@athens").moving
+
+    # A revert of the return has the word of then: at once, or in two deploys.
+    assert after(back, there)[1] == {Code.MOVED_LEFTOVER}
+    forgotten = follows(back, here)
+    found, codes = after(forgotten, there)
+    assert codes == {Code.MOVED_LEFTOVER}
+    assert "the data of `data` moves back to where an older copy is" in found.refusals[0].message
+    again = follows(forgotten, there, {MOVED: SAID + "as: app_athens\n"})
+    assert again.of("app@delphi").moving == {"data": Origin("athens", "/var/lib/mesh/app/data")}
+    assert not follows(again, there).of("app@delphi").moving
 
 
 @pytest.mark.rule("G8")
-def test_one_that_begins_fresh_takes_nothing_up() -> None:
-    record = follows(deployed(), {APP: None, "mesh.yaml": DROP})
-    assert after(record, {APP: SAID + "fresh: true\n"})[1] == {Code.ORPHAN_FOUND}
-    purged = follows(record, {APP: None, "purges.yaml": "[o1, o2]\n"})
-    assert not follows(purged, {APP: SAID + "fresh: true\n"}).orphans
+@pytest.mark.parametrize("works", [True, False])
+def test_moved_counts_for_no_return_to_an_earlier_provider(works: bool) -> None:
+    def confirmed(record: Record) -> Record:
+        return let_go(record, ["app@athens.database"]) if works else record
 
-
-@pytest.mark.rule("D5")
-def test_a_purge_holds_while_its_line_stands_and_then_the_orphan_is_gone() -> None:
-    record = follows(deployed(), {APP: None, "mesh.yaml": DROP})
-    purging = follows(record, {APP: None, "purges.yaml": "[o2]\n"})
-    resolution = after(purging, {APP: None, "purges.yaml": "[o2]\n"})[0]
-    assert sum("o2" in each.purging for each in compose(resolution).values()) == 1
-    assert set(declared(resolution, record.orphans["o2"].node).purging) == {"o2"}
-    assert set(purging.orphans) == {"o1"} and set(purging.purging) == {"o2"}
-    gone = follows(purging, {APP: None})
-    assert set(gone.orphans) == {"o1"} and not gone.purging
-    assert gone.next_orphan == 3, "an id is never given twice"
-    assert after(gone, {APP: None, "purges.yaml": "[o2]\n"})[1] == {Code.PURGE_REFUSED}
-    early = after(deployed(), {APP: None, "mesh.yaml": DROP, "purges.yaml": "[o1]\n"})
-    assert early[1] == {Code.PURGE_REFUSED}, "an id that is not given yet"
-    assert after(record, {"purges.yaml": "[o2]\n"})[1] == {Code.PURGE_REFUSED}, "it is in use again"
-    assert after(purging, {"purges.yaml": "[o2]\n"})[1] == {Code.PURGE_REFUSED}, "and so it is while purged"
+    there, back = {APP: PINNED + "moved: [database]\n"}, {APP: AT_SPARTA[APP] + "moved: [database]\n"}
+    at_delphi = confirmed(follows(follows(deployed(BOTH, AT_SPARTA), BOTH, {APP: PINNED}), BOTH, there))
+    at_sparta = confirmed(follows(follows(at_delphi, BOTH, AT_SPARTA), BOTH, back))
+    assert after(at_sparta, BOTH, there)[1] == {Code.MOVED_LEFTOVER}
+    forgotten = follows(at_sparta, BOTH, AT_SPARTA)
+    assert after(forgotten, BOTH, there)[1] == {Code.MOVED_LEFTOVER}
+    assert follows(forgotten, BOTH, {APP: PINNED}).of("app@athens").data_at == {"database": "postgres@sparta"}
 
 
 # --- drops (G3) ----------------------------------------------------------------------------------------
@@ -304,6 +267,19 @@ def test_one_that_moves_back_leaves_nobody() -> None:
     record = follows(follows(before, both, {APP: PINNED}), both, pinned)
     assert not record.of("app@athens").leaving
     assert [each.where for each in record.orphans.values()] == ["postgres@delphi"]
+
+
+@pytest.mark.rule("D9", "D5")
+@pytest.mark.parametrize("to", ["postgres@sparta", "postgres@athens"], ids=["back", "on"])
+def test_data_that_was_brought_over_is_nobodys_orphan_when_it_moves_again_at_once(to: str) -> None:
+    """The deploy of the second move is the first one that could know that the first move is over."""
+    many = {**MESH, STORE: "uses: []\n", "assignments/athens/postgres.yaml": "uses: []\n"}
+    before = deployed(many, {APP: SAID + "pins: {database: postgres@sparta}\n"})
+    there = follows(follows(before, many, {APP: PINNED}), many, {APP: PINNED + "moved: {data: true}\n"})
+    record = follows(there, many, {APP: SAID + f"pins: {{database: {to}}}\n"})
+    kept = record.of("app@athens")
+    assert kept.data_at == kept.leaving == {"database": "postgres@delphi"}
+    assert "postgres@delphi" not in {each.where for each in record.orphans.values()}
 
 
 @pytest.mark.rule("G1")
@@ -377,76 +353,6 @@ def test_a_guarded_seat_moves_by_break_glass_alone() -> None:
 def follows_vault(before: Record) -> Record:
     """The record of a commit in which nobody holds the vault, whatever it is refused for."""
     return after(before, {"assignments/delphi/vault.yaml": "uses: []\n"})[0].record
-
-
-# --- another provider (L8) -----------------------------------------------------------------------------
-
-BOTH: Changes = {**MESH, STORE: "uses: []\n"}
-AT_SPARTA = {APP: SAID + "pins: {database: postgres@sparta}\n"}
-
-
-@pytest.mark.rule("G8")
-def test_data_waits_for_another_provider_as_for_another_directory() -> None:
-    before = deployed(BOTH, AT_SPARTA)
-    found, codes = after(before, BOTH, {APP: PINNED})
-    assert not codes
-    assert found.record.of("app@athens").data_at == {"database": "postgres@sparta"}
-    assert declared(found).assignments["app@athens"].moving == {"database": "postgres@sparta"}
-    assert follows(found.record, BOTH, {APP: PINNED}) == found.record, "until somebody says that it moved"
-
-    there, codes = after(found.record, BOTH, {APP: PINNED + "moved: {data: true}\n"})
-    assert not codes
-    assert not there.record.of("app@athens").data_at
-    assert not declared(there).assignments["app@athens"].moving
-    assert not follows(found.record, BOTH, AT_SPARTA).of("app@athens").data_at, "it never left"
-    back = follows(there.record, BOTH, AT_SPARTA)
-    assert back.of("app@athens").data_at == {"database": "postgres@delphi"}, "nor does a revert lose any"
-    said = {APP: AT_SPARTA[APP] + "moved: {data: true}\n"}
-    assert after(there.record, BOTH, said)[1] == {Code.MOVED_LEFTOVER}, "that was said of the way there"
-
-
-@pytest.mark.rule("G8")
-def test_what_begins_anew_is_said_once_and_counted() -> None:
-    fresh = {APP: PINNED + "fresh: [database]\n"}
-    found, codes = after(deployed(BOTH, AT_SPARTA), BOTH, fresh)
-    assert not codes
-    kept = found.record.of("app@athens")
-    assert not kept.data_at and (kept.fresh, kept.begun) == (("database",), {"database": 1})
-    provided = declared(found, "delphi").assignments["postgres@delphi"].provides["postgres-database"]
-    assert [each.begun for each in provided.consumers] == [1]
-
-    assert after(found.record, BOTH, {APP: AT_SPARTA[APP] + "fresh: [database]\n"})[1] == {
-        Code.MOVED_LEFTOVER
-    }
-    silent = follows(found.record, BOTH, {APP: PINNED})
-    assert silent.of("app@athens").begun == {"database": 1}, "the node knows it by the number"
-    again = follows(silent, BOTH, fresh)
-    assert again.of("app@athens").begun == {"database": 2}
-
-
-@pytest.mark.rule("G8")
-def test_a_directory_that_lost_its_content_may_begin_anew() -> None:
-    found, codes = after(deployed(MESH), MESH, {APP: SAID + "fresh: [data]\n"})
-    assert not codes
-    assert declared(found).assignments["app@athens"].directories["data"].begun == 1
-    elsewhere = {APP: SAID + "place: {data: /srv/app}\nfresh: [data]\n"}
-    record = follows(deployed(MESH), MESH, elsewhere)
-    assert not record.of("app@athens").moving and set(record.orphans) == {"o1"}
-
-
-@pytest.mark.rule("G8")
-def test_older_formats_let_nobody_wait_and_so_another_provider_is_refused() -> None:
-    old = {STORE: "uses: []\n"}
-    before = deployed(old, AT_SPARTA)
-    found, codes = after(before, old, {APP: PINNED})
-    assert codes == {Code.MOVE_UNSAID}
-    assert [each.command for each in found.refusals[0].answers] == [
-        None,
-        "gitmesh assign app athens --fresh database",
-        "gitmesh pin app@athens database postgres@sparta",
-    ]
-    record = follows(before, old, {APP: PINNED + "fresh: [database]\n"})
-    assert not record.of("app@athens").fresh and not record.of("app@athens").begun
 
 
 # --- there and back ------------------------------------------------------------------------------------

@@ -13,8 +13,10 @@ from gitmesh.core.hostname import canonical
 from gitmesh.core.identity import LONGEST, dns, logins, mint
 from gitmesh.core.refusal import Code
 from gitmesh.core.unique import normalised
+from gitmesh.repo.edit import put
 from tests.cases.test_cases import mesh_files
 from tests.core.test_resolve import APP, NOTHING, declarations, resolved
+from tests.test_template import refusals_of
 
 OTHER = "assignments/sparta/app.yaml"
 
@@ -166,3 +168,32 @@ def test_c92_two_ids_with_one_digest_are_refused() -> None:
     _, refusals = resolved(files)
     assert [each.code for each in refusals] == [Code.IDENTITY_HELD]
     assert first in refusals[0].message + refusals[0].subject
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "\u201cgit.example.org\u201d",
+        "git\u200b.example.org",
+        "a\u2013b.org",
+        "a\u00adb.org",
+        "a\u200db.org",
+        "a\ufe0f.org",
+    ],
+)
+@pytest.mark.parametrize(
+    ("path", "keys"),
+    [(APP, ["values", "web.name"]), ("nodes/athens.yaml", ["public"]), ("mesh.yaml", ["domain"])],
+)
+def test_what_copied_text_brings_along_is_in_no_name(name: str, path: str, keys: list[str]) -> None:
+    files = mesh_files(NOTHING)
+    (refusal,) = refusals_of(files | {path: put(files[path], keys, name)})
+    assert refusal.at.file == path and "a character that no name has" in refusal.message
+
+
+@pytest.mark.parametrize(
+    "name", ["MÜNCHEN.example", "例え。テスト", "col·legi.cat", "हिन्दी.example", "i❤.ws"]
+)
+def test_names_of_all_scripts_are_taken(name: str) -> None:
+    files = mesh_files(NOTHING)
+    assert refusals_of(files | {APP: put(files[APP], ["values", "web.name"], name)}) == ()

@@ -122,9 +122,11 @@ def test_what_begins_empty_is_said_and_what_is_only_renamed_is_not() -> None:
 
     second = {**BEGUN, **release, "assignments/delphi/postgres.yaml": ""}
     pinned = {**second, GITEA: f"pins: {{database: postgres@delphi}}\n{BEGUN[GITEA]}"}
-    moving, _ = planned(resolved(second, begun.record), pinned)
+    moving, moved = planned(resolved(second, begun.record), pinned)
     why = ("from postgres@sparta", "waits until it is there")
     assert Step(Verb.MOVE_DATA, "gitea@athens.database", why) in moving.kept
+    back, _ = planned(moved, second)
+    assert {each.verb for each in back.kept} == {Verb.KEEP_DATA}, "its own data is where it was all along"
     fresh, _ = planned(
         resolved(second, begun.record), {**pinned, GITEA: f"fresh: [database]\n{pinned[GITEA]}"}
     )
@@ -142,3 +144,23 @@ def test_a_volume_that_is_called_otherwise_goes_with_what_is_in_it() -> None:
     assert Step(Verb.DROP_VOLUME, "gitea_athens-cache", ("with what is in it",)) in steps
     same = other.replace("host: volume", "host: volume, was: cache")
     assert not planned(begun, {**BEGUN, **release, MODULE: same})[0].nodes
+
+
+@pytest.mark.rule("G2", "G8")
+def test_a_key_that_comes_back_with_its_data_is_not_made() -> None:
+    begun, gone = (each | {"mesh.yaml": f"{each['mesh.yaml']}gitmesh: '0.2.0'\n"} for each in (BEGUN, GONE))
+    _, left = planned(resolved(begun), gone)
+    steps = [each.step for each in planned(left, begun)[0].secrets]
+    assert Step(Verb.MOVE_SECRET, "gitea@athens.key", ("was kept with its data",)) in steps
+
+
+@pytest.mark.rule("G2", "G8")
+def test_content_that_goes_on_is_not_said_to_begin_empty() -> None:
+    files = {**BEGUN, "mesh.yaml": BEGUN["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
+    begun = resolved(files)
+    module = BEGUN[MODULE].replace("  database:", "  store:").replace("${database:", "${store:")
+    assert not planned(begun, {**files, MODULE: module})[0].kept, "the database is called as before"
+    fresh, _ = planned(begun, {**files, GITEA: f"fresh: [database, files]\n{BEGUN[GITEA]}"})
+    assert [each.why[-1] for each in fresh.kept] == 2 * [
+        "only if nothing is there: what is there stays in use"
+    ]

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from gitmesh.core.record import Record
 from gitmesh.core.refusal import Code
 from tests.cases.test_cases import mesh_files
-from tests.core.test_moves import MESH, after, declared, follows
+from tests.core.followed import MESH, after, declared, follows
 from tests.core.test_resolve import NOTHING
 
 APP = "modules/app/module.yaml"
@@ -101,8 +103,7 @@ def test_a_mesh_in_older_formats_is_told_which_release_it_needs() -> None:
     before = follows(Record())
     assert after(before, change)[1] == {Code.RELEASE_NEEDED}
     assert after(before, MESH, change)[1] == {Code.RELEASE_NEEDED}, "nodes have to learn of it first"
-    assert not after(follows(before, MESH), MESH, change)[1]
-    record = follows(follows(before, MESH), MESH, change)
+    record = follows(replace(before, gitmesh="0.2.0"), MESH, change)
     assert after(record, renamed(("key", "token")))[1] == {Code.RELEASE_NEEDED}, "nor can it go back"
 
 

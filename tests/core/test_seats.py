@@ -9,6 +9,7 @@ import pytest
 from gitmesh.core.record import Record
 from gitmesh.core.refusal import Code
 from gitmesh.core.resolve import resolve
+from gitmesh.core.seats import awaits_root
 from gitmesh.repo.load import load
 from tests.cases.test_cases import mesh_files
 from tests.core.test_resolve import NOTHING, resolved
@@ -55,3 +56,20 @@ def test_the_vault_is_where_the_root_says() -> None:
     ):
         refusals = resolve(replace(moved, vault=vault), record).refusals
         assert [each.code for each in refusals] == codes, (vault, refusals)
+
+
+@pytest.mark.rule("B13", "C9")
+def test_a_root_that_waits_lets_the_vaults_seat_reach_main_and_holds_it_back_there() -> None:
+    files = mesh_files(NOTHING)
+    files["assignments/athens/vault.yaml"] = files.pop("assignments/delphi/vault.yaml")
+    moved, _ = load(files)
+    record = Record(holders={"mesh-vault": "vault@delphi"})
+    for vault, waits, codes, held in (
+        ("delphi", "athens", [], True),
+        ("delphi", "sparta", [Code.SEAT_BREAK_GLASS], True),
+        ("athens", "sparta", [], False),
+        ("athens", None, [], False),
+    ):
+        mesh = replace(moved, vault=vault, next_vault=waits)
+        assert [each.code for each in resolve(mesh, record).refusals] == codes, (vault, waits)
+        assert bool(awaits_root(mesh)) == held, (vault, waits)

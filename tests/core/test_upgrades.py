@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.core.image_versions import compare, version_of
+from gitmesh.core.image_versions import compare, sorts_otherwise, version_of
 from gitmesh.core.model import Upgrade
 from gitmesh.core.plan_mesh import plan_mesh
 from gitmesh.core.record import Origin, Record, from_json, to_json
@@ -13,7 +13,7 @@ from gitmesh.core.resolve import Resolution
 from gitmesh.core.steps import Step, Verb
 from tests.cases.test_cases import mesh_files
 from tests.core.definitions import refusals_of, with_container, words_of
-from tests.core.test_moves import Changes, after, deployed, follows
+from tests.core.followed import Changes, after, declared, deployed, follows
 from tests.core.test_resolve import APP, NOTHING, resolved
 
 MESH = {"mesh.yaml": f"{mesh_files(NOTHING)['mesh.yaml'].decode()}gitmesh: '0.2.0'\n"}
@@ -25,7 +25,7 @@ HELD = "holds: [mesh-store]\n"
 
 def postgres(version: str) -> Changes:
     """The module with that image, whose data a person brings over."""
-    return _with("postgres", "17.6", version, "{major: manual}")
+    return _with("postgres", "17.6", version, "{major: manual}", "      PGDATA: /var/lib/postgresql/data\n")
 
 
 def app(version: str) -> Changes:
@@ -33,9 +33,10 @@ def app(version: str) -> Changes:
     return _with("app", "1.0", version, "{minor: automatic}")
 
 
-def _with(module: str, was: str, version: str, upgrade: str) -> Changes:
+def _with(module: str, was: str, version: str, upgrade: str, env: str = "") -> Changes:
     path = f"modules/{module}/module.yaml"
     text = mesh_files(NOTHING)[path].decode().replace(f"/{module}:{was}", f"/{module}:{version}")
+    text = text.replace("    env:\n", f"    env:\n{env}")
     return {path: text.replace("    user:", f"    upgrade: {upgrade}\n    user:")}
 
 
@@ -54,7 +55,7 @@ def refused(record: Record, *changes: Changes) -> Refusal:
 @pytest.mark.parametrize(
     ("tag", "version"),
     [("17.6", "17"), ("17.6-alpine", "17"), ("v2.4.1", "2"), ("18beta1", "18"), ("latest", None),
-     ("pg17", None), ("1a2b3c", None), ("9", "9")],
+     ("pg17", "17"), ("0.8.1-pg18", "18"), ("1a2b3c", None), ("9", "9")],
 )  # fmt: skip
 def test_a_version_is_read_from_a_tag_that_begins_with_one(tag: str, version: str | None) -> None:
     image = f"registry.example.org:5000/x/postgres:{tag}@sha256:00"
@@ -107,6 +108,20 @@ def test_a_major_version_whose_data_nobody_brings_over_is_refused_with_the_comma
 
 
 @pytest.mark.rule("G8")
+def test_what_the_makers_image_of_a_server_reads_is_known_where_its_module_is_silent() -> None:
+    """So it is in modules that were written before they could say it."""
+    record = deployed(MESH)
+    assert record.of("postgres@sparta").versions == {"postgres": "17"}
+    path = "modules/postgres/module.yaml"
+    newer = {path: str(postgres("18.1")[path]).replace("    upgrade: {major: manual}\n", "")}
+    assert refused(record, newer).answers[0].command == f"gitmesh place postgres@sparta data {DATA}-18"
+    assert refused(record, postgres("18.1")), "nor does it help to say it with the new image"
+    called = {path: newer[path].replace("  postgres:\n    image", "  server:\n    image")}
+    assert called != newer
+    assert refused(record, called), "nor to call the container otherwise"
+
+
+@pytest.mark.rule("G8")
 def test_data_that_was_brought_over_where_it_lies_is_said_to_be() -> None:
     record = deployed(MESH, postgres("17.6"))
     upgraded = follows(record, MESH, postgres("18.1"), {STORE: HELD + MOVED})
@@ -122,7 +137,7 @@ def test_what_migrates_by_itself_goes_up_and_not_back() -> None:
     assert up.of("app@athens").versions == {"app": "1.10"}
     refusal = refused(up, app("1.9.3"))
     assert "its data is of version 1.10, and this image reads version 1.9 and earlier ones" in refusal.message
-    assert refusal.answers[0].command == "gitmesh assign app athens --moved"
+    assert refusal.answers[0].command == "gitmesh assign app athens --moved data --moved database"
     said = mesh_files(NOTHING)[APP].decode() + MOVED
     back = follows(up, MESH, app("1.9.3"), {APP: said})
     assert back.of("app@athens").versions == {"app": "1.9"}
@@ -184,6 +199,20 @@ def test_the_plan_says_both_versions_and_what_happens_to_the_data() -> None:
         Step(Verb.UPGRADE_DATA, "app@athens app", ("1.9 to 1.10", by_itself))
     ]
     assert not steps(app("1.9.3"), app("1.9.4"))
+    (step,) = steps(postgres("17.6"), postgres("17.6-alpine"))
+    assert step.why[0] == "17.6 to 17.6-alpine"
+    assert "indexes have to be rebuilt" in step.why[1]
+    assert not steps(app("1.9.3"), app("1.9.3-alpine")), "it keeps no indexes"
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "otherwise"),
+    [("17", "17-alpine", True), ("17-alpine3.21", "17.6-alpine3.22", False), ("17", "17-trixie", False),
+     ("17-bookworm", "17-trixie", True), ("17-alpine", "17-trixie", True), ("pg17", "17.6", False)],
+)  # fmt: skip
+def test_tags_tell_whether_two_images_sort_text_otherwise(one: str, other: str, otherwise: bool) -> None:
+    images = [f"registry.example.org:5000/x/postgres:{each}@sha256:00" for each in (one, other)]
+    assert sorts_otherwise(*images) is sorts_otherwise(*reversed(images)) is otherwise
 
 
 def planned(record: Record, *changes: Changes) -> Resolution:
@@ -191,3 +220,15 @@ def planned(record: Record, *changes: Changes) -> Resolution:
     assert not refusals
     assert from_json(to_json(resolution.record, "id")) == resolution.record
     return resolution
+
+
+@pytest.mark.rule("G8")
+@pytest.mark.parametrize(("version", "earlier"), [("18.1", "17"), ("17.7", None)])
+def test_its_node_is_told_where_a_copy_will_not_do(version: str, earlier: str | None) -> None:
+    found, _ = after(deployed(MESH, postgres("17.6")), MESH, postgres(version), placed("/srv/new"))
+    assert declared(found, "sparta").assignments["postgres@sparta"].directories["data"].earlier == earlier
+    said, _ = after(found.record, MESH, postgres(version), placed("/srv/new", MOVED))
+    assert declared(said, "sparta").assignments["postgres@sparta"].directories["data"].earlier == earlier
+    on = follows(said.record, MESH, postgres(version), placed("/srv/next"))
+    said, _ = after(on, MESH, postgres(version), placed("/srv/next", MOVED))
+    assert declared(said, "sparta").assignments["postgres@sparta"].directories["data"].earlier is None

@@ -7,7 +7,7 @@ them is wrong.
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from tests.oracle.meshes import Kind, Place, Want, World
 
@@ -29,6 +29,8 @@ def say(world: World, before: Said | None = None) -> Said:
     """What holds of `world`, where `before` is what held when it was last deployed."""
     said = Said()
     before = before or Said()
+    moved = _moved(world, before, said)
+    before = _followed(before, moved)
     holders = _seats(world, said)
     for place in sorted(world.places, key=lambda each: each.id):
         said.identities[place.id] = _identity(place)
@@ -37,7 +39,7 @@ def say(world: World, before: Said | None = None) -> Said:
             _provider(world, holders, place, want, before, said)
     _unheld(world, holders, before, said)
     _left_behind(world, before, said)
-    _dropped(world, before, _moved(world, before, said), said)
+    _dropped(world, before, set(moved), said)
     _made(world, said)
     _names(world, said)
     _ports(world, before, said)
@@ -173,17 +175,28 @@ def _made(world: World, said: Said) -> None:
                 said.made.add(place.id)
 
 
-def _moved(world: World, before: Said, said: Said) -> set[str]:
+def _moved(world: World, before: Said, said: Said) -> dict[str, str]:
     """One that is gone with something made for it, and a new one of its module: is it the same?"""
     standing = {each.id for each in world.places}
     new = sorted(each.id for each in world.places if each.id not in before.identities)
-    moved = set()
-    for gone in before.made - standing:
+    moved = {}
+    for gone in sorted(before.made - standing):
         like = [each for each in new if each.split("@")[0] == gone.split("@")[0]]
         if like:
             said.refused.add(("move-unsaid", like[0]))
-            moved.add(gone)
+            moved[gone] = like[0]
     return moved
+
+
+def _followed(before: Said, moved: dict[str, str]) -> Said:
+    """All else is judged as if a move had been said, so that saying it brings no other refusal: what moved
+    keeps its providers and its consumers. Of several that it may be, a new one is the last."""
+    names = {old: new for new, old in {new: old for old, new in moved.items()}.items()}
+    providers = {
+        (names.get(consumer, consumer), want): names.get(provider, provider)
+        for (consumer, want), provider in before.providers.items()
+    }
+    return replace(before, providers=providers)
 
 
 def _value(world: World, place: Place, said: Said) -> None:

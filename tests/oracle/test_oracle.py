@@ -5,14 +5,14 @@ from __future__ import annotations
 import dataclasses
 
 import pytest
-from hypothesis import event, given, settings
+from hypothesis import event, example, given, settings
 from hypothesis import strategies as st
 
 from gitmesh.core.record import Record
 from gitmesh.core.refusal import Code, ordered
 from gitmesh.core.resolve import Resolution, resolve
 from gitmesh.repo.load import load
-from tests.oracle.meshes import Kind, Place, World, files_of, worlds
+from tests.oracle.meshes import Kind, Machine, Place, Want, World, files_of, worlds
 from tests.oracle.naive import Said, say
 
 WITHOUT_SUBJECT = {Code.CYCLE, Code.PROVIDER_CHANGED, Code.DROP_UNSAID}
@@ -119,7 +119,21 @@ def _without(world: World, place: Place, names: set[str]) -> Place:
     return dataclasses.replace(place, pins=pins, names=kept)
 
 
+def _of(*ids: str) -> World:
+    """These assignments, where an app needs a base, and a base what dns makes for it."""
+    kinds = (
+        Kind("app", (Want("store", "alpha"),)),
+        Kind("base", (Want("zone", "gamma"),), offers=(("alpha", 9),)),
+        Kind("dns", offers=(("gamma", 9),)),
+    )
+    machines = tuple(Machine(name, 31000, 31009) for name in ("athens", "delphi", "sparta"))
+    return World(machines, kinds, tuple(Place(id_.split("@")[0], id_.split("@")[1]) for id_ in ids))
+
+
 @given(_changed())
+# A consumer moves while its provider goes, and a provider moves under its consumer.
+@example((_of("base@delphi", "dns@athens"), _of("base@sparta")))
+@example((_of("app@athens", "base@delphi", "dns@athens"), _of("app@athens", "base@sparta", "dns@athens")))
 @settings(max_examples=1000, deadline=None)
 @pytest.mark.rule("G1")
 @pytest.mark.rule("G3")

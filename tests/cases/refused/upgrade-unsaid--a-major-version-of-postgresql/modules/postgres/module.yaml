@@ -11,6 +11,7 @@ containers:
     user: '999:999'
     env:
       POSTGRES_PASSWORD_FILE: {file: '${superuser:value}'}
+      PGDATA: /var/lib/postgresql/data/pgdata
     mounts:  {/var/lib/postgresql/data: data}
     publish: [sql]
 provides:
