@@ -2,15 +2,32 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 from pathlib import Path
 
-from gitmesh.repo.git import environment, in_repository
+from gitmesh.repo.git import environment, in_repository, run_detached
 from gitmesh.trust.envelope import Kind, read_unverified
 from gitmesh.trust.refused import Refused
 
 _COMMIT = re.compile("[0-9a-f]{40}|[0-9a-f]{64}")
+FETCH_SECONDS = 5.0
+
+
+def fetch_deployed(clone: Path, branch: str) -> bool:
+    """Fetch main and the deploy branch with the person's own git set-up; whether the clone is up to date now.
+
+    Nothing is forced: after origin was restored from a backup, a clone may have the only newer copy.
+    """
+    options = ("--quiet", "--atomic", "--refmap=", "--no-tags", "--no-write-fetch-head", "--no-auto-gc")
+    refspecs = (f"refs/heads/{each}:refs/remotes/origin/{each}" for each in (branch, "main"))
+    command = [*in_repository(clone.absolute()), "fetch", *options, "origin", *refspecs]
+    ssh = {name: value for name, value in os.environ.items() if name.startswith(("GIT_SSH", "GIT_SSL"))}
+    unasked = {"GIT_ASKPASS": "", "SSH_ASKPASS_REQUIRE": "never"}
+    done = run_detached(command, environment(None) | ssh | unasked, FETCH_SECONDS)
+    # Before the first deploy there is nothing to hear of.
+    return done.returncode == 0 or f"couldn't find remote ref refs/heads/{branch}\n" in done.stderr
 
 
 def approved_commit(repo: Path, branch: str) -> str | None:
@@ -25,6 +42,13 @@ def approved_commit(repo: Path, branch: str) -> str | None:
         if done.returncode == 0:
             return _source(done.stdout)
     return None
+
+
+def newest_main(repo: Path) -> str:
+    """What stands for it before the first deploy: origin's main, or HEAD in a mesh that was never pushed."""
+    command = [*in_repository(repo), "for-each-ref", "--count=1", "refs/remotes/"]
+    done = subprocess.run(command, env=environment(None), capture_output=True, check=False)
+    return "origin/main" if done.stdout else "HEAD"
 
 
 def _source(blob: bytes) -> str | None:

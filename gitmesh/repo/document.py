@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import ryaml
 
 from gitmesh.core.model import Json
-from gitmesh.core.refusal import Answer, At, Code, Refusal, Related, Span
+from gitmesh.core.refusal import Answer, At, Code, Quote, Refusal, Related, Respell, Span, as_answers
 from gitmesh.repo.doubt import harmless
 from gitmesh.repo.foreign import foreign
 from gitmesh.repo.schema import check
@@ -120,8 +120,9 @@ def _composed(text: str) -> bool:
 def _document(text: str) -> Document:
     from gitmesh.repo.lapses import lapses
     from gitmesh.repo.nodes import parse
+    from gitmesh.repo.pasted import pasted
 
-    document = parse(text)
+    document = pasted(text, parse(text))
     if document.root is not None and not document.problems:
         document.problems += lapses(text, document.root)
     return document
@@ -259,7 +260,13 @@ class _Reading:
 
     def _unquoted(self, node: Node, keys: tuple[str | int, ...], said: str, *, is_key: bool) -> None:
         short = len(node.value) <= 40 and node.kind == "scalar"
-        answer = f"if it is text, quote it: '{node.value}'" if short else "if it is text, quote it"
+        text = f"if it is text, quote it: '{node.value}'" if short else "if it is text, quote it"
+        answer = Answer(text, edits=(Quote(),))
+        if keys[-1:] == ("mode",) and re.fullmatch("0o[0-7]{3,4}", node.value):
+            mode = f"'{node.value[2:]:0>4}'"
+            answer = Answer(
+                f"a file mode is four octal digits in quotes: {mode}", edits=(Respell(node.value, mode),)
+            )
         self.refuse(Code.YAML_SCALAR, said, node, keys, answer, value=not is_key)
 
     def problem(self, kind: str, text: str, start: int, end: int, answer: str) -> None:
@@ -277,14 +284,14 @@ class _Reading:
         said: str,
         node: Node,
         keys: tuple[str | int, ...],
-        answer: str,
+        answer: str | Answer,
         value: bool = False,
     ) -> None:
         """Add a refusal at a node, unless there are more than anyone reads."""
         if len(self.refusals) >= MAX_PROBLEMS:
             return
         at = At(self.file, keys, value, self._span(node))
-        self.refusals.append(Refusal(code, self.file, said, at, answers=(Answer(answer),)))
+        self.refusals.append(Refusal(code, self.file, said, at, answers=as_answers([answer])))
 
     def _span(self, node: Node) -> Span:
         from gitmesh.repo import nodes

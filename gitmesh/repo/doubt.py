@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
-from gitmesh.repo.strict import AMBIGUOUS_FORMS, INTEGER, ambiguous
+from gitmesh.repo.strict import AMBIGUOUS_FORMS, INTEGER, PASTED, ambiguous
 
 _MAX_BRACKETS = 1_000
 """ryaml's time grows with the square of flow nesting, so text with more is read by the slow reader first."""
@@ -49,6 +49,11 @@ _FLOW = re.compile(r"[\[{].*")
 _QUOTED = re.compile(r"(?<=[\s\[{,:])(?:'(?:[^'\n]|'')*'|\"(?:[^\"\\\n]|\\.)*\")")
 _INVISIBLE = re.compile("[\x80-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff\ufffe\uffff]")
 
+_SPACES = "".join(each for each, plain in PASTED.items() if plain == " ")
+_MARKS = "".join(each for each in PASTED if each not in _SPACES)
+_PASTED = re.compile(rf"(?:^|[\[{{,:?-])[ \t]*[{_MARKS}]|[{_SPACES}]|[ \t][{_MARKS}][^ \t\r\n]", re.MULTILINE)
+"""Where one of them may stand for YAML's own. In prose most don't, and the slow reader need not look."""
+
 
 def harmless(text: str) -> bool:
     """Whether both readers read this text alike, whatever they make of it, and ryaml in linear time."""
@@ -56,7 +61,7 @@ def harmless(text: str) -> bool:
         text.count("[") + text.count("{") <= _MAX_BRACKETS
         and not (_suspicious(text) and _DOUBTFUL.search(text))
         and not any(map(_goes_on, _FLOW.findall(text)))
-        and (text.isascii() or _INVISIBLE.search(text) is None)
+        and (text.isascii() or not (_INVISIBLE.search(text) or _PASTED.search(text)))
     )
 
 

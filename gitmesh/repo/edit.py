@@ -14,7 +14,7 @@ from gitmesh.core.model import Json
 from gitmesh.core.refusal import Refusal
 from gitmesh.repo.document import read
 from gitmesh.repo.nodes import INVISIBLE, Node, parse
-from gitmesh.repo.strict import resolve_plain, same, show
+from gitmesh.repo.strict import PASTED, resolve_plain, same, show
 
 _BOM = b"\xef\xbb\xbf"
 _PLAIN_START = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_/.+")
@@ -45,6 +45,31 @@ def put(blob: bytes, keys: Sequence[str], value: Json) -> bytes:
     else:
         text = _put(text, root, tuple(keys), value, before)
     return _closed(blob, text, wanted)
+
+
+def put_apart(blob: bytes, section: str, key: str, value: Json, before: str | None) -> bytes:
+    """As `put`, but a new `section` is a block, which stands `before` another key, else at the end.
+
+    git merges two changes only where an unchanged line parts them, and the line that opens a block is one.
+    """
+    text, said = _opened(blob)
+    root = parse(text).root
+    if said is not None and (root is None or root.flow or root.kind != "map" or section in said):
+        return put(blob, [section, key], value)
+    eol, indent, start = _eol(text), "", len(text)
+    if root is not None and said is not None:
+        indent = " " * _column(text, root.entries[0][0].start)
+        index = None if before is None else _index(root, before)
+        if index == 0:
+            start = root.entries[0][0].start - len(indent)
+        else:
+            last = root.entries[-1 if index is None else index - 1][1]
+            start = text.find("\n", last.end) + 1 or len(text)
+    elif root is not None and not root.empty:
+        return put(blob, [section, key], value)
+    lines = f"{indent}{section}:{eol}{indent}  {_scalar(key)}: {render(value)}"
+    lines = lines + eol if text[:start][-1:] in ("", "\n") else eol + lines
+    return _closed(blob, text[:start] + lines + text[start:], _with(said, (section, key), value))
 
 
 def drop(blob: bytes, keys: Sequence[str]) -> bytes:
@@ -157,7 +182,7 @@ def _stays_plain(text: str, node: Node, value: str) -> bool:
     in, so it is tried."""
     if not node.plain or not value or "\n" in value or "\r" in value or INVISIBLE.search(value):
         return False
-    if not _is_text(value):
+    if not _is_text(value) or not PASTED.keys().isdisjoint(value):
         return False
     found = _found(text[: node.start] + value + text[node.end :], node)
     return found is not None and found.plain and found.value == value

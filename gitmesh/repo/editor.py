@@ -7,13 +7,22 @@ module has a schema of its own for its assignments (docs/editor.md).
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
+from gitmesh.core import mesh_schema as rules
 from gitmesh.core.assignment_schema import assignment_schema, spread_schema, values_schema
-from gitmesh.core.model import Assignment, Json, Mesh, Module
+from gitmesh.core.candidates import whole
+from gitmesh.core.json_schema import DIALECT
+from gitmesh.core.model import Assignment, Json, Mesh, Schema
+from gitmesh.core.record import Record
 from gitmesh.core.refusal import At
+from gitmesh.repo.document import check, read
+from gitmesh.repo.drop_ins import SHARED
+from gitmesh.repo.load_mesh import time_zones
+from gitmesh.repo.load_module import read_module
+from gitmesh.repo.override import OVERRIDE
 from gitmesh.repo.schema import schema
 
 FOLDER = ".gitmesh/schemas"
@@ -31,9 +40,8 @@ _PLAIN = {
     "reveals": "reveals.yaml",
     "catalogue": "catalogue.yaml",
     "seats": "seats.yaml",
-    "ratchet": "catalogue-ratchet.yaml",
 }
-"""The kinds of file that say the same in every mesh, and which files they are."""
+"""The kinds of file that have one schema for all of them, and which files they are."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,29 +59,72 @@ class EditorSchema:
 
 
 def editor_schemas(mesh: Mesh) -> list[EditorSchema]:
-    """Every schema of a mesh. What a refused module lets its assignments say is open until it is mended."""
-    made = [EditorSchema(f"{FOLDER}/{kind}.json", files, schema(kind)) for kind, files in _PLAIN.items()]
-    made.append(
-        EditorSchema(f"{FOLDER}/spread.json", "spreads/*.yaml", spread_schema(schema("spread"), mesh))
-    )
+    """A schema for each kind of file. What a refused module lets its assignments say is left open."""
+    contracts, chosen, acts = rules.contract_names(mesh), rules.choices(mesh), rules.acts(mesh)
+    zones = rules.one_of(time_zones(), "expected a time zone such as Europe/Berlin")
+    requires = {"additionalProperties": rules.within(["module"], contracts)}
+    provides = {"propertyNames": contracts, "properties": {name: {} for name in mesh.contracts}}
+    more: dict[str, Schema] = {
+        "mesh": {"properties": {"choose": chosen, "timezone": zones, "domain": {"format": "hostname"}}},
+        "module": {"properties": {"requires": requires, "provides": provides}},
+        "choose": chosen,
+        "rotations": acts,
+        "reveals": acts,
+    }
+    made = [_made(kind, files, schema(kind), more.get(kind, {})) for kind, files in _PLAIN.items()]
+    made += [_made(f"{kind}.d", f"{kind}.d/*.yaml", schema(kind), more.get(kind, {})) for kind in SHARED]
+    made.append(_made("spread", "spreads/*.yaml", spread_schema(schema("spread"), mesh)))
+    standing = _standing(mesh)
     for name in _modules(mesh):
-        module = mesh.modules.get(name)
-        for kind, files, of_module in _BY_MODULE:
-            general = schema(kind)
-            made.append(
-                EditorSchema(
-                    f"{FOLDER}/{kind}/{name}.json",
-                    files.format(name),
-                    general if module is None else of_module(general, mesh, module),
-                )
+        assignment, values, beside = schema("assignment"), schema("values"), []
+        if module := mesh.modules.get(name):
+            assignment, values = (
+                assignment_schema(assignment, mesh, module),
+                values_schema(values, mesh, module),
             )
+            others = (each for each in standing if each.module != name)
+            beside = [rules.provided_uses(mesh, module), *rules.free_names(mesh, module, others)]
+        made.append(_made(f"assignment/{name}", f"assignments/*/{name}.yaml", assignment, *beside))
+        made.append(_made(f"values/{name}", f"values/{name}.yaml", values))
     return made
 
 
-_BY_MODULE: tuple[tuple[str, str, Callable[[Mapping[str, Json], Mesh, Module], Mapping[str, Json]]], ...] = (
-    ("assignment", "assignments/*/{}.yaml", assignment_schema),
-    ("values", "values/{}.yaml", values_schema),
-)
+def file_schemas(mesh: Mesh, record: Record, files: Mapping[str, bytes]) -> Iterator[EditorSchema]:
+    """What holds of single files besides. A language server applies every schema that a file is mapped to."""
+
+    def made(name: str, file: str, *said: Schema) -> EditorSchema:
+        return _made(f"file/{name}", file, {"$schema": DIALECT, "title": file, **said[0]}, *said[1:])
+
+    for name, node in mesh.nodes.items():
+        yield made(f"node.{name}", node.at.file, rules.free_address(mesh, name))
+    standing = _standing(mesh)
+    for own in (each for each in standing if each.spread is None):
+        alike = (each for each in standing if each.module == own.module and each is not own)
+        near = (each for each in standing if each.node == own.node and each is not own)
+        if free := [
+            *rules.free_names(mesh, mesh.modules[own.module], alike),
+            *rules.free_ports(mesh, record, own, near),
+        ]:
+            # yaml-language-server does not find a schema with an `@` in its name.
+            yield made(f"assignment.{own.node}.{own.module}", own.at.file, *free)
+    for name in _modules(mesh):
+        # Read anew, since the mesh lacks a module with just the mistakes that are to be shown.
+        file = f"modules/{name}/module.yaml"
+        written, _ = read(file, files.get(file, b""))
+        if written and not check("module", file, written) and f"modules/{name}/{OVERRIDE}" not in files:
+            yield made(
+                f"module.{name}", file, rules.known_reads(mesh, read_module(file, written, {})[0], written)
+            )
+
+
+def _made(name: str, files: str, general: Schema, *more: Schema) -> EditorSchema:
+    parts = [*general.get("allOf", ()), *filter(None, more)]
+    said = {**general, "allOf": parts} if parts else general
+    return EditorSchema(f"{FOLDER}/{name}.json", files, rules.with_patterns(said))
+
+
+def _standing(mesh: Mesh) -> list[Assignment]:
+    return [each for each in mesh.assignments.values() if whole(mesh, each)]
 
 
 def _modules(mesh: Mesh) -> list[str]:
@@ -86,6 +137,8 @@ def schema_of_file(mesh: Mesh, path: str) -> Mapping[str, Json] | None:
     match PurePosixPath(path).parts:
         case ["assignments", node, name] if name.removesuffix(".yaml") in mesh.modules:
             return schema_of_assignment(mesh, name.removesuffix(".yaml"), node)
+        case ["catalogue-ratchet.yaml"]:  # accepted, and nothing that anybody edits
+            return schema("ratchet")
         case ["catalogue", _, *inside] if inside:
             path = "/".join(inside)
     return next((each.schema for each in editor_schemas(mesh) if _is_one_of(path, each.files)), None)

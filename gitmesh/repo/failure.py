@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import subprocess
 from pathlib import Path
@@ -12,6 +13,7 @@ from gitmesh.repo.git import (
     OWN_CONFIG,
     Damaged,
     Declined,
+    Full,
     Rejected,
     RepoError,
     Unreachable,
@@ -30,6 +32,7 @@ _LOCAL_DAMAGE = (
     "bad object",
     "unable to read",
     "is corrupt",
+    "index file",
     "is empty",
     "corrupt loose",
     "loose object",
@@ -49,7 +52,10 @@ _LOCAL_DAMAGE = (
     "unable to resolve reference",
 )
 
+_UNWRITABLE = ("No space left on device", "Disk quota exceeded", "Read-only file system")
 _OTHER_HASH = ("mismatched algorithms", "does not support this repository's hash algorithm")
+_FROM_REMOTE = re.compile(r"remote:\s*(?:error:)?\s*(.*?)\s*")
+"""A line of the server's; some forges say `error:` alone, above and below what they mean."""
 _NEVER_BACK = "[remote rejected] (non-fast-forward)"
 """What a server says whose settings let no branch go elsewhere than forward: nobody was faster."""
 
@@ -71,6 +77,15 @@ def failure(errors: str, url: str, repo: Path | None, config: Path | None = None
     if repo and not _blames_remote(clean) and any(sign in clean for sign in _LOCAL_DAMAGE):
         return Damaged(f"{repo} is damaged: {last_line(clean)}", f"git --git-dir={repo} fsck --full")
     return Unreachable(f"{shown}: {last_line(clean)}", f"git ls-remote {shlex.quote(shown)}")
+
+
+def unwritable(errors: str, repo: Path) -> Full | None:
+    """That this machine's own disk is full, or can't be written, where that is what git said of `repo`."""
+    mine = [line for line in errors.splitlines() if not line.startswith("remote:")]
+    sign = next((sign for sign in _UNWRITABLE if any(sign in line for line in mine)), None)
+    if sign is None:
+        return None
+    return Full(f"{repo.parent}, on this machine: {sign}", f"df -h {shlex.quote(str(repo.parent))}")
 
 
 def _foreign(found: str, url: str, config: Path | None) -> RepoError:
@@ -98,10 +113,8 @@ def push_failure(done: subprocess.CompletedProcess[str], url: str, repo: Path) -
         return Rejected(stale)
     signs = ("declined", "hook", "deny", _NEVER_BACK)
     if any(sign in reason for reason in reasons.values() for sign in signs):
-        told = [
-            line.removeprefix("remote:").strip() for line in done.stderr.splitlines() if "remote:" in line
-        ]
-        text = without_credentials("\n".join(line for line in told if line))
+        told = (_FROM_REMOTE.fullmatch(line) for line in done.stderr.splitlines())
+        text = without_credentials("\n".join(line[1] for line in told if line and line[1]))
         return Declined(text or "; ".join(f"{ref}: {reason}" for ref, reason in sorted(reasons.items())))
     return failure(done.stderr, url, repo)
 

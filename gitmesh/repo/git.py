@@ -83,6 +83,10 @@ class Damaged(RepoError):
     """The local repository itself is broken; `rebuild` and a new fetch mend it."""
 
 
+class Full(RepoError):
+    """This machine itself can't keep what it fetches: its disk is full, or can't be written."""
+
+
 class Rejected(RepoError):
     """A push lost a race: a ref is not where `expect` said. `refs` gives each one's reason."""
 
@@ -153,9 +157,23 @@ def run_git(
     """Run git under limits in a session of its own, which ends whole: by itself, by the clock, by Ctrl-C."""
     own = access.config or (repo / OWN_CONFIG if repo else None)
     scope = [f"--git-dir={repo.absolute()}"] if repo else []
+    command = [*_limited(limits), "git", *scope, *_settings(url, access), *arguments]
+    env = environment(str(own.absolute()) if own and own.is_file() else os.devnull)
+    try:
+        return run_detached(command, env, limits.seconds)
+    except BaseException:
+        if repo:
+            sweep(repo)
+        raise
+
+
+def run_detached(
+    command: Sequence[str], env: Mapping[str, str], seconds: float
+) -> subprocess.CompletedProcess[str]:
+    """Run a command without a terminal to ask at; after `seconds` it is ended, with exit code 124."""
     child = subprocess.Popen(
-        [*_limited(limits), "git", *scope, *_settings(url, access), *arguments],
-        env=environment(str(own.absolute()) if own and own.is_file() else os.devnull),
+        command,
+        env=env,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -165,16 +183,12 @@ def run_git(
         start_new_session=True,
     )
     try:
-        out, errors = child.communicate(timeout=limits.seconds)
+        out, errors = child.communicate(timeout=seconds)
     except subprocess.TimeoutExpired:
         _end(child)
-        return subprocess.CompletedProcess(
-            child.args, 124, "", f"no answer within {limits.seconds:g} seconds"
-        )
+        return subprocess.CompletedProcess(child.args, 124, "", f"no answer within {seconds:g} seconds")
     except BaseException:
         _end(child)
-        if repo:
-            sweep(repo)
         raise
     return subprocess.CompletedProcess(child.args, child.returncode, out, errors)
 

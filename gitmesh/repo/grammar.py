@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import shlex
 import unicodedata
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from dataclasses import dataclass
 from enum import Enum
 
@@ -21,9 +21,11 @@ SOURCE_DEPTH = 4
 """Names below a module's folder: at most three folders and a file."""
 _NAME = re.compile(r"[a-z](?:[a-z0-9-]{0,61}[a-z0-9])?", re.ASCII)
 _HANDED = re.compile(rf"(?:{_NAME.pattern})(?:@{_NAME.pattern}\.{_NAME.pattern})?", re.ASCII)
+_DROP_IN = re.compile(r"[a-z0-9][a-z0-9@.-]*", re.ASCII)
 _ROOT = re.compile(r"([1-9][0-9]{0,8}|next)\.root", re.ASCII)
 _TOP_FILES = ("mesh", "catalogue", "catalogue-ratchet", "seats", "rotations", "purges", "reveals")
 _YAML_FOLDERS = {"contracts": _NAME, "nodes": _NAME, "spreads": _NAME, "values": _NAME, "handed": _HANDED}
+_YAML_FOLDERS |= dict.fromkeys(("rotations.d", "purges.d", "reveals.d", "choose.d"), _DROP_IN)
 TOP_FOLDERS = (*_YAML_FOLDERS, "modules", "assignments", "trust", "catalogue")
 _NAME_RULE = "a name is a-z, 0-9 and - inside, starts with a letter, and has at most 63 characters"
 
@@ -166,6 +168,8 @@ def _yaml_file(name: str, shape: Shape, grammar: re.Pattern[str]) -> Place | Fau
 
 
 def _root_file(name: str, shape: Shape) -> Place | Fault:
+    if name.endswith(".pub") and _NAME.fullmatch(name.removesuffix(".pub")) and shape is Shape.FILE:
+        return Place.DOCUMENT  # whose keys are whose
     if not name.casefold().endswith(".root.json"):
         return Place.IGNORED
     if not _ROOT.fullmatch(name.removesuffix(".json")):
@@ -219,6 +223,11 @@ def _nearest(name: str, extension: str = "") -> str:
     return near + extension if _NAME.fullmatch(near) else ""
 
 
+def meant(path: str) -> list[str]:
+    """The names that a refused `path` was meant to have, without a file's extension."""
+    return [_nearest(each) for each in re.sub(r"(?i)\.ya?ml$", "", path).split("/")]
+
+
 # --- judging all entries -------------------------------------------------------------------------------
 
 
@@ -227,7 +236,7 @@ def judged(entries: Iterable[Entry]) -> tuple[dict[str, Entry], list[Refusal]]:
     opened: set[str] = {""}
     seen: dict[str, Place | Fault] = {}
     accepted: dict[str, Entry] = {}
-    refusals: list[Refusal] = []
+    faults: list[tuple[str, Fault]] = []
     for entry in entries:
         if entry.path.rpartition("/")[0] not in opened:
             continue
@@ -239,11 +248,12 @@ def judged(entries: Iterable[Entry]) -> tuple[dict[str, Entry], list[Refusal]]:
         if isinstance(verdict, Place) and entry.size > (limit := LIMITS.get(verdict, entry.size)):
             verdict = _too_large(limit)
         if isinstance(verdict, Fault):
-            refusals.append(_refusal(entry.path, verdict))
+            faults.append((entry.path, verdict))
         elif verdict is Place.FOLDER:
             opened.add(entry.path)
         elif verdict is not Place.IGNORED:
             accepted[entry.path] = entry
+    refusals = [_refusal(path, fault, taken=seen) for path, fault in faults]
     refusals += _collisions(accepted)
     return accepted, refusals
 
@@ -272,13 +282,17 @@ def _too_large(limit: int) -> Fault:
     return Fault(Code.FILE_TOO_LARGE, f"the file is larger than {limit >> 10} KiB and was not read")
 
 
-def _refusal(path: str, fault: Fault, related: tuple[Related, ...] = ()) -> Refusal:
+def _refusal(
+    path: str, fault: Fault, related: tuple[Related, ...] = (), taken: Container[str] = ()
+) -> Refusal:
     safe = shown(path)
     answers: tuple[Answer, ...] = ()
     if fault.better:
         right = "/".join((*path.split("/")[:-1], fault.better))
         command = f"git mv {shlex.quote(path)} {shlex.quote(right)}" if safe == path else None
         answers = (Answer(f"rename it to {right}", command),)
+        if right in taken:  # `git mv` would put a folder into the other one
+            answers = (Answer(f"{right} is there too: take over what it lacks, and remove this one"),)
     elif fault.command and safe == path:
         answers = (Answer("make it a plain file", f"{fault.command} {shlex.quote(path)}"),)
     return Refusal(fault.code, safe, fault.message, At(safe), related=related, answers=answers)

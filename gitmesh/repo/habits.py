@@ -34,6 +34,8 @@ COMPOSE: Mapping[str, str] = {
 def habit(keys: Sequence[str | int]) -> str | None:
     """What a module says in the place of an unknown key at `keys`, where Compose has such a one."""
     word = keys[-1]
+    if keys == ("secrets",):
+        return "leave it out: a module has each secret under `requires`, as `key: {module: secret}`"
     inside = len(keys) == 3 and keys[0] in ("containers", "jobs")
     return COMPOSE.get(str(word)) if inside or keys == ("services",) else None
 
@@ -45,8 +47,6 @@ def remedy(keys: Sequence[str | int], value: Json) -> str | None:
             return "say who answers it, such as `{module: postgres-database}` or `{host: volume}`"
         case ("containers" | "jobs", _, "env") if isinstance(value, list):
             return "write each as `NAME: value`, without a dash"
-        case ("containers", _, "image") if isinstance(value, str) and "@" not in value:
-            return "`docker buildx imagetools inspect` prints the digest of an image"
         case ("containers", _, "publish", _):
             return "name a port requirement, such as `http: {host: port, listens: 8080}`"
         case _:

@@ -98,11 +98,16 @@ def _gap(text: str, start: int, end: int) -> Iterator[Problem]:
 
 
 def _tabs(text: str, blocks: list[Node]) -> Iterator[Problem]:
-    for match in _TAB_INDENT.finditer(text):
-        where = match.end()
-        if text[where] != "#" and not any(block.start < where < block.end for block in blocks):
-            at = text.index("\t", match.start())
-            yield Problem("syntax", "a tab where only spaces may stand", at, where, "use spaces")
+    """One problem for all lines: an editor indents them alike."""
+    found = [
+        match
+        for match in _TAB_INDENT.finditer(text)
+        if text[match.end()] != "#" and not any(block.start < match.end() < block.end for block in blocks)
+    ]
+    if found:
+        more = f", on {len(found)} lines from this one on" if len(found) > 1 else ""
+        at = text.index("\t", found[0].start())
+        yield Problem("syntax", f"a tab where only spaces may stand{more}", at, found[0].end(), "use spaces")
 
 
 def _comment(where: int) -> Problem:

@@ -6,19 +6,22 @@ is checked. What stands on a refused file goes to `Mesh.broken` and is silent: o
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
-from gitmesh.core.checking import may_say
+from gitmesh.core.checking import nearest, suggest
 from gitmesh.core.contract_builtin import SECRET
 from gitmesh.core.contract_parse import parse_contract
 from gitmesh.core.definition import check_module
+from gitmesh.core.definition_commands import command_flaws
+from gitmesh.core.definition_images import image_flaws
 from gitmesh.core.definition_unused import check_unread, consumed_fields
 from gitmesh.core.model import Assignment, Contract, Json, Layers, Mesh, Module, Node
-from gitmesh.core.refusal import Answer, At, Code, Refusal, Related
-from gitmesh.repo import document
+from gitmesh.core.refusal import Answer, At, Code, Refusal, Related, Respell, as_answers, relocated
+from gitmesh.repo import document, drop_ins
 from gitmesh.repo.cache import Cache
 from gitmesh.repo.foreign import foreign
+from gitmesh.repo.grammar import meant
 from gitmesh.repo.load_acts import OPTIONS, check_reveals, check_rotations, read_handed
 from gitmesh.repo.load_assignments import Spread, check_assignments, check_layers, expand, read_assignment
 from gitmesh.repo.load_catalogue import check_pins, check_seats, seats_in
@@ -43,37 +46,48 @@ from gitmesh.repo.load_paths import sort
 from gitmesh.repo.load_renamed import acts_of_today, assignment_of_today, layers_of_today, renamed_in
 from gitmesh.repo.load_retired import named_retired
 from gitmesh.repo.load_root_keys import check_reveal_keys, check_sops_rules
-from gitmesh.repo.load_roots import check_roots, vault_node
+from gitmesh.repo.load_roots import WAITS, check_roots, newest, vault_node
+from gitmesh.repo.override import OVERRIDE, empty_keys, idle, misnamed, patched, replaced
 
-_ACTS = ("rotations", "purges", "reveals", "catalogue")
 
-
-def load(files: Mapping[str, bytes], cache: Cache | None = None) -> tuple[Mesh, list[Refusal]]:
+def load(
+    files: Mapping[str, bytes], cache: Cache | None = None, unread: Iterable[Refusal] = ()
+) -> tuple[Mesh, list[Refusal]]:
     """The mesh that `files` (a commit's, by path) describe, and everything they are refused for.
 
     What was refused is named in `Mesh.broken` and left out, but for assignments: one whose file was refused
-    stands there bare, so that what it holds is not thought free.
+    stands there bare, so that what it holds is not thought free. The same holds of the files that were
+    left `unread` for their name, kind or size: they are not missed besides.
     """
-    loading = _Loading(files, cache or Cache())
-    return loading.mesh(), loading.refusals
+    loading = _Loading(files, cache or Cache(), unread)
+    mesh = loading.mesh()
+    return mesh, [relocated(each, mesh.dropped_in) for each in loading.refusals]
 
 
 class _Loading:
     """Reads one commit, collecting refusals and what they break."""
 
-    def __init__(self, files: Mapping[str, bytes], cache: Cache) -> None:
+    def __init__(self, files: Mapping[str, bytes], cache: Cache, unread: Iterable[Refusal]) -> None:
         self.files = files
         self.cache = cache
         self.refusals: list[Refusal] = []
-        self.broken: set[str] = set()
+        self.unread = {each.at.file: _stands_for(each.at.file) for each in unread}
+        self.broken = {each for each in self.unread.values() if each is not None}
+        self.dropped_in: dict[At, At] = {}
         self.paths, refused = sort(files)
         self.refusals += refused
 
     def refuse(
-        self, code: Code, subject: str, message: str, at: At, *answers: str, related: tuple[Related, ...] = ()
+        self,
+        code: Code,
+        subject: str,
+        message: str,
+        at: At,
+        *answers: str | Answer,
+        related: tuple[Related, ...] = (),
     ) -> None:
         """Add a refusal."""
-        said = tuple(Answer(each) for each in answers)
+        said = as_answers(answers)
         self.refusals.append(Refusal(code, subject, message, at, related=related, answers=said))
 
     def read(self, kind: str, file: str) -> tuple[Json, bool]:
@@ -106,19 +120,23 @@ class _Loading:
         modules = self._modules(contracts, seats)
         nodes = self._nodes()
         assignments = self._assignments(modules, nodes)
+        self.refusals += _cannot_run(modules, assignments)
         values = self._values(modules, contracts, assignments, nodes)
         checked = (each for each in assignments.values() if each.id not in self.broken)
         self.refusals += check_assignments(checked, modules, contracts)
-        acts = {kind: self._act(kind) for kind in _ACTS}
+        acts = {kind: self._joined(kind, said) for kind in drop_ins.SHARED}
+        said = {**said, "choose": acts["choose"]}
+        pins = self._act("catalogue", "catalogue.yaml")
         rotations, reveals = (acts_of_today(acts[kind], modules) for kind in ("rotations", "reveals"))
         if "catalogue.yaml" not in self.broken:
-            self.refusals += check_pins(self.files, acts["catalogue"])
+            self.refusals += check_pins(self.files, pins)
         self.refusals += check_rotations(rotations, assignments, modules, nodes)
         self.refusals += check_reveals(reveals, assignments, modules)
         handed, refused = read_handed(self.paths.handed, self.files)
         self.refusals += refused
         refused = check_roots(self.files, said.get("id", ""), self.cache)
-        vault = None if refused else vault_node(self.files)
+        vault = None if refused else vault_node(newest(self.files))
+        next_vault = None if refused else vault_node(self.files.get(WAITS))
         self.refusals += refused or check_sops_rules(self.files, self.cache)
         self.refusals += check_reveal_keys(reveals, self.files, self.cache)
         beside = Beside(contracts, modules, nodes, assignments, handed, self.broken)
@@ -150,7 +168,15 @@ class _Loading:
             cut_off={key: tuple(each) for key, each in rotations.get("cut-off", {}).items()},
             purges=tuple(acts["purges"]),
             reveals=reveals,
+            catalogues=pins,
+            overrides={
+                name: own
+                for name in modules
+                if OVERRIDE in (own := self.paths.beside.get(f"modules/{name}", {}))
+            },
+            dropped_in=self.dropped_in,
             vault=vault,
+            next_vault=next_vault,
             broken=frozenset(self.broken),
         )
 
@@ -158,6 +184,8 @@ class _Loading:
 
     def _mesh_file(self) -> Mapping[str, Json]:
         if "mesh.yaml" not in self.files:
+            if "mesh.yaml" in self.broken:
+                return {}
             said = "a mesh repo has a file mesh.yaml at its top, and this one has none"
             self.refuse(
                 Code.FILE_MISSING,
@@ -206,15 +234,17 @@ class _Loading:
 
     def _same(self, kind: str, name: str, file: str, value: Mapping[str, Json]) -> bool:
         """Whether a file says the name that its place gives it."""
-        if value[kind] == name:
+        said = value[kind]
+        if said == name:
             return True
-        self.refuse(
-            Code.SCHEMA,
-            file,
-            f"it calls itself `{value[kind]}`, and its place calls it `{name}`",
-            At(file, (kind,), value=True),
-            f"say `{kind}: {name}`, or move the file",
-        )
+        answers = [Answer(f"say `{kind}: {name}`, or move the file", edits=(Respell(said, name),))]
+        if kind == "module" and said not in self.paths.modules:
+            # Who names the old one is told here what to do, and nowhere else.
+            self.broken.add(f"modules/{said}")
+            answers.insert(0, Answer("it is called otherwise now, everywhere", f"gitmesh move {said} {name}"))
+        message = f"it calls itself `{said}`, and its place calls it `{name}`"
+        at = At(file, (kind,), value=True)
+        self.refusals.append(Refusal(Code.SCHEMA, file, message, at, answers=tuple(answers)))
         return False
 
     def _modules(
@@ -225,22 +255,60 @@ class _Loading:
         for name, files in self.paths.modules.items():
             file = self._only("module", name, files)
             value, fits = self.read("module", file)
+            overridden = f"modules/{name}/{OVERRIDE}" in self.files
+            if fits and overridden:
+                value, fits = self._overridden(file, value, f"modules/{name}/{OVERRIDE}")
             if fits and self._same("module", name, file, value):
                 folder = file.removesuffix("/module.yaml")
-                beside = self.paths.beside.get(folder, {})
+                own = self.paths.beside.get(f"modules/{name}", {}) if overridden else {}
+                beside = {**self.paths.beside.get(folder, {}), **own}
                 module, refused = read_module(file, value, beside)
                 refused += check_module(module, contracts, seats, broken)
-                sources = (foreign(f"{folder}/{path}", blob) for path, blob in beside.items())
+                sources = (
+                    foreign(f"modules/{name}/{path}" if path in own else f"{folder}/{path}", blob)
+                    for path, blob in beside.items()
+                )
                 refused += [each for each in sources if each is not None]
                 self.refusals += refused
                 if not refused:
                     modules[name] = module
             if name not in modules:
                 self.broken.add(f"modules/{name}")
+        self._check_overrides()
         consumed = consumed_fields(modules.values())
         for module in modules.values():
             self.refusals += check_unread(module, contracts, consumed)
         return modules
+
+    def _overridden(self, file: str, value: Json, override: str) -> tuple[Json, bool]:
+        """A vendored definition under the mesh's override, and whether that fits the schema."""
+        patch, refused = document.read(override, self.files[override])
+        patch = {} if patch is None else patch
+        result = patched(value, patch)
+        refused = refused or list(empty_keys(At(override), self.files[override], patch))
+        refused = refused or document.check("module", override, result)
+        self.refusals += refused
+        for keys in () if refused else idle(value, patch):
+            said = f"it removes `{keys[-1]}`, which {file} does not have there"
+            answer = "name it as the catalogue does, or remove this line"
+            self.refuse(Code.KEY_UNKNOWN, override, said, At(override, keys), answer)
+        self.dropped_in |= {At(file, keys): At(override, keys) for keys in replaced(value, patch)}
+        return result, not refused
+
+    def _check_overrides(self) -> None:
+        for folder, beside in self.paths.beside.items():
+            top, _, name = folder.partition("/")
+            if top == "modules" and name in self.paths.modules and f"{folder}/module.yaml" not in self.files:
+                self.refusals += misnamed(folder, beside)
+            if (
+                top == "modules"
+                and OVERRIDE in beside
+                and name not in self.paths.modules
+                and folder not in self.broken
+            ):
+                at, said = At(f"{folder}/{OVERRIDE}"), f"no catalogue has a module `{name}` to override"
+                answers = suggest(name, self.paths.modules, "module"), f"or remove {folder}"
+                self.refuse(Code.MODULE_UNKNOWN, f"module {name}", said, at, *answers)
 
     # --- nodes -----------------------------------------------------------------------------------------
 
@@ -274,6 +342,10 @@ class _Loading:
                 unknown.setdefault((Code.NODE_UNKNOWN, node), []).append(assignment)
             if module not in modules and f"modules/{module}" not in self.broken:
                 unknown.setdefault((Code.MODULE_UNKNOWN, module), []).append(assignment)
+        for file, id_ in self.unread.items():
+            if id_ is not None and "@" in id_:
+                module, node = id_.split("@")
+                assignments.setdefault(id_, read_assignment(module, node, file, {}))
         for (code, name), which in unknown.items():
             self._unknown(code, name, which[0].id, which[0].at, len(which), modules, nodes)
         made, twice = expand(self._spreads(modules, nodes), nodes, assignments, self.refusals)
@@ -298,7 +370,29 @@ class _Loading:
         place = f"nodes/{name}.yaml" if code is Code.NODE_UNKNOWN else f"modules/{name}/module.yaml"
         more = f"; {count - 1} more assignments name it" if count > 1 else ""
         said = f"there is no {kind} `{name}`{more}"
-        self.refuse(code, subject, said, at, may_say(name, known, kind), f"or add {place}")
+        answers = [suggest(name, known, kind), Answer(f"or add {place}")]
+        if at.file.startswith("assignments/") and (near := nearest(name, known)):
+            answers[0] = Answer(answers[0].text, self._renaming(at.file, kind, near))
+        became = next((each.name for each in nodes.values() if each.was == name), None)
+        if code is Code.MODULE_UNKNOWN:
+            answers.append(Answer("or it is called otherwise now", f"gitmesh move {name} NAME"))
+        elif became is not None:
+            answers.insert(0, Answer(f"it is called `{became}` now", f"gitmesh node rename {name} {became}"))
+        elif new := nodes.keys() - {node for _, node, _ in self.paths.assignments}:
+            now = min(new) if len(new) == 1 else "NAME"
+            answers.append(Answer("or its file was renamed", f"gitmesh node rename {name} {now}"))
+        missing = () if became else (place.replace("/module.yaml", "/*"),)
+        self.refusals.append(Refusal(code, subject, said, at, answers=tuple(answers), missing=missing))
+
+    def _renaming(self, file: str, kind: str, right: str) -> str | None:
+        """The command that gives an assignment's file the `right` node or module, unless that one is there.
+        Not git's own, since the file is most often a new one."""
+        _, node, name = file.split("/")
+        folder = f"assignments/{right if kind == 'node' else node}"
+        target = f"{folder}/{name}" if kind == "node" else f"{folder}/{right}.yaml"
+        if target in self.files:
+            return None
+        return f"mkdir -p {folder} && mv {file} {target}" if kind == "node" else f"mv {file} {target}"
 
     def _spreads(self, modules: Mapping[str, Module], nodes: Mapping[str, Node]) -> list[Spread]:
         spreads = []
@@ -338,13 +432,52 @@ class _Loading:
 
     # --- acts ------------------------------------------------------------------------------------------
 
-    def _act(self, kind: str) -> Any:
+    def _joined(self, kind: str, mesh_file: Mapping[str, Json]) -> Any:
+        """What the shared place of a kind and its drop-in folder say together."""
+        found = []
+        for at in drop_ins.places(kind, self.files):
+            said = mesh_file.get(kind, {}) if at.keys else self._act(kind, at.file)
+            found += drop_ins.entries(said or {}, at)
+        counts, refused = drop_ins.counted(found)
+        self.refusals += refused
+        whole, places = drop_ins.joined(kind, counts)
+        self.dropped_in |= places
+        return whole
+
+    def _act(self, kind: str, file: str) -> Any:
         """What a file of acts says, held against its schema; nothing where it is absent or refused."""
-        file = f"{kind}.yaml"
         value, fits = self.read(kind, file) if file in self.files else ({}, True)
         if not fits:
             self.broken.add(file)
         return value if fits else {}
+
+
+def _stands_for(path: str) -> str | None:
+    """What a file that was not read would have defined, as `Mesh.broken` names it."""
+    names = meant(path)
+    match names[2:] if names[0] == "catalogue" else names:
+        case ["mesh"]:
+            return "mesh.yaml"
+        case ["modules", name] | ["modules", name, "module"]:
+            return f"modules/{name}"
+        case ["contracts" | "nodes" | "spreads" | "values" as folder, name]:
+            return f"{folder}/{name}"
+        case ["assignments", node, module] if node and module:
+            return f"{module}@{node}"
+        case _:
+            return None
+
+
+def _cannot_run(modules: Mapping[str, Module], assignments: Mapping[str, Assignment]) -> list[Refusal]:
+    """What is sure to fail on a node. A module that nobody has assigned harms no one: that is for a lint."""
+    assigned = {each.module for each in assignments.values()}
+    return [
+        flaw.refusal
+        for module in modules.values()
+        if module.name in assigned
+        for flaw in (*image_flaws(module), *command_flaws(module))
+        if flaw.sure
+    ]
 
 
 def _salvaged_mesh(value: Json) -> Mapping[str, Json]:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator, Mapping
+from difflib import get_close_matches
 
-from gitmesh.core.checking import hand_over, may_say
-from gitmesh.core.encrypted import fault_of
+from gitmesh.core.checking import hand_over, suggest
+from gitmesh.core.encrypted import fault_of, no_text
 from gitmesh.core.model import Assignment, Json, Module, Node
-from gitmesh.core.refusal import Answer, At, Code, Refusal
+from gitmesh.core.refusal import Answer, At, Code, Drop, Refusal, Respell
 from gitmesh.repo import document
 
 
@@ -33,7 +34,7 @@ def _handed_faults(name: str, file: str, value: Json) -> Iterator[Refusal]:
             Code.SCHEMA, file, said, At(file), answers=(hand_over(name, "hand the value over anew"),)
         )
         return
-    fault = fault_of(value, exact=False)
+    fault = fault_of(value, exact=False) or no_text(value)
     if fault is not None:
         at = At(file, fault.path)
         if fault.clear:
@@ -47,6 +48,9 @@ def _handed_faults(name: str, file: str, value: Json) -> Iterator[Refusal]:
 
 OPTIONS = ("abandon", "cut-off")
 """The keys of rotations.yaml that are no secret's id."""
+_LEFT_OVER = Answer("remove this entry if the secret is gone", edits=(Drop(),))
+_MISSPELT = 0.85
+"""How alike two ids are at least: all of one node are somewhat, and none is to be rotated for another."""
 
 
 def check_rotations(
@@ -66,7 +70,7 @@ def check_rotations(
         for number, name in enumerate(names):
             if name not in nodes:
                 where, said = at.child("cut-off", key, number), f"there is no node `{name}`"
-                answer = Answer(may_say(name, nodes, "node"))
+                answer = suggest(name, nodes, "node")
                 refusals.append(Refusal(Code.NODE_UNKNOWN, key, said, where, answers=(answer,)))
     for number, key in enumerate(rotations.get("abandon", ())):
         refusals += _unknown_secret(at.child("abandon", number), key, assignments, modules)
@@ -88,9 +92,12 @@ def _unknown_secret(
     assignment = assignments.get(which)
     module = None if assignment is None else modules.get(assignment.module)
     if assignment is None:
-        said, answer = f"`{which}` is no assignment", may_say(which, assignments, "assignment")
-        yield Refusal(Code.KEY_UNKNOWN, key, said, at, answers=(Answer(answer),))
+        name = which.partition("@")[0]
+        same = [id_ for id_ in assignments if id_.startswith(f"{name}@")]
+        near = get_close_matches(which, assignments, 1, _MISSPELT) or same[:1]
+        meant = (Answer(f"or did you mean `{each}`?", edits=(Respell(which, each),)) for each in near)
+        yield Refusal(Code.KEY_UNKNOWN, key, f"`{which}` is no assignment", at, answers=(_LEFT_OVER, *meant))
     elif module is not None and requirement not in module.requires:
         said = f"`{module.name}` has no requirement `{requirement}`"
-        answer = may_say(requirement, module.requires, "requirement")
-        yield Refusal(Code.KEY_UNKNOWN, key, said, at, answers=(Answer(answer),))
+        answer = suggest(requirement, module.requires, "requirement")
+        yield Refusal(Code.KEY_UNKNOWN, key, said, at, answers=(answer, _LEFT_OVER))

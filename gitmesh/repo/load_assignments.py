@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from gitmesh.core.checking import may_say, nearest
-from gitmesh.core.model import Assignment, Contract, Json, Kind, Layers, Module, Node, Requirement
-from gitmesh.core.refusal import Answer, At, Code, Refusal, Related
+from gitmesh.core.checking import nearest, place_it, set_it, suggest
+from gitmesh.core.model import Assignment, Contract, Json, Kind, Layers, Module, Node, Requirement, Source
+from gitmesh.core.refusal import Answer, At, Code, Drop, Refusal, Related
 from gitmesh.core.settled import with_content
 
 PLACED = ("directory", "access", "device", "port")
@@ -44,12 +45,25 @@ def read_assignment(
         grants=tuple(said.get("grants", ())),
         as_=said.get("as"),
         spread=spread,
-        fresh=_fresh(said.get("fresh", False)),
-        moved="moved" in said,
+        fresh=_all_or_some(said.get("fresh", False)),
+        moved=_all_or_some(said.get("moved", False)),
+        from_={name: _read_source(each) for name, each in said.get("from", {}).items()},
     )
 
 
-def _fresh(said: Json) -> bool | tuple[str, ...]:
+def _read_source(said: Mapping[str, Json]) -> Source:
+    return Source(
+        said["node"],
+        said["engine"],
+        said["container"],
+        said["database"],
+        said["user"],
+        said.get("password-in", ""),
+        tuple(said.get("stop", ())),
+    )
+
+
+def _all_or_some(said: Json) -> bool | tuple[str, ...]:
     return tuple(said) if isinstance(said, list) else bool(said)
 
 
@@ -122,8 +136,22 @@ def check_assignments(
             refusals += _check_values(assignment.values, keys[module.name], module, subject, at)
         refusals += _check_places(assignment, module, subject)
         refusals += _check_grants(assignment, module, subject)
-        refusals += _check_fresh(assignment, module, contracts, subject)
+        refusals += _check_has_content(assignment, module, contracts, subject)
     return refusals
+
+
+def _unset(subject: str, command: str, key: str) -> str | None:
+    """The command that takes `key` out of an assignment's own file; a spread and shared values have none."""
+    return shlex.join(("gitmesh", command, subject, key, "--unset")) if "@" in subject else None
+
+
+def _removing(text: str, command: str | None) -> Answer:
+    return Answer(text, command, edits=() if command else (Drop(),))
+
+
+def _left_over(refusal: Refusal, command: str | None) -> Refusal:
+    """The refusal of an unknown key, which may as well be one that its module has dropped."""
+    return replace(refusal, answers=(*refusal.answers, _removing("or remove it", command)))
 
 
 def _unknown(subject: str, module: Module, name: str, at: At, known: Iterable[str], what: str) -> Refusal:
@@ -133,7 +161,7 @@ def _unknown(subject: str, module: Module, name: str, at: At, known: Iterable[st
         f"`{name}` is no {what} of `{module.name}`",
         at,
         related=(Related(module.at, "its requirements stand here"),),
-        answers=(Answer(may_say(name, known, what)),),
+        answers=(suggest(name, known, what),),
     )
 
 
@@ -146,18 +174,19 @@ def _check_pins(assignment: Assignment, module: Module, subject: str) -> Iterato
         requirement = module.requires.get(name)
         if requirement is None:
             pinned = [each.name for each in module.requires.values() if _can_be_pinned(each)]
-            yield _unknown(subject, module, name, at, pinned, "requirement that can be pinned")
+            unknown = _unknown(subject, module, name, at, pinned, "requirement that can be pinned")
+            yield _left_over(unknown, _unset(subject, "pin", name))
             continue
         fault = _pin_fault(requirement)
         if fault is not None:
-            code, message, answer = fault
+            code, message, *further = fault
             yield Refusal(
                 code,
                 f"{subject}.{name}",
                 message,
                 at,
                 related=(Related(requirement.at, "required here"),),
-                answers=(Answer(answer),),
+                answers=(_removing("remove the pin", _unset(subject, "pin", name)), *map(Answer, further)),
             )
 
 
@@ -165,7 +194,8 @@ def _can_be_pinned(requirement: Requirement) -> bool:
     return _pin_fault(requirement) is None
 
 
-def _pin_fault(requirement: Requirement) -> tuple[Code, str, str] | None:
+def _pin_fault(requirement: Requirement) -> tuple[Code, str, *tuple[str, ...]] | None:
+    """Why it takes no pin: the code, the message, and what else helps than to remove it."""
     name = requirement.name
     match requirement.kind:
         case Kind.HOST:
@@ -173,19 +203,19 @@ def _pin_fault(requirement: Requirement) -> tuple[Code, str, str] | None:
             return (
                 Code.PIN_ON_HOST,
                 message,
-                f"remove the pin; where it lies is said by `place: {{{name}: …}}`",
+                f"where it lies is said by `place: {{{name}: …}}`",
             )
         case Kind.MESH:
-            return Code.PIN_ON_HOST, f"`{name}` is answered by the mesh itself", "remove the pin"
+            return Code.PIN_ON_HOST, f"`{name}` is answered by the mesh itself"
         case Kind.OPERATOR:
             message = f"`{name}` is answered by a person, not by a provider"
-            return Code.PIN_ON_HOST, message, f"remove the pin; say `values: {{{name}: …}}`"
+            return Code.PIN_ON_HOST, message, f"say `values: {{{name}: …}}`"
         case Kind.MODULE if requirement.contract == "secret":
             message = "a secret is always answered by the holder of `mesh-vault`"
-            return Code.SECRET_RESERVED, message, "remove the pin"
+            return Code.SECRET_RESERVED, message
         case Kind.MODULE if requirement.seat is not None:
             message = f"`{name}` names the seat `{requirement.seat}`, whose holder answers it"
-            return Code.PIN_BESIDE_SEAT, message, "remove the pin, or the `seat` of the requirement"
+            return Code.PIN_BESIDE_SEAT, message, "or the `seat` of the requirement"
         case Kind.MODULE:
             return None
 
@@ -227,6 +257,7 @@ def _check_values(
             if f"{key.partition('.')[0]}." not in keys:
                 known = [each for each, handed in keys.items() if handed is not None]
                 unknown = _unknown(subject, module, key, at.child(key), known, "value that an operator gives")
+                unknown = _left_over(unknown, _unset(subject, "set", key))
                 # Where it is only misspelt, the value is not missing too.
                 yield replace(unknown, root=f"value {subject}.{nearest(key, known) or key}")
         elif keys[key] and not isinstance(value, str):
@@ -255,20 +286,26 @@ def check_layers(
         own = {key for key in values if "." in key and key in keys}
         shared = {key: value for key, value in values.items() if key not in own}
         refusals += _check_values(shared, keys, module, f"values/{module.name}", at)
-        refusals += [_given_by_each(module, key, at.child(key)) for key in values if key in own]
+        refusals += [_given_by_each(module, contracts, key, at.child(key)) for key in values if key in own]
     return refusals + _check_labels(layers, module, assignments, nodes)
 
 
-def _given_by_each(module: Module, key: str, at: At) -> Refusal:
+def _given_by_each(module: Module, contracts: Mapping[str, Contract], key: str, at: At) -> Refusal:
     """An ask that its contract leaves to the operator is said for one assignment, never for many."""
-    requirement = module.requires[key.partition(".")[0]]
+    name, _, ask = key.partition(".")
+    requirement = module.requires[name]
+    contract = contracts.get(requirement.contract)
+    schema = {} if contract is None else contract.asks[ask].schema
     return Refusal(
         Code.KEY_UNKNOWN,
         f"values/{module.name}.{key}",
         f"`{key}` is given by each assignment for itself, and not for many",
         at,
         related=(Related(requirement.at, "required here"),),
-        answers=(Answer("say it in the assignment", f"gitmesh set {module.name}@NODE {key} VALUE"),),
+        answers=(
+            set_it(f"{module.name}@NODE", key, schema, "say it in the assignment"),
+            _removing("then remove it here", None),
+        ),
     )
 
 
@@ -288,7 +325,7 @@ def _check_labels(
             other = next((each for each in saying if _differ(layers, key, saying[0], each)), None)
             if other is not None and key not in assignment.values:
                 clashes.setdefault((key, saying[0], other), []).append(assignment)
-    return [_value_twice(layers, *names, which) for names, which in clashes.items()]
+    return [_value_twice(layers, module, *names, which) for names, which in clashes.items()]
 
 
 def _differ(layers: Layers, key: str, one: str, other: str) -> bool:
@@ -297,9 +334,12 @@ def _differ(layers: Layers, key: str, one: str, other: str) -> bool:
     return json.dumps(values[0], sort_keys=True) != json.dumps(values[1], sort_keys=True)
 
 
-def _value_twice(layers: Layers, key: str, one: str, other: str, which: list[Assignment]) -> Refusal:
+def _value_twice(
+    layers: Layers, module: Module, key: str, one: str, other: str, which: list[Assignment]
+) -> Refusal:
     more = f", and so have {len(which) - 1} more" if len(which) > 1 else ""
     first = which[0]
+    schema = module.requires[key].schema if key in module.requires else None
     return Refusal(
         Code.VALUE_TWICE,
         f"{first.id}.{key}",
@@ -307,7 +347,7 @@ def _value_twice(layers: Layers, key: str, one: str, other: str, which: list[Ass
         layers.at.child("labels", other, key),
         related=(Related(layers.at.child("labels", one, key), "the other value"),),
         answers=(
-            Answer("say it for the assignment", f"gitmesh set {first.id} {key} VALUE"),
+            set_it(first.id, key, schema or {}, "say it for the assignment"),
             Answer("or let no node have both labels"),
         ),
     )
@@ -322,7 +362,8 @@ def _check_places(assignment: Assignment, module: Module, subject: str) -> Itera
         requirement = module.requires.get(name)
         if requirement is None or requirement.kind is not Kind.HOST or requirement.contract not in PLACED:
             placed = [each.name for each in module.requires.values() if each.contract in PLACED]
-            yield _unknown(subject, module, name, at, placed, "requirement that can be placed")
+            unknown = _unknown(subject, module, name, at, placed, "requirement that can be placed")
+            yield _left_over(unknown, _unset(subject, "place", name))
         elif isinstance(value, str) == (requirement.contract == "port"):
             port = requirement.contract == "port"
             yield Refusal(
@@ -331,7 +372,7 @@ def _check_places(assignment: Assignment, module: Module, subject: str) -> Itera
                 "a port is placed at a number" if port else f"a {requirement.contract} is placed at a path",
                 at,
                 related=(Related(requirement.at, "required here"),),
-                answers=(Answer(f"write `place: {{{name}: {'8080' if port else '/a/path'}}}`"),),
+                answers=(place_it(assignment, requirement, "place it so"),),
             )
 
 
@@ -347,16 +388,23 @@ def _check_grants(assignment: Assignment, module: Module, subject: str) -> Itera
             yield _unknown(subject, module, name, at, known, f"{contract} requirement")
 
 
-def _check_fresh(
+def _check_has_content(
     assignment: Assignment, module: Module, contracts: Mapping[str, Contract], subject: str
 ) -> Iterator[Refusal]:
-    """What begins anew has data."""
-    if isinstance(assignment.fresh, bool) or any(
+    """What begins anew, has moved or is copied has data."""
+    words = {"fresh": assignment.fresh, "moved": assignment.moved}
+    said = {word: names for word, names in words.items() if not isinstance(names, bool)}
+    if not (said or assignment.from_) or any(
         each.kind is Kind.MODULE and each.contract not in contracts for each in module.requires.values()
     ):
         return
     able = with_content(module, contracts)
-    for number, name in enumerate(assignment.fresh):
-        if name not in able:
-            at = assignment.at.child("fresh", number)
-            yield _unknown(subject, module, name, at, able, "requirement with data of its own")
+    provided = [name for name in able if module.requires[name].contract not in ("directory", "secret")]
+    for name in assignment.from_:
+        if name not in provided:
+            yield _unknown(subject, module, name, assignment.at.child("from", name), provided, "database")
+    for word, names in said.items():
+        for number, name in enumerate(names):
+            if name not in able:
+                at = assignment.at.child(word, number)
+                yield _unknown(subject, module, name, at, able, "requirement with data of its own")

@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Iterator, Mapping, Set
 from dataclasses import dataclass
 
-from gitmesh.core.checking import may_say
+from gitmesh.core.checking import suggest
 from gitmesh.core.model import Contract, Json
 from gitmesh.core.refusal import Answer, At, Code, Refusal, Related
 from gitmesh.repo import document
@@ -80,6 +80,7 @@ def _changed(name: str) -> Refusal:
                 "make the change where the catalogue is from, and move the pin",
                 f"gitmesh catalogue update {name}",
             ),
+            Answer("a change of a module for this mesh alone goes into modules/MODULE/module.override.yaml"),
         ),
     )
 
@@ -92,7 +93,7 @@ def _missing(name: str) -> Refusal:
         At(FILE, (name,)),
         answers=(
             Answer("fetch what is pinned", f"gitmesh catalogue update {name} --pinned"),
-            Answer("or remove the pin"),
+            Answer("or remove the pin", f"gitmesh catalogue remove {name}"),
         ),
     )
 
@@ -133,7 +134,7 @@ def check_seats(seats: Seats, contracts: Mapping[str, Contract], broken: Set[str
                 f"seat {name}",
                 f"it delivers `{contract}`, and there is no such contract",
                 seats.places[name],
-                answers=(Answer(may_say(contract, contracts, "contract")),),
+                answers=(suggest(contract, contracts, "contract"),),
             )
 
 

@@ -60,6 +60,7 @@ def _both(base: When, own: When) -> When:
     return When(
         env={**base.env, **own.env},
         env_file={**base.env_file, **own.env_file},
+        env_file_reason=own.env_file_reason or base.env_file_reason,
         files={**base.files, **own.files},
         mounts={**base.mounts, **own.mounts},
         publish=own.publish,

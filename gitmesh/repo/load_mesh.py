@@ -10,10 +10,11 @@ from difflib import get_close_matches
 from functools import cache
 from importlib.resources import files
 
-from gitmesh.core.checking import hand_over, may_say
+from gitmesh.core.checking import hand_over, suggest
 from gitmesh.core.formats import FORMATS
+from gitmesh.core.hostname import STRAY, has_stray
 from gitmesh.core.model import Assignment, Contract, Json, Module, Node, Registry, Rollout
-from gitmesh.core.refusal import Answer, At, Code, Refusal
+from gitmesh.core.refusal import Answer, At, Code, Drop, Refusal, Respell, as_answers
 
 FILE = "mesh.yaml"
 
@@ -82,7 +83,8 @@ def check_alone(said: Mapping[str, Json]) -> Iterator[Refusal]:
     if zone not in time_zones():
         yield _value("timezone", f"`{zone}` is no time zone", _near_zone(zone))
     if domain is not None and not FORMATS["hostname"][1](domain):
-        yield _value("domain", "expected a domain without scheme, port and path", "such as `example.org`")
+        message = STRAY if has_stray(domain) else "expected a domain without scheme, port and path"
+        yield _value("domain", message, "such as `example.org`")
 
 
 def check_beside(said: Mapping[str, Json], beside: Beside) -> Iterator[Refusal]:
@@ -101,20 +103,24 @@ def time_zones() -> frozenset[str]:
     return frozenset(files("tzdata").joinpath("zones").read_text(encoding="ascii").split())
 
 
-def _near_zone(zone: str) -> str:
+def _near_zone(zone: str) -> Answer:
     """The zone that was meant: one of the same city, else the nearest spelling."""
     known = sorted(time_zones())
     city = zone.rpartition("/")[2].lower()
     same = [each for each in known if each.rpartition("/")[2].lower() == city]
     near = same or get_close_matches(zone, known, 1)
-    return f"did you mean `{near[0]}`?" if near else "a time zone is called `Europe/Berlin` or `UTC`"
+    if not near:
+        return Answer("a time zone is called `Europe/Berlin` or `UTC`")
+    return Answer(f"did you mean `{near[0]}`?", edits=(Respell(zone, near[0]),))
 
 
-def _wrong(message: str, at: At, *answers: str, code: Code = Code.SCHEMA, subject: str = FILE) -> Refusal:
-    return Refusal(code, subject, message, at, answers=tuple(Answer(each) for each in answers))
+def _wrong(
+    message: str, at: At, *answers: str | Answer, code: Code = Code.SCHEMA, subject: str = FILE
+) -> Refusal:
+    return Refusal(code, subject, message, at, answers=as_answers(answers))
 
 
-def _value(key: str, message: str, answer: str) -> Refusal:
+def _value(key: str, message: str, answer: str | Answer) -> Refusal:
     return _wrong(message, At(FILE, (key,), value=True), answer)
 
 
@@ -157,7 +163,7 @@ def _check_seat_contracts(said: Mapping[str, Json], beside: Beside) -> Iterator[
             yield _wrong(
                 f"the seat `{name}` delivers `{contract}`, and there is no such contract",
                 At(FILE, ("seats", name)),
-                may_say(contract, beside.contracts, "contract"),
+                suggest(contract, beside.contracts, "contract"),
                 code=Code.CONTRACT_UNKNOWN,
             )
 
@@ -167,12 +173,12 @@ def _check_choice(contract: str, provider: str, beside: Beside) -> Iterator[Refu
     if contract not in beside.contracts:
         if f"contracts/{contract}" not in beside.broken:
             message = f"there is no contract `{contract}`"
-            answer = may_say(contract, beside.contracts, "contract")
+            answer = suggest(contract, beside.contracts, "contract")
             yield _wrong(message, at, answer, code=Code.CONTRACT_UNKNOWN)
         return
     if contract == "secret":
         message = "a secret is always answered by the holder of `mesh-vault`"
-        yield _wrong(message, at, "remove the line", code=Code.SECRET_RESERVED)
+        yield _wrong(message, at, Answer("remove the line", edits=(Drop(),)), code=Code.SECRET_RESERVED)
         return
     module = beside.modules.get(provider.partition("@")[0])
     if provider in beside.assignments and (module is None or contract in module.provides):
@@ -183,7 +189,7 @@ def _check_choice(contract: str, provider: str, beside: Beside) -> Iterator[Refu
         if each.module in beside.modules and contract in beside.modules[each.module].provides
     ]
     message = f"`{provider}` is chosen, and is no assignment that provides `{contract}`"
-    wrong = _wrong(message, at, may_say(provider, able, f"provider of `{contract}`"), code=Code.PIN_BAD)
+    wrong = _wrong(message, at, suggest(provider, able, f"provider of `{contract}`"), code=Code.PIN_BAD)
     # Where it was unassigned under its consumers, that is the mistake.
     yield wrong if provider in beside.assignments else replace(wrong, root=f"assignment {provider}")
 
@@ -200,7 +206,7 @@ def _check_registries(said: Mapping[str, Json], beside: Beside) -> Iterator[Refu
                 f"no handed/{name}.yaml",
                 answers=(
                     hand_over(name, "hand it to the mesh's vault"),
-                    *([Answer(may_say(name, beside.handed, "handed value"))] if beside.handed else ()),
+                    *([suggest(name, beside.handed, "handed value")] if beside.handed else ()),
                 ),
             )
 
@@ -214,6 +220,6 @@ def _check_rollout(said: Mapping[str, Json], beside: Beside) -> Iterator[Refusal
     yield _wrong(
         f"no node has the label `{rollout.first}`, so that a change would reach nobody first",
         At(FILE, ("rollout", "first"), value=True),
-        may_say(rollout.first, labels, "label") if labels else "give `labels` to the nodes that come first",
+        suggest(rollout.first, labels, "label") if labels else "give `labels` to the nodes that come first",
         code=Code.KEY_UNKNOWN,
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from gitmesh.core.checking import may_say
+from gitmesh.core.checking import suggest
 from gitmesh.core.model import (
     Container,
     Content,
@@ -24,8 +24,9 @@ from gitmesh.core.model import (
     When,
 )
 from gitmesh.core.reference import BadForm, Ref, Text, parse
-from gitmesh.core.refusal import Answer, At, Code, Refusal
+from gitmesh.core.refusal import Answer, At, Code, Refusal, as_answers
 from gitmesh.core.retired import RETIRED
+from gitmesh.repo.load_http import expand_http, requirement_at
 from gitmesh.repo.load_like import merged
 
 _FORMATS = ("text", "from", "ini", "env", "properties", "yaml", "json", "toml")
@@ -66,15 +67,15 @@ class _Reading:
 
     def __init__(self, at: At, value: Mapping[str, Json], beside: Mapping[str, bytes]) -> None:
         self.at = at
-        self.value = value
+        self.written = value
+        self.value, self.refusals = expand_http(at, value)
         self.name: str = value["module"]
         self.beside = beside
         self.sources: dict[str, bytes] = {}
-        self.refusals: list[Refusal] = []
 
-    def refuse(self, code: Code, message: str, at: At, answer: str) -> None:
+    def refuse(self, code: Code, message: str, at: At, answer: str | Answer) -> None:
         """Add a refusal about the module."""
-        self.refusals.append(Refusal(code, f"module {self.name}", message, at, answers=(Answer(answer),)))
+        self.refusals.append(Refusal(code, f"module {self.name}", message, at, answers=as_answers([answer])))
 
     def module(self) -> Module:
         """The noun; where something was refused, an empty text or container stands in its place."""
@@ -161,7 +162,7 @@ class _Reading:
     # --- requirements ----------------------------------------------------------------------------------
 
     def _requirement(self, name: str, said: Mapping[str, Json]) -> Requirement:
-        at = self.at.child("requires", name)
+        at = requirement_at(self.at, self.written, name)
         optional = said.get("optional", False)
         if "operator" in said:
             return Requirement(
@@ -228,7 +229,7 @@ class _Reading:
                 message = f"it is like itself: {' -> '.join((*path, name, other))}"
             if not path:
                 known = [each for each in own if each not in (name, other)]
-                self.refuse(Code.CONTAINER_UNKNOWN, message, at, may_say(other, known, "other container"))
+                self.refuse(Code.CONTAINER_UNKNOWN, message, at, suggest(other, known, "other container"))
             return own[name]
         base = self._like(other, said, own, (*path, name))
         return merged(base, own[name], said[other], said[name])
@@ -261,10 +262,11 @@ class _Reading:
         )
 
     def _when(self, said: Mapping[str, Json], at: At) -> When:
-        env_file, _ = self._env_file(said, at)
+        env_file, reason = self._env_file(said, at)
         return When(
             env=self._env(said, at),
             env_file=env_file,
+            env_file_reason=reason,
             files=self._files(said, at),
             mounts=self._mounts(said, at),
             publish=tuple(said.get("publish", ())),
@@ -328,20 +330,27 @@ class _Reading:
             Code.FILE_MISSING,
             f"there is no {folder}/{name}",
             at.of_value(),
-            may_say(name, self.beside, "file beside the module"),
+            suggest(name, self.beside, "file beside the module"),
         )
 
     # --- jobs and provisions ---------------------------------------------------------------------------
 
     def _job(self, name: str, said: Mapping[str, Json], containers: Mapping[str, Container]) -> Job:
         at = self.at.child("jobs", name)
-        where = next(each for each in ("in", "like", "host") if each in said)
-        container = None if where == "host" else said[where]
+        where = next((each for each in ("in", "host") if each in said), "like")
+        container = None if where == "host" else said.get(where)
+        if "image" in said and not containers:
+            message = "a job's image is fetched with the module's containers, and it has none"
+            self.refuse(
+                Code.CONTAINER_UNKNOWN, message, at.child("image"), Answer("put it into a module with one")
+            )
         spec = self._container(name, said, at)
         other = containers.get(container or "")
         if other is not None and where == "like":
             spec = merged(other, spec, self.value["containers"][container], said)
-            spec = replace(spec, plain={k: v for k, v in spec.plain.items() if k not in _NOT_OF_A_JOB})
+            spec = replace(
+                spec, plain={k: v for k, v in spec.plain.items() if k in said or k not in _NOT_OF_A_JOB}
+            )
         elif other is not None:
             user, reads_as = (spec.user, None) if spec.user else (other.user, other.reads_as)
             spec = replace(spec, image=other.image, user=user, reads_as=reads_as)

@@ -7,8 +7,9 @@ from datetime import UTC, datetime
 from ipaddress import ip_address
 
 from gitmesh.core.formats import FORMATS
+from gitmesh.core.hostname import STRAY, has_stray
 from gitmesh.core.model import Json, Keys, Node, Pause
-from gitmesh.core.refusal import Answer, At, Code, Refusal, Related
+from gitmesh.core.refusal import Answer, At, Code, Drop, Refusal, Related
 
 
 def read_node(name: str, file: str, said: Mapping[str, Json]) -> Node:
@@ -48,7 +49,7 @@ def check_node(name: str, file: str, said: Mapping[str, Json]) -> Iterator[Refus
     """What its schema can't say of a node's file."""
     for key in ("address", "public"):
         if key in said and not any(FORMATS[each][1](said[key]) for each in ("ipv4", "ipv6", "hostname")):
-            message = "expected an IP address or a host name"
+            message = STRAY if has_stray(said[key]) else "expected an IP address or a host name"
             yield _wrong(name, message, At(file, (key,), value=True), "such as 10.7.0.11")
     if {"..", "."} & set(said.get("root", "/").split("/")):
         message = "expected an absolute path without `.` and `..`"
@@ -116,7 +117,11 @@ def check_earlier_names(nodes: Mapping[str, Node]) -> Iterator[Refusal]:
                 f"`{node.was}` can't have become `{node.name}`: {why}",
                 node.at.child("was").of_value(),
                 related=(Related(other.at, "the other node"),),
-                answers=(Answer("once the rename is deployed nothing needs this line: take it out"),),
+                answers=(
+                    Answer(
+                        "once the rename is deployed nothing needs this line: take it out", edits=(Drop(),)
+                    ),
+                ),
             )
 
 

@@ -7,9 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from pathlib import PurePosixPath
 from typing import Any
 
 from gitmesh.core.model import Assignment, Json, Layers, Module
+from gitmesh.repo.document import read
+from gitmesh.repo.edit import drop
 
 Renamed = Mapping[str, str]
 """By the earlier name of a requirement, the one of today."""
@@ -25,15 +28,16 @@ def assignment_of_today(each: Assignment, names: Renamed) -> Assignment:
     """An assignment that names its module's requirements as the module does now."""
     if not names:
         return each
-    fresh = each.fresh if isinstance(each.fresh, bool) else _listed(each.fresh, names)
     return replace(
         each,
         pins=_keyed(each.pins, names),
         uses=_listed(each.uses, names),
         values=_keyed(each.values, names),
         place=_keyed(each.place, names),
+        from_=_keyed(each.from_, names),
         grants=_listed(each.grants, names, ":"),
-        fresh=fresh,
+        fresh=each.fresh if isinstance(each.fresh, bool) else _listed(each.fresh, names),
+        moved=each.moved if isinstance(each.moved, bool) else _listed(each.moved, names),
     )
 
 
@@ -43,16 +47,19 @@ def layers_of_today(each: Layers, names: Renamed) -> Layers:
     return replace(each, mesh=_keyed(each.mesh, names), labels=labels) if names else each
 
 
+def id_of_today(id_: str, modules: Mapping[str, Module]) -> str:
+    """The id of a secret, with its requirement as the module names it now."""
+    assignment, dot, requirement = id_.rpartition(".")
+    names = renamed_in(modules.get(assignment.partition("@")[0]))
+    return f"{assignment}{dot}{names.get(requirement, requirement)}"
+
+
 def acts_of_today(acts: Mapping[str, Json], modules: Mapping[str, Module]) -> dict[str, Json]:
     """What is asked of secrets by their ids, as rotations.yaml and reveals.yaml have it."""
-    names = {name: renamed_in(module) for name, module in modules.items()}
 
     def of_today(id_: str) -> str:
-        assignment, dot, requirement = id_.rpartition(".")
-        return f"{assignment}{dot}{names.get(assignment.partition('@')[0], {}).get(requirement, requirement)}"
+        return id_of_today(id_, modules)
 
-    if not any(names.values()):
-        return dict(acts)
     found = {of_today(id_): said for id_, said in acts.items() if of_today(id_) not in acts}
     found |= {id_: said for id_, said in acts.items() if of_today(id_) == id_}
     if "abandon" in found:
@@ -60,6 +67,17 @@ def acts_of_today(acts: Mapping[str, Json], modules: Mapping[str, Module]) -> di
     if "cut-off" in found:
         found["cut-off"] = {of_today(id_): nodes for id_, nodes in found["cut-off"].items()}
     return found
+
+
+def said_once(path: str, blob: bytes, modules: Mapping[str, Module]) -> bytes:
+    """An assignment's file without the pins by an earlier name that it has by the name of today as well. They
+    count for nothing, and would again once the rename is reverted. Raises `Uneditable`."""
+    said = read("", blob)[0] if path.startswith("assignments/") else None
+    pins = said.get("pins") if isinstance(said, dict) else None
+    for earlier, today in renamed_in(modules.get(PurePosixPath(path).stem)).items():
+        if isinstance(pins, dict) and today in pins:
+            blob = drop(blob, ["pins", earlier])
+    return blob
 
 
 def _keyed(said: Mapping[str, Any], names: Renamed) -> dict[str, Any]:

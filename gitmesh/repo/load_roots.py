@@ -10,10 +10,13 @@ from hashlib import sha256
 
 from gitmesh.core.refusal import Answer, At, Code, Refusal
 from gitmesh.repo.cache import Cache
+from gitmesh.repo.foreign import take_mains_roots
 
 _FOLDER = "trust/"
 _ROOT = re.compile(r"trust/([1-9][0-9]{0,8})\.root\.json", re.ASCII)
 _KIND = "roots"
+WAITS = "trust/next.root.json"
+"""A root that is not signed by enough yet."""
 
 
 def check_roots(files: Mapping[str, bytes], mesh: str, cache: Cache) -> list[Refusal]:
@@ -44,10 +47,10 @@ def newest(files: Mapping[str, bytes]) -> bytes | None:
     return max(numbered, default=(0, None))[1]
 
 
-def vault_node(files: Mapping[str, bytes]) -> str | None:
-    """The node that the newest root names as the vault's; `check_roots` has looked at the signatures."""
+def vault_node(root: bytes | None) -> str | None:
+    """The node that a root names as the vault's; `check_roots` has looked at it."""
     try:
-        payload = json.loads(b64decode(json.loads(newest(files) or b"")["payload"]))
+        payload = json.loads(b64decode(json.loads(root or b"")["payload"]))
         node = payload["roles"]["vault"]["node"]
     except (ValueError, KeyError, TypeError, RecursionError):
         return None
@@ -55,5 +58,5 @@ def vault_node(files: Mapping[str, bytes]) -> str | None:
 
 
 def _refusal(path: str, message: str) -> Refusal:
-    answer = Answer(f"take it out, and make it anew: git rm {path}, gitmesh trust -h")
-    return Refusal(Code.ROOT_BAD, path, message, At(path), answers=(answer,))
+    answers = (take_mains_roots(), Answer("or take it out, and make it anew", f"git rm {path}"))
+    return Refusal(Code.ROOT_BAD, path, message, At(path), answers=answers)

@@ -273,6 +273,9 @@ def _syntax(error: MarkedYAMLError, text: str) -> Problem:
     """What is wrong in our words: ruamel's may quote the file."""
     mark = error.problem_mark or error.context_mark
     where = min(mark.index, len(text)) if mark else 0
+    if text.startswith("```", where):
+        said = "the fence of a Markdown code block was copied along"
+        return Problem("syntax", said, where, where + 3, "remove the lines that begin with three backticks")
     problem = str(error.problem or error.context or "")
     for part, said, answer in _SAYINGS:
         if part in problem:

@@ -148,6 +148,22 @@ def descends(repo_path: Path, commit: str, from_: str) -> bool:
         raise _damaged(repo_path, f"has no whole history of {commit}", error) from error
 
 
+def name(repo_path: Path, refs: Mapping[str, str]) -> None:
+    """Let refs of a repository of our own be at these commits, which are kept for as long. Raises Damaged."""
+    pygit2, repo = _library(), _open(repo_path)
+    try:
+        for ref, commit in refs.items():
+            repo.references.create(ref, commit, force=True)
+    except (pygit2.GitError, KeyError, ValueError, OSError) as error:
+        raise _damaged(repo_path, "can't be written to", error) from error
+
+
+def named(repo_path: Path, ref: str) -> str | None:
+    """The commit that a ref of a repository of our own is at; None where it lacks that. Raises Damaged."""
+    found = _open(repo_path).references.get(ref)
+    return None if found is None else str(found.target)
+
+
 @functools.cache
 def _library() -> ModuleType:
     """pygit2, set up; imported here, since it takes longer than a pull with nothing new (PERF-NOTES)."""

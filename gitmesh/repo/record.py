@@ -11,6 +11,7 @@ from pathlib import Path
 from gitmesh.core.codec import Malformed
 from gitmesh.core.leaving import let_go
 from gitmesh.core.record import EMPTY, Record, from_json
+from gitmesh.core.untold import completed, telling
 from gitmesh.repo.git import OTHER_NAMES, RepoError, environment, in_repository, refuse_foreign
 from gitmesh.trust.documents import Deploy, from_payload
 from gitmesh.trust.envelope import Kind, read_unverified
@@ -42,7 +43,8 @@ def last_record(repo: Path, branch: str = "deploy", mesh: str | None = None) -> 
         found = _lookup(repo, ref)
         if found is not None:
             commit, blob = found
-            record = let_go(_read(repo, shown, blob, mesh), _confirmed(repo, ref))
+            record = _read(repo, shown, blob, mesh)
+            record = completed(let_go(record, _confirmed(repo, ref)), _files(repo, ref, telling(record)))
             return record, f"{shown} at {commit[:12]}, as last fetched"
     return EMPTY, f"empty, since no branch `{branch}` of origin was fetched"
 
@@ -71,6 +73,18 @@ def _read(repo: Path, shown: str, blob: str, mesh: str | None) -> Record:
     if mesh and value["mesh"] != mesh:
         raise RepoError(f"the record on {shown} is of another mesh than mesh.yaml's `id` says")
     return record
+
+
+def _files(repo: Path, ref: str, paths: tuple[str, ...]) -> dict[str, bytes]:
+    """Those of `paths` that are on `ref`."""
+    asked = "".join(f"{ref}:{path}\n" for path in paths).encode()
+    found, rest = {}, (_git(repo, "cat-file", "--batch", given=asked) if paths else None) or b""
+    for path in paths:
+        line, _, rest = rest.partition(b"\n")
+        if line.split()[1:2] == [b"blob"]:
+            size = int(line.split()[2])
+            found[path], rest = rest[:size], rest[size + 1 :]
+    return found
 
 
 def _confirmed(repo: Path, ref: str) -> tuple[str, ...]:

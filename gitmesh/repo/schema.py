@@ -9,13 +9,14 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import cache
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
 from gitmesh.assets import asset
 from gitmesh.core.model import Json
-from gitmesh.core.refusal import Answer, At, Code, Refusal
+from gitmesh.core.refusal import Answer, At, Code, Put, Quote, Refusal, Respell, as_answers
 from gitmesh.repo.habits import habit, remedy
 from gitmesh.repo.schema_roots import meant, roots, unknown
 from gitmesh.repo.strict import name, show
@@ -34,6 +35,7 @@ KINDS = (
     "rotations",
     "purges",
     "reveals",
+    "choose",
     "catalogue",
     "seats",
     "ratchet",
@@ -134,20 +136,28 @@ def _refusals(file: str, error: Violation) -> Iterator[Refusal]:
             yield from _missing_beside(file, keys, error)
         case "anyOf" | "oneOf" if _all_required(error):
             yield from _choice(file, keys, error)
+        case "pattern" if keys[::2] == ("containers", "image") and file.startswith("modules/"):
+            pin = Answer("have its registry tell what lacks", "gitmesh image pin")
+            yield replace(_refusal(file, keys, str(said), value=True), answers=(pin,))
         case "enum":
             yield _one_of(file, keys, error, said)
         case _:
             text = said or _plain(error)
-            known = remedy(keys, error.instance) or _answer(error)
+            known = remedy(keys, error.instance) or _answer(file, keys, error)
             answer = known or (None if "expected" in text else "see its schema: gitmesh schema")
             yield _refusal(file, keys, text, answer, value=True)
 
 
 def _refusal(
-    file: str, keys: tuple[str | int, ...], said: str, answer: str | None = None, *, value: bool = False
+    file: str,
+    keys: tuple[str | int, ...],
+    said: str,
+    answer: str | Answer | None = None,
+    *,
+    value: bool = False,
 ) -> Refusal:
     message = f"`{show(keys)}`: {said}" if keys else said
-    answers = (Answer(answer),) if answer else ()
+    answers = as_answers([answer]) if answer else ()
     return Refusal(Code.SCHEMA, file, message, At(file, keys, value), answers=answers)
 
 
@@ -157,10 +167,16 @@ def _unknown(file: str, keys: tuple[str | int, ...], error: Violation) -> Iterat
 
 
 def _unknown_key(file: str, keys: tuple[str | int, ...], close: str | None, known: Sequence[str]) -> Refusal:
-    if (instead := habit(keys)) is not None:
-        return _refusal(file, keys, "unknown key", instead)
-    said = f"unknown key; did you mean `{close}`?" if close else "unknown key"
-    return _refusal(file, keys, said, f"write `{close}`" if close else f"there are {_listed(known)}")
+    """The same key in several jobs, containers or requirements is one mistake."""
+    said, answer = "unknown key", habit(keys)
+    edits: tuple[Respell, ...] = ()
+    if answer is None and close:
+        edits = (Respell(str(keys[-1]), close),)
+        said, answer = f"unknown key; did you mean `{close}`?", f"write `{close}`"
+    answer = answer or f"there are {_listed(known)}"
+    return replace(
+        _refusal(file, keys, said, Answer(answer, edits=edits)), root=f"{file} has {keys[-1]}: {answer}"
+    )
 
 
 def _about_key(error: Violation) -> bool:
@@ -223,7 +239,8 @@ def _one_of(file: str, keys: tuple[str | int, ...], error: Violation, said: str 
     close = _close(error.instance, choices) if isinstance(error.instance, str) else None
     expected = said or f"expected {_listed(choices, 'or')}"
     tail = f"; did you mean `{close}`?" if close else ""
-    return _refusal(file, keys, expected + tail, f"write `{close}`" if close else None, value=True)
+    answer = Answer(f"write `{close}`", edits=(Respell(error.instance, close),)) if close else None
+    return _refusal(file, keys, expected + tail, answer, value=True)
 
 
 def _plain(error: Violation) -> str:
@@ -245,19 +262,34 @@ def _plain(error: Violation) -> str:
             return "does not have the form that is expected"
 
 
-def _answer(error: Violation) -> str | None:
+def _answer(file: str, keys: tuple[str | int, ...], error: Violation) -> str | Answer | None:
     if error.validator == "uniqueItems":
         return "keep one of each"
+    known = error.schema if isinstance(error.schema, Mapping) else {}
+    if error.validator == "pattern" and known.get("pattern", "").startswith("^/") and known.get("examples"):
+        return f"write the whole path, such as `{known['examples'][0]}`"
     if error.validator != "type":
         return None
     if isinstance(error.instance, int) and "string" in _names(error.validator_value):
-        pattern = error.schema.get("pattern", "") if isinstance(error.schema, Mapping) else ""
-        return "if it is text, quote it" if re.search(pattern, str(error.instance)) else None
+        if re.search(known.get("pattern", ""), str(error.instance)):
+            return Answer("if it is text, quote it", edits=(Quote(),))
+        if not known.get("examples"):
+            return None
+    example = f"`{_example(keys, known['examples'][0])}`" if known.get("examples") else ""
     if error.instance is None:
-        return "say a value, or remove the key"
+        return f"{f'write {example}' if example else 'say a value'}, or remove the key"
     if "array" in _names(error.validator_value) and isinstance(error.instance, str):
-        return "put it in brackets: [ … ]"
-    return None
+        one_name = re.fullmatch("[a-z0-9-]+", error.instance)
+        edits = (Put(At(file, keys), [error.instance]),) if one_name else ()
+        return Answer(f"put it in brackets: {example or '[ … ]'}", edits=edits)
+    return f"write {example}" if example else None
+
+
+def _example(keys: tuple[str | int, ...], value: Json) -> str:
+    """A value of the right form as it stands in a file, with its key if it has one."""
+    from gitmesh.repo.edit import render  # here, since only a mistake needs it
+
+    return f"{keys[-1]}: {render(value)}" if keys and isinstance(keys[-1], str) else render(value)
 
 
 def _names(types: Any) -> list[str]:

@@ -95,7 +95,8 @@ def _shifted(value: Json, keys: Keys, errors: Sequence[Violation]) -> bool:
 
 def _misshapen(error: Violation) -> bool:
     if _closed(error):
-        return not any(meant(each, error) for each in unknown(error))
+        strange = unknown(error)
+        return 2 * len(strange) > len(error.instance) and not any(meant(each, error) for each in strange)
     return error.validator == "anyOf" or (error.validator == "type" and "object" in error.validator_value)
 
 

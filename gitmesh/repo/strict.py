@@ -34,6 +34,14 @@ WORDS: dict[str, Json] = {
     **dict.fromkeys(("false", "False", "FALSE"), False),
 }
 
+PASTED = {
+    **dict.fromkeys("\u201c\u201d\u201e\u201f", '"'),
+    **dict.fromkeys("\u2018\u2019\u201a\u201b", "'"),
+    **dict.fromkeys("\u2010\u2011\u2012\u2013\u2014\u2015\u2212", "-"),
+    **dict.fromkeys("\u00a0\u2002\u2003\u2007\u2009\u200b\u202f\u2060", " "),
+}
+"""What word processors and chat programs put in the place of a character of YAML's own."""
+
 
 def ambiguous(text: str) -> str | None:
     """What an unquoted scalar looks like to some reader that is not text, an integer or a word; None if

@@ -14,13 +14,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from gitmesh.repo.failure import failure, last_line, push_failure
+from gitmesh.repo.failure import failure, last_line, push_failure, unwritable
 from gitmesh.repo.git import (
     OWN_CONFIG,
     TIDY,
     Access,
     Damaged,
     Declined,
+    Full,
     Limits,
     Rejected,
     RepoError,
@@ -39,6 +40,7 @@ __all__ = [
     "Access",
     "Damaged",
     "Declined",
+    "Full",
     "Limits",
     "Rejected",
     "RepoError",
@@ -92,11 +94,13 @@ def init_bare(path: Path) -> None:
         path.mkdir(parents=True, exist_ok=True)
         (path / OWN_CONFIG).touch()
     except OSError as error:
-        raise RepoError(f"no repository can be made at {path}: {error.strerror}") from None
+        message = f"no repository can be made at {path}: {error.strerror}"
+        raise unwritable(str(error.strerror), path) or RepoError(message) from None
     arguments = ["git", "init", "--quiet", "--bare", "--template=", "--initial-branch=main", "--", str(path)]
     done = subprocess.run(arguments, env=environment() | FORMATS, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise RepoError(f"no repository can be made at {path}: {last_line(done.stderr)}")
+        message = f"no repository can be made at {path}: {last_line(done.stderr)}"
+        raise unwritable(done.stderr, path) or RepoError(message)
 
 
 def rebuild(path: Path) -> None:
@@ -137,7 +141,7 @@ def fetch(
     connection finds the others then. The controller may ask for `refs/x/*:refs/y/*`: it gets every ref
     there is, and what the remote no longer has goes from `refs/y/`. With `newest` no history is wanted, and
     of a file that changed its changes alone are received. The caller holds the repository alone.
-    Raises Unreachable, Damaged.
+    Raises Unreachable, Damaged, Full.
     """
     pairs = dict(_pair(refspec) for refspec in refspecs)
     if not pairs:
@@ -167,7 +171,7 @@ def fetch(
     nothing = newest and not exact and done.returncode == 1 and not done.stderr.strip()
     if done.returncode and not nothing:
         sweep(repo)
-        raise failure(done.stderr, remote_url, repo)
+        raise unwritable(done.stderr, repo) or failure(done.stderr, remote_url, repo)
     _compact(repo, limits or Limits())
     return _fetched(repo, present)
 

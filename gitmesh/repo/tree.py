@@ -59,6 +59,18 @@ def open_staged(path: Path) -> Tree:
     return _read(path, _staged(path), None)
 
 
+def would_commit(path: Path, file: str) -> bool:
+    """Whether `git add --all` takes a file of the working tree at `path`: it is tracked, or not ignored."""
+    return bool(_git(path, "ls-files", "--cached", "--others", "--exclude-standard", "--", file).stdout)
+
+
+def unmerged(path: Path) -> tuple[str, ...]:
+    """The files of `handed/` and `trust/`, where git merges none, that an unfinished merge left two of."""
+    done = _git(path, "ls-files", "--unmerged", "-z", "--", "handed", "trust")
+    records = (each.partition(b"\t")[2] for each in done.stdout.split(b"\0") if each)
+    return tuple(dict.fromkeys(each.decode("utf-8", "surrogateescape") for each in records))
+
+
 def _read(path: Path, listed: Iterable[Entry], commit: str | None) -> Tree:
     entries, refusals = judged(listed)
     sizes = {entry.id: entry.size for entry in entries.values()}
@@ -90,7 +102,7 @@ class _Disk:
         self._folder(folder, "")
         accepted, refusals = judged(self.entries)
         files = {name: self.files[name] for name in sorted(accepted)}
-        return Tree(files, None, tuple(refusals))
+        return Tree(files | _as_committed(path, files), None, tuple(refusals))
 
     def _folder(self, folder: int, prefix: str) -> None:
         """Read what counts in the folder that the descriptor `folder` is; closes it."""
@@ -131,6 +143,31 @@ class _Disk:
         self.total += len(content)
         if self.total > TOTAL_LIMIT or len(self.entries) > ENTRY_LIMIT:
             raise _flood()
+
+
+def _as_committed(path: Path, files: Mapping[str, bytes]) -> dict[str, bytes]:
+    """The files that count byte for byte and whose CRLF git turns into LF, as a commit would hold them.
+    The others mean the same either way, and are edited as they lie there."""
+    suspects = {name for name, blob in files.items() if b"\r\n" in blob and _counts_by_bytes(name)}
+    converted = suspects.intersection(_converted(path)) if suspects else ()
+    return {name: files[name].replace(b"\r\n", b"\n") for name in converted}
+
+
+def _counts_by_bytes(name: str) -> bool:
+    return name.startswith(("catalogue/", "handed/")) or judge(name, Shape.FILE) is Place.SOURCE
+
+
+def _converted(path: Path) -> Iterator[str]:
+    """The files whose line ends git converts, by the rules of gitattributes(5); none outside a repository."""
+    setting = _git(path, "config", "--type=bool-or-str", "core.autocrlf").stdout
+    autocrlf = setting.strip() in (b"true", b"input")
+    listed = _git(path, "ls-files", "--eol", "--cached", "--others", "-z", "--", *TOP_FOLDERS).stdout
+    for record in filter(None, listed.decode("utf-8", "surrogateescape").split("\0")):
+        said, _, name = record.partition("\t")
+        index, disk, attribute, *_ = said.split()
+        guesses = attribute == "attr/text=auto" or (attribute == "attr/" and autocrlf)
+        if attribute == "attr/text" or (guesses and disk != "w/-text" and index not in ("i/crlf", "i/mixed")):
+            yield name
 
 
 def _content(descriptor: int, limit: int) -> bytes:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from typing import Any
@@ -381,3 +382,48 @@ def test_reading_needs_no_slow_import() -> None:
     )
     result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert (result.returncode, result.stderr) == (0, "")
+
+
+# --- what word processors make of YAML -----------------------------------------------------------------
+
+
+@pytest.mark.rule("S25", "B10")
+@pytest.mark.parametrize(
+    ("text", "line", "column", "said", "answer"),
+    [
+        ("web: “git.example.org”\n", 1, 6, '`“`.* where YAML has `"`', 'write `"`'),
+        ("a: 1\nweb: “a: b, c”\n", 2, 6, '`“`.* where YAML has `"`', 'write `"`'),
+        ("{“a”: ‘b’}\n", 1, 2, '`“`.* where YAML has `"`', 'write `"`'),
+        ("a: ‘b’\n", 1, 4, "`‘`.* where YAML has `'`", "write `'`"),
+        ("holds:\n– a\n– b\n", 2, 1, "`–`.* where YAML has `-`; so on line 3", "write `-`"),
+        ("run: [x, —port]\n", 1, 10, "`—`.* where YAML has `--`", "write `--`"),
+        ("run: x –p 1\n", 1, 8, "`–`.* where YAML has `-`", "write `-`"),
+        ("a:\u00a0b\n", 1, 3, r"U\+00A0", "write a plain space"),
+        ("a:\n\u00a0\u00a0b: c\n", 2, 1, r"U\+00A0", "write a plain space"),
+        ("a: b\u00a0\n", 1, 5, r"U\+00A0", "write a plain space"),
+        ("a: git\u200bea\n", 1, 7, r"U\+200B", "remove it"),
+    ],
+)
+def test_a_character_that_a_word_processor_made_is_named_with_yamls_own(
+    text: str, line: int, column: int, said: str, answer: str
+) -> None:
+    value, (first, *_) = document.read("f.yaml", text.encode())
+    assert value is None and first.at.span == Span(line, column, line, column + 1)
+    assert re.search(said, first.message), first.message
+    assert first.answers[0].text.startswith(answer)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a: Ada’s forge – the “best”\n",
+        "a: “Welcome” to our forge\n",
+        "a: ’s-Hertogenbosch\n",
+        "a: '“b” –c\u00a0'\n",
+        "a: |\n  “b” –c\u00a0d\n",
+        "a: b # “c” –d\u00a0e\n",
+        "a: 10\u00a0GB –\n",
+    ],
+)
+def test_such_a_character_may_stand_in_text(text: str) -> None:
+    assert value_of(text)

@@ -34,8 +34,8 @@ def globbed(path: str, files: str) -> bool:
 
 
 def mapped(mesh: Mesh, path: str) -> dict[str, Any]:
-    """The one schema that the template's settings map a file to."""
-    settings = json.loads((TEMPLATE / SETTINGS).read_bytes())["yaml.schemas"]
+    """The one schema that the settings map a file to."""
+    settings = json.loads(with_schemas(None, editor_schemas(mesh)) or b"")["yaml.schemas"]
     [found] = [each for each, files in settings.items() if globbed(path, files)]
     return {each.path: dict(each.schema) for each in editor_schemas(mesh)}[found]
 
@@ -49,9 +49,8 @@ def test_each_file_of_the_template_fits_the_schema_that_its_editor_takes(mesh: M
         assert not wanted.is_valid({**(value or {}), "misspelt": 1})
 
 
-def test_the_template_s_settings_are_those_that_schema_write_makes(mesh: Mesh) -> None:
-    settings = (TEMPLATE / SETTINGS).read_bytes()
-    assert with_schemas(settings, editor_schemas(mesh)) == settings
+def test_the_template_holds_nothing_that_schema_write_makes() -> None:
+    assert not (TEMPLATE / SETTINGS).exists()
     assert f"{FOLDER.partition('/')[0]}/" in (TEMPLATE / ".gitignore").read_text().splitlines()
     for name in ("extensions", "tasks"):
         assert json.loads((TEMPLATE / f".vscode/{name}.json").read_bytes())
@@ -59,9 +58,8 @@ def test_the_template_s_settings_are_those_that_schema_write_makes(mesh: Mesh) -
 
 def test_every_kind_of_file_has_its_schema(mesh: Mesh) -> None:
     assert {
-        Path(each.path.removeprefix(f"{FOLDER}/")).parts[0].removesuffix(".json")
-        for each in editor_schemas(mesh)
-    } == set(KINDS)
+        Path(each.path.removeprefix(f"{FOLDER}/")).parts[0].partition(".")[0] for each in editor_schemas(mesh)
+    } == set(KINDS) - {"ratchet"}
 
 
 READ = re.compile(

@@ -34,7 +34,7 @@ def test_a_compose_file() -> None:
     [
         ("requires: {db: postgres-database}", "requires.db", "say who answers it"),
         (f"containers: {{app: {{image: '{IMAGE}', env: [A=b]}}}}", "containers.app.env", "as `NAME: value`"),
-        ("containers: {app: {image: example/app}}", "containers.app.image", "imagetools inspect"),
+        ("containers: {app: {image: example/app}}", "containers.app.image", "its registry"),
         (
             f"containers: {{app: {{image: '{IMAGE}', publish: [80]}}}}",
             "publish[0]",

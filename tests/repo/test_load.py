@@ -392,6 +392,8 @@ def test_a_handed_value_must_be_encrypted() -> None:
     assert "GMCANARY" not in repr(refusals)
     assert "relay" in mesh.handed
     assert _refused(handed__relay="id: ENC[a]\nvalue: ENC[b]\n") == [(Code.SCHEMA, "handed/relay.yaml", ())]
+    for kind, refused in {"str": [], "int": [(Code.SCHEMA, "handed/relay.yaml", ("value",))]}.items():
+        assert _refused(handed__relay=good.replace("ENC[b]", f"ENC[b,type:{kind}]")) == refused
 
 
 def test_rotations_name_what_there_is() -> None:

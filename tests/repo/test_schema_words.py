@@ -15,6 +15,7 @@ from gitmesh import assets
 from gitmesh.core.contract_schema import KEYWORDS, TYPES, check_schema
 from gitmesh.core.formats import FORMATS
 from gitmesh.repo import schema
+from gitmesh.repo.document import read
 from tests.repo.test_schemas import walk
 
 # --- what an editor shows ------------------------------------------------------------------------------
@@ -123,3 +124,20 @@ def _only_said_by_the_file(written: Any) -> bool:
 def _repeats(part: Any) -> bool:
     types = part.get("type")
     return isinstance(types, list) and len(set(map(str, types))) < len(types)
+
+
+@pytest.mark.rule("B10")
+@pytest.mark.parametrize("kind", ["assignment", "spread"])
+@pytest.mark.parametrize("wrong", [True, "x", None, 1.5])
+def test_a_key_with_a_value_of_another_type_is_answered_with_one_that_fits(kind: str, wrong: Any) -> None:
+    shown = 0
+    for key in schema.schema("assignment")["properties"].keys() & schema.schema(kind)["properties"].keys():
+        for refused in schema.check(kind, f"{kind}.yaml", {key: wrong, "module": "gitea", "every": True}):
+            if refused.at.keys != (key,):
+                continue
+            (answer,) = (each.text for each in refused.answers)
+            value, _ = read("", re.findall("`(.*)`", answer)[0].encode())
+            assert list(value) == [key]
+            assert schema.check("assignment", "", value) == []
+            shown += 1
+    assert shown >= 4

@@ -202,6 +202,7 @@ FULL = {
     "values": "mesh: {workers: 4, web.scheme: https}\nlabels: {edge: {workers: 8}}\n",
     "rotations": "gitea@athens.database: 3\nabandon: [gitea@athens.smtp]\n",
     "purges": "[gitea_athens-1, x]\n",
+    "choose": "route: caddy@delphi\n",
     "reveals": "gitea@athens.admin: age1qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqq\n",
     "catalogue": f"web: {{from: 'https://example.org/c.git', commit: '{'0' * 40}', sha256: '{'0' * 64}'}}\n",
     "seats": "mesh-search: search-index\n",
@@ -348,7 +349,7 @@ def test_a_name_is_a_name_for_both_validators(name: str) -> None:
         (
             "module",
             "module: x\njobs: {a: {at: daily}}\n",
-            ["`jobs.a`: a job says exactly one of `in`, `like` and `host`"],
+            ["`jobs.a`: a job says exactly one of `in`, `like`, `image` and `host`"],
         ),
         (
             "module",

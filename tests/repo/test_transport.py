@@ -242,10 +242,12 @@ def test_of_two_racing_pushes_one_wins(served: Path, own: Path, tmp_path: Path) 
 def test_what_a_hook_says_is_told(served: Path, own: Path) -> None:
     hook = served / "hooks" / "pre-receive"
     hook.parent.mkdir()
-    hook.write_text("#!/bin/sh\necho 'gitmesh: refused: not yours' >&2\nexit 1\n")
+    # As Gitea says it: with `error:` above and below.
+    hook.write_text("#!/bin/sh\nprintf 'error:\\nerror: %s\\nerror:\\n' 'x is protected' >&2\nexit 1\n")
     hook.chmod(0o755)
-    with pytest.raises(Declined, match="not yours"):
+    with pytest.raises(Declined) as refused:
         push(own, str(served), [Update("refs/heads/x", commit(own, b"x"), expect="")])
+    assert str(refused.value) == "x is protected"
 
 
 def test_a_branch_that_may_only_go_forward_is_no_race(served: Path, own: Path) -> None:

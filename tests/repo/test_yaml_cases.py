@@ -18,6 +18,7 @@ from gitmesh.repo.document import read
 from gitmesh.repo.edit import render
 from gitmesh.repo.load import load
 from gitmesh.repo.strict import same
+from gitmesh.repo.tree import open_tree
 from tests.cli.small_mesh import FILES
 
 
@@ -149,10 +150,11 @@ def test_c65_git_that_rewrites_line_ends_changes_no_sealed_file_and_no_meaning(t
         (folder / name).write_bytes(blob)
 
     def git(*arguments: str) -> None:
-        command = ["git", "-c", "core.autocrlf=true", "-c", "user.name=x", "-c", "user.email=x@example.org"]
+        command = ["git", "-c", "user.name=x", "-c", "user.email=x@example.org"]
         subprocess.run([*command, *arguments], cwd=folder, check=True, capture_output=True)
 
     git("init", "-q")
+    git("config", "core.autocrlf", "true")
     git("add", ".")
     git("commit", "-q", "-m", "x")
     before = load(_files(folder))[0]
@@ -164,7 +166,8 @@ def test_c65_git_that_rewrites_line_ends_changes_no_sealed_file_and_no_meaning(t
     assert b"\r\n" in (folder / "mesh.yaml").read_bytes()
     for name, blob in sealed.items():
         assert (folder / name).read_bytes() == blob
-    after, refusals = load(_files(folder))
+    after, refusals = load(open_tree(folder).files)
+    assert after.modules == before.modules
     assert [each for each in refusals if each.code is not Code.SCHEMA] == []
     assert (after.assignments, after.nodes, after.contracts) == (
         before.assignments,
