@@ -11,8 +11,9 @@ from dataclasses import dataclass
 
 from gitmesh.core.leaving import let_go
 from gitmesh.core.record import EMPTY, Record, from_json
+from gitmesh.core.refusal import CANNOT_RUN
 from gitmesh.core.resolve import resolve
-from gitmesh.deploy.content import RECORD, approved_record, content, unsigned
+from gitmesh.deploy.content import RECORD, approved_record, content, unsigned, whole_record
 from gitmesh.deploy.pending import SPEC, same_content
 from gitmesh.deploy.publish import LIMIT, WHOLE
 from gitmesh.deploy.standing import Origin, newest_root, up_to
@@ -24,6 +25,7 @@ from gitmesh.trust import canonical
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.documents import Approval, Deploy, from_payload
 from gitmesh.trust.envelope import Kind, read_unverified, signed_by
+from gitmesh.trust.people import CONTROLLER, People
 from gitmesh.trust.refused import Refused, Why
 from gitmesh.trust.sshsig import VerifyingKey, verifying_keys
 from gitmesh.trust.verify import HEAD, Bundle, Head, verify_head
@@ -34,12 +36,14 @@ NEWEST = 0
 
 @dataclass(frozen=True, slots=True)
 class Audited:
-    """What a deploy turned out to be: what it says, who signed its approval, and the paths that are not what
-    its commit resolves to. `own_record`: the deploy before it is kept no more, so that the commit was
-    resolved with its own record, which shows what follows from that and not what led to it."""
+    """What a deploy turned out to be: what it says, who signed its approval, whose keys these were by then,
+    and the paths that are not what its commit resolves to. `own_record`: the deploy before it is kept no
+    more, so that the commit was resolved with its own record, which shows what follows from that and not what
+    led to it."""
 
     head: Head
     signers: tuple[VerifyingKey, ...]
+    people: People
     differs: tuple[str, ...]
     own_record: bool = False
 
@@ -72,7 +76,9 @@ def _audit(origin: Origin, number: int) -> Audited:
     approved_record(files, head)
     record, own = _record(origin, kept, head, files)
     made = _made(origin, head, record)
-    return Audited(head, signers, tuple(sorted(_differing(made, files))), own)
+    people = People.read(open_tree(origin.cache, head.approval.source.commit).files)
+    people = People({**people.keys, CONTROLLER: head.trusted.root.roles.deployer.keys})
+    return Audited(head, signers, people, tuple(sorted(_differing(made, files))), own)
 
 
 def _find(origin: Origin, number: int) -> _Kept:
@@ -121,7 +127,7 @@ def _record(origin: Origin, kept: _Kept, head: Head, files: Mapping[str, bytes])
     if not head.deploy.prev:
         return EMPTY, False
     if kept.before is None:
-        return _read_record(files), True
+        return whole_record(_read_record(files), head.approval, files), True
     before = read_files(origin.cache, kept.before, LIMIT)
     deploy = read_unverified(before.get("deploy.json", b""), Kind.DEPLOY, HEAD)
     approval = read_unverified(before.get("approval.json", b""), Kind.APPROVAL, HEAD)
@@ -135,8 +141,9 @@ def _record(origin: Origin, kept: _Kept, head: Head, files: Mapping[str, bytes])
         canonical.digest(blob),
     ):
         raise Refused(Why.DIGEST, "record.json of the deploy before it: not the bytes that were approved")
-    record = _read_record(before)
-    if same_content(from_payload(Approval, approval.payload), head.approval):
+    approved = from_payload(Approval, approval.payload)
+    record = whole_record(_read_record(before), approved, before)
+    if same_content(approved, head.approval):
         return record, False  # published again, and resolved when it was published first
     return let_go(record, from_payload(Deploy, deploy.payload).confirmed or ()), False
 
@@ -160,7 +167,7 @@ def _made(origin: Origin, head: Head, record: Record) -> dict[str, bytes]:
         ) from None
     mesh, refused = load(tree.files)
     resolution = resolve(mesh, record)
-    if tree.refusals or list(refused) or resolution.refusals:
+    if tree.refusals or {each.code for each in refused} - CANNOT_RUN or resolution.refusals:
         raise RepoError(f"commit {source.commit}, which was approved, does not resolve here", "gitmesh check")
     return content(resolution, tree.files)
 

@@ -1,89 +1,228 @@
 """What an approver has to see before anything else of two deploys: what gives power (SECURITY §1.7).
 
-It is read from the files that an approval binds, so that what is shown is what is signed.
+It is read from the files that an approval binds, so that what is shown is what is signed. Everything
+that they say counts, but for what is left out here by name: a field that is new tomorrow is shown as well.
 """
 
 from __future__ import annotations
 
+import base64
+import json
 import shlex
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import chain
+from typing import assert_never
 
-from gitmesh.core.declaration import AssignmentSpec, ContainerSpec
+from gitmesh.core.codec import encode
+from gitmesh.core.declaration import (
+    AnswerHole,
+    AssignmentSpec,
+    ContainerSpec,
+    Declaration,
+    FileSpec,
+    Filled,
+    Hole,
+    LoginHole,
+    SecretHole,
+)
+from gitmesh.core.model import Json
+from gitmesh.trust import canonical
 from gitmesh.trust.declared import read_declaration
-from gitmesh.trust.documents import Slice, read_slice
+from gitmesh.trust.documents import Slice, SliceSecret, read_slice
 
-TITLES = ("capabilities", "images", "recipients", "paths", "keys")
-"""The kinds of what is shown, in this order."""
-_DATA = ("directory", "volume")
-"""The mounts whose place the mesh makes; any other is a path or a device that was there before."""
+TITLES = (
+    "users", "commands", "files", "ports", "mounts", "grants", "images", "recipients", "keys", "settings",
+)  # fmt: skip
+"""The kinds of what is shown, in this order; a setting is whatever has no kind of its own."""
+_LINES = 12
+"""So many lines of a file are shown, from the first that differs; the others are counted."""
+
+Fact = tuple[str, str, str]
+"""Its kind, what it is of, and what it says."""
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What joins and what goes of one kind, a line each."""
+    """What is said of `subject`, as it was and as it will be; None where nothing was or will be."""
 
     title: str
-    joins: tuple[str, ...]
-    goes: tuple[str, ...]
+    subject: str
+    was: str | None
+    will_be: str | None
 
 
 def changes(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> tuple[Change, ...]:
-    """What differs between two contents of a deploy, as `approved_files` or `content` give them; a kind
-    without a difference is not in it. Raises `Refused` for other files."""
-    was, now = set(_facts(before)), set(_facts(after))
-    found = []
-    for title in TITLES:
-        joins = sorted(line for kind, line in now - was if kind == title)
-        goes = sorted(line for kind, line in was - now if kind == title)
-        if joins or goes:
-            found.append(Change(title, tuple(joins), tuple(goes)))
-    return tuple(found)
+    """What differs between two contents of a deploy, as `approved_files` or `content` give them, by kind and
+    subject. Raises `Refused` for other files."""
+    was, will_be = _facts(before), _facts(after)
+    subjects = sorted(was.keys() | will_be.keys(), key=lambda each: (TITLES.index(each[0]), each[1]))
+    return tuple(
+        Change(*each, *_differing(was.get(each), will_be.get(each)))
+        for each in subjects
+        if was.get(each) != will_be.get(each)
+    )
 
 
-def _facts(files: Mapping[str, bytes]) -> Iterator[tuple[str, str]]:
-    """Each kind and line of what counts as power."""
+def _facts(files: Mapping[str, bytes]) -> dict[tuple[str, str], str]:
+    """What counts as power, by kind and subject."""
+    found: dict[tuple[str, str], list[str]] = {}
     for path, blob in files.items():
         match path.split("/"):
             case ["nodes", _, "slice.json"]:
-                yield from _of_slice(read_slice(blob))
+                facts = _of_slice(read_slice(blob))
             case ["nodes", _, "declaration.json"]:
-                for id_, spec in read_declaration(blob).assignments.items():
-                    yield from _of_assignment(id_, spec)
+                facts = _of_declaration(read_declaration(blob))
             case _:
-                pass
+                continue  # digests of these, the controller's memory, and values that a slice has a digest of
+        for title, subject, said in facts:
+            there = found.setdefault((title, subject), [])
+            if said not in there:  # a secret stands in the slice of each node that has it
+                there.append(said)
+    return {key: " and ".join(sorted(said)) for key, said in found.items()}
 
 
-def _of_slice(mine: Slice) -> Iterator[tuple[str, str]]:
-    keys = f"signs with {mine.sign}, opens with {mine.seal}"
-    yield "keys", f"{mine.node}: {mine.state}, epoch {mine.epoch}, {keys}"
+def _of_slice(mine: Slice) -> Iterator[Fact]:
+    keys = f"{mine.state}, epoch {mine.epoch}, signs with {mine.sign}, opens with {mine.seal}"
+    yield "keys", mine.node, keys
     for assignment, granted in mine.grants.items():
-        yield from (("capabilities", f"{assignment}: {each}") for each in granted)
+        yield "grants", assignment, ", ".join(sorted(granted))
     for id_, secret in mine.secrets.items():
-        yield from (("recipients", f"{id_}: {each.node} ({each.role})") for each in secret.recipients or ())
-        if secret.reveal is not None:
-            yield "recipients", f"{id_}: revealed to {secret.reveal}"
+        gets = [f"{each.node} ({each.role})" for each in secret.recipients or ()]
+        gets += [] if secret.reveal is None else [f"revealed to {secret.reveal}"]
+        if gets:
+            yield "recipients", id_, ", ".join(sorted(gets))
+        yield "settings", id_, _said(secret)
+    if mine.pause is not None:
+        yield "settings", f"{mine.node} paused", _text(encode(mine.pause))
 
 
-def _of_assignment(id_: str, spec: AssignmentSpec) -> Iterator[tuple[str, str]]:
+def _said(secret: SliceSecret) -> str:
+    """What a secret is beside who gets it. The plan names what gets another value."""
+    said = encode(replace(secret, recipients=None, reveal=None, role=None))
+    return _text({key: each for key, each in said.items() if key not in ("generation", "contract-sha256")})
+
+
+def _of_declaration(mine: Declaration) -> Iterator[Fact]:
+    # What secrets and answers are held against is what their own nodes' slices and contracts say.
+    rest = replace(mine, assignments={}, secrets={}, answers={})
+    yield from _others(encode(rest), mine.node, ("node",))
+    yield from chain.from_iterable(_of_assignment(id_, spec) for id_, spec in mine.assignments.items())
+
+
+def _of_assignment(id_: str, spec: AssignmentSpec) -> Iterator[Fact]:
     for name, directory in spec.directories.items():
-        yield "paths", f"{id_}.{name}: {directory.location} ({directory.owner} {directory.mode})"
+        whose = f"{directory.owner} {directory.mode}" if directory.owner else "as its image says"
+        yield "mounts", f"{id_} {name}", f"{directory.location} ({whose})"
+        yield from _others(encode(directory), f"{id_} {name}", ("location", "owner", "mode"))
+    for name, container in spec.containers.items():
+        yield from _of_container(f"{id_} {name}", container)
     for name, job in spec.jobs.items():
-        if job.where == "host":
-            program = shlex.join(each if isinstance(each, str) else "…" for each in job.spec.command)
-            yield "capabilities", f"{id_} {name}: runs on the machine itself as {_user(job.spec)}: {program}"
-    jobs = {name: job.spec for name, job in spec.jobs.items()}
-    for name, container in {**spec.containers, **jobs}.items():
-        if container.image:
-            yield "images", f"{id_} {name}: {container.image}"
-        yield from (("paths", f"{id_} {name}: {each}") for each in _mounted(container))
+        of = f"{id_} {name}{' on the machine itself' if job.where == 'host' else ''}"
+        yield from _of_container(of, job.spec)
+        yield from _others(encode(job), of, ("spec",))
+    # Whom it waits for, and how it holds a credential against its provider, gives nobody anything.
+    rest = replace(spec, directories={}, containers={}, jobs={}, needs=(), checks={})
+    yield from _others(encode(rest), id_)
 
 
-def _user(container: ContainerSpec) -> str:
-    return container.user or "root"
-
-
-def _mounted(container: ContainerSpec) -> Iterator[str]:
+def _of_container(of: str, container: ContainerSpec) -> Iterator[Fact]:
+    yield "users", of, container.user or ("the image's" if container.image else "root")
+    for what, words in ((f"{of} entrypoint", container.entrypoint), (of, container.command)):
+        if words:
+            yield "commands", what, " ".join(shlex.quote(_filled(each)) for each in words)
+    if container.image:
+        yield "images", of, container.image
+    for each in container.publish:
+        yield "ports", f"{of} {each.listens}/{each.protocol}", f"{each.address}:{each.port} ({each.reach})"
     for at, mount in container.mounts.items():
-        if mount.kind not in _DATA:
-            yield f"{mount.kind} {mount.location} at {at}{' read-only' if mount.read_only else ''}"
+        read_only = " read-only" if mount.read_only else ""
+        yield "mounts", f"{of} {at}", f"{mount.kind} {mount.location}{read_only}"
+    for path, file in container.files.items():
+        yield "files", f"{of} {path}", _file(file)
+    for name, value in chain(container.env.items(), container.env_file.items()):
+        yield "settings", f"{of} {name}", _filled(value)
+    rest = replace(
+        container, user=None, entrypoint=(), command=(), publish=(), mounts={}, files={}, env={},
+        env_file={},
+    )  # fmt: skip
+    yield from _others(encode(rest), of, ("image",))
+
+
+def _others(value: Json, of: str, without: tuple[str, ...] = ()) -> Iterator[Fact]:
+    """Whatever else plain JSON says, each leaf by its place. `without`: what was said already."""
+    for key, each in value.items():
+        if key in without:
+            continue
+        place = f"{of} {key}"
+        if isinstance(each, dict) and each:
+            yield from _others(each, place)
+        elif key == "consumers":
+            yield from (("settings", f"{place} {one['to']}", _text(one)) for one in each)
+        else:
+            yield "commands" if key == "command" else "settings", place, _text(each)
+
+
+def _text(value: Json) -> str:
+    if isinstance(value, list) and all(isinstance(each, str) for each in value):
+        return shlex.join(value)
+    return value if isinstance(value, str) else json.dumps(value, ensure_ascii=False, sort_keys=True)
+
+
+def _filled(text: Filled) -> str:
+    """Text with the name of what fills a hole in its place, told apart from text that says the same."""
+    pieces = (text,) if isinstance(text, str) else text.pieces
+    return "".join(each.replace("${", "$${") if isinstance(each, str) else _hole(each) for each in pieces)
+
+
+def _hole(hole: Hole) -> str:
+    match hole:
+        case SecretHole():
+            said = hole.secret
+        case LoginHole():
+            said = f"{hole.secret} login"
+        case AnswerHole():
+            said = f"{hole.to} {hole.field} of {hole.by}"
+        case _:
+            assert_never(hole)
+    return f"${{{said}{' in a URL' if hole.url else ''}}}"
+
+
+def _file(file: FileSpec) -> str:
+    """Whose a file is, then its lines: any may be run, whatever it is called and begins with."""
+    about = f"{file.owner} {file.mode}"
+    if file.content is not None:
+        copied = base64.b64decode(file.content)
+        try:
+            return _below(about, copied.decode())
+        except UnicodeDecodeError:
+            return f"{about}, sha256 {canonical.digest(copied)}"
+    if file.format == "text":
+        return _below(about, _filled(file.text))
+    filled = {place: _filled(each) for place, each in file.holes.items()}
+    shown = json.dumps(file.tree, ensure_ascii=False, sort_keys=True, indent=1)
+    return "\n".join(
+        [f"{about} {file.format}", shown, *(f"{place}: {said}" for place, said in filled.items())]
+    )
+
+
+def _below(about: str, text: str) -> str:
+    return f"{about}\n{text}" if "\n" in text else f"{about} {text}"
+
+
+def _differing(was: str | None, will_be: str | None) -> tuple[str | None, str | None]:
+    """Both without the lines that they begin and end with alike, and no more of them than can be read."""
+    one, other = (None if each is None else each.split("\n") for each in (was, will_be))
+    if one is not None and other is not None and len(one) + len(other) > 2:
+        while one and other and one[0] == other[0]:
+            del one[0], other[0]
+        while one and other and one[-1] == other[-1]:
+            del one[-1], other[-1]
+    return _short(one), _short(other)
+
+
+def _short(lines: list[str] | None) -> str | None:
+    if lines is None:
+        return None
+    more = [f"… and {len(lines) - _LINES} more lines"] if len(lines) > _LINES else []
+    return "\n".join([*lines[:_LINES], *more])

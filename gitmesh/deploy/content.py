@@ -9,10 +9,11 @@ from gitmesh.core.leaving import let_go
 from gitmesh.core.model import Json
 from gitmesh.core.record import Record, to_json
 from gitmesh.core.resolve import Resolution
+from gitmesh.core.untold import completed, telling, tells
 from gitmesh.deploy.slices import shards, slices
 from gitmesh.trust import canonical
 from gitmesh.trust.declared import declaration_blob
-from gitmesh.trust.documents import Slice, plain, read_shard
+from gitmesh.trust.documents import Approval, Slice, plain, read_shard, shard_of
 from gitmesh.trust.refused import Refused, Why
 from gitmesh.trust.verify import Head, open_record, open_slice
 
@@ -81,14 +82,36 @@ def approved_files(files: Mapping[str, bytes], head: Head) -> dict[str, bytes]:
             raise Refused(Why.DIGEST, f"shard {name}: not the bytes that were approved")
         found[f"{_SHARD}{name}.json"] = shard
         for node in read_shard(shard):
-            place = f"nodes/{node}/declaration.json"
-            found[f"nodes/{node}/slice.json"] = files.get(f"nodes/{node}/slice.json", b"")
-            found[place] = files.get(place, b"")
-            slice_ = open_slice(head.approval, node, shard, found[f"nodes/{node}/slice.json"])
-            if canonical.digest(found[place]) != slice_.declaration_sha256:
-                raise Refused(Why.DIGEST, f"{place}: not the bytes that were approved")
+            its, slice_ = _approved_node(files, head.approval, node, shard)
+            found |= its
             found |= _approved_handed(files, slice_)
     return found
+
+
+def _approved_node(
+    files: Mapping[str, bytes], approval: Approval, node: str, shard: bytes | None
+) -> tuple[dict[str, bytes], Slice]:
+    """A node's slice and declaration, by path, and what the slice says. Raises `Refused` for any other."""
+    path, place = f"nodes/{node}/slice.json", f"nodes/{node}/declaration.json"
+    found = {path: files.get(path, b""), place: files.get(place, b"")}
+    slice_ = open_slice(approval, node, shard, found[path])
+    if canonical.digest(found[place]) != slice_.declaration_sha256:
+        raise Refused(Why.DIGEST, f"{place}: not the bytes that were approved")
+    return found, slice_
+
+
+def whole_record(record: Record, approval: Approval, files: Mapping[str, bytes]) -> Record:
+    """The `record` that `approval` holds, with what older formats leave out of it and others of `files` tell.
+    Those that are not as they were approved tell nothing: the next deploy mends them."""
+    found: dict[str, bytes] = {}
+    worth = (path for path in telling(record) if tells(files.get(path, b"")))
+    for node in sorted({path.split("/")[1] for path in worth}):
+        shard = files.get(f"{_SHARD}{shard_of(node, len(approval.shards) or 1)}.json")
+        try:
+            found |= _approved_node(files, approval, node, shard)[0]
+        except Refused:
+            continue
+    return completed(record, found)
 
 
 def _approved_handed(files: Mapping[str, bytes], slice_: Slice) -> Iterator[tuple[str, bytes]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
+from gitmesh.core.leaving import moving_within
 from gitmesh.core.release import FIRST, V0_2, reads
 from gitmesh.deploy.reports import SILENT, active, reports
 from gitmesh.deploy.standing import Origin, Standing
@@ -15,13 +16,13 @@ from gitmesh.trust.verify import HEAD, Head
 
 def with_reports(origin: Origin, stands: Standing) -> Standing:
     """`stands` with all that the next deploy learns: how the first nodes of a rollout do, which consumers
-    work with the provider that they moved to, and what time it is. Raises Damaged."""
+    work with the provider that they moved to, which data is purged, and what time it is. Raises Damaged."""
     head, least = stands.head, max(stands.last.newest, stands.trusted.root.issued)
     if head is None:
         return replace(stands, time=max(origin.now, least))
-    known, moving = head.deploy.confirmed or (), _moving(stands)
+    known, moving, purging = head.deploy.confirmed or (), _moving(stands), _purging(stands)
     first = () if head.deploy.rollout is None else head.deploy.rollout.first
-    asked = {*first, *(_node(each) for each in moving)}
+    asked = {*first, *(_node(each) for each in moving), *purging.values()}
     try:
         found = {each.node: each for each in reports(origin, stands, head, asked)} if asked else {}
         time = _time(origin, stands, head, least)
@@ -30,15 +31,28 @@ def with_reports(origin: Origin, stands: Standing) -> Standing:
     except RepoError as wrong:
         return replace(stands, unheard=wrong, confirmed=known, time=max(origin.now, least))
     works = [each for each in moving if _works(found, head, each)]
-    return replace(stands, reports=found, confirmed=_few([*known, *works]), time=time)
+    gone = [id_ for id_, node in purging.items() if node in found and found[node].purged(id_)]
+    return replace(stands, reports=found, confirmed=_few({*known, *works, *gone}), time=time)
 
 
 def _moving(stands: Standing) -> list[str]:
-    """The requirements whose consumer still leaves a provider, where a deploy may say that it has left."""
+    """The requirements that still leave a provider or a place, where a deploy may say that they have left."""
     record = stands.record
     if not reads(record.formats or FIRST, V0_2):
         return []
-    return [f"{id_}.{name}" for id_, kept in record.assignments.items() for name in kept.leaving]
+    return [
+        f"{id_}.{name}"
+        for id_, kept in record.assignments.items()
+        for name in (*kept.leaving, *moving_within(id_, kept))
+    ]
+
+
+def _purging(stands: Standing) -> dict[str, str]:
+    """The orphans that are being purged, by id the node that says when they are gone."""
+    record = stands.record
+    if not reads(record.formats or FIRST, V0_2):
+        return {}
+    return {id_: each.node for id_, each in record.purging.items() if not each.gone}
 
 
 def _node(requirement: str) -> str:

@@ -1,20 +1,20 @@
-"""An approval that waits on origin for signatures, or to be published: `refs/gitmesh/approval`.
+"""The approvals that wait on origin for signatures, or to be published: `refs/gitmesh/approval`.
 
-Nodes never read it. Whoever can write to origin can put anything there, so that only what an approver of the
-newest root signed counts as an approval, and anything else as nothing.
+Each is made upon the one before. Nodes never read them. Whoever can write to origin can put anything there,
+so that only what an approver of the newest root signed counts as an approval, and anything else as nothing.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from gitmesh.deploy.content import RECORD, shard_digests
-from gitmesh.repo.objects import Malformed, read_file, write_commit
+from gitmesh.repo.objects import Malformed, read_files, write_commit
 from gitmesh.repo.transport import Access, Update, fetch, push, remote_refs
 from gitmesh.trust import canonical
-from gitmesh.trust.documents import Approval, Root, Source, from_payload
+from gitmesh.trust.documents import Approval, Role, Root, Source, from_payload
 from gitmesh.trust.envelope import Kind, read_unverified, signed_by
 from gitmesh.trust.refused import Refused
 from gitmesh.trust.sshsig import VerifyingKey, raw_of, verifying_keys
@@ -22,6 +22,7 @@ from gitmesh.trust.verify import HEAD
 
 APPROVAL = "refs/gitmesh/approval"
 FILE = "approval.json"
+"""The one that is to be published first; release 0.1.0 reads and writes no other."""
 APPROVAL_LIFE = 90 * 86400
 """For how many seconds an approval is valid, where the root allows as much."""
 WARN_BEFORE = 30 * 86400
@@ -34,64 +35,86 @@ _AHEAD = 86400
 
 @dataclass(frozen=True, slots=True)
 class Pending:
-    """An approval with the signatures it has: `signers` are approvers of the newest root, each once."""
+    """An approval with the signatures it has: `signers` are those of the approvers' `role`, each once."""
 
     approval: Approval
     digest: str
     blob: bytes
     signers: tuple[VerifyingKey, ...]
-    root: Root
+    role: Role
 
     @property
     def complete(self) -> bool:
         """Whether enough approvers signed it."""
-        return len(self.signers) >= self.root.roles.approver.threshold
+        return len(self.signers) >= self.role.threshold
 
     @property
     def missing(self) -> tuple[VerifyingKey, ...]:
         """The approvers who have not signed it."""
         signed = {raw_of(each) for each in self.signers}
-        keys = verifying_keys(self.root.roles.approver.keys)
-        return tuple(each for each in keys if raw_of(each) not in signed)
+        return tuple(each for each in verifying_keys(self.role.keys) if raw_of(each) not in signed)
 
     @property
     def wanting(self) -> int:
         """How many more signatures it needs."""
-        return max(0, self.root.roles.approver.threshold - len(self.signers))
+        return max(0, self.role.threshold - len(self.signers))
+
+    def lacks(self, key: VerifyingKey) -> bool:
+        """Whether `key` may sign it and has not."""
+        return raw_of(key) in map(raw_of, self.missing)
 
 
-def pending_commit(cache: Path, url: str, access: Access | None = None) -> str:
-    """The commit that waits on origin, fetched into `cache`; empty where none does. Raises RepoError."""
+@dataclass(frozen=True, slots=True)
+class Waiting:
+    """What waits on origin: the `approvals`, each made upon the one before, and the `commit` that has them,
+    empty where there is none."""
+
+    commit: str = ""
+    approvals: tuple[Pending, ...] = ()
+
+
+def fetch_waiting(cache: Path, url: str, access: Access | None, root: Root, least: int) -> Waiting:
+    """What waits on origin, fetched into `cache`. An approval with a number below `least`, the next one's,
+    was published. Raises RepoError."""
     if APPROVAL not in remote_refs(url, [APPROVAL], access=access):
-        return ""
-    return fetch(cache, url, [APPROVAL], access=access).get(APPROVAL, "")
-
-
-def read_pending(cache: Path, commit: str, root: Root, least: int) -> Pending | None:
-    """The approval in a fetched commit; None where no approver of `root` signed one there, or where its
-    number is below `least`, the next one's: it was published. Raises RepoError for a broken cache."""
+        return Waiting()
+    commit = fetch(cache, url, [APPROVAL], access=access).get(APPROVAL, "")
     try:
-        blob = read_file(cache, commit, FILE, HEAD) if commit else None
-        found = None if blob is None else open_pending(blob, root)
-    except (Malformed, Refused):
+        blobs = read_files(cache, commit, HEAD) if commit else {}
+    except Malformed:
+        return Waiting(commit)
+    found = [each for blob in blobs.values() if (each := _opened(blob, root)) is not None]
+    found = sorted((each for each in found if each.approval.seq >= least), key=lambda each: each.approval.seq)
+    follow = [
+        each
+        for before, each in zip([None, *found], found, strict=False)
+        if before is None or each.approval.prev == before.digest
+    ]
+    return Waiting(commit, tuple(follow))
+
+
+def _opened(blob: bytes, root: Root) -> Pending | None:
+    try:
+        return open_pending(blob, root.roles.approver)
+    except Refused:
         return None
-    return None if found is None or found.approval.seq < least else found
 
 
-def open_pending(blob: bytes, root: Root) -> Pending | None:
-    """The approval in an envelope, None where no approver of `root` signed it. Raises `Refused`."""
-    signers = signed_by(blob, Kind.APPROVAL, verifying_keys(root.roles.approver.keys))
+def open_pending(blob: bytes, role: Role) -> Pending | None:
+    """The approval in an envelope, None where none of the approvers signed it. Raises `Refused`."""
+    signers = signed_by(blob, Kind.APPROVAL, verifying_keys(role.keys))
     opened = read_unverified(blob, Kind.APPROVAL, HEAD)
     approval = from_payload(Approval, opened.payload)
-    return Pending(approval, opened.digest, blob, signers, root) if signers else None
+    return Pending(approval, opened.digest, blob, signers, role) if signers else None
 
 
-def put_pending(
-    cache: Path, url: str, blob: bytes, over: str, now: int, author: str, access: Access | None
+def put_waiting(
+    cache: Path, url: str, blobs: Sequence[bytes], over: str, now: int, author: str, access: Access | None
 ) -> None:
-    """Put an approval in the place of the commit `over`, or where nothing is. Raises `Rejected` where another
-    came first, and RepoError."""
-    commit = write_commit(cache, {FILE: blob}, (), "an approval", now, author)
+    """Put these approvals in the place of the commit `over`, or where nothing is. Raises `Rejected` where
+    others came first, and RepoError."""
+    files = {FILE if not number else f"{number}.json": blob for number, blob in enumerate(blobs)}
+    commit = write_commit(cache, files, (), "approvals that wait", now, author)
     push(cache, url, [Update(APPROVAL, commit, over)], access=access)
 
 
@@ -114,8 +137,13 @@ def approval_of(
 
 def same_content(one: Approval, other: Approval) -> bool:
     """Whether two approvals approve the same files of the same commit."""
-    return (one.source, one.resolver_spec, one.record_sha256, one.shards) == (
-        other.source, other.resolver_spec, other.record_sha256, other.shards,
+    return one.source == other.source and same_files(one, other)
+
+
+def same_files(one: Approval, other: Approval) -> bool:
+    """Whether two approvals approve the same files."""
+    return (one.resolver_spec, one.record_sha256, one.shards) == (
+        other.resolver_spec, other.record_sha256, other.shards,
     )  # fmt: skip
 
 
@@ -123,19 +151,11 @@ def why_differs(said: Approval, expected: Approval, now: int, most: int) -> str 
     """What keeps an approval from being what it has to be here, in words; None where nothing does.
 
     `expected` is what would be made here and now, and `most` the longest life that the root allows. Its time
-    and its life are its own, and so is its number where that is not below the expected one.
+    and its life are its own.
     """
-    if said.source != expected.source:
-        return f"is of commit {said.source.commit[:12]}, and main is at {expected.source.commit[:12]}"
-    if said.prev != expected.prev:
-        return "was made upon another approval than the one that stands"
-    if said.seq < expected.seq:
-        return f"has a number that was given before: {expected.seq} is the next"
     if not said.issued <= said.expires <= said.issued + most or said.issued > now + _AHEAD:
         return "is valid for longer than the root allows, or from a day that has not come"
-    if said.expires <= now:
-        return "has expired"
-    if said != replace(expected, issued=said.issued, expires=said.expires, seq=said.seq):
+    if said != replace(expected, issued=said.issued, expires=said.expires):
         return f"says that commit {said.source.commit[:12]} resolves to something else than it does here"
     return None
 
@@ -144,14 +164,9 @@ def expires_soon(expires: int, now: int) -> str | None:
     """That an approval of operators expires soon, in words; None where it does not."""
     if expires > now + WARN_BEFORE:
         return None
-    days = max(0, expires - now) // 86400
+    if expires <= now:
+        return "the approval has expired"
+    days = (expires - now) // 86400
+    if not days:
+        return "the approval expires within a day"
     return f"the approval expires in {days} day{'' if days == 1 else 's'}"
-
-
-def counts(blob: bytes, root: Root) -> bool:
-    """Whether enough approvers of `root` signed the approval in `blob`: an older root's may have."""
-    try:
-        found = open_pending(blob, root)
-    except Refused:
-        return False
-    return found is not None and found.complete

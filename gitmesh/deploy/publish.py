@@ -11,11 +11,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from gitmesh.repo.git import Limits
-from gitmesh.repo.objects import descends, folders_of, read_files, tree_of, trees_of, write_commit
+from gitmesh.repo.objects import descends, folders_of, name, read_files, tree_of, trees_of, write_commit
 from gitmesh.repo.transport import Access, Update, fetch, init_bare, push, remote_refs
 
 FRESH = "refs/gitmesh/fresh"
 WHOLE = "refs/gitmesh/whole"
+LAST_WHOLE, LAST_MAIN = "refs/last/whole", "refs/last/main"
+"""The newest deploy and main seen, in the cache of whoever saw them: a backup of origin is older."""
 LIMIT = 1 << 28
 """The longest file of a deploy, in bytes: the record of a large mesh."""
 _ALL_REFS = Limits(seconds=1800)
@@ -136,7 +138,13 @@ def publish(
             updates.append(Update(ref, None, old))
     if updates:
         push(cache, origin, updates, atomic=True, limits=_ALL_REFS, access=access)
+    keep_last(cache, whole)
     return tuple(each.ref for each in updates)
+
+
+def keep_last(cache: Path, whole: str | None, main: str | None = None) -> None:
+    """Let `cache` keep the newest deploy and main, whatever origin shows later. Raises Damaged."""
+    name(cache, {ref: at for ref, at in ((LAST_WHOLE, whole), (LAST_MAIN, main)) if at is not None})
 
 
 def _advance(cache: Path, branch: Branch, seen: Seen, files: Mapping[str, bytes], note: str, now: int) -> str:

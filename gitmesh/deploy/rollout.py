@@ -9,9 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from gitmesh.core.model import Mesh
 from gitmesh.core.record import from_json
-from gitmesh.core.rollout import next_rollout, nodes_by_module
+from gitmesh.core.rollout import first_nodes, next_rollout, nodes_by_module
 from gitmesh.core.schedule import seconds
 from gitmesh.deploy.content import RECORD, approved_record
 from gitmesh.deploy.publish import LIMIT
@@ -44,20 +43,11 @@ def rollout_of(stands: Standing, files: Mapping[str, bytes], source: Source, seq
     if said is None:
         return None
     runs = nodes_by_module(from_json(canonical.decode(files[RECORD], LIMIT)).assignments)
-    first = _first(stands.mesh, said.first)
+    first = first_nodes(stands.mesh, said.first)
     standing = {} if left is None else left.modules
     changed = _changed(stands, head.approval.source, source) & runs.keys()
     modules = next_rollout(standing, changed, runs, first, seq)
     return Rollout(first, seconds(said.healthy), modules) if modules else None
-
-
-def _first(mesh: Mesh, label: str) -> tuple[str, ...]:
-    """The nodes that come first: one that is gone would hold up the others for ever."""
-    return tuple(
-        name
-        for name, node in sorted(mesh.nodes.items())
-        if label in node.labels and node.keys is not None and node.state != "revoked"
-    )
 
 
 def _changed(stands: Standing, before: Source, after: Source) -> set[str]:

@@ -15,19 +15,14 @@ from pathlib import Path
 from gitmesh.core.model import Mesh
 from gitmesh.core.refusal import Refusal
 from gitmesh.core.release import FIRST
+from gitmesh.deploy.awaited import awaited_by
 from gitmesh.deploy.content import RECORD, SIGNED, approved_files, bound, content
 from gitmesh.deploy.learnt import with_reports
-from gitmesh.deploy.pending import (
-    Pending,
-    approval_of,
-    counts,
-    pending_commit,
-    read_pending,
-    same_content,
-    why_differs,
-)
+from gitmesh.deploy.pending import approval_of, fetch_waiting
 from gitmesh.deploy.publish import publish
+from gitmesh.deploy.remade import Base, Differs, Overtaken, Remade, base_of, remake
 from gitmesh.deploy.reports import nodes_behind
+from gitmesh.deploy.restored import bring_back
 from gitmesh.deploy.rollout import left_of, rollout_of
 from gitmesh.deploy.standing import Origin, Standing
 from gitmesh.repo.transport import Access, Damaged, Rejected, RepoError, rebuild
@@ -35,6 +30,7 @@ from gitmesh.trust import canonical
 from gitmesh.trust.counters import Mark
 from gitmesh.trust.documents import Approval, Deploy, Rollout, Root, payload_of, signed
 from gitmesh.trust.keys import SigningKey
+from gitmesh.trust.people import People
 
 DEPLOY_LIFE = 14 * 86400
 RENEW_AFTER = 86400
@@ -122,19 +118,40 @@ class Controller:
         return Origin(self.cache, self.origin, self.now, self.access, self.restored, self.told)
 
     def _deploy(self) -> Deployed:
-        stands = with_reports(self._seen, self._seen.look())
+        seen = self._seen.look()
+        if self.restored and (brought := bring_back(self._seen, seen)):
+            return self._then(brought)
+        stands = with_reports(self._seen, seen)
         root = stands.trusted.root
-        self._check_key(root)
+        self._check_key(root, People.read(stands.tree.files))
         if stands.head is not None and self.now >= stands.last.newest + DEPLOY_LIFE:
             self._check_clock()
+        if _expired(stands):
+            return _under_expired_root(stands)
+        if said := self._say_first(stands):
+            return self._then(said)
         resolution, refusals = stands.resolve()
-        held = None if refusals else self._unread(stands, resolution.formats)
+        held = None if refusals else _awaited(stands) or self._unread(stands, resolution.formats)
         made = {} if refusals or held else content(resolution, stands.tree.files)
         done = Deployed(stands.commit, 0, (), stands.tree.files, refusals, _absent(stands.mesh), held)
         done = replace(done, unheard=stands.unheard)
         if merge_approves(root, self.key.public_text):
             return self._approve(stands, done, made)
         return self._renew(stands, done) if held else self._publish_approved(stands, done, bound(made))
+
+    def _say_first(self, stands: Standing) -> tuple[str, ...]:
+        """The refs that were pushed to say first what main may count on: that data is gone whose line has
+        left purges.yaml, or it would be orphaned again; that a directory has arrived, or its next move would
+        be from the old place. Operators approve upon what stands, which has said it by then."""
+        head = stands.head
+        if head is None or not merge_approves(stands.trusted.root, self.key.public_text):
+            return ()
+        new = set(stands.confirmed) - set(head.deploy.confirmed or ())
+        record = stands.record
+        moving = {f"{id_}.{name}" for id_, kept in record.assignments.items() for name in kept.moving}
+        if new.isdisjoint(moving | (record.purging.keys() - set(stands.mesh.purges))):
+            return ()
+        return self._renew(stands, Deployed(stands.commit, 0, (), stands.tree.files)).pushed
 
     def _unread(self, stands: Standing, formats: str) -> Held | None:
         """That nodes could not read a deploy in these `formats`, where it would be the first one in them."""
@@ -151,13 +168,12 @@ class Controller:
             refused=True,
         )
 
-    def _check_key(self, root: Root) -> None:
+    def _check_key(self, root: Root, people: People) -> None:
         """A deploy signed by a key without the role would be published, and every node would refuse it."""
         if self.key.public_text not in root.roles.deployer.keys:
-            raise RepoError(
-                f"root {root.version} does not name {self.key.public_text} as the controller's key",
-                "gitmesh deploy --key FILE",
-            )
+            mine = people.told(self.key.public_text)
+            message = f"root {root.version} does not name {mine} as the controller's key"
+            raise RepoError(message, "gitmesh deploy --key FILE")
 
     def _check_clock(self) -> None:
         """So long after the last deploy the clock itself may be what is wrong. Raises `ClockNotSet`."""
@@ -185,60 +201,72 @@ class Controller:
     # --- operators approve -------------------------------------------------------------------------------
 
     def _publish_approved(self, stands: Standing, done: Deployed, made: Mapping[str, bytes]) -> Deployed:
-        """Publish what operators approved, or renew what they approved last."""
+        """Publish what operators approved, one after the other, or renew what they approved last."""
         root = stands.trusted.root
-        commit = pending_commit(self.cache, self.origin, self.access)
-        waits = read_pending(self.cache, commit, root, stands.least_approval)
-        if waits is not None and stands.head is not None:
-            # It was made upon what stands, which has to say the same until it is published.
+        waits = fetch_waiting(self.cache, self.origin, self.access, root, stands.least_approval)
+        if waits.approvals and stands.head is not None:
+            # They were made upon what stands, which has to say the same until they are published.
             stands = replace(stands, confirmed=stands.head.deploy.confirmed or ())
-        if waits is None:
-            # What does not resolve has to be mended first; nobody could approve it.
-            held = None if done.refusals else _awaited(stands, stands.head.approval if stands.head else None)
-        elif not waits.complete:
-            held = Held(f"approval {waits.approval.seq} waits for {waits.wanting} more to sign it")
-        else:
-            files, wrong = self._approved(stands, waits, made)
-            if wrong is None:
-                held = _awaited(stands, waits.approval)
-                done = replace(done, held=held, expires=waits.approval.expires)
-                return self._publish(stands, done, files, waits.approval, waits.blob)
-            held = Held(f"approval {waits.approval.seq} {wrong}", "gitmesh approve --anew --key FILE", True)
+        base = base_of(stands)
+        said = bool(made) and _says(base, stands, made) and not self.restored
+        # What does not resolve has to be mended first; nobody could approve it.
+        awaited = Held(f"commit {stands.commit[:12]} of main waits for operators to approve it")
+        if self.restored:
+            message = "nodes may have seen a newer approval than the backup's: operators sign main once more"
+            awaited = Held(message, "gitmesh approve --restored --key FILE")
+        held = None if said or done.refusals else awaited
+        for first in waits.approvals[:1]:
+            number = first.approval.seq
+            if said and not base.approves(first.approval):
+                break  # main says again what stands
+            try:
+                found = remake(stands, base, first, self.now)
+            except Overtaken:
+                break
+            except Differs as wrong:
+                held = Held(f"approval {number} {wrong}", "gitmesh approve --anew --key FILE", refused=True)
+                break
+            if found.waits.complete:
+                return self._publish_first(found, done, more=len(waits.approvals) > 1)
+            held = Held(f"approval {number} waits for {found.waits.wanting} more to sign it")
         return self._renew(stands, replace(done, held=held))
 
-    def _approved(
-        self, stands: Standing, waits: Pending, made: Mapping[str, bytes]
-    ) -> tuple[Mapping[str, bytes], str | None]:
-        """The files that a complete approval approves, and what keeps them from being published."""
-        root, head = stands.trusted.root, stands.head
-        files, source = made, stands.source
-        if head is not None and same_content(waits.approval, head.approval):
-            files, source = approved_files(stands.seen.files, head), head.approval.source
-        elif not made:
-            return {}, "can't be published, since main does not resolve"
-        prev = "" if head is None else head.approval_sha256
-        expected = approval_of(files, source, root, stands.least_approval, prev, self.now)
-        return files, why_differs(waits.approval, expected, self.now, root.limits.approval_max_age)
+    def _publish_first(self, found: Remade, done: Deployed, *, more: bool) -> Deployed:
+        """Publish an approval, and what was approved upon it; `more` wait, signed by enough or not."""
+        approval = found.waits.approval
+        done = replace(done, expires=approval.expires)
+        published = self._publish(found.there, done, found.files, approval, found.waits.blob)
+        if not more and approval.source.commit == done.commit:
+            return published
+        return self._then(published.pushed)
+
+    def _then(self, pushed: tuple[str, ...]) -> Deployed:
+        """What is deployed upon a first step that `pushed` these refs."""
+        then = replace(self, restored=False)._deploy()
+        return replace(then, pushed=tuple(dict.fromkeys([*pushed, *then.pushed])))
 
     def _renew(self, stands: Standing, done: Deployed) -> Deployed:
-        """Publish again what stands, as long as its approval counts."""
-        head, root = stands.head, stands.trusted.root
+        """Publish again what stands, under the root that stands, as long as its approval counts."""
+        head = stands.head
         if head is None:
             return done
-        blob = stands.seen.files["approval.json"]
-        done = replace(done, expires=head.approval.expires)
-        lapsed = None
-        if not counts(blob, root):
-            lapsed = f"the approvers of root {root.version} have not signed approval {head.approval.seq}"
-        elif head.approval.expires <= stands.time:
-            lapsed = f"approval {head.approval.seq} has expired"
-        if lapsed is not None:
-            held = Held(f"{lapsed}, so that nothing is renewed", "gitmesh approve --renew --key FILE", True)
-            return replace(done, seq=head.deploy.seq, held=held)
+        stands = stands.published
+        root = stands.trusted.root
+        done = replace(done, seq=head.deploy.seq, expires=head.approval.expires)
+        for what, expires in (
+            (f"approval {head.approval.seq}", head.approval.expires),
+            (f"root {root.version}, under which it stands,", root.expires),
+        ):
+            if expires <= stands.time:
+                held = Held(f"{what} has expired, so that nothing is renewed", refused=True)
+                return replace(done, held=held)
+        if self.key.public_text not in root.roles.deployer.keys:
+            # What main's root names as the controller's key counts once operators have approved that root.
+            return done
         files = approved_files(stands.seen.files, head)
         if self._fresh(stands, files):
             return self._mend(stands, done)
-        return self._publish(stands, done, files, head.approval, blob)
+        return self._publish(stands, done, files, head.approval, stands.seen.files["approval.json"])
 
     # --- either way --------------------------------------------------------------------------------------
 
@@ -303,17 +331,37 @@ class Controller:
         )
 
 
+def _awaited(stands: Standing) -> Held | None:
+    """That something has to happen before main can be approved."""
+    found = awaited_by(stands)
+    if found is None:
+        return None
+    return Held(f"commit {stands.commit[:12]} of main waits: {found.message}", found.command, found.refused)
+
+
+def _expired(stands: Standing) -> bool:
+    """Whether the newest root has expired by the time that the next deploy would say."""
+    return stands.trusted.root.expires <= stands.time
+
+
+def _under_expired_root(stands: Standing) -> Deployed:
+    """What a deploy does then: nothing, since no node would take it."""
+    message = f"root {stands.trusted.root.version} has expired, so that no node takes anything new"
+    held = Held(message, "gitmesh trust renew --key FILE", refused=True)
+    seq = 0 if stands.head is None else stands.head.deploy.seq
+    return Deployed(stands.commit, seq, (), stands.tree.files, absent=_absent(stands.mesh), held=held)
+
+
 def merge_approves(root: Root, controller: str) -> bool:
     """Whether the controller's key alone, `ed25519:…`, makes an approval count."""
     role = root.roles.approver
     return role.threshold == 1 and controller in role.keys
 
 
-def _awaited(stands: Standing, approval: Approval | None) -> Held | None:
-    """That main's tip waits for operators; None where `approval`, which stands, is of it."""
-    if approval is not None and approval.source.commit == stands.commit:
-        return None
-    return Held(f"commit {stands.commit[:12]} of main waits for operators to approve it")
+def _says(base: Base, stands: Standing, made: Mapping[str, bytes]) -> bool:
+    """Whether main, which gives the files `made`, says what stands already."""
+    root, now = stands.trusted.root, stands.time
+    return base.says(stands, approval_of(made, stands.source, root, base.number, base.digest, now))
 
 
 def _same_record(stands: Standing, files: Mapping[str, bytes]) -> bool:

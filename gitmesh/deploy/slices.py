@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from gitmesh.core.answer import Secret, generation_of
 from gitmesh.core.declaration import Declaration, SecretSpec
 from gitmesh.core.model import Json, Mesh, Node
+from gitmesh.core.orphans import moved_to
 from gitmesh.core.release import V0_2, reads
 from gitmesh.core.resolve import Resolution
 from gitmesh.trust import canonical
@@ -96,7 +97,8 @@ def _slice(
 
 def _left(resolution: Resolution) -> dict[str, dict[str, Json]]:
     """By node who has no resource there any more, each with the key of its own node, if that has one yet:
-    whose is orphaned, and who has `moved` to another provider (D5, D9)."""
+    whose is orphaned, and who has `moved` to another provider, or away from a directory that is to be
+    purged (D5, D9)."""
     mesh, record = resolution.mesh, resolution.record
     found: dict[str, dict[str, Json]] = {}
 
@@ -111,6 +113,9 @@ def _left(resolution: Resolution) -> dict[str, dict[str, Json]]:
             # One that stands has moved to another provider, or does without: nobody waits until it stops.
             moved = {"moved": True} if grown and each.assignment in record.assignments else {}
             found.setdefault(each.node, {})[each.assignment] = {**leaves(each.assignment), **moved}
+    for each in record.purging.values():
+        if grown and (id_ := moved_to(record, each)):
+            found.setdefault(each.node, {})[id_] = {**leaves(id_), "moved": True}
     for id_, kept in record.assignments.items():
         for provider in kept.leaving.values():
             found.setdefault(provider.partition("@")[2], {})[id_] = {**leaves(id_), "moved": True}

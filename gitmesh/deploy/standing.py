@@ -14,8 +14,8 @@ from gitmesh.core.model import Mesh
 from gitmesh.core.record import EMPTY, Record
 from gitmesh.core.refusal import Answer, At, Code, Refusal, ordered
 from gitmesh.core.resolve import Resolution, resolve
-from gitmesh.deploy.content import approved_record
-from gitmesh.deploy.publish import WHOLE, Branch, Seen, fetch_main, look
+from gitmesh.deploy.content import approved_record, whole_record
+from gitmesh.deploy.publish import WHOLE, Branch, Seen, fetch_main, keep_last, look
 from gitmesh.repo.load import load
 from gitmesh.repo.objects import tree_of
 from gitmesh.repo.transport import Access, RepoError, without_credentials
@@ -25,9 +25,10 @@ from gitmesh.trust.anchor import Anchor, root_chain
 from gitmesh.trust.counters import FAR, Counters, Mark
 from gitmesh.trust.documents import Report, Source
 from gitmesh.trust.envelope import Kind, read_unverified
+from gitmesh.trust.people import People
 from gitmesh.trust.refused import Refused, Why
 from gitmesh.trust.root import TrustedRoot, open_root, version_of
-from gitmesh.trust.succession import NEXT
+from gitmesh.trust.succession import NEXT, differences, pending, said_lacking
 from gitmesh.trust.verify import Bundle, Head, take_back, verify_head, walk_roots
 
 SKIPPED = 1000
@@ -42,8 +43,10 @@ class Standing:
     `head` where an origin was `restored`.
 
     The controller alone has the rest, by `with_reports`: the `reports` of the nodes that it has to ask, why
-    they are `unheard`, the requirements whose consumer has `confirmed` that it left the provider before (D9),
-    and the `time` that the next deploy says, in seconds.
+    they are `unheard`, what they have `confirmed`, as `Deploy` says it, and the `time` that the next deploy
+    says, in seconds.
+
+    `upon` is the record to resolve with, where that is not the one that stands.
     """
 
     cache: Path
@@ -61,6 +64,7 @@ class Standing:
     unheard: RepoError | None = None
     confirmed: tuple[str, ...] = ()
     time: int = 0
+    upon: Record | None = None
 
     @property
     def branch(self) -> Branch:
@@ -74,8 +78,44 @@ class Standing:
 
     @property
     def record(self) -> Record:
-        """The record that was approved last. Raises `Refused` where another stands there."""
-        return EMPTY if self.head is None else approved_record(self.seen.files, self.head)
+        """The record to resolve with: the one that was approved last. Raises `Refused` where another stands
+        there."""
+        if self.upon is not None:
+            return self.upon
+        if self.head is None:
+            return EMPTY
+        files = self.seen.files
+        return whole_record(approved_record(files, self.head), self.head.approval, files)
+
+    @property
+    def published(self) -> Standing:
+        """The same under the root that stands, or one after it that only lives longer. One that changes
+        anything is published with the approval of a commit that has it."""
+        if self.head is None:
+            return self
+        return self._under(_only_roots(self.seen.files), self.head.trusted)
+
+    def _under(self, roots: Mapping[str, bytes], trusted: TrustedRoot) -> Standing:
+        """The same under `roots`, whose newest is `trusted`, and those of main that follow it and only live
+        longer."""
+        found = dict(roots)
+        while blob := self.roots.get(path := f"trust/{trusted.root.version + 1}.root.json"):
+            following = open_root(blob)
+            if differences(trusted.root, following.root):
+                break
+            trusted, found[path] = following, blob
+        return replace(self, roots=found, trusted=trusted)
+
+    def at(self, commit: str, record: Record) -> Standing:
+        """The same as main was at `commit`, upon another record. Raises `Refused` and RepoError where that
+        has no root that counts."""
+        if commit == self.commit:
+            return replace(self, upon=record)
+        tree = open_tree(self.cache, commit)
+        mesh, refused = load(tree.files, unread=tree.refusals)
+        roots = _only_roots(tree.files)
+        there = self._under(roots, newest_root(roots))
+        return replace(there, commit=commit, tree=tree, mesh=mesh, refused=tuple(refused), upon=record)
 
     @property
     def next_deploy(self) -> int:
@@ -109,6 +149,8 @@ class Standing:
         given = replace(
             seen, root_version=head.trusted.root.version, approval=approval, deploy=deploy, newest=newest
         )
+        if self.restored and began_anew(self.seen.files, self.roots):
+            return given
         _, kept, _ = walk_roots(head.trusted, Bundle.from_files(self.roots).roots, given)
         return replace(kept, deploy=deploy if deploy.seq < FAR else kept.deploy)
 
@@ -160,7 +202,7 @@ class Origin:
         if commit is None:
             raise RepoError(f"{without_credentials(self.url)} has no branch main", "git push origin main")
         tree = open_tree(self.cache, commit)
-        mesh, refused = load(tree.files)
+        mesh, refused = load(tree.files, unread=tree.refusals)
         seen = look(self.cache, self.url, branch_of(mesh), self.access, readers=readers)
         roots, wrong = self._roots(tree.files, seen.files)
         if wrong and all(each.code is not Code.ROOT_BAD for each in refused):
@@ -169,11 +211,18 @@ class Origin:
             refused.append(_root_gone(wrong, roots, tree.files))
         trusted, counters = newest_root(roots), self._kept()
         against = Counters(root_version=1) if self.restored else counters
-        head = verify_standing(seen, standing_root(seen.files, roots, trusted), against, self.now)
+        if self.restored and began_anew(seen.files, roots):
+            # Its own roots say who signed what stands, and the record lives on (G1).
+            under = standing_root(seen.files, seen.files, newest_root(seen.files))
+        else:
+            under = standing_root(seen.files, roots, trusted)
+        head = verify_standing(seen, under, against, self.now)
         if head is not None and not self.restored:
             known = take_back(seen.files.get("deploy.json"), trusted, counters, self.now).newest
             counters = replace(head.counters, newest=max(known, head.counters.newest))
             self.keep(counters)
+        if not self.restored:
+            keep_last(self.cache, seen.commit, commit)
         return Standing(
             self.cache,
             commit,
@@ -255,7 +304,8 @@ def _root_gone(wrong: str, stand: Mapping[str, bytes], main: Mapping[str, bytes]
 
 
 def verify_standing(seen: Seen, trusted: TrustedRoot, counters: Counters, now: int) -> Head | None:
-    """What stands on origin, verified; None before the first deploy. What only expired counts here.
+    """What stands on origin, verified; None before the first deploy. What only expired counts here, also what
+    an earlier gitmesh published under a root that had.
 
     Raises `Refused`, also where what was seen is gone.
     """
@@ -266,7 +316,11 @@ def verify_standing(seen: Seen, trusted: TrustedRoot, counters: Counters, now: i
         if counters.deploy.seq:
             raise Refused(Why.ROLLBACK, f"deploy: none is there, and number {counters.deploy.seq} was seen")
         return None
-    bundle = Bundle.from_files(up_to(seen.files, trusted.root.version))
+    return as_it_counted(Bundle.from_files(up_to(seen.files, trusted.root.version)), trusted, counters, now)
+
+
+def as_it_counted(bundle: Bundle, trusted: TrustedRoot, counters: Counters, now: int) -> Head:
+    """What counts `now`, or did until it expired. Raises `Refused`."""
     try:
         return verify_head(bundle, trusted, counters, now)
     except Refused as refused:
@@ -275,7 +329,8 @@ def verify_standing(seen: Seen, trusted: TrustedRoot, counters: Counters, now: i
         issued = read_unverified(bundle.deploy, Kind.DEPLOY).payload.get("issued")
         if not isinstance(issued, int):
             raise
-    return verify_head(bundle, trusted, replace(counters, newest=0), issued)
+    # Nor does it count here that its root had expired: no node took it, and the next one is made upon it.
+    return verify_head(bundle, trusted, replace(counters, newest=0), min(issued, trusted.root.expires - 1))
 
 
 def newest_root(files: Mapping[str, bytes]) -> TrustedRoot:
@@ -287,6 +342,25 @@ def newest_root(files: Mapping[str, bytes]) -> TrustedRoot:
         raise RepoError("main has no trust/1.root.json, so nothing can be approved", "gitmesh genesis")
     trusted, _, _ = walk_roots(open_root(roots[1]), roots, Counters(root_version=1))
     return trusted
+
+
+def waiting_root(files: Mapping[str, bytes]) -> str:
+    """That a change of who is trusted waits on main to be signed, and by whom; empty where none does."""
+    if NEXT not in files:
+        return ""
+    try:
+        waits = pending(newest_root(files), files[NEXT])
+    except (Refused, RepoError):
+        return ""  # `gitmesh check` says what is wrong with it
+    if not waits.lacks:
+        return f"root {waits.root.version} waits to be written under its number"
+    return said_lacking(waits, People.read(files))
+
+
+def began_anew(seen: Mapping[str, bytes], main: Mapping[str, bytes]) -> bool:
+    """Whether main's first root is another than that of what stands. Raises `Refused`."""
+    stood, now = (root_chain(up_to(files, 1)) for files in (seen, main))
+    return bool(stood and now) and stood[0].digest != now[0].digest
 
 
 def standing_root(seen: Mapping[str, bytes], main: Mapping[str, bytes], newest: TrustedRoot) -> TrustedRoot:

@@ -39,12 +39,18 @@ class Anchor:
     def check(self, chain: Sequence[TrustedRoot]) -> None:
         """Refuse a root that stands in another's place. Raises `Refused`: root, malformed."""
         for root, seen in zip(chain, self._seen(), strict=False):
-            if root.digest != seen:
-                raise Refused(
-                    Why.ROOT,
-                    f"root {root.root.version}: another than was seen here before. If the mesh began anew, "
-                    f"and its new root is {root.digest} as whoever began it says: rm {self._named}",
-                )
+            if root.digest == seen:
+                continue
+            version = root.root.version
+            way_out = (
+                f"If the mesh began anew, and its new root is {root.digest} as whoever began it says: "
+                f"rm {self._named}"
+                if version == 1
+                else "Nodes keep the one that was deployed: put that back on main, and make the change again "
+                f"on top of it (git log -- trust/{version}.root.json). Only if the one seen here was never "
+                f"deployed: rm {self._named}"
+            )
+            raise Refused(Why.ROOT, f"root {version}: another than was seen here before. {way_out}")
 
     def hold(self, chain: Sequence[TrustedRoot], *, restored: bool) -> None:
         """The same, and keep those that are new. Fewer than were seen are refused, unless their place was
@@ -64,6 +70,10 @@ class Anchor:
         self.check(chain)
         if chain and not self._seen():
             self._keep(chain[:1])
+
+    def count(self) -> int:
+        """How many roots were seen. Raises `Refused`: malformed."""
+        return len(self._seen())
 
     def _keep(self, chain: Sequence[TrustedRoot]) -> None:
         if not self.file.parent.is_dir():  # one that is there keeps its mode

@@ -21,6 +21,7 @@ from gitmesh.trust.fields import (
     AgeRecipient,
     AssignmentId,
     Commit,
+    Confirmed,
     Count,
     Digest,
     FilePath,
@@ -167,8 +168,9 @@ class Rollout:
 class Deploy:
     """Which approval is the newest, that it still is, and for whom first: `deploy.json`.
 
-    `confirmed` are the requirements, `gitea@athens.database`, whose consumer works with the provider that it
-    moved to, as its node reported (D9). The next resolution goes by it, so that anybody can make it again.
+    `confirmed` is what nodes reported: the requirements, `gitea@athens.database`, whose consumer works with
+    the provider that it moved to (D9), and the orphans, `o3`, that are purged (D5). The next resolution goes
+    by it, so that anybody can make it again.
     """
 
     KIND: ClassVar[Kind] = Kind.DEPLOY
@@ -181,7 +183,7 @@ class Deploy:
     approval_sha256: Digest
     expires: Time
     rollout: Rollout | None = None
-    confirmed: tuple[SecretId, ...] | None = None
+    confirmed: tuple[Confirmed, ...] | None = None
 
 
 class State(StrEnum):
@@ -265,7 +267,7 @@ class AnswersFrom:
 class Left:
     """A consumer that a provider of this node has no more: how its node signs the report that it stopped or,
     where it has `moved` to another provider, works there; no key where that node is gone, and nobody is to be
-    waited for."""
+    waited for. An assignment whose earlier directory is to be purged here has `moved` as well."""
 
     sign: SignKey | None = None
     epoch: Count | None = None
@@ -451,6 +453,16 @@ class Report:
         troubled = {each.assignment for each in self.waiting} | {each.subject for each in self.failed}
         troubled |= {each.assignment for each in self.stands or () if each.way is not Way.DRIFTED}
         return self.paused is None and assignment in (self.runs or ()) and assignment not in troubled
+
+    def purged(self, orphan: str) -> bool:
+        """Whether it says that an orphan is gone."""
+        return said_purged(orphan) in (self.remarks or ())
+
+
+def said_purged(orphan: str) -> str:
+    """How a report says that the orphan of that id is gone. Nodes of every release say it in these words, and
+    the next record goes by them, so that they stay."""
+    return f"{orphan} is purged: take it out of purges.yaml"
 
 
 @dataclass(frozen=True, slots=True)

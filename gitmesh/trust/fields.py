@@ -53,6 +53,13 @@ SecretId = Annotated[
         "module@node.requirement, of a hash with .field",
     ),
 ]
+Confirmed = Annotated[
+    str,
+    Matches(
+        r"o[1-9][0-9]{0,15}|[a-z0-9-]{1,63}@[a-z0-9-]{1,63}\.[a-z0-9-]{1,63}",
+        "module@node.requirement, or an orphan's id",
+    ),
+]
 HandedName = Annotated[
     str,
     Matches(

@@ -50,6 +50,10 @@ class Why(StrEnum):
     """an answer outside its contract"""
 
 
+RESTORED = "docs/trust.md, The git host was restored from a backup"
+"""Where people read how a backup is told from an attack, which a rollback may be."""
+
+
 class Refused(Exception):
     """A document that must not be used: `why`, and a `message` that names it and quotes none of it."""
 

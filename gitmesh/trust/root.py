@@ -99,7 +99,11 @@ def pinned_root(blob: bytes, sha256: str) -> TrustedRoot:
     """The root that a node was enrolled with, by the digest it was given by hand. Raises `Refused`."""
     found = open_root(blob)
     if found.digest != sha256:
-        raise Refused(Why.DIGEST, "root: not the one whose sha256 this node was given")
+        raise Refused(
+            Why.DIGEST,
+            "root: the first one on origin is not the one whose sha256 this node was given; "
+            "`gitmesh genesis --show` in a clone says which is right",
+        )
     return found
 
 

@@ -8,17 +8,19 @@ its type: unknown and missing keys, and text or numbers outside their `Annotated
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields, is_dataclass
 from enum import StrEnum
-from functools import cache
+from functools import cache, partial
 from types import NoneType, UnionType
-from typing import Annotated, Any, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, TypeVar, Union, cast, get_args, get_origin, get_type_hints
 
 from gitmesh.core.model import Json
 from gitmesh.trust.canonical import LARGEST
 
 Noun = TypeVar("Noun")
+_Reader = Callable[[Json, str], Any]
+"""Gives what a value says, whose place is named by the text. Raises `Misshapen`."""
 
 
 class Misshapen(Exception):
@@ -76,72 +78,88 @@ def to_json(value: Any) -> Json:
 
 def from_json(kind: type[Noun], value: Json, where: str) -> Noun:
     """The noun that `value` says; `where` names it in messages. Raises `Misshapen`."""
-    result: Noun = _read(kind, value, where)
+    result: Noun = _reader(cast(Any, kind))(value, where)
     return result
 
 
-def _read(kind: Any, value: Json, where: str) -> Any:
-    origin = get_origin(kind)
+@cache
+def _reader(kind: Any) -> _Reader:
+    """Made once for each type: to take a type apart costs more than to read a value of it."""
+    origin, parts = get_origin(kind), get_args(kind)
     if kind is Any:
-        return value
+        return lambda value, _: value
     if origin is Annotated:
-        base, rule = get_args(kind)
-        wrong = rule.check(_read(base, value, where))
-        if wrong is not None:
-            raise Misshapen(f"{where}: expected {wrong}")
-        return value
+        base, rule = parts
+        return partial(_ruled, _reader(base), rule.check)
     if origin is Union or origin is UnionType:
-        (inner,) = (each for each in get_args(kind) if each is not NoneType)
-        return _read(inner, value, where)
+        (inner,) = (each for each in parts if each is not NoneType)
+        return _reader(inner)
+    if origin is tuple and parts[-1] is Ellipsis:
+        return partial(_list, _reader(parts[0]))
     if origin is tuple:
-        return _tuple(get_args(kind), value, where)
+        return partial(_tuple, tuple(map(_reader, parts)))
     if origin is not None and issubclass(origin, Mapping):
-        key, item = get_args(kind)
-        return _mapping(key, item, value, where)
+        return partial(_mapping, _reader(parts[0]), _reader(parts[1]))
     if isinstance(kind, type) and issubclass(kind, StrEnum):
-        return _member(kind, value, where)
+        return partial(_member, {str(each): each for each in kind})
     if _is_noun(kind):
-        return _noun(kind, value, where)
-    if type(value) is not kind:
-        raise Misshapen(f"{where}: expected {_NAMES[kind]}")
-    return value
+        return partial(
+            _noun, kind, {key: (name, _reader(hint), absent) for name, key, hint, absent in _plan(kind)}
+        )
+    return partial(_scalar, kind)
 
 
 _NAMES = {str: "text", int: "an integer", bool: "true or false"}
 
 
-def _member(kind: type[StrEnum], value: Json, where: str) -> StrEnum:
-    if value not in [str(each) for each in kind]:
-        raise Misshapen(f"{where}: expected {', '.join(kind)}")
-    return kind(value)
+def _scalar(kind: type, value: Json, where: str) -> Any:
+    if type(value) is not kind:
+        raise Misshapen(f"{where}: expected {_NAMES[kind]}")
+    return value
 
 
-def _tuple(items: tuple[Any, ...], value: Json, where: str) -> tuple[Any, ...]:
+def _ruled(read: _Reader, check: Callable[[Json], str | None], value: Json, where: str) -> Any:
+    wrong = check(read(value, where))
+    if wrong is not None:
+        raise Misshapen(f"{where}: expected {wrong}")
+    return value
+
+
+def _member(members: Mapping[str, StrEnum], value: Json, where: str) -> StrEnum:
+    if not isinstance(value, str) or value not in members:
+        raise Misshapen(f"{where}: expected {', '.join(members)}")
+    return members[value]
+
+
+def _list(read: _Reader, value: Json, where: str) -> tuple[Any, ...]:
     if not isinstance(value, list):
         raise Misshapen(f"{where}: expected a list")
-    if items[-1] is Ellipsis:
-        return tuple(_read(items[0], each, f"{where}[{number}]") for number, each in enumerate(value))
+    return tuple(read(each, f"{where}[{number}]") for number, each in enumerate(value))
+
+
+def _tuple(items: tuple[_Reader, ...], value: Json, where: str) -> tuple[Any, ...]:
+    if not isinstance(value, list):
+        raise Misshapen(f"{where}: expected a list")
     if len(value) != len(items):
         raise Misshapen(f"{where}: expected {len(items)} items")
-    return tuple(_read(item, each, where) for item, each in zip(items, value, strict=True))
+    return tuple(read(each, where) for read, each in zip(items, value, strict=True))
 
 
-def _mapping(key: Any, item: Any, value: Json, where: str) -> dict[str, Any]:
+def _mapping(key: _Reader, item: _Reader, value: Json, where: str) -> dict[str, Any]:
     if not isinstance(value, dict):
         raise Misshapen(f"{where}: expected an object")
-    return {_read(key, name, f"{where}: a key"): _read(item, each, where) for name, each in value.items()}
+    return {key(name, f"{where}: a key"): item(each, where) for name, each in value.items()}
 
 
-def _noun(kind: Any, value: Json, where: str) -> Any:
+def _noun(kind: Any, keys: Mapping[str, tuple[str, _Reader, bool]], value: Json, where: str) -> Any:
     if not isinstance(value, dict):
         raise Misshapen(f"{where}: expected an object")
-    plan = _plan(kind)
-    if value.keys() - {key for _, key, *_ in plan}:
+    if not value.keys() <= keys.keys():
         raise Misshapen(f"{where}: an unknown key")
     given = {}
-    for name, key, hint, absent in plan:
+    for key, (name, read, absent) in keys.items():
         if key in value:
-            given[name] = _read(hint, value[key], f"{where}.{key}")
+            given[name] = read(value[key], f"{where}.{key}")
         elif not absent:
             raise Misshapen(f"{where}: {key} is missing")
     return kind(**given)

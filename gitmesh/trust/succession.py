@@ -12,9 +12,10 @@ from dataclasses import dataclass, replace
 from gitmesh.trust.documents import Root, VaultRole, from_payload, signed
 from gitmesh.trust.envelope import Kind, add_signature, read_unverified, signed_by
 from gitmesh.trust.keys import Signer
+from gitmesh.trust.people import NOBODY, People, spoken
 from gitmesh.trust.refused import Refused, Why
 from gitmesh.trust.root import LIFETIME, SIZE, TrustedRoot, check_roles
-from gitmesh.trust.sshsig import SshKey, raw_of, verifying_key, verifying_keys
+from gitmesh.trust.sshsig import raw_of, verifying_key, verifying_keys
 
 NEXT = "trust/next.root.json"
 
@@ -49,16 +50,16 @@ def follow(current: TrustedRoot, now: int, lifetime: int = LIFETIME) -> Root:
     return replace(root, version=root.version + 1, issued=now, expires=now + lifetime)
 
 
-def propose(current: TrustedRoot | None, root: Root) -> Pending:
+def propose(current: TrustedRoot | None, root: Root, people: People = NOBODY) -> Pending:
     """`root` as nobody signed it yet. `current` is the one before it, None for the first of a mesh.
 
     Raises `Refused` (malformed) where a role could never be met.
     """
     check_roles(root)
-    return _pending(current, root, signed(root, []))
+    return _pending(current, root, signed(root, []), people)
 
 
-def pending(current: TrustedRoot | None, blob: bytes) -> Pending:
+def pending(current: TrustedRoot | None, blob: bytes, people: People = NOBODY) -> Pending:
     """The root in `blob`, which waits to follow `current`. Raises `Refused`: malformed, kind, mesh, root."""
     root = from_payload(Root, read_unverified(blob, Kind.ROOT, SIZE).payload)
     check_roles(root)
@@ -67,69 +68,84 @@ def pending(current: TrustedRoot | None, blob: bytes) -> Pending:
         raise Refused(Why.MESH, "root: made for another mesh")
     if root.version != version:
         raise Refused(Why.ROOT, f"root: version {root.version}, and {version} comes next")
-    return _pending(current, root, blob)
+    return _pending(current, root, blob, people)
 
 
-def with_signature(current: TrustedRoot | None, waits: Pending, key: Signer) -> Pending:
+def with_signature(
+    current: TrustedRoot | None, waits: Pending, key: Signer, people: People = NOBODY
+) -> Pending:
     """`waits` with `key`'s signature. Raises `Refused` (signature) where no root role names that key, and
     `KeyRefused` where it does not sign."""
     roots = [waits.root] if current is None else [current.root, waits.root]
     raw = raw_of(verifying_key(key.public_text))
     if not any(raw == raw_of(each) for root in roots for each in verifying_keys(root.roles.root.keys)):
         raise Refused(Why.SIGNATURE, f"root: {spoken(key.public_text)} is no root key of it")
-    return _pending(current, waits.root, add_signature(waits.blob, Kind.ROOT, key))
+    return _pending(current, waits.root, add_signature(waits.blob, Kind.ROOT, key), people)
 
 
-def _pending(current: TrustedRoot | None, root: Root, blob: bytes) -> Pending:
+def _pending(current: TrustedRoot | None, root: Root, blob: bytes, people: People) -> Pending:
     roots = [root] if current is None else [current.root, root]
-    return Pending(root, blob, tuple(lack for each in roots if (lack := _lacking(each, blob)) is not None))
+    found = (_lacking(each, blob, people) for each in roots)
+    return Pending(root, blob, tuple(lack for lack in found if lack is not None))
 
 
-def _lacking(root: Root, blob: bytes) -> Lacking | None:
+def _lacking(root: Root, blob: bytes, people: People) -> Lacking | None:
+    """Whose signatures of `root`'s keys are missing. Two keys of one person count once, unless there are
+    too few people for that: nodes know keys alone."""
     role = root.roles.root
     did = {raw_of(each) for each in signed_by(blob, Kind.ROOT, verifying_keys(role.keys))}
-    if len(did) >= role.threshold:
+    whose = {key: people.named(key) or key for key in role.keys}
+    signed = {who for key, who in whose.items() if raw_of(verifying_key(key)) in did}
+    enough = min(role.threshold, len(set(whose.values())))
+    count = max(role.threshold - len(did), enough - len(signed))
+    if count <= 0:
         return None
-    others = tuple(each for each in role.keys if raw_of(verifying_key(each)) not in did)
-    return Lacking(root.version, role.threshold - len(did), others)
+    others = tuple(key for key in role.keys if raw_of(verifying_key(key)) not in did)
+    unheard = tuple(key for key in others if whose[key] not in signed)
+    return Lacking(root.version, count, unheard if len(signed) < enough else others)
 
 
-def differences(before: Root, after: Root) -> dict[str, tuple[str, str]]:
+def signers(current: TrustedRoot | None, waits: Pending) -> tuple[str, ...]:
+    """The root keys, of the root before it or its own, that have signed one that waits."""
+    before = () if current is None else current.root.roles.root.keys
+    keys = dict.fromkeys([*before, *waits.root.roles.root.keys])
+    did = {raw_of(each) for each in signed_by(waits.blob, Kind.ROOT, verifying_keys(tuple(keys)))}
+    return tuple(key for key in keys if raw_of(verifying_key(key)) in did)
+
+
+def said_lacking(waits: Pending, people: People) -> str:
+    """Whom a root that waits needs to sign it, in words."""
+    lacks = (f"{each.count} of {', '.join(map(people.told, each.keys))}" for each in waits.lacks)
+    return f"root {waits.root.version} waits for {' and '.join(dict.fromkeys(lacks))} to sign it"
+
+
+def differences(before: Root, after: Root, people: People = NOBODY) -> dict[str, tuple[str, str]]:
     """What a person has to look at before signing `after`: each thing that differs, as it was and will be.
 
     Its number and the time it was made at differ always, and are not among them.
     """
-    was, is_ = _told(before), _told(after)
+    was, is_ = _told(before, people), _told(after, people)
     return {name: (was[name], is_[name]) for name in was if was[name] != is_[name]}
 
 
-def _told(root: Root) -> Mapping[str, str]:
+def _told(root: Root, people: People) -> Mapping[str, str]:
     roles = root.roles
     return {
-        "root": _of(roles.root.threshold, roles.root.keys),
-        "approver": _of(roles.approver.threshold, roles.approver.keys),
-        "deployer": _of(1, roles.deployer.keys),
+        "root": _of(roles.root.threshold, roles.root.keys, people),
+        "approver": _of(roles.approver.threshold, roles.approver.keys, people),
+        "deployer": _of(1, roles.deployer.keys, people),
         "vault": vault_told(roles.vault),
-        "recovery": ", ".join(root.recovery.age),
+        "recovery": ", ".join(map(people.told, root.recovery.age)),
         "approvals live": f"{root.limits.approval_max_age} s",
         "deploys live": f"{root.limits.deploy_max_age} s",
         "client": f"{root.min_client} or later",
     }
 
 
-def _of(threshold: int, keys: tuple[str, ...]) -> str:
-    return f"{threshold} of {len(keys)}: {', '.join(spoken(each) for each in keys)}"
+def _of(threshold: int, keys: tuple[str, ...], people: People) -> str:
+    return f"{threshold} of {len(keys)}: {', '.join(map(people.told, keys))}"
 
 
 def vault_told(vault: VaultRole) -> str:
     """The vault in words: its node, epoch, and keys."""
     return f"on {vault.node}, epoch {vault.epoch}: {vault.sign}, {vault.seal}, {vault.age}"
-
-
-def spoken(key: str) -> str:
-    """A role's key as people compare it: an SSH key by its fingerprint, a machine's as it is.
-
-    Raises `KeyRefused`.
-    """
-    found = verifying_key(key)
-    return found.fingerprint if isinstance(found, SshKey) else key

@@ -388,7 +388,7 @@ def verify_answers(
     mine = verified.slice
     source = mine.answers_from.get(from_node)
     if source is None:
-        raise Refused(Why.NOT_IN_MESH, f"answers of {from_node}: nothing approved asks it anything")
+        raise Refused(Why.NOT_IN_MESH, f"answers of {from_node}: no provider there answers this node")
     answers, digest = read_signed(Answers, blob, verified.mesh, [raw_sign(source.sign)], limit=MACHINE)
     if answers.node != from_node or answers.for_ != mine.node:
         raise Refused(Why.NOT_IN_MESH, f"answers of {from_node}: by or for another node")

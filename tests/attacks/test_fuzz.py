@@ -95,7 +95,7 @@ READERS: dict[str, Callable[[bytes], object]] = {
         from_line(blob), world.MESH, "athens", world.STRANGER.public_text, 1
     ),
     "token": lambda blob: Token.parse(Secret(blob)),
-    "approval that waits": lambda blob: open_pending(blob, world.trusted().root),
+    "approval that waits": lambda blob: open_pending(blob, world.trusted().root.roles.approver),
     "backup": lambda blob: open_backup({"backup.json": blob}, world.MESH, [world.VAULT.public]),
     "handed file": lambda blob: open_handed("hub", blob, Path("/nowhere")),
     "store": recipients_of,

@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 
 from gitmesh.deploy.standing import SKIPPED
+from gitmesh.repo.transport import rebuild
+from gitmesh.trust.envelope import Kind, read_unverified
 from gitmesh.trust.refused import Refused, Why
 from tests.host.settled import command, copy_of, running
 from tests.real import require
@@ -81,6 +83,7 @@ def test_c68_an_older_deploy_branch_is_built_upon_once_where_an_operator_says_so
         with pytest.raises(Refused) as refused:
             mesh.deploy()
         assert refused.value.why is Why.ROLLBACK
+    rebuild(restored.cache)
     assert restored.deploy().seq > SKIPPED
     assert mesh.pull("athens").stale == "" and "forge.example.org" in environment(mesh.root("athens"))
     put(mesh, old)
@@ -168,8 +171,11 @@ def test_c86_a_full_disk_under_the_clone_stops_nothing_and_is_over_once_there_is
             fill(clone / "ballast")
             rename(mesh, name)
             done = command(mesh, "athens")
-            assert done.exit_code == 75 and "keeps running deploy" in done.output, done.output
+            full = f"{clone.parent}, on this machine: No space left on device"
+            assert done.exit_code == 75 and f": {full}" in done.output, done.output
             assert running(athens) == before
+            report = mesh.files("refs/gitmesh/report/athens")["report.json"]
+            assert read_unverified(report, Kind.REPORT).payload["stale"] == full, "status says it too"
             (clone / "ballast").unlink()
             assert mesh.pull("athens").stale == "" and name in environment(athens)
             before = running(athens)

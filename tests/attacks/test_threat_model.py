@@ -1,4 +1,4 @@
-"""docs/threat-model.md is whole: each actor has its claims, each row of the table a test that is there."""
+"""docs/threat-model.md is whole: each actor has its claims, each role and each row a test that is there."""
 
 from __future__ import annotations
 
@@ -25,6 +25,8 @@ ACTORS = {
     "the vault's node": "The vault's node",
 }
 """Who attacks, as the table of claims and as the section says it."""
+NAMED = re.compile(r"\[`(test_\w+)`\]\(\.\./tests/([\w/]+\.py)\)")
+"""A test, as the page names it."""
 PLACES = {each.place for each in row_tests()}
 
 
@@ -80,6 +82,16 @@ def test_a_row_names_a_test_that_is_there(row: list[str]) -> None:
     assert named, said
     assert int(named[2]) == number
     assert f"{named[3]}::{named[1]}" in PLACES
+
+
+def test_each_role_is_trusted_with_something_and_names_the_test_of_where_that_ends() -> None:
+    roles = cells(section("Whom one trusts"))
+    assert roles and all(len(row) == 4 and all(row) and NAMED.fullmatch(row[3]) for row in roles)
+
+
+@pytest.mark.parametrize(("name", "file"), NAMED.findall(DOC))
+def test_a_test_that_is_named_is_there(name: str, file: str) -> None:
+    assert re.search(rf"^def {name}\(", (TESTS / file).read_text(), re.M)
 
 
 @pytest.mark.parametrize("link", re.findall(r"\]\(([^)#]+)", DOC))

@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
 from gitmesh.cli.genesis import ROOT_KEY
-from gitmesh.deploy.approve import Operator, Proposed
+from gitmesh.deploy.agenda import Proposed
+from gitmesh.deploy.approve import Operator
 from gitmesh.deploy.pending import APPROVAL, Pending
-from gitmesh.deploy.standing import Origin
+from gitmesh.deploy.publish import WHOLE, small_refs
+from gitmesh.deploy.standing import Origin, newest_root
+from gitmesh.repo.tree import open_tree
 from gitmesh.trust import canonical
 from gitmesh.trust.documents import Approval, Role, from_payload
 from gitmesh.trust.envelope import Kind, read_unverified
 from gitmesh.trust.keys import Signer, SigningKey, read_key
 from gitmesh.trust.root import sign_root
+from gitmesh.trust.succession import follow, propose, with_signature
 from tests.world import World
 
 ADA, BOB, EVE = (SigningKey(bytes([number]) * 32) for number in (1, 2, 3))
@@ -35,6 +39,15 @@ def appoint(world: World, operators: Iterable[Signer] = (ADA, BOB, EVE), thresho
     world.commit_push("operators approve")
 
 
+def renew_root(world: World) -> None:
+    """Merge the next root, which says the same for longer."""
+    current = newest_root(open_tree(world.bare, "main").files)
+    key = read_key(world.root("delphi") / ROOT_KEY, SigningKey)
+    waits = with_signature(current, propose(current, follow(current, world.now)), key)
+    (world.mesh / waits.path).write_bytes(waits.blob)
+    world.commit_push("the root, renewed")
+
+
 def operator(world: World, key: Signer, *, renew: bool = False, anew: bool = False) -> Operator:
     """An operator on their own machine."""
     cache = world.folder / f"operators/{key.public_text[8:16].replace('/', '_')}.git"
@@ -42,12 +55,11 @@ def operator(world: World, key: Signer, *, renew: bool = False, anew: bool = Fal
 
 
 def approve(world: World, *keys: Signer, renew: bool = False, anew: bool = False) -> Pending:
-    """Each signs in turn; the last one's view of what waits."""
-    found = None
+    """Each signs in turn; the newest of what waits then."""
+    found: tuple[Pending, ...] = ()
     for number, key in enumerate(keys):
         found = operator(world, key, renew=renew, anew=anew and not number).approve(yes)
-    assert found is not None
-    return found
+    return found[-1]
 
 
 def yes(_: Proposed) -> bool:
@@ -89,3 +101,17 @@ def rebound(files: dict[str, bytes]) -> dict[str, str]:
     shard["nodes"]["athens"] = canonical.digest(files["nodes/athens/slice.json"])
     files["shards/0.json"] = canonical.encode(shard)
     return {"0": canonical.digest(files["shards/0.json"])}
+
+
+def rename(world: World, name: str = "code.example.org") -> str:
+    """A merge that gives gitea another public name."""
+    world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], name)
+    return world.commit_push(name)
+
+
+def publish(world: World, files: Mapping[str, bytes]) -> None:
+    """Publish these files as whoever holds the controller's place can."""
+    for ref in ("refs/heads/deploy", WHOLE):
+        world.send(ref, files)
+    for ref, held in small_refs(files).items():
+        world.send(ref, held)

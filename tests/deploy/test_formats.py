@@ -2,14 +2,27 @@
 
 from __future__ import annotations
 
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
+from gitmesh.cli.main import cli
+from gitmesh.cli.opened import open_mesh
+from gitmesh.core.refusal import Code, Refusal
+from gitmesh.deploy.audit import audit
+from gitmesh.deploy.standing import Origin
 from gitmesh.trust.documents import Report, from_payload, signed
 from gitmesh.trust.envelope import Kind, read_unverified
-from tests.world import DAY, World
+from tests.real import PROJECT
+from tests.vault.vaulted import opened
+from tests.world import DAY, World, git
 
 REPORT = "refs/gitmesh/report/athens"
 
@@ -54,3 +67,118 @@ def test_a_paused_node_is_not_waited_for(world: World) -> None:
     world.edit("nodes/athens.yaml", ["state"], {"paused": {"reason": "old", "until": "2030-01-01"}})
     world.commit_push()
     assert world.deploy().held is None
+
+
+# --- a mesh that stays in the first formats ------------------------------------------------------------
+
+MODULE = "modules/gitea/module.yaml"
+
+
+def begun(folder: Path, gitmesh: str, files: Mapping[str, str] | None = None) -> World:
+    """A deployed mesh with these files, whose mesh.yaml says that of its release."""
+    world = World.begin(folder)
+    said = (world.mesh / "mesh.yaml").read_text()
+    world.write("mesh.yaml", said.replace("gitmesh: '0.2.0'\n", gitmesh))
+    for path, text in (files or {}).items():
+        world.write(path, text)
+    world.commit_push("in the first formats")
+    assert world.deploy().refusals == ()
+    git(world.mesh, "fetch", "-q")
+    return world
+
+
+def refused(world: World) -> Refusal:
+    """What `gitmesh check` refuses main for, and a deploy with it."""
+    (refusal,) = open_mesh(world.mesh).resolve()[1]
+    assert world.deploy().refusals == (refusal,)
+    return refusal
+
+
+@pytest.mark.rule("G8")
+def test_a_database_that_is_gone_begins_anew_once_nodes_can_hear_it(tmp_path: Path) -> None:
+    """What status says to do tells what has to be done first."""
+    world = begun(tmp_path, "gitmesh: '0.1.0'\n")
+    anew = ["assign", "gitea", "athens", "--fresh", "database", "--repo", str(world.mesh)]
+    done = CliRunner().invoke(cli, anew)
+    assert done.exit_code == 1 and not git(world.mesh, "status", "--short")
+    assert "no node would hear that `database` of gitea@athens begins anew" in done.stderr
+    run(world, done.stderr.partition("  try: ")[2])
+    world.commit_push("a newer release")
+    assert world.deploy().refusals == ()
+    git(world.mesh, "fetch", "-q")
+    assert CliRunner().invoke(cli, anew).exit_code == 0
+    world.commit_push("begin anew")
+    assert world.deploy().refusals == ()
+    declaration = json.loads(world.deployed()["nodes/sparta/declaration.json"])
+    provided = declaration["assignments"]["postgres@sparta"]["provides"]["postgres-database"]
+    assert [each["begun"] for each in provided["consumers"]] == [1]
+
+
+@pytest.mark.rule("G8")
+@pytest.mark.parametrize("upgrade", ["", "    upgrade: {major: manual}\n"], ids=["silent", "says so now"])
+def test_another_major_version_of_a_database_is_refused_before_the_merge(
+    tmp_path: Path, upgrade: str
+) -> None:
+    """What ran before is in the declarations, and which data its makers' image reads is known."""
+    path = "modules/postgres/module.yaml"
+    module = (PROJECT / "mesh-repo-template" / path).read_text()
+    old = module.replace("    upgrade: {major: manual}\n", "")
+    world = begun(tmp_path, "", {path: old})
+    world.write(path, (old if not upgrade else module).replace("/postgres:17.", "/postgres:18."))
+    world.commit_push("PostgreSQL 18")
+    refusal = refused(world)
+    assert refusal.code is Code.UPGRADE_UNSAID and "its data is of version 17" in refusal.message
+
+    run(world, str(refusal.answers[0].command))
+    world.commit_push("PostgreSQL 18, elsewhere")
+    assert world.deploy().refusals == ()
+    assert b'"versions"' not in world.deployed()["record.json"]
+    git(world.mesh, "fetch", "-q")
+    git(world.mesh, "revert", "--no-edit", "HEAD", "HEAD^")
+    world.commit_push("and back")
+    assert not open_mesh(world.mesh).resolve()[1]
+    all_are_made_again(world)
+
+
+def run(world: World, answer: str) -> None:
+    """Do in the mesh's repository what an answer of a refusal says."""
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    subprocess.run(["bash", "-c", answer], cwd=world.mesh, check=True, env={**os.environ, "PATH": path})
+
+
+def all_are_made_again(world: World) -> None:
+    for seq in range(1, world.deploy().seq + 1):
+        found = audit(Origin(world.folder / "auditor.git", world.origin, world.now), seq)
+        assert (found.differs, found.own_record) == ((), False), seq
+
+
+@pytest.mark.rule("G8", "D7")
+@pytest.mark.parametrize("named", ["", "gitmesh: '0.1.0'  # as the nodes\n"], ids=["no release", "0.1.0"])
+def test_the_key_of_an_applications_data_is_lost_by_no_rename(tmp_path: Path, named: str) -> None:
+    """The record has no key of it there, and what stands tells all the same."""
+    world = begun(tmp_path, named)
+    world.round()
+    value = opened(world, "athens", "gitea@athens.key")
+    assert b'"secrets"' not in world.deployed()["record.json"]
+
+    module = (world.mesh / MODULE).read_text()
+    renamed = module.replace("  key:      {", "  signing:  {").replace("${key:value}", "${signing:value}")
+    world.write(MODULE, renamed)
+    world.commit_push("another name for a secret")
+    refusal = refused(world)
+    assert (refusal.code, refusal.subject) == (Code.MOVE_UNSAID, "gitea@athens.signing")
+
+    world.write(MODULE, module)
+    run(world, next(each.command for each in refusal.answers if each.command))
+    world.commit_push("a newer release")
+    assert world.deploy().refusals == ()
+    git(world.mesh, "fetch", "-q")
+    world.write(MODULE, renamed)
+    world.commit_push("another name for a secret")
+    assert refused(world).code is Code.MOVE_UNSAID, "the first deploy in newer formats is upon an older one"
+    world.write(MODULE, renamed.replace("takes: never}", "takes: never, was: key}"))
+    world.commit_push("it is the same one")
+    assert world.deploy().refusals == ()
+    world.round()
+    assert opened(world, "athens", "gitea@athens.signing") == value
+    all_are_made_again(world)

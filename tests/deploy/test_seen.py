@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import json
+import shlex
+import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -134,6 +136,40 @@ def test_row_34_a_deploy_that_was_never_pushed_was_never_seen(
     assert world.deploy(world.pass_time(5)).seq == 2, "under the number that nobody was shown"
 
 
+@pytest.mark.rule("F3", "G1")
+@pytest.mark.parametrize("kept", [True, False], ids=["a-backup", "nothing"])
+def test_a_restored_origin_gets_back_what_was_published_since(world: World, kept: bool) -> None:
+    older = everything(world)
+    for name in ("code", "forge"):
+        world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], f"{name}.example.org")
+        world.commit_push()
+        world.deploy(world.pass_time(DAY))
+    newest = everything(world)
+    put_back(world, older if kept else dict.fromkeys(older))
+    restored = dataclasses.replace(world.controller(), restored=True)
+    done = restored.deploy()
+    assert done.seq == 3 and "refs/gitmesh/node/athens" in done.pushed
+    assert everything(world) == newest
+    assert {each.seq for each in world.round().values()} == {3}
+    assert restored.deploy().seq == 3 + 1 + SKIPPED, "asked for where nothing is missing"
+
+
+@pytest.mark.rule("F3", "G5")
+def test_a_main_that_lacks_what_was_deployed_is_named_with_what_brings_it_back(world: World) -> None:
+    older, main = everything(world), git(world.bare, "rev-parse", "main").strip()
+    world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
+    newest = world.commit_push()
+    world.deploy(world.pass_time(DAY))
+    put_back(world, older)
+    git(world.bare, "update-ref", "refs/heads/main", main)
+    restored = dataclasses.replace(world.controller(), restored=True)
+    with pytest.raises(RepoError, match=f"main lacks commit {newest[:12]}, which deploy 2 is of") as lacks:
+        restored.deploy()
+    subprocess.run(shlex.split(lacks.value.command), check=True, capture_output=True)
+    assert git(world.bare, "rev-parse", "main").strip() == newest
+    assert restored.deploy().seq == 2
+
+
 @pytest.mark.rule("F3")
 def test_a_restored_origin_goes_on_under_numbers_that_no_node_has_seen(world: World) -> None:
     older = everything(world)
@@ -141,6 +177,7 @@ def test_a_restored_origin_goes_on_under_numbers_that_no_node_has_seen(world: Wo
         world.deploy(world.pass_time(DAY))
     assert {each.seq for each in world.round().values()} == {4}
     put_back(world, older)
+    rebuild(world.folder / "controller.git")
     restored = dataclasses.replace(world.controller(), restored=True)
     assert restored.deploy().seq == 5 + SKIPPED
     assert (number(world, Kind.APPROVAL), number(world, Kind.DEPLOY)) == (5 + SKIPPED, 5 + SKIPPED)

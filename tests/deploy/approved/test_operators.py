@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import threading
-from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
@@ -14,16 +12,12 @@ from typing import Any
 import pytest
 
 from gitmesh.core.refusal import Code
-from gitmesh.deploy.approve import NotToBeSigned, Stands, Unresolved
-from gitmesh.deploy.changes import changes
+from gitmesh.deploy.agenda import NotToBeSigned, Unresolved
+from gitmesh.deploy.approve import Stands
 from gitmesh.deploy.content import unsigned
-from gitmesh.deploy.pending import APPROVAL, APPROVAL_LIFE, WARN_BEFORE, Pending, put_pending
-from gitmesh.deploy.publish import WHOLE, small_refs
-from gitmesh.deploy.standing import SKIPPED, Origin
+from gitmesh.deploy.pending import APPROVAL, APPROVAL_LIFE, WARN_BEFORE, Pending, put_waiting
 from gitmesh.repo.transport import Rejected
-from gitmesh.trust import canonical
-from gitmesh.trust.documents import Deploy, payload_of, signed
-from gitmesh.trust.envelope import Kind, read_unverified
+from gitmesh.trust.documents import signed
 from gitmesh.trust.keys import SigningKey
 from gitmesh.trust.refused import Refused, Why
 from tests.deploy.operators import (
@@ -32,45 +26,17 @@ from tests.deploy.operators import (
     EVE,
     appoint,
     approve,
-    governed,
     operator,
-    read_approval,
-    rebound,
+    publish,
+    rename,
+    renew_root,
     standing,
     waiting,
     yes,
 )
-from tests.host.settled import copy_of
-from tests.world import DAY, NODES, World
+from tests.world import DAY, NODES, World, git
 
-BRANCH = "refs/heads/deploy"
-PUT = "gitmesh.deploy.approve.put_pending"
-IMAGE = f"docker.io/other/gitea:1.26.0@sha256:{'0' * 64}"
-
-
-@pytest.fixture(scope="module")
-def approved(tmp_path_factory: pytest.TempPathFactory) -> World:
-    return governed(tmp_path_factory.mktemp("approved"))
-
-
-@pytest.fixture
-def world(approved: World, tmp_path: Path) -> World:
-    """A mesh whose operators approved what runs."""
-    return copy_of(approved, tmp_path)
-
-
-def rename(world: World, name: str = "code.example.org") -> str:
-    """A merge that gives gitea another public name."""
-    world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], name)
-    return world.commit_push(name)
-
-
-def publish(world: World, files: Mapping[str, bytes]) -> None:
-    """Publish these files as whoever holds the controller's place can."""
-    for ref in (BRANCH, WHOLE):
-        world.send(ref, files)
-    for ref, held in small_refs(files).items():
-        world.send(ref, held)
+PUT = "gitmesh.deploy.approve.put_waiting"
 
 
 # --- what is signed, and what is published ----------------------------------------------------------------
@@ -148,6 +114,27 @@ def test_what_stands_is_not_signed_again_but_for_another_term(world: World) -> N
     assert world.pull("athens").stale == ""
 
 
+@pytest.mark.rule("S35")
+def test_a_renewal_voids_no_signature_unasked(world: World) -> None:
+    commit = rename(world)
+    approve(world, ADA)
+    before = world.files(APPROVAL)
+    for key in (ADA, BOB):
+        with pytest.raises(NotToBeSigned) as refused:
+            approve(world, key, renew=True)
+        assert "1 of 2, would be void" in refused.value.message and "--anew" in refused.value.message
+    assert world.files(APPROVAL) == before
+    assert approve(world, BOB).complete, "Ada's signature counts"
+    assert world.deploy().held is None and standing(world).source.commit == commit
+    # Who does not want what waits renews what stands all the same.
+    rename(world, "git.example.net")
+    approve(world, ADA)
+    approve(world, BOB, renew=True, anew=True)
+    assert approve(world, EVE, renew=True).complete
+    world.deploy()
+    assert standing(world).source.commit == commit and standing(world).seq == 5
+
+
 @pytest.mark.rule("S5")
 def test_row_05_fresh_deploys_of_an_approval_that_expired_are_not_made(world: World) -> None:
     world.round()
@@ -209,31 +196,85 @@ def test_row_35_what_resolves_to_something_else_gets_no_second_signature(world: 
 
 
 @pytest.mark.rule("S35")
-def test_row_35_an_approval_of_a_superseded_main_is_begun_anew(world: World) -> None:
-    rename(world)
+def test_main_goes_on_while_others_sign(world: World) -> None:
+    first = rename(world)
     approve(world, ADA)
-    commit = rename(world, "git.example.net")
-    with pytest.raises(NotToBeSigned) as refused:
-        approve(world, BOB)
-    assert "and main is at" in refused.value.message and "--anew" in refused.value.command
-    assert approve(world, BOB, ADA, anew=True).complete
-    assert waiting(world).source.commit == commit
+    second = rename(world, "git.example.net")
+    waits = operator(world, BOB).approve(yes)
+    assert [(each.approval.source.commit, each.wanting) for each in waits] == [(first, 0), (second, 1)]
+    done = world.deploy()
+    assert standing(world).source.commit == first, "what enough signed is published, whatever came after it"
+    assert done.held is not None and "waits for 1 more to sign it" in done.held.message
+    assert world.pull("athens").stale == ""
+    assert approve(world, EVE).complete
     assert world.deploy().held is None
-    assert standing(world).source.commit == commit
+    assert standing(world).source.commit == second
+    assert {each.stale for each in world.round().values()} == {""}
 
 
 @pytest.mark.rule("S35")
-def test_row_35_a_signed_approval_of_a_superseded_main_is_not_published(world: World) -> None:
+def test_what_is_complete_is_published_one_after_the_other(world: World) -> None:
     rename(world)
-    stale = approve(world, ADA, BOB)
-    rename(world, "git.example.net")
+    approve(world, ADA)
+    second = rename(world, "git.example.net")
+    approve(world, BOB, EVE)
+    before = standing(world).seq
+    assert world.deploy().held is None
+    assert (standing(world).source.commit, standing(world).seq) == (second, before + 2)
+    assert world.pull("athens").stale == ""
+
+
+@pytest.mark.rule("S35")
+def test_a_signature_that_nobody_joined_gives_way_to_what_main_says_now(world: World) -> None:
+    rename(world)
+    approve(world, ADA)
+    second = rename(world, "git.example.net")
+    (waits,) = operator(world, ADA).approve(yes)
+    assert waits.approval.source.commit == second
+    assert [each.approval.source.commit for each in operator(world, BOB).approve(yes)] == [second]
+
+
+@pytest.mark.rule("S35")
+def test_a_commit_that_changes_nothing_is_nothing(world: World) -> None:
+    (world.mesh / "README.md").write_text("# More words\n")
+    world.commit_push("words")
+    with pytest.raises(Stands):
+        approve(world, ADA)
+    assert world.deploy(world.pass_time(DAY)).held is None
+
+
+@pytest.mark.rule("S35")
+@pytest.mark.parametrize("by_name", [True, False])
+def test_row_35_what_main_takes_back_is_not_published(world: World, by_name: bool) -> None:
+    rename(world)
+    approve(world, ADA, BOB)
+    if by_name:
+        git(world.mesh, "revert", "--no-edit", "HEAD")
+        world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "git.example.net")
+    else:
+        world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "git.example.org")
+    world.commit_push("another way")
     before = unsigned(world.deployed())
     done = world.deploy(world.pass_time(DAY))
-    assert done.held is not None and done.held.refused and "and main is at" in done.held.message
-    assert (done.seq, unsigned(world.deployed())) == (3, before), "what stands is renewed meanwhile"
+    assert unsigned(world.deployed()) == before
+    assert (done.held is not None) == by_name
+    if by_name:
+        waits = operator(world, EVE).approve(yes)
+        assert [each.approval.source.commit for each in waits] == [git(world.mesh, "rev-parse", "HEAD")]
+    else:
+        with pytest.raises(Stands):
+            approve(world, EVE)
+
+
+@pytest.mark.rule("S35")
+def test_row_35_all_that_waits_can_be_begun_anew(world: World) -> None:
+    rename(world)
+    first = approve(world, ADA, BOB)
+    commit = rename(world, "git.example.net")
     anew = approve(world, EVE, BOB, anew=True)
-    assert anew.approval.seq == stale.approval.seq + 1, "a number is signed for one content only"
+    assert anew.approval.seq == first.approval.seq + 1, "a number is signed for one content only"
     assert world.deploy().held is None
+    assert standing(world).source.commit == commit
     assert world.pull("athens").stale == ""
 
 
@@ -264,7 +305,7 @@ def test_row_35_of_two_operators_at_once_both_signatures_stand(
         with contextlib.suppress(threading.BrokenBarrierError):
             both.wait(60)
         try:
-            put_pending(*arguments)
+            put_waiting(*arguments)
         except Rejected as rejected:
             lost.append(rejected)
             both.abort()
@@ -272,11 +313,11 @@ def test_row_35_of_two_operators_at_once_both_signatures_stand(
 
     monkeypatch.setattr(PUT, together)
 
-    def one(key: SigningKey) -> Pending | None:
-        return operator(world, key).approve(yes)
+    def one(key: SigningKey) -> Pending:
+        return operator(world, key).approve(yes)[-1]
 
     with ThreadPoolExecutor(2) as pool:
-        signatures = [each for each in pool.map(one, (ADA, EVE)) if each is not None]
+        signatures = list(pool.map(one, (ADA, EVE)))
     assert len(lost) == 1
     assert sorted(len(each.signers) for each in signatures) == [1, 2]
     assert waiting(world).source.commit == commit
@@ -289,15 +330,15 @@ def test_row_35_whoever_lost_to_another_main_is_told(world: World, monkeypatch: 
     rename(world)
 
     def overtaken(*arguments: Any) -> None:
-        monkeypatch.setattr(PUT, put_pending)
+        monkeypatch.setattr(PUT, put_waiting)
         rename(world, "git.example.net")
         approve(world, BOB)
-        put_pending(*arguments)
+        put_waiting(*arguments)
 
     monkeypatch.setattr(PUT, overtaken)
     with pytest.raises(NotToBeSigned) as refused:
         approve(world, ADA)
-    assert "main has moved" in refused.value.message
+    assert "others have signed something else" in refused.value.message
 
 
 @pytest.mark.rule("F3")
@@ -314,141 +355,6 @@ def test_an_older_origin_is_not_approved_upon(world: World) -> None:
     assert refused.value.why is Why.ROLLBACK
 
 
-# --- a stolen controller's key ----------------------------------------------------------------------------
-
-
-Forge = Callable[[World], dict[str, bytes]]
-
-
-def with_own_approval(world: World) -> dict[str, bytes]:
-    """Another declaration, in an approval of the controller's own signing."""
-    files = world.deployed()
-    declaration = json.loads(files["nodes/athens/declaration.json"])
-    declaration["assignments"] = {}
-    files["nodes/athens/declaration.json"] = canonical.encode(declaration)
-    shards = rebound(files)
-    forged = replace(standing(world), seq=standing(world).seq + 1, shards=shards)
-    return {**files, "approval.json": signed(forged, [world.controller().key])}
-
-
-def with_another_declaration(world: World) -> dict[str, bytes]:
-    """Another declaration under the operators' own approval."""
-    return {**world.deployed(), "nodes/athens/declaration.json": b"{}"}
-
-
-def with_half_the_signatures(world: World) -> dict[str, bytes]:
-    """What one operator of two signed."""
-    rename(world)
-    approve(world, ADA)
-    return {**world.deployed(), "approval.json": world.files(APPROVAL)["approval.json"]}
-
-
-def with_an_older_approval(world: World) -> dict[str, bytes]:
-    """A mix: what operators approved before, under a new deploy."""
-    older = world.deployed()
-    rename(world)
-    approve(world, ADA, BOB)
-    world.deploy()
-    world.round()
-    return older
-
-
-@pytest.mark.rule("F1", "F3", "S11", "S9")
-@pytest.mark.parametrize(
-    ("forge", "why"),
-    [
-        (with_own_approval, Why.SIGNATURE),
-        (with_another_declaration, Why.DIGEST),
-        (with_half_the_signatures, Why.THRESHOLD),
-        (with_an_older_approval, Why.ROLLBACK),
-    ],
-)
-def test_row_11_a_stolen_controllers_key_changes_nothing_that_runs(
-    world: World, forge: Forge, why: Why
-) -> None:
-    world.round()
-    key = world.controller().key
-    files = forge(world)
-    runs = {
-        each: each.read_bytes()
-        for each in world.root("athens").rglob("var/lib/gitmesh/files/**/*")
-        if each.is_file()
-    }
-    approval = read_approval(files["approval.json"])
-    number = read_unverified(world.deployed()["deploy.json"], Kind.DEPLOY).payload["seq"]
-    deploy = Deploy(
-        mesh=approval.mesh,
-        issued=world.now,
-        seq=number + 1,
-        prev="",
-        root_version=2,
-        approval_seq=approval.seq,
-        approval_sha256=canonical.digest(canonical.encode(payload_of(approval))),
-        expires=world.now + DAY,
-    )
-    publish(world, {**files, "deploy.json": signed(deploy, [key])})
-    pulled = world.pull("athens")
-    assert f"({why})" in pulled.stale, pulled.stale
-    assert runs == {each: each.read_bytes() for each in runs}
-
-
-@pytest.mark.rule("F1", "S9")
-@pytest.mark.parametrize(
-    "old", ["deploy.json", "approval.json", "slice.json", "declaration.json", "shard.json"]
-)
-def test_row_09_nothing_old_counts_beside_what_is_new(world: World, old: str) -> None:
-    """Whoever holds the host shows one old file among the new ones."""
-    world.round()
-    refs = ("refs/gitmesh/fresh", "refs/gitmesh/shard/0", "refs/gitmesh/node/athens")
-    before = {ref: world.files(ref) for ref in refs}
-    rename(world)
-    approve(world, ADA, BOB)
-    world.deploy()
-    for ref in refs:
-        now = world.files(ref)
-        if old in now:
-            assert now[old] != before[ref][old]
-            world.send(ref, {**now, old: before[ref][old]})
-    pulled = world.pull("athens")
-    assert f"({Why.DIGEST})" in pulled.stale, pulled.stale
-    assert world.deploy().pushed, "the next deploy mends it"
-    assert world.pull("athens").stale == ""
-
-
-@pytest.mark.rule("F3")
-def test_after_a_restore_operators_sign_under_a_number_that_no_node_has_seen(world: World) -> None:
-    older = {ref: world.files(ref) for ref in (APPROVAL, *deployed_refs(world))}
-    rename(world)
-    approve(world, ADA, BOB)
-    world.deploy()
-    world.round()
-    approve(world, EVE, BOB, renew=True)
-    world.deploy()
-    world.round()
-    for ref, files in older.items():
-        world.send(ref, files)
-    assert replace(world.controller(), restored=True).deploy().seq == 5 + SKIPPED
-    assert f"({Why.ROLLBACK})" in world.pull("athens").stale, "an approval that it has passed"
-    restored = [
-        replace(operator(world, each, renew=True), origin=restored_origin(world, each)) for each in (BOB, EVE)
-    ]
-    signatures = [each.approve(yes) for each in restored]
-    assert signatures[-1] is not None and signatures[-1].complete
-    assert waiting(world).seq > 4, "four was seen by nodes, and not where it is signed"
-    assert world.deploy().seq == 6 + SKIPPED
-    assert {each.stale for each in world.round().values()} == {""}
-
-
-def deployed_refs(world: World) -> list[str]:
-    """Every ref that a deploy writes."""
-    return [BRANCH, WHOLE, *small_refs(world.deployed())]
-
-
-def restored_origin(world: World, key: SigningKey) -> Origin:
-    """Origin as an operator sees it who knows that it was restored."""
-    return replace(operator(world, key).origin, restored=True)
-
-
 # --- moving from one way to the other ---------------------------------------------------------------------
 
 
@@ -458,11 +364,10 @@ def test_row_15_what_the_new_roots_operators_did_not_sign_is_not_published_under
     world.deploy()
     world.round()
     appoint(world)
-    before = world.refs()
     done = world.deploy(world.pass_time(DAY))
-    assert done.held is not None and done.held.refused
-    assert "the approvers of root 2 have not signed approval 1" in done.held.message
-    assert world.refs() == before
+    assert done.held is not None and "waits for operators to approve it" in done.held.message
+    assert done.seq == 2 and "trust/2.root.json" not in world.deployed(), "renewed under the root that stands"
+    assert {each.stale for each in world.round().values()} == {""}
     approve(world, ADA, BOB)
     assert world.deploy().held is None
     assert {each.stale for each in world.round().values()} == {""}
@@ -477,7 +382,7 @@ def test_row_15_what_the_new_roots_operators_did_not_sign_is_not_published_under
 def test_row_14_a_root_that_waits_to_be_signed_is_not_published(world: World) -> None:
     appoint(world, [EVE], 1)
     (world.mesh / "trust/3.root.json").rename(world.mesh / "trust/next.root.json")
-    world.commit_push("not signed by enough yet")
+    rename(world)
     approve(world, ADA, BOB)
     assert world.deploy().held is None
     roots = {path for path in world.deployed() if path.startswith("trust/")}
@@ -493,30 +398,39 @@ def test_a_merge_approves_again_once_the_root_says_so(world: World) -> None:
     assert world.pull("athens").stale == ""
 
 
-# --- what an operator is shown ----------------------------------------------------------------------------
+@pytest.mark.rule("S14", "S35")
+def test_a_root_that_lives_longer_voids_no_signature_and_needs_none(world: World) -> None:
+    commit = rename(world)
+    approve(world, ADA)
+    renew_root(world)
+    assert world.deploy(world.pass_time(DAY)).held is not None
+    assert "trust/3.root.json" in world.deployed()
+    (waits,) = operator(world, BOB).approve(yes)
+    assert waits.complete
+    assert world.deploy().held is None
+    assert standing(world).source.commit == commit
+    assert {each.stale for each in world.round().values()} == {""}
 
 
-@pytest.mark.rule("G4")
-def test_what_gives_power_is_shown_first(world: World) -> None:
-    world.edit("modules/gitea/module.yaml", ["containers", "gitea", "image"], IMAGE)
-    world.write(
-        "assignments/delphi/gitea.yaml",
-        "values: {web.name: second.example.org}\npins: {database: postgres@sparta}\n",
-    )
-    age = world.trusted_root().recovery.age[0]
-    world.write("assignments/sparta/gitmesh-controller.yaml", "{}\n")
-    world.write("reveals.yaml", f"{{gitea@athens.internal: {age}}}\n")
-    world.commit_push()
-    proposed = operator(world, ADA).propose()
-    found = {each.title: each for each in changes(proposed.before, proposed.files)}
-    assert any(line.endswith(IMAGE) for line in found["images"].joins)
-    assert found["images"].goes
-    assert found["capabilities"].joins == (
-        "gitmesh-controller@sparta deploy: runs on the machine itself as root: gitmesh deploy",
-    )
-    assert "gitea@delphi.database: delphi (present)" in found["recipients"].joins
-    assert f"gitea@athens.internal: revealed to {age}" in found["recipients"].joins
-    assert any(line.startswith("gitea@delphi.") for line in found["paths"].joins)
-    assert "keys" not in found
-    assert changes(proposed.before, proposed.before) == ()
-    assert [each.title for each in changes({}, proposed.files)][-1] == "keys"
+@pytest.mark.rule("S15")
+def test_row_15_who_left_signs_nothing_more_and_the_others_signatures_stay(world: World) -> None:
+    rename(world)
+    approve(world, ADA, EVE)
+    appoint(world, [ADA, BOB], 2)
+    done = world.deploy(world.pass_time(DAY))
+    assert done.held is not None and "waits for 1 more to sign it" in done.held.message
+    waits = operator(world, BOB).approve(yes)
+    assert [each.wanting for each in waits] == [0, 1]
+    approve(world, ADA)
+    assert world.deploy().held is None
+    assert {each.stale for each in world.round().values()} == {""}
+
+
+def test_whoever_joined_since_renews_nothing_and_is_sent_to_sign_main(world):
+    newcomer = SigningKey(bytes([9]) * 32)
+    appoint(world, (ADA, BOB, newcomer))
+    with pytest.raises(NotToBeSigned, match="before your key could approve"):
+        approve(world, newcomer, renew=True)
+    signed = approve(world, newcomer, ADA)
+    world.deploy()
+    assert standing(world) == signed.approval

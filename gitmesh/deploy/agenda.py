@@ -1,0 +1,267 @@
+"""What there is for operators to approve: the approvals that wait, and what main says since.
+
+An approval that waits on origin is made again from its commit, and counts only where that gives the same
+digests. What main says since is the next approval, upon that one: neither needs a quiet main.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from gitmesh.core.refusal import Refusal
+from gitmesh.core.resolve import Resolution
+from gitmesh.deploy.awaited import awaited_by
+from gitmesh.deploy.content import bound, content
+from gitmesh.deploy.pending import (
+    WARN_BEFORE,
+    Pending,
+    Waiting,
+    approval_of,
+    fetch_waiting,
+    same_content,
+)
+from gitmesh.deploy.remade import Base, Differs, Overtaken, Remade, base_of, remake
+from gitmesh.deploy.standing import SKIPPED, Origin, Standing
+from gitmesh.repo.log import lies_on
+from gitmesh.repo.transport import Damaged, rebuild
+from gitmesh.trust.counters import FAR
+from gitmesh.trust.documents import Approval, Role, Root, Source
+from gitmesh.trust.people import People
+from gitmesh.trust.sshsig import VerifyingKey, raw_of, verifying_key, verifying_keys
+
+
+class NotToBeSigned(Exception):
+    """What an operator must not sign, or has no need to: `message`, and the `command` that goes on."""
+
+    def __init__(self, message: str, command: str) -> None:
+        super().__init__(message)
+        self.message = message
+        self.command = command
+
+
+class Unresolved(Exception):
+    """Main's tip is refused: for what, and its files."""
+
+    def __init__(self, refusals: tuple[Refusal, ...], files: Mapping[str, bytes]) -> None:
+        super().__init__("main does not resolve")
+        self.refusals = refusals
+        self.files = files
+
+
+@dataclass(frozen=True, slots=True)
+class Proposed:
+    """What an operator is asked to sign: `approval` of `files`, over `base`.
+
+    `there` is main as of its commit, `waits` the approval to add a signature to, None for a new one;
+    `resolution` is None where what stands is renewed.
+    """
+
+    there: Standing
+    base: Base
+    approval: Approval
+    files: Mapping[str, bytes]
+    resolution: Resolution | None
+    waits: Pending | None = None
+
+    @property
+    def missing(self) -> tuple[VerifyingKey, ...]:
+        """The approvers who have not signed it."""
+        keys = self.there.trusted.root.roles.approver.keys
+        return verifying_keys(keys) if self.waits is None else self.waits.missing
+
+    @property
+    def wanting(self) -> int:
+        """How many more signatures it needs."""
+        threshold = self.there.trusted.root.roles.approver.threshold
+        return threshold if self.waits is None else self.waits.wanting
+
+    def is_in(self, others: Iterable[Proposed]) -> bool:
+        """Whether the same is among `others`, whoever signed it."""
+        return any(same_content(self.approval, each.approval) for each in others)
+
+    @classmethod
+    def of(cls, found: Remade) -> Proposed:
+        """One that waits already."""
+        return cls(found.there, found.base, found.waits.approval, found.files, found.resolution, found.waits)
+
+
+@dataclass(frozen=True, slots=True)
+class Agenda:
+    """What there is to sign, in order, each upon the one before: the approvals that `wait` and count, and
+    the `newest`, of what main says now, where nobody has signed that yet.
+
+    `over` is the commit that waits on origin, and `stands` what stands there; `overtaken` says why an
+    approval that waited counts no more. `refused` is why main's tip can't be approved.
+    """
+
+    stands: Standing
+    over: str
+    wait: tuple[Proposed, ...]
+    newest: Proposed | None = None
+    overtaken: str = ""
+    refused: Unresolved | NotToBeSigned | None = None
+
+    @property
+    def all(self) -> tuple[Proposed, ...]:
+        """Everything that waits, whoever signed it."""
+        return self.wait if self.newest is None else (*self.wait, self.newest)
+
+
+@dataclass(frozen=True, slots=True)
+class Looking:
+    """Somebody who looks at `origin`, with an operator's public `key` or none. `renew`: for what stands, for
+    longer; `anew`: for what main says now, in the place of all that waits."""
+
+    origin: Origin
+    key: str = ""
+    renew: bool = False
+    anew: bool = False
+
+    def look(self, tip: str = "") -> Agenda:
+        """What there is to sign now, of main as it is, or was at the commit `tip`. A damaged cache is made
+        anew. Raises `NotToBeSigned`, `Refused` where what stands on origin does not count, and
+        RepoError."""
+        with self.origin.in_turn():
+            try:
+                return self._look(tip)
+            except Damaged:
+                rebuild(self.origin.cache)
+                return self._look(tip)
+
+    def _look(self, tip: str) -> Agenda:
+        origin = self.origin
+        stands = origin.look(readers=False)
+        root = stands.trusted.root
+        self._check_key(root, People.read(stands.tree.files))
+        waits = fetch_waiting(origin.cache, origin.url, origin.access, root, stands.least_approval)
+        found, overtaken = ((), "") if self.anew else self._remade(stands, waits)
+        if self.renew:
+            return self._renewed(stands, waits, found)
+        tip = tip or stands.commit
+        wait = tuple(map(Proposed.of, found))
+        try:
+            first = base_of(stands)
+            undone = found and not first.approves(found[0].waits.approval)
+            if undone and self._newest(stands, first, tip, waits) is None:
+                # What waits was undone on main, whatever the commit that did so says.
+                return Agenda(stands, waits.commit, (), overtaken="main says again what stands")
+            if found and self._alone(found[-1].waits):
+                # A signature of one's own gives way to what main says now: nobody else's is lost.
+                newest = self._newest(stands, found[-1].base, tip, waits)
+                if newest is None or not same_content(newest.approval, found[-1].waits.approval):
+                    return Agenda(stands, waits.commit, wait[:-1], newest, overtaken)
+                return Agenda(stands, waits.commit, wait, None, overtaken)
+            base = found[-1].next_base if found else base_of(stands)
+            newest = self._newest(stands, base, tip, waits)
+            if newest is not None:
+                self._check_descends(stands, base, tip)
+            return Agenda(stands, waits.commit, wait, newest, overtaken)
+        except (Unresolved, NotToBeSigned) as refused:
+            return Agenda(stands, waits.commit, wait, None, overtaken, refused)
+
+    def _check_descends(self, stands: Standing, base: Base, tip: str) -> None:
+        """Raises `NotToBeSigned` where main was rewritten: its commits would not tell what is signed."""
+        if base.commit and not (self.anew or stands.restored or lies_on(stands.cache, base.commit, tip)):
+            raise NotToBeSigned(
+                f"main was rewritten, and does not descend from the approved commit {base.commit[:12]}: "
+                "merge that from a clone that has it, or sign main as it is",
+                "gitmesh approve --anew --key FILE",
+            )
+
+    def _remade(self, stands: Standing, waits: Waiting) -> tuple[tuple[Remade, ...], str]:
+        """The approvals that wait and count, made again here, and why the first of the others does not."""
+        base, found = base_of(stands), list[Remade]()
+        for each in waits.approvals:
+            number = each.approval.seq
+            try:
+                made = remake(stands, base, each, self.origin.now)
+                if not made.waits.complete and not self._may_sign(made.waits.role):
+                    # Whoever joined since would wait for all the others: main as it is now, they can sign.
+                    raise Overtaken("is of a commit from before you could approve")
+                found.append(made)
+            except Overtaken as wrong:
+                return tuple(found), f"approval {number} {wrong}"
+            except Differs as wrong:
+                message = f"approval {number}, which waits on origin, {wrong}"
+                raise NotToBeSigned(message, "gitmesh approve --anew --key FILE") from None
+            base = found[-1].next_base
+        return tuple(found), ""
+
+    def _may_sign(self, role: Role) -> bool:
+        """Whether this operator may sign in that role; whoever only looks might."""
+        return not self.key or raw_of(verifying_key(self.key)) in map(raw_of, verifying_keys(role.keys))
+
+    def _alone(self, waits: Pending) -> bool:
+        """Whether it waits with this operator's signature alone."""
+        mine = raw_of(verifying_key(self.key)) if self.key else None
+        return not waits.complete and all(raw_of(each) == mine for each in waits.signers)
+
+    def _newest(self, stands: Standing, base: Base, tip: str, waits: Waiting) -> Proposed | None:
+        """What main says at `tip`, upon `base`; None where that says the same. Raises `Unresolved`."""
+        if base.is_past(stands, tip):
+            return None
+        there = stands.at(tip, base.record)
+        resolution, refusals = there.resolve()
+        if refusals:
+            raise Unresolved(refusals, there.tree.files)
+        if awaited := awaited_by(there):
+            raise NotToBeSigned(f"main can't be approved yet: {awaited.message}", awaited.command)
+        files = bound(content(resolution, there.tree.files))
+        approval = self._approval(there, base, files, there.source, waits)
+        if base.says(there, approval) and not self._ends(stands, base):
+            return None
+        return Proposed(there, base, approval, files, resolution)
+
+    def _ends(self, stands: Standing, base: Base) -> bool:
+        """Whether what main says has to be signed again although it stands: for another term, or since origin
+        was restored."""
+        assert base.approval is not None
+        return (stands.restored and base.deploy > 0) or base.approval.expires <= self.origin.now + WARN_BEFORE
+
+    def _renewed(self, stands: Standing, waits: Waiting, found: Sequence[Remade]) -> Agenda:
+        """What stands, for another term; main is not read for it."""
+        base = base_of(stands)
+        if base.approval is None:
+            raise NotToBeSigned(
+                "nothing was deployed yet, that could be renewed", "gitmesh approve --key FILE"
+            )
+        if not self._may_sign(stands.published.trusted.root.roles.approver):
+            raise NotToBeSigned(
+                "what stands is from before your key could approve: sign main, which begins another term",
+                "gitmesh approve --key FILE",
+            )
+        if found and found[0].resolution is None:
+            return Agenda(stands, waits.commit, (Proposed.of(found[0]),))
+        if found:
+            # It would be made upon another approval than the one that follows, and void its signatures.
+            first = found[0].waits
+            number, count = first.approval.seq, f"{len(first.signers)} of {first.role.threshold}"
+            raise NotToBeSigned(
+                f"approval {number} waits, and the signatures that it has, {count}, would be void. Sign it: "
+                "once enough have, another term begins. To renew what stands in the place of all that waits, "
+                "add --anew",
+                "gitmesh approve --key FILE",
+            )
+        there = stands.published
+        approval = self._approval(there, base, base.files, base.approval.source, waits)
+        return Agenda(stands, waits.commit, (), Proposed(there, base, approval, base.files, None))
+
+    def _approval(
+        self, there: Standing, base: Base, files: Mapping[str, bytes], source: Source, waits: Waiting
+    ) -> Approval:
+        """A new approval, under a number that was signed for nothing else."""
+        given = [each.approval.seq + 1 for each in waits.approvals if each.approval.seq < FAR]
+        number = max([base.number + SKIPPED * there.restored, *given])
+        return approval_of(files, source, there.trusted.root, number, base.digest, self.origin.now)
+
+    def _check_key(self, root: Root, people: People) -> None:
+        keys = root.roles.approver.keys
+        if set(keys) <= set(root.roles.deployer.keys):
+            raise NotToBeSigned(
+                "a merge approves in this mesh: the controller signs what main resolves to",
+                "gitmesh trust approvers --add FILE --threshold NUMBER --key FILE",
+            )
+        if not self._may_sign(root.roles.approver):
+            message = f"root {root.version} does not name {people.told(self.key)} as an approver"
+            raise NotToBeSigned(message, "gitmesh trust show")

@@ -1,0 +1,231 @@
+"""What a node or a person ever received, as the history of the deploy branch tells it (G14).
+
+A slice names what its node receives at that time; the one of the vault's node names every secret, and to whom
+its value is revealed. Each deploy names the digest of the one before it, up to the signed one that stands, so
+that no git host leaves one out unseen.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import groupby, pairwise
+from pathlib import Path
+
+from gitmesh.core.model import Json
+from gitmesh.deploy.content import RECORD
+from gitmesh.deploy.standing import Origin, Standing
+from gitmesh.repo.history import files_at, first_parents, names_at
+from gitmesh.repo.objects import folders_of
+from gitmesh.trust import canonical
+from gitmesh.trust.anchor import root_chain
+from gitmesh.trust.documents import SecretKind, State, read_slice, shard_of
+from gitmesh.trust.envelope import Kind, read_unverified
+from gitmesh.trust.refused import Refused, Why
+from gitmesh.trust.verify import HEAD
+
+
+@dataclass(frozen=True, slots=True)
+class Had:
+    """A secret that somebody received: what it was called then, its greatest generation, and its source."""
+
+    id: str
+    generation: int
+    assignment: str
+    kind: SecretKind
+    applier: str | None
+    handed: str | None
+
+
+@dataclass
+class History:
+    """What somebody `had`, by what each secret is known by wherever it stands (`Record.known_as`).
+
+    `all_of_it`: the vault's store, and with it every file that was handed over. `gap` says in words what is
+    not known.
+    """
+
+    had: dict[str, Had] = field(default_factory=dict)
+    all_of_it: bool = False
+    gap: str = ""
+
+    def note(self, known_as: str, id_: str, said: Json) -> None:
+        """It received this too, of which a slice says so much."""
+        before, generation = self.had.get(known_as), said["generation"]
+        if before is None or before.generation < generation:
+            kind, applier, handed = SecretKind(said["kind"]), said.get("applier"), said.get("handed")
+            self.had[known_as] = Had(id_, generation, said["assignment"], kind, applier, handed)
+
+
+@dataclass(frozen=True, slots=True)
+class _Deployed:
+    """One deploy: its commit in the repository `cache`, its number, and under which root and approval."""
+
+    cache: Path
+    commit: str
+    seq: int
+    root: int
+    approval: str
+
+
+def received_by_node(origin: Origin, names: Collection[str]) -> History:
+    """What a machine received under any of its `names` and keys, while it was not revoked. Raises `Refused`,
+    `RepoError`."""
+    with origin.in_turn():
+        stands, found = origin.look(readers=False), History()
+        deploys = _deploys(stands, found)
+        vaults = {each.root.roles.vault.node for each in root_chain(stands.roots)}
+        waiting, done = list(names), set[str]()
+        while waiting:
+            name = waiting.pop()
+            if name not in done:
+                done.add(name)
+                _read(deploys, found, name, _unless_revoked)
+                waiting += _called_before(deploys, name)
+        found.all_of_it = not vaults.isdisjoint(done)
+        return found
+
+
+def received_by_person(origin: Origin, keys: Collection[str]) -> History:
+    """What was revealed to one of `keys`, public ones as the root has them; everything, where one of them was
+    a recovery key. Raises `Refused`, `RepoError`."""
+    with origin.in_turn():
+        stands = origin.look(readers=False)
+        roots = root_chain(stands.roots)
+        recovers = {each.root.version for each in roots if not set(keys).isdisjoint(each.root.recovery.age)}
+        found = History(all_of_it=bool(recovers))
+        deploys = _deploys(stands, found)
+
+        def received(root: int, slice_: Json) -> Collection[str]:
+            every = root in recovers
+            return [id_ for id_, each in slice_["secrets"].items() if every or each.get("reveal") in keys]
+
+        for node in {each.root.roles.vault.node for each in roots}:
+            _read(deploys, found, node, received)
+        return found
+
+
+def made_while_trusted(origin: Origin) -> History:
+    """What the vault that stands was asked for until its node was first revoked. Raises `Refused`,
+    `RepoError`."""
+    with origin.in_turn():
+        stands, found = origin.look(readers=False), History()
+        vault = stands.published.trusted.root.roles.vault
+        its = {each.root.version for each in root_chain(stands.roots) if each.root.roles.vault == vault}
+
+        def received(root: int, slice_: Json) -> Collection[str]:
+            if slice_["state"] == State.REVOKED:
+                found.had.clear()  # the newest is read first: all of that came after
+            return _unless_revoked(root, slice_)
+
+        _read([each for each in _deploys(stands, found) if each.root in its], found, vault.node, received)
+        return found
+
+
+def _unless_revoked(_: int, slice_: Json) -> Collection[str]:
+    return () if slice_["state"] == State.REVOKED else list(slice_["secrets"])
+
+
+def _deploys(stands: Standing, found: History) -> Sequence[_Deployed]:
+    """Every deploy from the one that stands to the first, each held against the digest that the next one
+    names. Where that ends early `found` says so."""
+    if stands.head is None or stands.seen.commit is None:
+        return ()
+    commits = first_parents(stands.cache, stands.seen.commit)
+    blobs = files_at(stands.cache, [f"{each}:deploy.json" for each in commits])
+    wanted, last, seq = stands.head.deploy_sha256, "", stands.head.deploy.seq
+    deploys = []
+    for commit, blob in zip(commits, blobs, strict=True):
+        deploy = read_unverified(blob or b"", Kind.DEPLOY, HEAD)
+        if deploy.digest == last:
+            continue  # somebody else's push was merged, and nothing deployed
+        if deploy.digest != wanted:
+            break
+        said = deploy.payload
+        last, wanted, seq = wanted, said["prev"], said["seq"]
+        deploys.append(_Deployed(stands.cache, commit, seq, said["root_version"], said["approval_sha256"]))
+    if wanted:
+        found.gap = f"the deploy branch lacks what was deployed before number {seq}"
+    return deploys
+
+
+def _read(
+    deploys: Sequence[_Deployed],
+    found: History,
+    node: str,
+    received: Callable[[int, Json], Collection[str]],
+) -> None:
+    """Note what every slice of `node` says that was `received`, under the root of that number."""
+    # One that stayed as it was for a thousand deploys is read once.
+    runs = groupby(_named(deploys, node), lambda each: (each[1], each[0].root))
+    last = [next(run)[0] for (name, _), run in runs if name is not None]
+    for deployed, (slice_, record) in zip(last, _approved(last, node), strict=True):
+        for id_ in received(deployed.root, slice_):
+            of = slice_["secrets"][id_].get("of", id_)
+            found.note(_known_as(record, of), of, slice_["secrets"][id_])
+
+
+def _known_as(record: Json, secret: str) -> str:
+    """As `Record.known_as`: to decode thousands of records whole would take minutes."""
+    assignment, _, name = secret.partition(".")
+    kept = record["assignments"].get(assignment)
+    return secret if kept is None else f"{kept['as']}.{kept.get('was', {}).get(name, name)}"
+
+
+def _named(deploys: Sequence[_Deployed], node: str) -> Iterator[tuple[_Deployed, str | None]]:
+    """Each deploy with the id of the node's slice in it."""
+    if deploys:
+        path, commits = f"nodes/{node}/slice.json", [each.commit for each in deploys]
+        yield from zip(deploys, names_at(deploys[0].cache, commits, path), strict=True)
+
+
+def _approved(deploys: Sequence[_Deployed], node: str) -> Iterator[tuple[Json, Json]]:
+    """The slice of `node` and the record in each of `deploys`, held against the digests of its approval."""
+    if not deploys:
+        return
+    cache, approvals = deploys[0].cache, []
+    for deployed, blob in zip(
+        deploys, files_at(cache, [f"{each.commit}:approval.json" for each in deploys]), strict=True
+    ):
+        opened = read_unverified(blob or b"", Kind.APPROVAL, HEAD)
+        _check(opened.digest, deployed.approval, deployed)
+        approvals.append(opened.payload)
+    shards = [shard_of(node, len(each["shards"])) for each in approvals]
+    files = files_at(
+        cache,
+        [
+            f"{deployed.commit}:{path}"
+            for deployed, shard in zip(deploys, shards, strict=True)
+            for path in (f"shards/{shard}.json", f"nodes/{node}/slice.json", RECORD)
+        ],
+    )
+    for deployed, approval, name in zip(deploys, approvals, shards, strict=True):
+        shard, slice_, record = (next(files) or b"" for _ in range(3))
+        _check(canonical.digest(shard), approval["shards"][name], deployed)
+        _check(canonical.digest(slice_), json.loads(shard)["nodes"].get(node), deployed)
+        _check(canonical.digest(record), approval["record_sha256"], deployed)
+        yield json.loads(slice_), json.loads(record)
+
+
+def _check(digest: str, approved: str, deployed: _Deployed) -> None:
+    if digest != approved:
+        raise Refused(
+            Why.DIGEST, f"deploy {deployed.seq}: the deploy branch has other bytes than were approved"
+        )
+
+
+def _called_before(deploys: Sequence[_Deployed], node: str) -> Iterator[str]:
+    """What the machine was called in the deploy before those that know it as `node`: it kept its keys."""
+    for (after, there), (before, missing) in pairwise(_named(deploys, node)):
+        if there is None or missing is not None:
+            continue
+        names = sorted(folders_of(before.cache, before.commit, "nodes"))
+        (mine,) = files_at(before.cache, [f"{after.commit}:nodes/{node}/slice.json"])
+        others = files_at(before.cache, [f"{before.commit}:nodes/{each}/slice.json" for each in names])
+        sign = read_slice(mine or b"").sign
+        yield from (
+            name
+            for name, blob in zip(names, others, strict=True)
+            if blob is not None and read_slice(blob).sign == sign
+        )

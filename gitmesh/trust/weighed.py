@@ -1,0 +1,91 @@
+"""What a root means for the people who live with it: whose loss stops everything, and who decides alone."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from gitmesh.trust.documents import Role, Root
+from gitmesh.trust.people import People, is_persons, spoken
+
+
+def weighed(root: Root, people: People) -> tuple[str, ...]:
+    """What somebody should know of a root before it is too late, each in a sentence."""
+    return (*_lost(root), *_undone(root, people), *_nameless(root, people))
+
+
+def taken_out(roots: Sequence[Root]) -> dict[str, int]:
+    """Each key that the last of `roots` no longer has, and the version of the root that took it out."""
+    ended = {key: each.version + 1 for each in roots for key in _keys(each)}
+    return {key: version for key, version in ended.items() if key not in _keys(roots[-1])}
+
+
+def let_back_in(earlier: Sequence[Root], root: Root, people: People) -> Iterator[str]:
+    """The keys of `root` that may have been stolen: one of the `earlier` roots, oldest first, took them out,
+    or they are those of the vault that it replaces."""
+    out = taken_out(earlier)
+    before = earlier[-1]
+    for key in sorted(_keys(root) & out.keys()):
+        yield f"{people.told(key)} comes back, which root {out[key]} took out: was it lost or stolen?"
+    if root.roles.vault != before.roles.vault and _vault_keys(root) & _vault_keys(before):
+        yield (
+            "the new vault keeps a key of the old one. If that was stolen, move /etc/gitmesh/vault aside on "
+            "the machine and begin again: docs/trust.md, The vault is lost, or moves"
+        )
+
+
+def _keys(root: Root) -> set[str]:
+    roles = root.roles
+    signing = {*roles.root.keys, *roles.approver.keys, *roles.deployer.keys}
+    return signing | _vault_keys(root) | set(root.recovery.age)
+
+
+def _vault_keys(root: Root) -> set[str]:
+    vault = root.roles.vault
+    return {vault.sign, vault.seal, vault.age}
+
+
+def _lost(root: Root) -> Iterator[str]:
+    """Where every key is needed, and one that is lost can't be made up for."""
+    for name, role, then in (
+        ("root", root.roles.root, "no root can follow, and the mesh has to begin anew"),
+        ("approver", root.roles.approver, "nothing is approved until a root names others"),
+    ):
+        count = len(role.keys)
+        if role.threshold == count and not (name == "approver" and root.roles.merges):
+            yield f"{name}: {count} of {count} have to sign: one lost key, and {then}"
+
+
+def _undone(root: Root, people: People) -> Iterator[str]:
+    """Who could still decide alone, or with fewer than have to approve, where more than one has to."""
+    roles = root.roles
+    asked, many = roles.approver.threshold, len(roles.root.keys)
+    if roles.root.threshold == 1 and many > 2:
+        yield f"root: any one of {many} keys can change everything: gitmesh trust roots --threshold 2"
+    nobodys = [key for key in roles.root.keys if not is_persons(key) and not people.named(key)]
+    if 1 < roles.root.threshold <= len(nobodys) + 1:
+        for key in nobodys:
+            remove = f"gitmesh trust roots --remove {key}"
+            yield f"whoever has {key} beside their own root key decides alone: {remove}"
+    if asked == 1:
+        return
+    if roles.root.threshold < asked:
+        keys = ", ".join(map(people.told, roles.root.keys))
+        yield f"{asked} approve, and {roles.root.threshold} of root's keys can still undo that: {keys}"
+    for key in roles.deployer.keys:
+        if key in roles.approver.keys:
+            yield f"the controller's key is one of the {asked} that approve, and signs unasked: {key}"
+    for name, role in (("approver", roles.approver), ("root", roles.root)):
+        for person in _alone(role, people):
+            yield f"{person} has {role.threshold} keys of the role {name}, and so decides alone"
+
+
+def _nameless(root: Root, people: People) -> Iterator[str]:
+    for key in people.nameless(root):
+        yield f"nobody said whose key {spoken(key)} is: gitmesh trust join NAME {spoken(key)}"
+
+
+def _alone(role: Role, people: People) -> Iterator[str]:
+    if role.threshold > 1:
+        for person, keys in people.keys.items():
+            if len(set(keys) & set(role.keys)) >= role.threshold:
+                yield person

@@ -1,0 +1,22 @@
+"""What tests of a mesh share where operators approve."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.deploy.operators import governed
+from tests.host.settled import copy_of
+from tests.world import World
+
+
+@pytest.fixture(scope="module")
+def approved(tmp_path_factory: pytest.TempPathFactory) -> World:
+    return governed(tmp_path_factory.mktemp("approved"))
+
+
+@pytest.fixture
+def world(approved: World, tmp_path: Path) -> World:
+    """A mesh whose operators approved what runs."""
+    return copy_of(approved, tmp_path)

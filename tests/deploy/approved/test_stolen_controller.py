@@ -1,0 +1,189 @@
+"""What a stolen controller's key can't do where operators approve, and how they go on after a restore."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from gitmesh.cli.genesis import ROOT_KEY
+from gitmesh.deploy.pending import APPROVAL
+from gitmesh.deploy.publish import WHOLE, small_refs
+from gitmesh.deploy.standing import SKIPPED, Origin
+from gitmesh.repo.transport import rebuild
+from gitmesh.trust import canonical
+from gitmesh.trust.documents import Deploy, DeployerRole, payload_of, signed
+from gitmesh.trust.envelope import Kind, read_unverified
+from gitmesh.trust.keys import SigningKey, read_key
+from gitmesh.trust.refused import Why
+from gitmesh.trust.root import sign_root
+from tests.deploy.operators import (
+    ADA,
+    BOB,
+    EVE,
+    approve,
+    operator,
+    publish,
+    read_approval,
+    rebound,
+    rename,
+    standing,
+    waiting,
+    yes,
+)
+from tests.world import DAY, World
+
+BRANCH = "refs/heads/deploy"
+
+
+Forge = Callable[[World], dict[str, bytes]]
+
+
+def with_own_approval(world: World) -> dict[str, bytes]:
+    """Another declaration, in an approval of the controller's own signing."""
+    files = world.deployed()
+    declaration = json.loads(files["nodes/athens/declaration.json"])
+    declaration["assignments"] = {}
+    files["nodes/athens/declaration.json"] = canonical.encode(declaration)
+    shards = rebound(files)
+    forged = replace(standing(world), seq=standing(world).seq + 1, shards=shards)
+    return {**files, "approval.json": signed(forged, [world.controller().key])}
+
+
+def with_another_declaration(world: World) -> dict[str, bytes]:
+    """Another declaration under the operators' own approval."""
+    return {**world.deployed(), "nodes/athens/declaration.json": b"{}"}
+
+
+def with_half_the_signatures(world: World) -> dict[str, bytes]:
+    """What one operator of two signed."""
+    rename(world)
+    approve(world, ADA)
+    return {**world.deployed(), "approval.json": world.files(APPROVAL)["approval.json"]}
+
+
+def with_an_older_approval(world: World) -> dict[str, bytes]:
+    """A mix: what operators approved before, under a new deploy."""
+    older = world.deployed()
+    rename(world)
+    approve(world, ADA, BOB)
+    world.deploy()
+    world.round()
+    return older
+
+
+@pytest.mark.rule("F1", "F3", "S11", "S9")
+@pytest.mark.parametrize(
+    ("forge", "why"),
+    [
+        (with_own_approval, Why.SIGNATURE),
+        (with_another_declaration, Why.DIGEST),
+        (with_half_the_signatures, Why.THRESHOLD),
+        (with_an_older_approval, Why.ROLLBACK),
+    ],
+)
+def test_row_11_a_stolen_controllers_key_changes_nothing_that_runs(
+    world: World, forge: Forge, why: Why
+) -> None:
+    world.round()
+    key = world.controller().key
+    files = forge(world)
+    runs = {
+        each: each.read_bytes()
+        for each in world.root("athens").rglob("var/lib/gitmesh/files/**/*")
+        if each.is_file()
+    }
+    approval = read_approval(files["approval.json"])
+    number = read_unverified(world.deployed()["deploy.json"], Kind.DEPLOY).payload["seq"]
+    deploy = Deploy(
+        mesh=approval.mesh,
+        issued=world.now,
+        seq=number + 1,
+        prev="",
+        root_version=2,
+        approval_seq=approval.seq,
+        approval_sha256=canonical.digest(canonical.encode(payload_of(approval))),
+        expires=world.now + DAY,
+    )
+    publish(world, {**files, "deploy.json": signed(deploy, [key])})
+    pulled = world.pull("athens")
+    assert f"({why})" in pulled.stale, pulled.stale
+    assert runs == {each: each.read_bytes() for each in runs}
+
+
+@pytest.mark.rule("F1", "S9")
+@pytest.mark.parametrize(
+    "old", ["deploy.json", "approval.json", "slice.json", "declaration.json", "shard.json"]
+)
+def test_row_09_nothing_old_counts_beside_what_is_new(world: World, old: str) -> None:
+    """Whoever holds the host shows one old file among the new ones."""
+    world.round()
+    refs = ("refs/gitmesh/fresh", "refs/gitmesh/shard/0", "refs/gitmesh/node/athens")
+    before = {ref: world.files(ref) for ref in refs}
+    rename(world)
+    approve(world, ADA, BOB)
+    world.deploy()
+    for ref in refs:
+        now = world.files(ref)
+        if old in now:
+            assert now[old] != before[ref][old]
+            world.send(ref, {**now, old: before[ref][old]})
+    pulled = world.pull("athens")
+    assert f"({Why.DIGEST})" in pulled.stale, pulled.stale
+    assert world.deploy().pushed, "the next deploy mends it"
+    assert world.pull("athens").stale == ""
+
+
+@pytest.mark.rule("F3")
+def test_after_a_restore_operators_sign_under_a_number_that_no_node_has_seen(world: World) -> None:
+    older = {ref: world.files(ref) for ref in (APPROVAL, *deployed_refs(world))}
+    rename(world)
+    approve(world, ADA, BOB)
+    world.deploy()
+    world.round()
+    approve(world, EVE, BOB, renew=True)
+    world.deploy()
+    world.round()
+    for ref, files in older.items():
+        world.send(ref, files)
+    rebuild(world.folder / "controller.git")
+    held = replace(world.controller(), restored=True).deploy()
+    assert held.seq == 5 + SKIPPED
+    assert held.held is not None and held.held.command == "gitmesh approve --restored --key FILE"
+    assert f"({Why.ROLLBACK})" in world.pull("athens").stale, "an approval that it has passed"
+    restored = [
+        replace(operator(world, each, renew=True), origin=restored_origin(world, each)) for each in (BOB, EVE)
+    ]
+    signatures = [each.approve(yes) for each in restored]
+    assert signatures[-1][-1].complete
+    assert waiting(world).seq > 4, "four was seen by nodes, and not where it is signed"
+    assert world.deploy().seq == 6 + SKIPPED
+    assert {each.stale for each in world.round().values()} == {""}
+
+
+@pytest.mark.rule("F1", "S8")
+def test_a_renewal_that_waits_goes_with_the_controllers_key_that_it_was_made_under(world: World) -> None:
+    approve(world, ADA, BOB, renew=True)
+    new, root = SigningKey.generate(), world.trusted_root()
+    roles = replace(root.roles, deployer=DeployerRole((new.public_text,)))
+    following = replace(root, version=root.version + 1, issued=world.now, roles=roles)
+    signed_root = sign_root(following, [read_key(world.root("delphi") / ROOT_KEY, SigningKey)])
+    world.write(f"trust/{following.version}.root.json", signed_root.decode())
+    world.commit_push("another controller")
+    controller = replace(world.controller(), key=new)
+    assert controller.deploy().pushed == (), "no node would take it"
+    approve(world, ADA, BOB)
+    assert controller.deploy().held is None
+    assert {each.stale for each in world.round().values()} == {""}
+
+
+def deployed_refs(world: World) -> list[str]:
+    """Every ref that a deploy writes."""
+    return [BRANCH, WHOLE, *small_refs(world.deployed())]
+
+
+def restored_origin(world: World, key: SigningKey) -> Origin:
+    """Origin as an operator sees it who knows that it was restored."""
+    return replace(operator(world, key).origin, restored=True)

@@ -1,0 +1,35 @@
+"""A directory that was moved on its own machine has arrived once its assignment works there (G8)."""
+
+import pytest
+
+from gitmesh.core.record import Origin
+from gitmesh.repo.record import last_record
+from tests.cli.test_earlier_names import deploy, run
+from tests.world import World
+
+NOTES = f"""\
+module: notes
+requires: {{data: {{host: directory}}}}
+containers: {{app: {{image: 'a/b:1@sha256:{"0" * 64}', mounts: {{/data: data}}}}}}
+"""
+FIRST, SECOND = "var/lib/mesh/notes/data", "var/lib/mesh/elsewhere"
+
+
+@pytest.mark.rule("G8")
+@pytest.mark.parametrize("lies_at", [FIRST, SECOND])
+def test_its_next_move_is_from_where_it_really_lies(tmp_path, lies_at):
+    world = World.begin(tmp_path)
+    athens = world.root("athens")
+    world.write("modules/notes/module.yaml", NOTES)
+    run(world, "assign", "notes", "athens")
+    deploy(world)
+    world.pull("athens")
+    (athens / FIRST / "a note").touch()
+    run(world, "place", "notes@athens", "data", f"/{SECOND}")
+    deploy(world)
+    (athens / FIRST).rename(athens / lies_at)
+    world.pull("athens")
+
+    run(world, "move", "notes@athens", "sparta")
+    deploy(world)
+    assert last_record(world.mesh)[0].of("notes@sparta").moving == {"data": Origin("athens", f"/{lies_at}")}
