@@ -23,7 +23,9 @@ from gitmesh.deploy.run import Controller
 from gitmesh.deploy.standing import newest_root
 from gitmesh.repo.edit import put
 from gitmesh.repo.transport import push
+from gitmesh.trust.documents import Root
 from gitmesh.trust.keys import SealingKey, SigningKey, read_key
+from gitmesh.trust.root import open_root
 
 ALL_NEW = {(1000, 10): 2.0}
 """Seconds beyond the push that the design sets out to reach."""
@@ -62,6 +64,7 @@ class Made:
         self.pulling = pulling
         self.folder, self.mesh, self.origin = folder, folder / "mesh", folder / "origin.git"
         self.pushed: list[float] = []
+        self.keys: dict[str, SigningKey] = {}
         shutil.copytree(mesh, self.mesh)
         for key in ("origin", "mailbox"):
             self._put("mesh.yaml", [key], self.origin.as_uri())
@@ -73,12 +76,17 @@ class Made:
             if node in (VAULT, pulling):
                 keys = install(node, self.root(node), self.origin.as_uri(), self.origin.as_uri(), digest)
             else:
-                keys = Keys(SigningKey.generate().public_text, SealingKey.generate().public_text, 1)
+                self.keys[node] = made = SigningKey.generate()
+                keys = Keys(made.public_text, SealingKey.generate().public_text, 1)
             self._put(f"nodes/{node}.yaml", ["keys"], {"sign": keys.sign, "seal": keys.seal, "epoch": 1})
         _git(folder, "init", "-q", "--bare", "-b", "main", str(self.origin))
         _git(self.mesh, "init", "-q", "-b", "main")
         _git(self.mesh, "remote", "add", "origin", self.origin.as_uri())
         self._push("all")
+
+    def trusted(self) -> Root:
+        """The root that genesis made."""
+        return open_root((self.mesh / "trust/1.root.json").read_bytes()).root
 
     def root(self, node: str) -> Path:
         """The folder that stands for a node's `/`."""

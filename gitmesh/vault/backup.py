@@ -26,6 +26,8 @@ from gitmesh.vault.store import STATE, Store, Unkept
 
 RECOVERED = "var/lib/gitmesh/recovered"
 """Where a store that was brought back waits for the vault's next run, which knows where it belongs."""
+REPLACED = "var/lib/gitmesh/replaced-store"
+"""Where the store is kept that another one took the place of; a word for its state follows."""
 _LIST = "backup.json"
 _FILES = "store/"
 _LIST_LIMIT = 16 << 20
@@ -139,22 +141,68 @@ def _state_of(files: Mapping[str, bytes]) -> VaultState:
     return VaultState.from_json(value)
 
 
-def take_up(root_folder: Path, store: Store, epoch: int) -> bool:
-    """Make a store that was brought back the vault's own, and say whether there was one.
+def is_recovered(root_folder: Path) -> bool:
+    """Whether a store that was brought back waits to be taken up."""
+    return (root_folder / RECOVERED / STATE).exists()
 
-    It is there until all of it was taken, so that a killed run does it again. Raises `Unreadable`, OSError.
+
+def strays(root_folder: Path, vault: str) -> list[str]:
+    """A remark where a store was brought back on a node that is not the `vault`'s."""
+    where = root_folder / RECOVERED
+    said = f"every secret of the mesh lies in {where}, and the vault is on {vault}: sudo rm -r {where}"
+    return [said] if is_recovered(root_folder) else []
+
+
+def number_of(store: Store) -> BackupState:
+    """The last backup that was made of a store; its number is 0 where there is none, or a damaged one. Raises
+    OSError."""
+    try:
+        kept = store.read_state()
+        return VaultState.from_json(kept).backup if kept else BackupState()
+    except Unreadable:
+        return BackupState()
+
+
+def take_up(root_folder: Path, store: Store, epoch: int) -> str:
+    """Make a store that was brought back the vault's own, and say so; empty where there was none.
+
+    A newer one that is there stays, and an older one is set aside. What was brought back is there until all
+    of it was taken, so that a killed run does it again. Raises `Unreadable`, OSError.
     """
     folder = root_folder / RECOVERED
     found = Store(folder, Path(), ())
     if not found.read_state():
-        return False
+        return ""
     state = VaultState.from_json(found.read_state())
-    for node in found.nodes():
-        store.put(node, found.ciphertext(node) or b"")
+    if number_of(store).seq > state.backup.seq:
+        said = f"the vault keeps its store, which is newer than backup {state.backup.seq} that was recovered"
+        state = VaultState.from_json(store.read_state())
+    else:
+        said = "the vault took up the store that was recovered"
+        aside = _set_aside(root_folder, store)
+        said += f"; the one that was there before is in {aside}" if aside else ""
+        for node in found.nodes():
+            store.put(node, found.ciphertext(node) or b"")
+        for node in set(store.nodes()) - set(found.nodes()):
+            store.write(node, {})
+    # Either way operators have said that what is here counts.
     indexes = {node: replace(each, seq=each.seq + _PASSED_OVER) for node, each in state.indexes.items()}
     store.write_state(replace(state, recovered=epoch, indexes=indexes).to_json())
     _clear(folder)
-    return True
+    return said
+
+
+def _set_aside(root_folder: Path, store: Store) -> Path | None:
+    """Copy a store that is about to be replaced, and say where to; None where there is none."""
+    files = store.blobs()
+    if STATE not in files:
+        return None
+    folder = root_folder / f"{REPLACED}-{canonical.digest(files[STATE])[:8]}"
+    if not (folder / STATE).exists():  # else a killed run did it, and what is there now is a mixture
+        fsops.make_directory(folder, 0o700)
+        for name in sorted(files, key=lambda each: each == STATE):
+            fsops.write(folder / name, files[name], 0o600)
+    return folder
 
 
 def _clear(folder: Path) -> None:

@@ -13,6 +13,8 @@ from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from gitmesh.core.identity import mint
+from gitmesh.core.record import Orphan, Record
+from gitmesh.core.release import FIRST, V0_2, reads
 from gitmesh.core.rotation import Phase, Slot
 from gitmesh.trust.indexed import NextValue, noted
 from gitmesh.vault.orders import Orders
@@ -71,7 +73,8 @@ def _leave(
         left[id_] = NextValue(last.slot, each.version)
         before = (was for was in each.was or () if was != id_)
         orphans[str(each.identity)] = replace(each, was=(*before, id_))
-    purged = set(_purged(orders, orphans))
+    orphans = _going(orders.record, orphans)
+    purged = set(_purged(orders.record, orphans))
     orphans = {
         identity: each
         for identity, each in orphans.items()
@@ -96,16 +99,44 @@ def _is_retired(secret: SecretState) -> bool:
     return hashed or (not secret.fixed and (secret.by or secret.login) is not None)
 
 
-def _purged(orders: Orders, orphans: Mapping[str, SecretState]) -> Iterator[str]:
-    """The orphaned secrets all of whose data is being removed: none of it is kept any more."""
-    record = orders.record
+def _going(record: Record, orphans: Mapping[str, SecretState]) -> dict[str, SecretState]:
+    """`orphans`, each with a note where its data is being purged: once no orphan is left of that, it is gone.
+    Older formats forget an orphan whose purge was taken back, so that nothing follows from it there."""
+    kept = _owners(record.orphans.values())
+    tells = reads(record.formats or FIRST, V0_2)
+    going = _owners(each for each in record.purging.values() if tells or each.gone)
+    return {
+        identity: replace(each, going=True)
+        if _had(each) & going
+        else replace(each, going=None)
+        if _had(each) & kept
+        else each
+        for identity, each in orphans.items()
+    }
+
+
+def _purged(record: Record, orphans: Mapping[str, SecretState]) -> Iterator[str]:
+    """The orphaned secrets whose data was purged, and of which none is left: a purge may be taken back until
+    the nodes have said that it is done, so the key goes last."""
     standing = {each.as_ for each in record.assignments.values()}
-    kept = {each.assignment for each in record.orphans.values()}
-    going = {each.assignment for each in record.purging.values()}
+    left = (*record.orphans.values(), *record.purging.values())
+    there = _owners(each for each in left if not each.gone)
+    # 0.1.0 kept no identity with a directory: it may be of any assignment of its module.
+    unknown = tuple(f"{each.assignment.partition('@')[0]}@" for each in left if not (each.gone or each.as_))
     for identity, each in orphans.items():
-        had = {id_.partition(".")[0] for id_ in each.was or ()}
-        if identity.partition(".")[0] not in standing and had & going and not had & kept:
+        needed = any(name in standing or name in there or name.startswith(unknown) for name in _had(each))
+        if each.going and not needed:
             yield identity
+
+
+def _owners(orphans: Iterable[Orphan]) -> set[str]:
+    """Whose they are, by assignment and by identity: the first changes when their machine is renamed."""
+    return {name for each in orphans for name in (each.assignment, each.as_)}
+
+
+def _had(secret: SecretState) -> set[str]:
+    """The assignments that a secret was of, and the identity of their application."""
+    return {name.partition(".")[0] for name in (*(secret.was or ()), str(secret.identity))}
 
 
 def _come(
@@ -130,7 +161,7 @@ def _come(
                 value = noted(each.stands.current or each.stands.next)
                 each = replace(each, phase=Phase.ENSURE, current=None, next=value)
             each, entries[id_] = _above(each, held.get(found[id_], {}), state.left.get(id_))
-            secrets[id_] = replace(each, identity=coming[id_])
+            secrets[id_] = replace(each, identity=coming[id_], going=None)
         store.write(node, {id_: slots for id_, slots in entries.items() if slots})
     taken_up = set(coming.values())
     state = replace(

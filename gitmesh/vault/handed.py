@@ -48,8 +48,13 @@ class Handed:
         """What keeps a file from counting that was taken before the `last` one: a commit taken back brings
         back no old value (G6, S51)."""
         if digest in self.taken.get(secret, ()) and digest != last:
-            return f"older than the one that was taken last; hand the value over anew: gitmesh hand {name}"
+            return f"older than the one that was taken last; {anew(name)}"
         return None
+
+
+def anew(name: str) -> str:
+    """What helps where a handed file does not count."""
+    return f"hand the value over anew: gitmesh hand {name}"
 
 
 def seal_handed(name: str, value: Secret, recipients: Sequence[str]) -> bytes:
@@ -70,7 +75,16 @@ def _spelt(value: Secret) -> Json:
 def open_handed(name: str, blob: bytes, key_file: Path) -> Secret:
     """The value in `handed/<name>.yaml`. The caller has held `blob` against the approval's digest, which is
     what tells an older file or one of a stranger's making (S51, S52). Raises `Unreadable`, `SopsFailed`."""
-    match sops.decrypt(blob, key_file, "yaml"):
+    try:
+        return _said_in(name, sops.decrypt(blob, key_file, "yaml"))
+    except Unreadable as wrong:
+        failure = str(wrong)
+    # A vault that took another's place has what that one had taken, and opens nothing that was handed to it.
+    raise Unreadable(f"handed/{name}.yaml: {failure}; {anew(name)}")
+
+
+def _said_in(name: str, found: Mapping[str, Json]) -> Secret:
+    match found:
         case {"id": str(said), "value": str(value), **rest} if not rest and said == name:
             return Secret(value)
         case {"id": str(said), "value": {"b64": str(value), **more}, **rest} if (
@@ -84,7 +98,7 @@ def open_handed(name: str, blob: bytes, key_file: Path) -> Secret:
             failure = "it was handed over under another name"
         case _:
             failure = "it holds something else than `id` and `value`, both text"
-    raise Unreadable(f"handed/{name}.yaml: {failure}")
+    raise Unreadable(failure)
 
 
 def wrong_value(schema: Schema, value: Secret) -> str | None:

@@ -25,13 +25,14 @@ _LIMITS = Limits(seconds=60, file=64 << 20)
 @dataclass
 class Mailbox:
     """The mailbox at `url`, as its refs stood when it was looked at: `there`, by name. `remarks` say what of
-    it does not count."""
+    it does not count. `failed`: some of it could not be had or written, which the next run may."""
 
     cache: Path
     url: str
     access: Access | None
     there: Mapping[str, str]
     remarks: list[str] = field(default_factory=list)
+    failed: bool = False
     _had: dict[str, str] = field(default_factory=dict)
 
     @classmethod
@@ -55,6 +56,7 @@ class Mailbox:
         for start in range(0, len(asked), _TOGETHER):
             self._had |= self._fetch(asked[start : start + _TOGETHER], failed)
         self.remarks += failed
+        self.failed = self.failed or bool(failed)
         return {ref: self._had[ref] for ref in refs if ref in self._had}
 
     def _fetch(self, refs: Sequence[str], failed: list[str]) -> dict[str, str]:
@@ -97,4 +99,8 @@ class Mailbox:
             commit = None if held is None else write_commit(self.cache, held, (), what, now, AUTHOR)
             updates.append(Update(ref, commit, None, force=True))
         if updates:
-            push(self.cache, self.url, updates, access=self.access)
+            try:
+                push(self.cache, self.url, updates, access=self.access)
+            except RepoError:
+                self.failed = True
+                raise

@@ -17,7 +17,7 @@ from gitmesh.trust.refused import Refused
 from gitmesh.trust.seal import open_issued
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.follow import Followed
-from gitmesh.vault.handed import Handed, wrong_value
+from gitmesh.vault.handed import Handed, anew, wrong_value
 from gitmesh.vault.hash import make_hash
 from gitmesh.vault.heard import Heard
 from gitmesh.vault.make import CannotMake, make
@@ -252,7 +252,9 @@ class Making:
         try:
             value = self.handed.open(name, digest)
             wrong = wrong_value(approved.schema, value)
-            if wrong is None and last is not None and last.value != value:
+            if wrong is not None:
+                wrong = f"{wrong}; {anew(name)}"
+            elif last is not None and last.value != value:
                 wrong = self.handed.replayed(secret, name, digest, last.source)
         except (Unreadable, SopsFailed) as unreadable:
             wrong = str(unreadable).removeprefix(f"handed/{name}.yaml: ")

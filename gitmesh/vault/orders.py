@@ -12,6 +12,7 @@ from pathlib import Path
 
 from gitmesh.core.codec import Malformed, decode
 from gitmesh.core.declaration import Declaration
+from gitmesh.core.leaving import let_go
 from gitmesh.core.record import Record
 from gitmesh.repo.objects import read_files
 from gitmesh.repo.transport import Access, fetch
@@ -66,22 +67,25 @@ class Orders:
         return tuple(each.node for each in found if each.role is SecretRole.APPLY)
 
 
-def read_orders(
-    cache: Path, origin: str, head: Head, roots: Mapping[int, bytes], access: Access | None
-) -> Orders | None:
-    """The orders of the deploy that `head` verified; None where the approval does not name the vault's node.
-
-    Raises `Refused` where what stands on origin is not that approval's, and `RepoError`.
-    """
+def fetch_orders(cache: Path, origin: str, access: Access | None) -> str:
+    """The deploy branch's commit, fetched into `cache`. Raises `Refused` where there is none, `RepoError`."""
     commit = fetch(cache, origin, [_WHOLE], access=access).get(_WHOLE)
     if commit is None:
         raise Refused(Why.MISSING, f"{_WHOLE} is not on origin")
+    return commit
+
+
+def read_orders(cache: Path, commit: str, head: Head, roots: Mapping[int, bytes]) -> Orders | None:
+    """The orders in the deploy branch's `commit`; None where the approval does not name the vault's node.
+
+    Raises `Refused` where that is not the deploy that `head` verified, and `RepoError`.
+    """
     files = read_files(cache, commit, _LIMIT)
     slices = _slices(files, head)
     mine = slices.get(head.trusted.root.roles.vault.node)
     if mine is None:
         return None
-    record = open_record(head.approval, files.get("record.json"))
+    record = let_go(open_record(head.approval, files.get("record.json")), head.deploy.confirmed or ())
     return Orders(head, slices, mine.secrets, record, _handed(files), vault_signers(roots, head.trusted))
 
 

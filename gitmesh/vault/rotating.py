@@ -81,10 +81,15 @@ class Rotating:
         return ""
 
     def _begun(self, secret: str) -> int:
-        """How often a commit said that a secret begins anew of which its application takes no other value."""
-        kept = self.orders.record.assignments.get(self.orders.secrets[secret].assignment)
-        name = secret.rpartition(".")[2]
-        return 0 if kept is None or name not in kept.secrets else kept.begun.get(name, 0)
+        """How often a commit said that a secret begins anew of which its application takes no other value,
+        or the resource that a login reaches. A new login starts the application again once the empty resource
+        is there, so that it makes its tables and its first administrator."""
+        said, name = self.orders.secrets[secret], secret.rpartition(".")[2]
+        kept = self.orders.record.assignments.get(said.assignment)
+        if kept is None:
+            return 0
+        counts = name in kept.secrets or (name in kept.resources and said.rotation != "never")
+        return kept.begun.get(name, 0) if counts else 0
 
     def again(self, secret: str) -> str:
         """Why a rotation that runs has to get another next value; empty where it goes on with the one it has.
@@ -144,6 +149,9 @@ class Rotating:
         if before is None:
             return found
         found = replace(found, was=before.was)
+        if before.phase in (Phase.MOVE, Phase.BACK, Phase.RETIRE):
+            # Readers may have this login already: what begins anew now gets the next one.
+            found = replace(found, begun=before.begun)
         if stands.current is not None and stands.next is not None:
             # Until readers have left it, the value before works where it did.
             found = replace(found, by=before.by)

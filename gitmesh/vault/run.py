@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from gitmesh import __version__
 from gitmesh.repo.transport import Access, RepoError
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.documents import Root
@@ -18,14 +19,15 @@ from gitmesh.trust.keys import AgeKey, KeyRefused, SealingKey, SigningKey, read_
 from gitmesh.trust.refused import Refused, Why
 from gitmesh.trust.root import TrustedRoot
 from gitmesh.trust.verify import Bundle, verify_head
-from gitmesh.vault.backup import Older, backup_due, saved, take_up
+from gitmesh.vault.backup import Older, backup_due, is_recovered, saved, take_up
 from gitmesh.vault.follow import follow
 from gitmesh.vault.heard import Heard, hear
 from gitmesh.vault.mailbox import BACKUP, REVEAL, SEALED, Mailbox
 from gitmesh.vault.making import RECOVER, Making
-from gitmesh.vault.orders import Orders, location, read_orders
+from gitmesh.vault.orders import Orders, fetch_orders, location, read_orders
+from gitmesh.vault.rest import keep, rests, went_by
 from gitmesh.vault.revealing import reveal
-from gitmesh.vault.sealing import Sealing
+from gitmesh.vault.sealing import Sealing, sealed_here
 from gitmesh.vault.sops import Unreadable
 from gitmesh.vault.state import VaultState
 from gitmesh.vault.store import Kept, Store
@@ -40,24 +42,28 @@ def is_vault(root: Root, node: str) -> bool:
 
 @dataclass
 class Ran:
-    """What the vault did: the files of each node's `sealed` ref, in words what is new, what it can't do."""
+    """What the vault did: the files of each node's `sealed` ref, in words what is new, what it can't do; and
+    whether a provider `refused` a value, which gets another one in time."""
 
     sealed: dict[str, dict[str, bytes]] = field(default_factory=dict)
     did: list[str] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
+    refused: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Vault:
-    """The vault's keys and its place. `root_folder` is its node's `/`."""
+    """The vault's keys and its place. `root_folder` is its node's `/`, and `machine` are the public
+    signing keys that this machine has as a node."""
 
     sign: SigningKey
     seal: SealingKey
     age_file: Path
     root_folder: Path
+    machine: tuple[str, ...]
 
     @classmethod
-    def of(cls, root_folder: Path, root: Root) -> Vault:
+    def of(cls, root_folder: Path, root: Root, machine: tuple[str, ...] = ()) -> Vault:
         """The vault whose keys genesis left below `root_folder`. Raises `KeyRefused`, and `Refused` where
         they are not the root's."""
         keys = root_folder / KEYS
@@ -69,7 +75,7 @@ class Vault:
         role = root.roles.vault
         if (sign.public_text, seal.public_text, age.public_text) != (role.sign, role.seal, role.age):
             raise Refused(Why.NOT_MY_KEY, "the vault's keys on this node are not the root's")
-        return cls(sign, seal, keys / "age", root_folder)
+        return cls(sign, seal, keys / "age", root_folder, machine)
 
     def run(
         self,
@@ -89,18 +95,36 @@ class Vault:
         """
         bundle = Bundle.from_files(files)
         head = verify_head(bundle, trusted, counters, now)
-        orders = read_orders(cache, origin, head, bundle.roots, access)
+        place, node = location(self.root_folder, files), head.trusted.root.roles.vault.node
+        whole, box = fetch_orders(cache, origin, access), Mailbox.look(cache, mailbox, access)
+        if place is None or is_recovered(self.root_folder):
+            return self._work(read_orders(cache, whole, head, bundle.roots), place, box, now)
+        others = [head.deploy_sha256, head.trusted.digest, whole, box.url, sorted(box.there.items())]
+        by = went_by(place, [__version__, str(place), *others])
+        remarks = rests(self.root_folder, by, now)
+        if remarks is not None:
+            return Ran({node: sealed_here(place, node)}, [], remarks)
+        ran = self._work(read_orders(cache, whole, head, bundle.roots), place, box, now)
+        moving = ran.did or ran.refused or box.failed or ran.sealed.get(node, {}) != sealed_here(place, node)
+        if not moving and by == went_by(place, [__version__, str(place), *others]):
+            keep(self.root_folder, by, now, ran.remarks)
+        return ran
+
+    def _work(self, orders: Orders | None, place: Path | None, mailbox: Mailbox, now: int) -> Ran:
         if orders is None:
             return Ran(remarks=["the vault's own node is not in the approval"])
-        place = location(self.root_folder, files)
+        mine = orders.readers().get(orders.vault.node)
+        if mine is None or mine.sign not in self.machine:
+            # It would make, in a thief's hands, the values that are to put the thief out (G14).
+            return Ran(remarks=["the vault does nothing: this machine is revoked, or another took its place"])
         if place is None:
             return Ran(remarks=["the approval gives the vault no store on this node"])
-        root = head.trusted.root
+        root = orders.head.trusted.root
         store = Store(place, self.age_file, (root.roles.vault.age, *root.recovery.age))
         ran = Ran()
-        if take_up(self.root_folder, store, root.roles.vault.epoch):
-            ran.did.append("the vault took up the store that was recovered")
-        _Run(self, orders, store, place, Mailbox.look(cache, mailbox, access), now, ran).all()
+        if said := take_up(self.root_folder, store, root.roles.vault.epoch):
+            ran.did.append(said)
+        _Run(self, orders, store, place, mailbox, now, ran).all()
         return ran
 
 
@@ -148,6 +172,7 @@ class _Run:
         self._publish(sealed.files, heard)
         self._reveal(state, making.made.kept)
         self._ran.sealed = sealed.files
+        self._ran.refused = any(any((each.waits_on or {}).values()) for each in secrets.values())
         self._ran.remarks += self._mailbox.remarks
 
     def _refuse_to_begin_anew(self, heard: Heard) -> None:

@@ -86,7 +86,7 @@ class Sealing:
                     "with them is gone from the mailbox"
                 )
                 continue
-            local = read_folder(self._location / _FOLDER / node)
+            local = sealed_here(self._location, node)
             if files != last.files:
                 self.sealed.did.append(f"the vault sealed for {node}")
             if files != local:
@@ -103,7 +103,7 @@ class Sealing:
 
     def _last(self, node: str, of: Slice) -> _Last:
         """What was sealed for it last: the newer one of what is kept here and what stands in the mailbox."""
-        local = read_folder(self._location / _FOLDER / node)
+        local = sealed_here(self._location, node)
         here = _index(local.get(INDEX), self._sign, self._orders, node)
         there, index = self._heard.published.get(node, ({}, None))
         reusable = self._state.sealed_to(node, of.seal)
@@ -248,6 +248,11 @@ def _stands(blob: bytes, header: SealedHeader, vault: bytes) -> bool:
         return False
     said = {key: value for key, value in payload.items() if key not in ("ct", "v", "alg")}
     return bool(said == shape.to_json(header))
+
+
+def sealed_here(location: Path, node: str) -> dict[str, bytes]:
+    """What the last run sealed for a node, as it is kept beside the store at `location`."""
+    return read_folder(location / _FOLDER / node)
 
 
 def read_folder(folder: Path) -> dict[str, bytes]:

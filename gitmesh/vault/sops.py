@@ -17,7 +17,7 @@ from io import StringIO
 from pathlib import Path
 from typing import Literal, NoReturn
 
-from gitmesh.core.encrypted import fault_of
+from gitmesh.core.encrypted import fault_of, is_comment
 from gitmesh.core.model import Json
 from gitmesh.repo.document import read as read_yaml
 from gitmesh.trust.secret import Secret
@@ -217,7 +217,7 @@ def _opened(document: Mapping[str, Json], key: Secret) -> tuple[dict[str, Json],
         if isinstance(value, dict):
             return {name: opened(each, f"{bound}{name}:") for name, each in value.items()}
         if isinstance(value, list):
-            return [opened(each, bound) for each in value]
+            return [opened(each, bound) for each in value if not is_comment(each)]
         return _typed(*cipher.open(value, bound))
 
     try:

@@ -36,7 +36,7 @@ class SecretState:
     `tries` counts the values that a provider refused. `raised` is the epoch in which a value that was
     recovered got a number above those that nodes had seen, 0 for none. `was` are the ids that it had before,
     the last one last; `fixed`: its application takes no other value, but where a commit `begun` it anew, so
-    often by now.
+    often by now; of a login, `begun` counts that for its resource. `going`: its data is being purged.
     """
 
     version: Count
@@ -54,6 +54,7 @@ class SecretState:
     was: tuple[SecretId, ...] | None = None
     fixed: bool | None = None
     begun: Count | None = None
+    going: bool | None = None
     # The first of its two logins, by which a vault that kept no identity knew it again.
     login: Word | None = None
 

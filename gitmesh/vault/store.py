@@ -140,6 +140,12 @@ class Store:
         held = {f"{node}.json": self.ciphertext(node) or b"" for node in self.nodes()}
         return {**held, STATE: canonical.encode(state)}
 
+    def blobs(self) -> dict[str, bytes]:
+        """Every file by its name as it lies there, whatever it holds. Raises OSError."""
+        names = [*(f"{node}.json" for node in self.nodes()), STATE]
+        there = (self._location / name for name in names)
+        return {each.name: fsops.read_private(each, 1 << 26) for each in there if each.exists()}
+
     def read_state(self) -> dict[str, Json]:
         """What was last written as state; empty at first. Raises `Unreadable`, OSError."""
         try:

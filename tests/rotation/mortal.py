@@ -129,7 +129,7 @@ class Mortal:
         world.edit("nodes/sparta.yaml", ["address"], ADDRESS)
         world.write("modules/ledger/module.yaml", self._application())
         world.write("assignments/athens/ledger.yaml", "")
-        self._deploy("an application and its store")
+        self.deploys("an application and its store")
 
     def _application(self) -> str:
         """A module whose container reads everything of its store in one file."""
@@ -147,7 +147,8 @@ class Mortal:
 
     # --- what happens ----------------------------------------------------------------------------------
 
-    def _deploy(self, why: str) -> None:
+    def deploys(self, why: str) -> None:
+        """Commit everything, and deploy it."""
         self.world.commit_push(why)
         done = self.world.deploy(self.world.pass_time(60))
         assert not done.refusals, done.refusals
@@ -208,7 +209,7 @@ class Mortal:
         before = {secret: self.version(secret) for secret in asked}
         self.generations |= dict.fromkeys(asked, generation)
         self.world.write("rotations.yaml", json.dumps(self.generations))
-        self._deploy(f"generation {generation}")
+        self.deploys(f"generation {generation}")
         seldom = "athens" if generation % 2 else "sparta"
         often = [node for node in NODES if node != seldom]
         for _ in range(PULLS):

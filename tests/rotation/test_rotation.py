@@ -208,6 +208,7 @@ def test_another_provider_serves_the_consumer_before_the_first_one_lets_go(rotat
     (said,) = (each for each in rotated.world.pull("athens").failed if "pg_dump" in each.message)
     assert "it is stopped, and its data is at postgres@sparta" in said.message
     assert [each for each in rotated.server.logins if each.startswith(OWNER)], "its data can be looked at"
+    rotated.servers[DELPHI].resources[OWNER] = [*rotated.server.resources[OWNER]]  # as the command does
     rotated.world.edit("assignments/athens/gitea.yaml", ["moved"], {"data": True})
     rotated.world.commit_push("its data is there")
     rotated.deploy()
@@ -228,6 +229,27 @@ def test_another_provider_serves_the_consumer_before_the_first_one_lets_go(rotat
     assert [(each["where"], each["as"]) for each in record["orphans"].values()] == [
         ("postgres@sparta", OWNER)
     ]
+
+
+@pytest.mark.rule("D9", "G10")
+def test_a_consumer_that_goes_back_to_its_provider_waits_for_the_vault(rotated: Rotated) -> None:
+    """The next server is beside it and never comes up; what works at the first one is sealed to it anew."""
+    world = rotated.world
+    world.write("assignments/athens/postgres.yaml", "")
+    world.commit_push("a second server")
+    rotated.deploy()
+    rotated.pull(*NODES)
+    rotated.servers["127.0.0.11"].state = "down"
+    for provider in ("postgres@athens", "postgres@sparta"):
+        world.edit("assignments/athens/gitea.yaml", ["pins", "database"], provider)
+        world.commit_push(f"gitea uses {provider}")
+        rotated.deploy()
+        for node in ("athens", "delphi", "athens", "athens"):
+            pulled = world.pull(node, world.pass_time(60))
+            assert not pulled.failed, pulled.failed
+            assert rotated.held() == f"{OWNER}_a", "it runs on with what it has"
+            if provider == "postgres@athens" and node == "athens":
+                assert ("gitea@athens", provider) in [(each.assignment, each.on) for each in pulled.waiting]
 
 
 @pytest.mark.rule("G8", "D2")
@@ -300,6 +322,7 @@ def test_a_login_that_its_application_takes_once_is_the_same_at_another_provider
     rotated.pull(*NODES)
     world.pass_time(40 * DAY)
     world.edit("assignments/athens/gitea.yaml", ["pins", "database"], "postgres@delphi")
+    rotated.servers[DELPHI].resources[OWNER] = [*rotated.server.resources[OWNER]]  # as the command does
     world.edit("assignments/athens/gitea.yaml", ["moved"], {"data": True})
     world.commit_push("gitea uses the other server")
     rotated.deploy()
@@ -307,3 +330,17 @@ def test_a_login_that_its_application_takes_once_is_the_same_at_another_provider
         world.pull(node, world.pass_time(60))  # while both have it, `held` finds two
     assert rotated.phase() is Phase.CURRENT and rotated.held() == f"{OWNER}_a at {DELPHI}"
     assert [*rotated.servers[DELPHI].logins.items()] == [before]
+
+
+@pytest.mark.rule("G8", "D2")
+@pytest.mark.parametrize("rounds", [0, 2], ids=["at rest", "during a rotation"])
+def test_a_database_that_begins_anew_gets_a_new_login(rotated: Rotated, rounds: int) -> None:
+    """With that its application starts again, and makes its tables and its first administrator."""
+    if rounds:
+        rotated.ask(1)
+        phases(rotated, rounds)
+    rotated.world.edit("assignments/athens/gitea.yaml", ["fresh"], ["database"])
+    rotated.world.commit_push("there is no backup")
+    rotated.deploy()
+    seen = phases(rotated, 5 + rounds)
+    assert (seen.count(Phase.MOVE), seen[-2:]) == (1, [Phase.CURRENT] * 2)

@@ -12,15 +12,19 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from gitmesh import fsops
 from gitmesh.cli.main import cli
 from gitmesh.core.record import Orphan, Record, Recorded
 from gitmesh.core.refusal import Code
 from gitmesh.core.rotation import Phase
+from gitmesh.host.served import ServedConsumers
+from gitmesh.host.state import State
 from gitmesh.repo.edit import drop
 from gitmesh.trust.indexed import NextValue
 from gitmesh.vault.follow import follow
 from gitmesh.vault.state import SecretState, VaultState
 from gitmesh.vault.store import ORPHANED, Store
+from tests.cli.begun import gitmesh
 from tests.vault.test_restored import BACKUP, bring_back
 from tests.vault.test_store import Key, kept
 from tests.vault.vaulted import OWN, SUPERUSER, Killed, given, killed_after, opened, stored, versions
@@ -61,7 +65,7 @@ def test_what_a_module_has_for_itself_moves_with_it_there_and_back(world: World)
     world.pull("delphi")
     assert readable(world, "delphi", there) == values
     assert not OWN & given(world, "athens") and not OWN & stored(world).keys()
-    assign(world, "delphi/gitea", "athens/gitea", AS + ASSIGNMENTS["athens/gitea"])
+    assign(world, "delphi/gitea", "athens/gitea", "as: gitea_athens\n" + ASSIGNMENTS["athens/gitea"])
     world.pull("delphi")
     assert readable(world, "athens", OWN) == values
     assert not there & given(world, "delphi") and not there & stored(world).keys()
@@ -141,21 +145,46 @@ def stored_anywhere(world: World) -> set[str]:
     return {each.value.text() for held in slots for each in held.values()}
 
 
-@pytest.mark.rule("D5")
-def test_what_is_purged_for_good_takes_its_keys_along(world: World) -> None:
+def has_purged(world: World, node: str, *ids: str) -> None:
+    """A pull of the node, whose provider, which nobody plays here, has purged these before."""
+    with fsops.Root(world.root(node)) as root:
+        State(root).save_served(ServedConsumers(purged=ids))
+    world.pull(node)
+
+
+@pytest.mark.rule("D5", "G8")
+def test_a_key_goes_once_its_data_is_gone_and_stays_with_data_whose_purge_was_taken_back(
+    world: World,
+) -> None:
     world.pull("delphi")
     before = stored(world)[KEY]
     world.edit("mesh.yaml", ["allow"], {"drop": ["athens"]})
     assign(world, "athens/gitea", None)
     world.pull("delphi")
-    orphans = sorted(json.loads(world.deployed()["record.json"])["orphans"])
+    orphans = json.loads(world.deployed()["record.json"])["orphans"]
     assert len(orphans) == 3, "two directories and a database"
-    for ids, stays in ((orphans[:2], True), (orphans, False)):
+
+    def purge(*ids: str) -> dict[str, object]:
+        """Have these lines in purges.yaml, and let the vault's node alone hear of it; what is orphaned."""
         world.write("purges.yaml", f"[{', '.join(ids)}]\n")
+        if not ids:
+            (world.mesh / "purges.yaml").unlink()
         deploy(world)
         world.pull("delphi")
-        assert (before in stored(world).values()) is stays
-    (world.mesh / "purges.yaml").unlink()
+        return dict(json.loads(world.deployed()["record.json"]).get("orphans", {}))
+
+    assert not purge(*orphans)
+    assert before in stored(world).values(), "nobody has removed anything yet"
+    assert purge() == orphans, "the purge was taken back"
+    assert before in stored(world).values()
+
+    assert not purge(*orphans)
+    directories = [id_ for id_, each in orphans.items() if each["kind"] == "directory"]
+    world.pull("athens")
+    assert purge(*orphans) == {} and before in stored(world).values(), "the database is still there"
+    has_purged(world, "sparta", *(orphans.keys() - directories))
+    assert purge() == {}, "all of it is gone"
+    assert before not in stored(world).values()
     (world.mesh / "mesh.yaml").write_bytes(drop((world.mesh / "mesh.yaml").read_bytes(), ["allow"]))
     assign(world, None, "athens/gitea", ASSIGNMENTS["athens/gitea"])
     world.pull("delphi")
@@ -282,6 +311,8 @@ def test_keys_stay_as_long_as_any_copy_of_their_data(tmp_path: Path) -> None:
     vault.follow(replace(mesh(), orphans={"o1": copies["o1"]}, purging={"o2": copies["o2"]}))
     assert vault.store.read(ORPHANED).keys() == {"one.key"}
     vault.follow(replace(mesh(), purging={"o1": copies["o1"]}))
+    assert vault.store.read(ORPHANED).keys() == {"one.key"}, "athens has not said that it is gone"
+    vault.follow(replace(mesh(), purging={"o1": replace(copies["o1"], gone=True)}))
     assert not vault.store.read(ORPHANED) and not vault.state().orphans
 
 
@@ -339,3 +370,18 @@ def test_what_a_move_had_left_behind_before_identities_is_kept_apart(tmp_path: P
     assert vault.follow(mesh(delphi="gitea_athens"), "key") == {"gitea@delphi.key": "GMCANARY second"}
     assert vault.store.read(ORPHANED)[KEY]["a"].value.text() == "GMCANARY first"
     assert vault.follow(mesh(sparta="gitea_athens"), "key") == {"gitea@sparta.key": "GMCANARY second"}
+
+
+@pytest.mark.rule("G8")
+def test_a_key_stays_with_the_rest_of_its_data_when_their_machine_is_renamed(world):
+    world.pull("delphi")
+    before = stored(world)[KEY]
+    world.edit("mesh.yaml", ["allow"], {"drop": ["athens"]})
+    assign(world, "athens/gitea", None)
+    world.write("purges.yaml", "[o1]\n")
+    deploy(world)
+    world.pull("delphi")
+    assert gitmesh("node", "rename", "athens", "corinth", "--repo", world.mesh).exit_code == 0
+    deploy(world)
+    world.pull("delphi")
+    assert before in stored(world).values()

@@ -135,6 +135,7 @@ def test_what_was_sealed_for_a_revoked_node_or_one_that_left_is_taken_away(world
     assert not [each for each in (world.store() / "sealed/athens").rglob("*") if each.is_file()]
     # It comes back, and its numbers go on.
     world.edit("nodes/athens.yaml", ["state"], "active")
+    world.edit("nodes/athens.yaml", ["keys", "epoch"], 2)
     world.commit_push("athens was found")
     world.deploy(world.pass_time(DAY))
     world.pull("delphi")

@@ -16,8 +16,8 @@ from gitmesh.trust.keys import AgeKey, write_key
 from gitmesh.vault.sops import Unreadable
 from gitmesh.vault.store import Store
 from tests.vault.test_delivered import TOKEN, VALUE, handing
-from tests.vault.test_restored import moved_on
-from tests.vault.vaulted import OWN, SUPERUSER, given, opened, read_plainly, sealed, stored, versions
+from tests.vault.test_restored import bring_back, moved_on, restore
+from tests.vault.vaulted import OWN, SUPERUSER, given, kept, opened, read_plainly, sealed, stored, versions
 from tests.world import DATABASE, DAY, World
 
 BACKUP = "refs/gitmesh/backup"
@@ -265,3 +265,49 @@ def test_what_can_not_be_recovered_says_why_and_leaves_nothing(world: World, mes
     done = said("recover", "--key", str(key), "--root", str(root), *arguments)
     assert done.exit_code in (1, 2) and message in done.output and "Traceback" not in done.output
     assert not [*root.glob("var/lib/gitmesh/recovered/*.json")]
+
+
+@pytest.mark.rule("C9", "S49")
+def test_a_newer_store_stays_and_one_that_is_replaced_is_set_aside(world: World) -> None:
+    world.pull("delphi")
+    old = world.files(BACKUP)
+    before = moved_on(world)
+    values, newest = stored(world), world.files(BACKUP)
+    root = world.root("delphi")
+    arguments = ("recover", "--key", str(root / RECOVERY_KEY), "--root", str(root))
+
+    world.send(BACKUP, old)  # the git host was restored
+    done = said(*arguments)
+    assert done.exit_code == 1 and f"the store in {world.store()} stays: it is newer" in done.output
+    world.pull("delphi")
+    assert stored(world) == values and world.files(BACKUP) != old, "and it is saved again"
+
+    # What was recovered before, and is older by the time it is taken up.
+    bring_back(world, old)
+    assert any("keeps its store, which is newer" in each for each in world.pull("delphi").new)
+    assert stored(world) == values
+
+    world.send(BACKUP, newest)
+    restore(world, before)
+    lost = kept(world)
+    assert said(*arguments).exit_code == 0
+    (told,) = [each for each in world.pull("delphi").new if "took up" in each]
+    aside = Path(told.rpartition(" is in ")[2])
+    assert stored(world) == values
+    found = {each.name: each.read_bytes() for each in aside.iterdir()}
+    assert found == {name: blob for name, blob in lost.items() if "/" not in name}
+
+
+@pytest.mark.rule("C9", "C3")
+def test_a_store_on_a_node_that_is_no_vault_is_spoken_of_until_it_is_gone(world: World) -> None:
+    for node in ("delphi", "sparta"):
+        world.pull(node)
+    root, key = world.root("sparta"), str(world.root("delphi") / RECOVERY_KEY)
+    done = said("recover", "--key", key, "--root", str(root))
+    where = root / "var/lib/gitmesh/recovered"
+    first, *_, last = done.output.splitlines()
+    assert first.startswith("sparta is no vault: root 1 names delphi") and where.is_dir()
+    assert first.endswith(f"sudo rm -r {where}") and last.endswith(f"sudo rm -r {where}")
+    assert any(str(where) in each for each in world.pull("sparta").remarks)
+    shutil.rmtree(where)
+    assert not any(str(where) in each for each in world.pull("sparta").remarks)

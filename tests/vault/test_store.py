@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import resource
 import stat
 from base64 import b64encode
@@ -348,6 +349,24 @@ def test_a_value_that_an_operator_encrypted_by_hand_is_read(keys: dict[str, Key]
         said=b"id: relay\nvalue: |\n  GMCANARY one\n  two\n",
     )
     assert open_handed("relay", done.stdout, keys["vault"].file) == Secret("GMCANARY one\ntwo\n")
+
+
+@pytest.mark.rule("S52")
+def test_row_52_a_comment_in_a_list_is_no_value_and_no_value_becomes_one(keys: dict[str, Key]) -> None:
+    """sops writes one as an item, which its checksum leaves out."""
+    key = keys["vault"]
+    plain = (
+        b"id: relay\nvalue:\n  # above\n  - GMCANARY one\n  # between\n  - two # behind\n  - [3]\n  # below\n"
+    )
+    arguments = ("encrypt", "--age", key.recipient, "--filename-override", "relay.yaml")
+    blob = plain_sops(*arguments, key=key.file, said=plain).stdout
+    assert re.search(rb"- ENC\S+type:comment", blob)
+    assert sops.decrypt(blob, key.file, "yaml") == {"id": "relay", "value": ["GMCANARY one", "two", [3]]}
+    with pytest.raises(Unreadable, match="both text"):
+        open_handed("relay", blob, key.file)
+    for kind, why in ((b"type:int", "changed after"), (b"type:str", "not encrypted")):
+        with pytest.raises(Unreadable, match=why):
+            sops.decrypt(blob.replace(kind, b"type:comment", 1), key.file, "yaml")
 
 
 @pytest.mark.rule("S52")

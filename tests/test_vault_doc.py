@@ -1,0 +1,119 @@
+"""The vault moves to another machine as docs/trust.md says it, whether its old one stands or is gone."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+
+from gitmesh.cli.genesis import CONTROLLER_KEY
+from gitmesh.explain import page
+from gitmesh.host.pulled import Pulled
+from tests import house as places
+from tests.cli.begun import gitmesh
+from tests.house import House
+from tests.test_trust_doc import CHANGE, SECTIONS, TWO_OF_THREE, VAULT, change, secrets
+from tests.world import NODES, World, git
+
+LEAVE = "gitmesh move gitmesh-vault@athens delphi"
+
+
+@pytest.fixture(scope="module")
+def governed(tmp_path_factory: pytest.TempPathFactory) -> House:
+    """A mesh where two of three operators decide."""
+    house = House.begin(tmp_path_factory.mktemp("governed"))
+    house.guard()
+    change(house, TWO_OF_THREE)
+    house.pull(*NODES)
+    return house
+
+
+def says(pulled: Pulled) -> str:
+    """Everything that a pull tells a person."""
+    return "\n".join([*(each.message for each in pulled.failed), *pulled.remarks, *pulled.new])
+
+
+def loses(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
+    """delphi burns with all that it had. The controller is elsewhere."""
+    forge = house.world.root("forge")
+    for name in (CONTROLLER_KEY, "etc/gitmesh/node.yaml"):
+        (forge / name).parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        shutil.copy2(house.world.root("delphi") / name, forge / name)
+    monkeypatch.setitem(places.PLACES, "the controller", "forge")
+    shutil.rmtree(house.world.root("delphi"))
+
+
+@pytest.mark.rule("C9", "S49", "B13")
+@pytest.mark.parametrize("lost", [False, True])
+def test_row_49_the_vault_moves_whether_or_not_its_machine_is_there(
+    lost: bool, governed: House, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    house = governed.copied(tmp_path / "house")
+    for _ in range(3):
+        house.pull(*NODES)
+    before, had = house.world.trusted_root().roles.vault, secrets(house)
+    assert had
+    shutil.copy2(house.home("you") / "recovery.age", house.home("athens") / "recovery.age")
+    if lost:
+        loses(house, monkeypatch)
+    there = [node for node in NODES if not lost or node != "delphi"]
+    names_it, takes_it_up = SECTIONS[VAULT]
+    house.run(names_it.partition("# on your machine")[0])
+    shutil.copy2(house.home("athens") / "vault.json", house.home("you") / "vault.json")
+    house.run("# on your machine" + names_it.partition("# on your machine")[2])
+    pushed, bob, signed = SECTIONS[CHANGE][0].partition("# on bob's machine")
+    house.run(pushed)
+    # The new root has to reach main to be signed there; until it is, nobody approves what needs it.
+    stood = house.world.deployed()
+    house.run("""\
+# on your machine
+gitmesh approve --key ~/.ssh/id_ed25519 2>&1 && exit 1 || test $? = 3
+gitmesh check
+# on the controller
+sudo gitmesh deploy
+""")
+    awaited = "the root that names the vault on athens waits to be signed"
+    assert house.said.count(awaited) == 2 and house.said.count("gitmesh trust sign --key FILE") >= 2
+    assert house.world.deployed()["approval.json"] == stood["approval.json"]
+    house.run(bob + signed)
+    # A timer may pull before anybody has the recovery key at hand.
+    told = "\n".join(says(house.world.pull(node, int(time.time()))) for node in there)
+    assert "gitmesh vault recover" in told
+    house.run(takes_it_up)
+    after = house.world.trusted_root().roles.vault
+    assert (after.node, after.epoch) == ("athens", before.epoch + 1)
+    for _ in range(3):
+        told += "\n".join(says(house.world.pull(node, int(time.time()))) for node in there)
+    assert "rsync" not in told + house.said + house.status(), "its store comes from the backup alone"
+    assert "move-data gitmesh-vault@athens.store (from its backup, gitmesh vault recover" in house.said
+    assert {path: each for path, each in had.items() if Path(path).exists()} == secrets(house)
+    assert house.world.files("refs/gitmesh/sealed/sparta")
+    assert not says(house.world.pull("athens", int(time.time())))
+
+
+def test_the_page_of_the_refusal_has_the_same_commands() -> None:
+    said = " ".join(page("seat-break-glass").split())
+    for command in (
+        "vault keys --format json > ~/vault.json",
+        "gitmesh trust vault --node",
+        "vault recover --key",
+    ):
+        assert command in "".join(SECTIONS[VAULT])
+        assert command in said
+
+
+@pytest.mark.rule("B13", "B10")
+def test_who_wants_it_to_stay_is_told_a_command_that_leaves_it(tmp_path: Path) -> None:
+    world = World.begin(tmp_path)
+    world.deploy()
+    git(world.mesh, "fetch", "-q")
+    gitmesh("move", "--repo", world.mesh, "gitmesh-vault@delphi", "athens")
+    told = gitmesh("check", "--repo", world.mesh)
+    assert (told.exit_code, LEAVE in told.output) == (3, True), told.output
+    gitmesh(*LEAVE.split()[1:], "--repo", world.mesh)
+    assert gitmesh("check", "--repo", world.mesh).exit_code == 0
+    gitmesh("assign", "--repo", world.mesh, "gitmesh-vault", "athens", "--hold", "mesh-vault")
+    told = gitmesh("check", "--repo", world.mesh)
+    assert "take `mesh-vault` out of `holds` in assignments/athens/gitmesh-vault.yaml" in told.output
