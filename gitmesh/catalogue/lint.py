@@ -7,14 +7,19 @@ said of those that nobody has assigned, and of what only a catalogue can tell.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from gitmesh.catalogue.images import image_refusals
+from gitmesh.catalogue.image_facts import image_warnings
+from gitmesh.catalogue.literals import Given, literal_warnings
+from gitmesh.core.definition_commands import command_flaws
 from gitmesh.core.definition_fallbacks import Fallback, fallbacks
+from gitmesh.core.definition_images import image_flaws
 from gitmesh.core.definition_literals import Literal, literals
+from gitmesh.core.definition_unused import consumed_fields, needed_yet_unused
+from gitmesh.core.definition_variables import parts
 from gitmesh.core.model import Container, Mesh, Module
-from gitmesh.core.refusal import Answer, At, Code, Refusal, ordered
+from gitmesh.core.refusal import Answer, At, Code, Refusal, ordered, relocated
 from gitmesh.repo.load import load
 
 DEFINITIONS = ("modules/", "contracts/", "catalogue/", "seats.yaml")
@@ -23,7 +28,7 @@ DEFINITIONS = ("modules/", "contracts/", "catalogue/", "seats.yaml")
 
 @dataclass(frozen=True, slots=True)
 class Counted:
-    """Something that a definition may do with a `reason`, and that the ratchet counts by its `kind`."""
+    """Something that a definition may do with a `reason`, and that is counted by its `kind`."""
 
     kind: str
     module: str
@@ -34,41 +39,56 @@ class Counted:
 
 @dataclass(frozen=True, slots=True)
 class Findings:
-    """What a lint says: the refusals in order, what is counted, and whether each definition could be read.
-
-    Where one could not, the counts are too low, so that no ratchet is lowered by them.
-    """
+    """What a lint says: the refusals in order, and what is counted of the `kinds` that it looked for."""
 
     refusals: tuple[Refusal, ...]
     counted: tuple[Counted, ...]
-    whole: bool
+    warnings: tuple[Refusal, ...] = ()
+    """What looks wrong and may work: they leave a catalogue clean."""
+    kinds: tuple[str, ...] = ("exceptions", "env-files")
+
+    @property
+    def counts(self) -> dict[str, int]:
+        """How many there are of each kind."""
+        return {kind: sum(each.kind == kind for each in self.counted) for kind in self.kinds}
 
 
-def lint(files: Mapping[str, bytes], refused: Iterable[Refusal] = ()) -> Findings:
+def lint(files: Mapping[str, bytes], refused: Sequence[Refusal] = ()) -> Findings:
     """What the definitions among `files` (a mesh repo's, or a catalogue's own) say against the rules.
 
     `refused` is what reading the files was refused for already. What else a mesh says is no matter here,
     but for the names of its nodes and its own, which its own modules may not write out.
     """
-    mesh, wrong = load(files)
-    unread = [each for each in (*refused, *wrong) if each.at.file.startswith(DEFINITIONS)]
+    mesh, wrong = load(files, unread=refused)
+    refusals = [each for each in (*refused, *wrong) if each.at.file.startswith(DEFINITIONS)]
+    warnings: list[Refusal] = []
     own_names = {mesh.name, *mesh.nodes} - {""}
-    found = [each for module in mesh.modules.values() for each in _written_out(module, mesh, own_names)]
-    found += [
-        each
-        for module in mesh.modules.values()
-        for _, container in _containers(module)
-        for each in image_refusals(module.name, container)
-    ]
+    given, consumed = Given.of(mesh), consumed_fields(mesh.modules.values())
+    for module in mesh.modules.values():
+        refusals += _written_out(module, mesh, own_names)
+        # Also where no tag tells the version: the next digest may be one that begins without the data.
+        refusals += [each.refusal for each in image_flaws(module)]
+        for flaw in command_flaws(module):
+            (refusals if flaw.sure else warnings).append(flaw.refusal)
+        warnings += literal_warnings(module, Given() if _is_vendored(module) else given)
+        warnings += needed_yet_unused(module, consumed)
+        warnings += image_warnings(module)
+    refusals = [relocated(each, mesh.dropped_in) for each in refusals]
+    warnings = [relocated(each, mesh.dropped_in) for each in warnings]
+    refused_at = {each.at.of_value() for each in refusals}
+    warnings = [each for each in warnings if each.at not in refused_at]
     counted = [each for module in mesh.modules.values() for each in _counted(module)]
-    whole = all(each.code is Code.FIELD_UNREAD for each in unread)
-    return Findings(ordered([*unread, *found]), tuple(counted), whole)
+    return Findings(ordered(refusals), tuple(counted), ordered(warnings))
+
+
+def _is_vendored(module: Module) -> bool:
+    return module.at.file.startswith("catalogue/")
 
 
 def _written_out(module: Module, mesh: Mesh, names: set[str]) -> Iterator[Refusal]:
     """What a module writes out without listing it. One that was vendored knows no mesh, so that a node's
     name in it is a word like any other."""
-    said = literals(module, mesh.contracts, () if module.at.file.startswith("catalogue/") else names)
+    said = literals(module, mesh.contracts, () if _is_vendored(module) else names)
     yield from (_literal(module, each) for each in said.refused)
     for each in fallbacks(module):
         if each.path not in module.exceptions:
@@ -109,12 +129,13 @@ def _counted(module: Module) -> Iterator[Counted]:
     for what, reason in module.exceptions.items():
         yield Counted("exceptions", module.name, what, reason, module.at.child("exceptions", what))
     # A container that is like another takes its env-file over, and the reason with it: that is one.
-    reasons: set[str] = set()
+    seen: set[At] = set()
     for where, container in _containers(module):
-        reason = container.env_file_reason
-        if reason and reason not in reasons:
-            reasons.add(reason)
-            yield Counted("env-files", module.name, where, reason, container.at.child("env-file"))
+        for part in parts(container):
+            at = part.place("env-file")
+            if part.of.env_file_reason and at not in seen:
+                seen.add(at)
+                yield Counted("env-files", module.name, where, part.of.env_file_reason, at)
 
 
 def _containers(module: Module) -> Iterator[tuple[str, Container]]:

@@ -1,4 +1,4 @@
-"""`gitmesh catalogue lint`: each kind of finding, the ratchet, and the definitions that ship."""
+"""`gitmesh catalogue lint`: each kind of finding, what is counted, and the definitions that ship."""
 
 from __future__ import annotations
 
@@ -150,62 +150,38 @@ def test_a_link_among_the_definitions_is_refused(tmp_path: Path) -> None:
 @pytest.mark.rule("A2", "A3")
 def test_a_listed_exception_is_counted_with_its_reason(tmp_path: Path) -> None:
     files = module(LISTED, env="{API: 'https://api.example.org/'}", files="{/begin: {from: begin.sh}}")
-    make(tmp_path, files | {"modules/app/begin.sh": 'cd "${DATA:-/srv/app}"\n', RATCHET: "exceptions: 2\n"})
+    make(tmp_path, files | {"modules/app/begin.sh": 'cd "${DATA:-/srv/app}"\n'})
     said = run(tmp_path).output
     assert "modules/app/module.yaml:2:14: exceptions: api.example.org: the only one there is\n" in said
-    assert "exceptions: 2 of 2 allowed\n" in said
+    assert "exceptions: 2\n" in said
     assert said.endswith("clean\n")
 
 
 @pytest.mark.rule("A5")
 def test_an_env_file_is_listed_with_its_reason_and_counted(tmp_path: Path) -> None:
     make(tmp_path, module(**ENV_FILE))
-    assert found(tmp_path) == [("ratchet-grown", RATCHET, 0, 0)]
-    make(tmp_path, {RATCHET: "env-files: 1\n"})
     said = run(tmp_path).output
     assert "modules/app/module.yaml:6:5: env-files: app: it reads nothing else\n" in said
 
 
-@pytest.mark.rule("A2")
-def test_the_ratchet_never_goes_up(tmp_path: Path) -> None:
-    make(tmp_path, module(LISTED) | {RATCHET: "exceptions: 1 # api\n"})
-    assert found(tmp_path) == [("ratchet-grown", RATCHET, 1, 13)]
-    run(tmp_path, "--update-ratchet", code=3)
-    assert "exceptions: 1 # api\n" in (tmp_path / RATCHET).read_text()
+@pytest.mark.rule("A5")
+def test_an_env_file_under_when_is_counted_once_whoever_takes_it_over(tmp_path: Path) -> None:
+    said = "requires: {key: {module: secret, takes: start, optional: true}}\n"
+    said += "jobs: {first: {at: init, like: app, command: [migrate]}}"
+    make(tmp_path, module(said, when=f"{{key: {{env-file: {ENV_FILE['env_file']}}}}}"))
+    listed = run(tmp_path).output
+    assert "modules/app/module.yaml:7:18: env-files: app: it reads nothing else\n" in listed
+    assert "env-files: 1\n" in listed
 
 
-@pytest.mark.rule("A2")
-def test_fewer_than_allowed_is_said_with_the_command_that_lowers_it(tmp_path: Path) -> None:
-    make(tmp_path, module(LISTED) | {RATCHET: "exceptions: 5 # too many\nenv-files: 0\n"})
-    said = run(tmp_path).output
-    assert "exceptions: 2 of 5 allowed\n" in said
-    assert "gitmesh catalogue lint --update-ratchet\n" in said
-    assert "--update-ratchet" not in run(tmp_path, "--update-ratchet").output
-    assert (tmp_path / RATCHET).read_text() == "exceptions: 2 # too many\nenv-files: 0\n"
+def test_a_ratchet_and_its_flag_are_accepted_and_have_no_effect(tmp_path: Path) -> None:
+    make(tmp_path, module(LISTED) | {RATCHET: "exceptions: 1\n"})
+    assert found(tmp_path, "--update-ratchet", code=0) == []
+    assert (tmp_path / RATCHET).read_text() == "exceptions: 1\n"
 
 
 def test_a_folder_without_definitions_is_not_called_clean(tmp_path: Path) -> None:
     assert "has no modules/" in run(make(tmp_path, {"README.md": ""}), code=2).output
-
-
-def test_a_ratchet_begins_with_what_there_is(tmp_path: Path) -> None:
-    make(tmp_path, module(LISTED))
-    run(tmp_path, code=3)
-    run(tmp_path, "--update-ratchet")
-    assert (tmp_path / RATCHET).read_text().endswith("exceptions: 2\nenv-files: 0\n")
-
-
-def test_no_ratchet_is_lowered_by_what_could_not_be_read(tmp_path: Path) -> None:
-    files = module(LISTED, env="{A: '${nowhere:field}'}") | {RATCHET: "exceptions: 2\n"}
-    run(make(tmp_path, files), "--update-ratchet", code=3)
-    assert (tmp_path / RATCHET).read_text() == "exceptions: 2\n"
-
-
-def test_a_ratchet_that_is_none_is_refused_at_its_place(tmp_path: Path) -> None:
-    make(tmp_path, module() | {RATCHET: "exceptions: many\n"})
-    assert found(tmp_path) == [("schema", RATCHET, 1, 13)]
-    run(tmp_path, "--update-ratchet", code=3)
-    assert (tmp_path / RATCHET).read_text() == "exceptions: many\n"
 
 
 # --- retired forms -------------------------------------------------------------------------------------
@@ -230,7 +206,7 @@ PLACES = [(2, 1), (9, 12), (9, 35), (10, 20), (12, 21), (12, 45), (13, 15)]
 
 @pytest.mark.rule("A16")
 def test_retired_forms_are_found_in_a_file_that_does_not_load(tmp_path: Path) -> None:
-    make(tmp_path, {"modules/app/module.yaml": OLD, RATCHET: "retired: 7\n"})
+    make(tmp_path, {"modules/app/module.yaml": OLD})
     said = run(tmp_path, "--retired", "--format", "json").output
     assert "GMCANARY" not in said
     counted = json.loads(said)["counted"]
@@ -238,20 +214,8 @@ def test_retired_forms_are_found_in_a_file_that_does_not_load(tmp_path: Path) ->
     assert all(each["reason"] for each in counted)
 
 
-@pytest.mark.rule("A16")
-def test_retired_forms_are_held_against_a_ratchet_that_only_goes_down(tmp_path: Path) -> None:
-    make(tmp_path, {"modules/app/module.yaml": OLD, RATCHET: "retired: 6\n"})
-    assert found(tmp_path, "--retired") == [("ratchet-grown", RATCHET, 1, 10)]
-    assert "GMCANARY" not in run(tmp_path, "--retired", code=3).output
-    run(tmp_path, "--retired", "--update-ratchet", code=3)
-    make(tmp_path, {RATCHET: "retired: 9\n"})
-    assert "--retired --update-ratchet" in run(tmp_path, "--retired").output
-    run(tmp_path, "--retired", "--update-ratchet")
-    assert (tmp_path / RATCHET).read_text() == "retired: 7\n"
-
-
 def test_what_is_no_yaml_has_its_references_found_still(tmp_path: Path) -> None:
-    make(tmp_path, {"modules/app/module.yaml": "a: [\n  '${seat:mesh-vault}\n", RATCHET: "retired: 1\n"})
+    make(tmp_path, {"modules/app/module.yaml": "a: [\n  '${seat:mesh-vault}\n"})
     assert "2:4: retired: ${seat:…}" in run(tmp_path, "--retired").output
 
 
@@ -270,7 +234,6 @@ def test_what_git_would_commit_is_what_a_hook_lints(tmp_path: Path) -> None:
     assert found(tmp_path, "--staged", code=0) == []
     git(tmp_path, "add", "-A")
     assert [each[0] for each in found(tmp_path, "--staged")] == ["name-written-out"]
-    run(tmp_path, "--staged", "--update-ratchet", code=2)
 
 
 def test_the_hook_of_pre_commit_is_that_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -283,9 +246,7 @@ def test_the_hook_of_pre_commit_is_that_command(tmp_path: Path, monkeypatch: pyt
     assert done.exit_code == 3 and "refused[name-written-out]" in done.output
 
 
-@pytest.mark.parametrize(
-    "code", [Code.NAME_WRITTEN_OUT, Code.PATH_WRITTEN_OUT, Code.IMAGE_DIFFERS, Code.RATCHET_GROWN]
-)
+@pytest.mark.parametrize("code", [Code.NAME_WRITTEN_OUT, Code.PATH_WRITTEN_OUT, Code.IMAGE_DIFFERS])
 def test_a_pages_mesh_is_linted_with_its_code_alone(code: Code, tmp_path: Path) -> None:
     page = explain.page(code.value)
     assert len(blocks(page)) == len(re.findall(r"^```\w", page, re.MULTILINE))

@@ -242,8 +242,12 @@ def test_an_interrupted_update_is_refused_and_done_again(
         contracts__new="contract: new\nfields: {}\n",
     )
 
+    failed: list[str] = []
+
     def fail(operation: str, path: str) -> None:
-        if operation == "rename" and path.endswith("ticket.yaml"):
+        """From then on, so that nothing can be put back either."""
+        if failed or (operation == "rename" and path.endswith("ticket.yaml")):
+            failed.append(path)
             raise OSError(28, os.strerror(28), path)
 
     with monkeypatch.context() as patched:

@@ -1,0 +1,48 @@
+"""Where a module goes against what is known of its images. Each may be meant, so that each is a warning."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gitmesh.core.checking import of_module
+from gitmesh.core.definition_variables import parts
+from gitmesh.core.model import Container, Module
+from gitmesh.core.recognize import repository
+from gitmesh.core.refusal import Code, Refusal
+from gitmesh.images import Facts, facts_of, uncovered
+
+
+def image_warnings(module: Module) -> Iterator[Refusal]:
+    """Content that is not kept, and secrets in the environment that could be files."""
+    for container in module.containers.values():
+        facts = facts_of(repository(container.image))
+        # What is known is known of the image's own entrypoint.
+        if facts is not None and not container.entrypoint:
+            yield from _not_kept(module, container, facts)
+            yield from _could_be_files(module, container, facts)
+
+
+def _not_kept(module: Module, container: Container, facts: Facts) -> Iterator[Refusal]:
+    mounted = [path for part in parts(container) for path in part.of.mounts]
+    for folder in uncovered(facts.content, (*mounted, *module.exceptions)):
+        yield of_module(
+            module,
+            Code.IMAGE_DIFFERS,
+            f"`{container.name}` keeps its data in {folder}, where nothing is mounted: a restart loses it",
+            container.place("image"),
+            f"require `data: {{host: directory}}`, and say `mounts: {{{folder}: data}}`",
+            f"or list it: `exceptions: {{'{folder}': REASON}}`",
+        )
+
+
+def _could_be_files(module: Module, container: Container, facts: Facts) -> Iterator[Refusal]:
+    for part in parts(container):
+        for name in part.of.env_file:
+            if variable := facts.file_for(name):
+                yield of_module(
+                    module,
+                    Code.IMAGE_DIFFERS,
+                    f"`{container.name}` can read `{name}` from a file, outside the environment",
+                    part.place("env-file", "env", name),
+                    f"say `{variable}: {{file: …}}` in `env` instead",
+                )

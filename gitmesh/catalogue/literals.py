@@ -1,0 +1,115 @@
+"""Literals that a lint warns of (A2, A3, A10): they fit one mesh as it is today, or look like a slip.
+
+Each may work, so that none is refused; a module that means one lists it under `exceptions`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from gitmesh.core.checking import Checking, of_module, suggest
+from gitmesh.core.definition_containers import named_paths
+from gitmesh.core.definition_files import below, sides
+from gitmesh.core.definition_literals import written
+from gitmesh.core.definition_reads import Place, Spot, spots
+from gitmesh.core.definition_variables import parts, shown
+from gitmesh.core.identity import mint
+from gitmesh.core.model import Assignment, Mesh, Module
+from gitmesh.core.refusal import Answer, Code, Refusal
+
+_LABEL = r"([a-z][a-z0-9_-]*)"
+_HOSTS = (
+    re.compile(rf"\b(?:http|ws)s?://(?:[^\s/@]*@)?{_LABEL}(?=[/\s,;\"']|$)"),
+    re.compile(rf"(?:^|[\s,=@]|://){_LABEL}:[0-9]{{2,5}}(?=[/?\s,;\"']|$)"),
+)
+"""A host's name of one label: in a URL of the web, and before a port."""
+_WORDS = re.compile(r"[\w.-]+")
+_ADDRESSES = (Place.ENV, Place.ENV_FILE, Place.COMMAND)
+"""Where a host's name is looked up. A file may define its own, as an `upstream` of nginx does."""
+
+
+@dataclass(frozen=True, slots=True)
+class Given:
+    """What is one mesh's own: names and addresses of its nodes, identities, and paths on its hosts."""
+
+    nodes: frozenset[str] = frozenset()
+    addresses: frozenset[str] = frozenset()
+    identities: frozenset[str] = frozenset()
+    paths: frozenset[str] = frozenset()
+
+    @classmethod
+    def of(cls, mesh: Mesh) -> Given:
+        """Those of `mesh`."""
+        nodes, assignments = mesh.nodes.values(), mesh.assignments.values()
+        placed = {path for each in assignments for path in each.place.values() if isinstance(path, str)}
+        return cls(
+            frozenset(mesh.nodes),
+            frozenset(each for node in nodes for each in (node.address, node.public) if each) - {"127.0.0.1"},
+            frozenset(name for each in assignments for name in _derived(each)),
+            frozenset({node.root for node in nodes} | placed) - {"/"},
+        )
+
+
+def literal_warnings(module: Module, given: Given) -> Iterator[Refusal]:
+    """What the module's texts write out of `given`, and the hosts they name that are no container of it."""
+    for spot in spots(Checking(module, {}, {})):
+        for name, code, what, answer in _found(module, spot, given):
+            if name not in module.exceptions:
+                listed = f"or list it: `exceptions: {{'{name}': REASON}}`"
+                yield of_module(module, code, f"`{name}` is {what}", spot.where, answer, listed)
+    for container in module.runs:
+        if "/" in container.image_paths:
+            message = "`/` under `image-paths` lets every path pass, those of the host too"
+            answer = "list the folders that the image brings along"
+            yield of_module(module, Code.HOST_PATH_EXPOSED, message, container.place("image-paths"), answer)
+
+
+def _found(module: Module, spot: Spot, given: Given) -> Iterator[tuple[str, Code, str, str | Answer]]:
+    """Each literal of one text: itself, its code, what it is, and what would be right."""
+    read = "read it from a requirement, such as `${database:host}`"
+    for host in _hosts(spot) - _own_hosts(module):
+        if host in given.nodes:
+            yield host, Code.NAME_WRITTEN_OUT, "a node of this mesh", read
+        elif spot.place in _ADDRESSES and not spot.on_host:
+            near = suggest(host, module.containers, "container")
+            yield host, Code.CONTAINER_UNKNOWN, "named as a host, and is no container of the module", near
+    for word in _WORDS.findall(written(spot.text)):
+        if word in given.addresses:
+            yield word, Code.NAME_WRITTEN_OUT, "the address of a node of this mesh", read
+        elif _is_derived(word, given):
+            answer = "read the field that has it, such as `${database:database}`"
+            yield word, Code.NAME_WRITTEN_OUT, "made of the names of a module and its node", answer
+    for path in named_paths(spot.text):
+        if any(below(path, each) for each in given.paths) and not _has(module, path):
+            answer = "mount it and write the container's side; a job on the host reads `${data:location}`"
+            yield path, Code.HOST_PATH_EXPOSED, "a path of the host", answer
+
+
+def _hosts(spot: Spot) -> set[str]:
+    text = written(spot.text)
+    if str(spot.at.keys[-1]).endswith("_HOST") and re.fullmatch(_LABEL, text):
+        return {text} - {"true", "false"}
+    return {host for form in _HOSTS for host in form.findall(text)}
+
+
+def _own_hosts(module: Module) -> set[str]:
+    return {"localhost", *module.containers, *(shown(each.hostname) for each in module.runs if each.hostname)}
+
+
+def _derived(assignment: Assignment) -> tuple[str, str]:
+    """Its identity, and its two names the other way round, as people guess one."""
+    module, node = assignment.module, assignment.node
+    return mint(module, node), f"{node}_{module}".replace("-", "_")
+
+
+def _is_derived(word: str, given: Given) -> bool:
+    """Whether a word is an identity in either alphabet, perhaps with a prefix or an ending, as a login is."""
+    pieces = re.split("[-_]", word)
+    return any("_".join(pieces[start:end]) in given.identities for start in (0, 1) for end in (None, -1))
+
+
+def _has(module: Module, path: str) -> bool:
+    """Whether a container has something of its own at `path`."""
+    return any(below(path, side) for each in module.runs for part in parts(each) for side in sides(part))

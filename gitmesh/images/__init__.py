@@ -1,0 +1,96 @@
+"""What is known of images that they don't say themselves: one small file for each, with its source.
+
+A file is strict YAML as a mesh's own are. Its keys are those of `Facts`; `images` and `source` are in each.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from gitmesh.core.definition_files import below
+from gitmesh.repo.document import read
+
+_FOLDER = Path(__file__).resolve().parent
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """What is known of an image.
+
+    - `source`: where that was read.
+    - `port`: where it answers; `health`: a page that does so over HTTP once it works.
+    - `user`: whom it is started as, where that is not root; `owner`: whose its data is.
+    - `content`: the folders in which it keeps what must not be lost.
+    - `takes_file`: the variables that may name a file with their value, `*` for all, which are then called as
+      `file_variable` has it.
+    - `contract`: what others use it by; `login`: in which variables it has their `user`, `password` and
+      `database`.
+    - `wants`: by contract, the variables in which it reads what people leave out: `{host}:{port}`.
+    - `keeps_login`: the file into which it copies its database's login at the first start, for good.
+    - `extensions`: those of PostgreSQL that it needs.
+    """
+
+    images: tuple[str, ...]
+    source: str
+    port: int | None = None
+    health: str | None = None
+    user: str | None = None
+    owner: str | None = None
+    content: tuple[str, ...] = ()
+    takes_file: tuple[str, ...] = ()
+    file_variable: str = "{}_FILE"
+    contract: str | None = None
+    login: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    wants: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    keeps_login: str | None = None
+    extensions: tuple[str, ...] = ()
+
+    def file_for(self, variable: str) -> str | None:
+        """The variable that names a file with the value of `variable`; None where it is not known to."""
+        if variable in self.takes_file or "*" in self.takes_file:
+            return self.file_variable.format(variable)
+        return None
+
+
+@cache
+def known() -> Mapping[str, Facts]:
+    """The facts by image; `lscr.io/linuxserver/*` are all of one maker's that have none of their own."""
+    found: dict[str, Facts] = {}
+    for path in sorted(_FOLDER.glob("*.yaml")):
+        facts = facts_in(path.name, path.read_bytes())
+        found |= dict.fromkeys(facts.images, facts)
+    return found
+
+
+def facts_of(image: str) -> Facts | None:
+    """What is known of an image, `docker.io/library/postgres`, without a tag; None where that is nothing."""
+    return known().get(image) or known().get(f"{image.rpartition('/')[0]}/*")
+
+
+def uncovered(folders: Iterable[str], mounted: Collection[str]) -> list[str]:
+    """Those with nothing mounted at, above or inside them: whoever mounts a part has chosen what to keep."""
+    return [each for each in folders if not any(below(each, path) or below(path, each) for path in mounted)]
+
+
+def facts_in(name: str, blob: bytes) -> Facts:
+    """The facts that a file says. Raises `ValueError` for what none can say."""
+    said, refusals = read(name, blob)
+    if refusals or not isinstance(said, dict):
+        raise ValueError(f"{name} is no file of facts")
+    keys: dict[str, Any] = {key.replace("-", "_"): _frozen(value) for key, value in said.items()}
+    try:
+        return Facts(**keys)
+    except TypeError as wrong:
+        raise ValueError(f"{name}: {wrong}") from None
+
+
+def _frozen(value: Any) -> Any:
+    if isinstance(value, list):
+        return tuple(value)
+    if isinstance(value, dict):
+        return {key: _frozen(each) for key, each in value.items()}
+    return value

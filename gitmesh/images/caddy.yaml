@@ -1,0 +1,3 @@
+images: [docker.io/library/caddy]
+source: 'docker-library/docs: caddy/content.md'
+port: 80

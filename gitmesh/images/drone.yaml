@@ -1,0 +1,3 @@
+images: [docker.io/drone/drone]
+source: 'Haxxnet/Compose-Examples: examples/drone/docker-compose.yml'
+port: 80

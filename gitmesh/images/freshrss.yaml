@@ -1,0 +1,4 @@
+images: [docker.io/freshrss/freshrss]
+source: 'FreshRSS/FreshRSS: Docker/README.md, Docker/entrypoint.sh'
+port: 80
+content: [/var/www/FreshRSS/data]

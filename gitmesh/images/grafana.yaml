@@ -1,0 +1,8 @@
+images: [docker.io/grafana/grafana, docker.io/grafana/grafana-oss]
+source: 'grafana/grafana: packaging/docker/run.sh, Dockerfile'
+port: 3000
+owner: '472:472'
+health: '/api/health'
+takes-file: ['*']
+file-variable: '{}__FILE'
+content: [/var/lib/grafana]

@@ -1,0 +1,3 @@
+images: [ghcr.io/immich-app/immich-machine-learning]
+source: 'immich-app/immich: docker/docker-compose.yml'
+port: 3003

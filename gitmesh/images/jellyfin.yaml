@@ -1,0 +1,4 @@
+images: [docker.io/jellyfin/jellyfin]
+source: 'jellyfin/jellyfin-packaging: docker/Dockerfile'
+port: 8096
+content: [/config]

@@ -1,0 +1,5 @@
+images: [docker.io/library/joomla]
+source: 'joomla-docker/docker-joomla: docker-entrypoint.sh'
+port: 80
+keeps-login: configuration.php
+content: [/var/www/html]

@@ -1,0 +1,4 @@
+images: [docker.io/lldap/lldap]
+source: 'Haxxnet/Compose-Examples: examples/lldap/docker-compose.yml'
+port: 17170
+content: [/data]

@@ -1,0 +1,6 @@
+images: [docker.io/hkotel/mealie, ghcr.io/mealie-recipes/mealie]
+source: 'mealie-recipes/mealie: docs/docs/documentation/getting-started/installation/backend-config.md'
+port: 9000
+wants:
+  postgres-database: {POSTGRES_PORT: '{port}', POSTGRES_DB: '{database}', POSTGRES_USER: '{user}', POSTGRES_PASSWORD: '{password}'}
+content: [/app/data]

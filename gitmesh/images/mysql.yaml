@@ -1,0 +1,10 @@
+images: [docker.io/library/mysql]
+source: 'docker-library/docs: mysql/content.md'
+port: 3306
+contract: 'mariadb-database'
+login:
+  user: [MYSQL_USER]
+  password: [MYSQL_PASSWORD, MYSQL_ROOT_PASSWORD]
+  database: [MYSQL_DATABASE]
+takes-file: [MYSQL_ROOT_PASSWORD, MYSQL_PASSWORD, MYSQL_USER, MYSQL_DATABASE, MYSQL_ROOT_HOST]
+content: [/var/lib/mysql]

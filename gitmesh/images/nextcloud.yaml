@@ -1,0 +1,9 @@
+images: [docker.io/library/nextcloud]
+source: 'nextcloud/docker: docker-entrypoint.sh; nextcloud/server: lib/private/Setup/AbstractDatabase.php'
+port: 80
+owner: '33:33'
+takes-file:
+  [NEXTCLOUD_ADMIN_USER, NEXTCLOUD_ADMIN_PASSWORD, MYSQL_DATABASE, MYSQL_USER, MYSQL_PASSWORD,
+   POSTGRES_DB, POSTGRES_USER, POSTGRES_PASSWORD]
+keeps-login: config/config.php
+content: [/var/www/html]

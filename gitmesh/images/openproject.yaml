@@ -1,0 +1,3 @@
+images: [docker.io/openproject/openproject]
+source: 'opf/openproject-docker-compose: docker-compose.yml'
+port: 80

@@ -1,0 +1,5 @@
+images: [docker.io/outlinewiki/outline, docker.getoutline.com/outlinewiki/outline]
+source: 'outline/outline: server/utils/environment.ts, Dockerfile'
+port: 3000
+user: '1001:1001'
+takes-file: ['*']

@@ -1,0 +1,11 @@
+images: [ghcr.io/paperless-ngx/paperless-ngx, docker.io/paperlessngx/paperless-ngx]
+source: 'paperless-ngx/paperless-ngx: docs/configuration.md, Dockerfile'
+port: 8000
+owner: '1000:1000'
+takes-file:
+  [PAPERLESS_DBPASS, PAPERLESS_SECRET_KEY, PAPERLESS_ADMIN_PASSWORD, PAPERLESS_EMAIL_HOST_PASSWORD,
+   PAPERLESS_REDIS]
+wants:
+  postgres-database: {PAPERLESS_DBPORT: '{port}', PAPERLESS_DBNAME: '{database}', PAPERLESS_DBUSER: '{user}', PAPERLESS_DBPASS: '{password}'}
+  mariadb-database: {PAPERLESS_DBPORT: '{port}', PAPERLESS_DBNAME: '{database}', PAPERLESS_DBUSER: '{user}', PAPERLESS_DBPASS: '{password}'}
+content: [/usr/src/paperless/data, /usr/src/paperless/media]

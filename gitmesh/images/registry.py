@@ -1,0 +1,149 @@
+"""What an image's registry says of it, through skopeo, which knows proxies, mirrors and credentials."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+from collections.abc import Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from hashlib import sha256
+
+from gitmesh.core.declaration import qualified, registry_of
+from gitmesh.core.model import Json, Mesh
+
+_PROGRAM = "skopeo"
+_PATIENCE = 60
+"""Seconds for one question to a registry: a list of many thousand tags comes in pages."""
+AT_ONCE = 8
+"""So many images are asked about at a time."""
+_MESSAGE = re.compile(r'msg="(.*)"')
+_DENIED = re.compile(r"unauthorized|authentication required|denied|invalid username", re.IGNORECASE)
+_UNKNOWN = re.compile(r"manifest unknown|name unknown|not found|StatusCode: 404", re.IGNORECASE)
+
+
+class RegistryError(Exception):
+    """What a registry did not tell, and the `command` that may help."""
+
+    def __init__(self, message: str, command: str | None = None) -> None:
+        super().__init__(message)
+        self.command = command
+
+
+@dataclass(frozen=True, slots=True)
+class Seen:
+    """An image as its registry has it: the digest of what its tag names for every architecture, whom it is
+    started as, the TCP ports that it says it listens at, and its architectures on Linux, such as `arm64`.
+    """
+
+    digest: str
+    user: str = ""
+    ports: tuple[int, ...] = ()
+    architectures: tuple[str, ...] = ()
+    config: Mapping[str, Json] = field(default_factory=dict, compare=False)
+    """All that it says of how it is started: `Env`, `Entrypoint`, `Cmd` and the others."""
+
+
+Images = Mapping[str, Seen]
+"""By whole name, `docker.io/library/nginx:1.27`."""
+
+
+def whole_name(image: str) -> str:
+    """The image's name with its registry and tag written out; a digest stays."""
+    name, at, digest = qualified(image).partition("@")
+    if ":" not in name.rpartition("/")[2]:
+        name += ":latest"
+    return f"{name}{at}{digest}"
+
+
+def mirrors_of(mesh: Mesh) -> dict[str, str]:
+    """By registry, what the mesh reaches it by."""
+    return {name: each.mirror for name, each in mesh.registries.items() if each.mirror}
+
+
+def lacking() -> str:
+    """Why no registry can be asked on this machine; empty where they can."""
+    return "" if shutil.which(_PROGRAM) else f"{_PROGRAM} is not installed"
+
+
+def ask(images: Iterable[str], mirrors: Mapping[str, str]) -> tuple[dict[str, Seen], str]:
+    """What the registries say of `images`, whole names, and why they were not asked; empty where they were.
+
+    `mirrors` are what a registry is reached by. One that does not answer is not in the result.
+    """
+
+    def answer(name: str) -> Seen | None:
+        try:
+            return inspect(name, mirrors)
+        except RegistryError:
+            return None
+
+    if why := lacking():
+        return {}, why
+    names = sorted(set(images))
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        found = pool.map(answer, names)
+        return {name: seen for name, seen in zip(names, found, strict=True) if seen is not None}, ""
+
+
+def inspect(image: str, mirrors: Mapping[str, str]) -> Seen:
+    """What `image`, a whole name, stands for now. Raises `RegistryError`."""
+    name, _, pinned = _through(image, mirrors).partition("@")
+    repository = name.rpartition(":")[0]
+    # skopeo takes a tag or a digest, and not both.
+    manifest = _run(f"{repository}@{pinned}" if pinned else name, "inspect", "--raw")
+    digest = f"sha256:{sha256(manifest).hexdigest()}"
+    builds = {
+        str(platform.get("architecture")): each.get("digest")
+        for each in _document(name, manifest).get("manifests") or ()
+        if (platform := each.get("platform") or {}).get("os") == "linux"
+    }
+    # By its digest: of a tag skopeo takes the build for this machine, which may be a Mac.
+    build = f"{repository}@{next(iter(builds.values()), digest)}"
+    said = _document(name, _run(build, "inspect", "--config"))
+    config = said.get("config") or {}
+    ports = [each.partition("/") for each in config.get("ExposedPorts") or {}]
+    numbers = sorted(int(number) for number, _, kind in ports if number.isdecimal() and kind in ("", "tcp"))
+    architectures = sorted(builds) or [str(said.get("architecture"))]
+    return Seen(digest, str(config.get("User") or ""), tuple(numbers), tuple(architectures), config)
+
+
+def tags(repository: str, mirrors: Mapping[str, str]) -> list[str]:
+    """The tags of `docker.io/library/nginx`. Raises `RegistryError`."""
+    name = _through(repository, mirrors)
+    return list(_document(name, _run(name, "list-tags")).get("Tags") or ())
+
+
+def _through(name: str, mirrors: Mapping[str, str]) -> str:
+    registry, _, rest = name.partition("/")
+    return f"{mirrors.get(registry, registry)}/{rest}"
+
+
+def _document(name: str, blob: bytes) -> dict[str, Json]:
+    try:
+        said = json.loads(blob)
+    except ValueError:
+        said = None
+    if not isinstance(said, dict):
+        raise RegistryError(f"{registry_of(name)} does not answer as a registry does")
+    return said
+
+
+def _run(name: str, *arguments: str) -> bytes:
+    host, command = registry_of(name), [_PROGRAM, *arguments, f"docker://{name}"]
+    try:
+        done = subprocess.run(command, capture_output=True, timeout=_PATIENCE, check=False)
+    except subprocess.TimeoutExpired:
+        raise RegistryError(f"{host} did not answer within {_PATIENCE} seconds") from None
+    if done.returncode == 0:
+        return done.stdout
+    errors = done.stderr.decode(errors="replace").strip()
+    if _DENIED.search(errors):
+        raise RegistryError(f"{name} is private, or is not there", f"{_PROGRAM} login {host}")
+    if _UNKNOWN.search(errors):
+        raise RegistryError(f"{name} is not there")
+    # skopeo tells each step on its way, and the cause last.
+    cause = (_MESSAGE.findall(errors) or [errors])[-1].rpartition(": ")[2]
+    raise RegistryError(f"{host} can't be asked ({cause}); it takes a network, or a mirror in mesh.yaml")

@@ -1,0 +1,56 @@
+"""Which tags of an image are later versions of the same variant. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+_TAG = re.compile(r"([^0-9]*)([0-9]+(?:\.[0-9]+)*)([-_].*?)??(?:(-ls|-r)([0-9]+))?")
+"""Words, a version, a variant, and the number of the build as LinuxServer and Bitnami count it."""
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Version:
+    """What a tag says. `variant` is its words: `v1.25.3-rootless` has `v` and `-rootless`."""
+
+    numbers: tuple[int, ...]
+    build: int
+    variant: tuple[str, ...]
+
+
+def parse(tag: str) -> Version | None:
+    """The version in a tag; None for `latest`, `18beta1` or the id of a commit."""
+    found = _TAG.fullmatch(tag)
+    if found is None:
+        return None
+    before, numbers, after, counter, build = found.groups("")
+    return Version(tuple(map(int, numbers.split("."))), int(build or 0), (before, after, counter))
+
+
+def newest(tag: str, tags: Iterable[str], fixed: int) -> str:
+    """The latest of `tags` that is written as `tag` is and has the same first `fixed` numbers; else `tag`."""
+    now = parse(tag)
+    if now is None:
+        return tag
+    later = {
+        version: each
+        for each in tags
+        if (version := parse(each))
+        and _follows(version, now)
+        and version.numbers[:fixed] == now.numbers[:fixed]
+    }
+    return later[max(later)] if later else tag
+
+
+def major_numbers(tag: str) -> int:
+    """How many numbers of a tag say its major version: before 1.0 the second one may break anything."""
+    version = parse(tag)
+    return 2 if version is not None and version.numbers[0] == 0 else 1
+
+
+def _follows(version: Version, now: Version) -> bool:
+    alike = version.variant == now.variant and len(version.numbers) == len(now.numbers)
+    # Many images have dates among their tags, and `2021.12.16` is no later than `10.9.1`.
+    counted_alike = len(str(version.numbers[0])) <= len(str(now.numbers[0])) + 1
+    return alike and counted_alike and version > now

@@ -1,0 +1,5 @@
+images: [ghcr.io/umami-software/umami]
+source: 'umami-software/umami: Dockerfile, docker-compose.yml'
+port: 3000
+user: '1001:1001'
+health: '/api/heartbeat'

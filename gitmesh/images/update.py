@@ -1,0 +1,130 @@
+"""The images that a mesh's own modules name, and what each is to become (docs/images.md)."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from gitmesh.core.model import Json, Mesh
+from gitmesh.images import registry, tags
+from gitmesh.images.registry import RegistryError, whole_name
+from gitmesh.repo.edit import put
+from gitmesh.repo.override import patched
+
+_DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
+_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "armv6l": "arm", "i686": "386"}
+"""As a node's file says them, which is as `uname -m` does, and as registries do. The others are alike."""
+
+
+@dataclass(frozen=True, slots=True)
+class ImageLine:
+    """The `image` of a container or job as it is written at `keys` in `file`, and its `upgrade`."""
+
+    file: str
+    keys: tuple[str, str]
+    image: str
+    upgrade: Mapping[str, Json]
+
+    @property
+    def module(self) -> str:
+        """Whose definition or override the file is."""
+        return self.file.split("/")[1]
+
+    @property
+    def repository(self) -> str:
+        """With its registry: `docker.io/library/nginx`."""
+        return whole_name(self.image.partition("@")[0]).rpartition(":")[0]
+
+    @property
+    def tag(self) -> str:
+        """`latest` where none is written."""
+        return whole_name(self.image.partition("@")[0]).rpartition(":")[2]
+
+    @property
+    def digest(self) -> str | None:
+        """None where none is written, or a placeholder."""
+        written = self.image.partition("@")[2]
+        return written if _DIGEST.fullmatch(written) else None
+
+
+@dataclass(frozen=True, slots=True)
+class ImageUpdate:
+    """The tag and digest that a line is to have, and the tag of a later `major` version that is not taken."""
+
+    line: ImageLine
+    tag: str
+    digest: str
+    major: str | None = None
+
+    @property
+    def changes(self) -> bool:
+        """Whether the line says something else."""
+        return not self.line.image.endswith(f":{self.tag}@{self.digest}")
+
+    def applied(self, blob: bytes) -> bytes:
+        """The module's file with it. Raises `Uneditable`."""
+        line = self.line
+        name = line.image.partition("@")[0].removesuffix(f":{line.tag}")
+        blob = put(blob, [*line.keys, "image"], f"{name}:{self.tag}@{self.digest}")
+        version = _upgrade_version(str(line.upgrade.get("version", "")), line.tag, self.tag)
+        return blob if version is None else put(blob, [*line.keys, "upgrade", "version"], version)
+
+
+def _upgrade_version(said: str, old: str, new: str) -> str | None:
+    """What `upgrade.version` has to say with the tag `new`, where it told that of the `old` one."""
+    count = said.count(".") + 1
+    before, after = (
+        None if version is None else ".".join(map(str, version.numbers[:count]))
+        for version in map(tags.parse, (old, new))
+    )
+    return after if said == before != after else None
+
+
+def image_lines(file: str, said: Json, below: Json = None) -> Iterator[ImageLine]:
+    """Those in what a module's file says: one that lacks a digest does not load as a module.
+
+    `below` is the definition that the file overrides.
+    """
+    whole = patched(below, said)
+    for kind in ("containers", "jobs"):
+        for name, each in _map(_map(said).get(kind)).items():
+            if isinstance(image := _map(each).get("image"), str):
+                yield ImageLine(file, (kind, name), image, _map(whole[kind][name].get("upgrade")))
+
+
+def _map(value: Json) -> Mapping[str, Json]:
+    return value if isinstance(value, dict) else {}
+
+
+def completed(line: ImageLine, mesh: Mesh) -> ImageUpdate:
+    """The line with a tag and a digest; one that it has stays. Raises `RegistryError`."""
+    return ImageUpdate(line, line.tag, line.digest or _digest(line, line.tag, mesh))
+
+
+def pinned(line: ImageLine, mesh: Mesh) -> ImageUpdate:
+    """The line with the digest that its tag has now. Raises `RegistryError`."""
+    return ImageUpdate(line, line.tag, _digest(line, line.tag, mesh))
+
+
+def updated(line: ImageLine, mesh: Mesh, *, major: bool) -> ImageUpdate:
+    """The line with its latest version, of the same major one unless `major`. Raises `RegistryError`."""
+    known = registry.tags(line.repository, registry.mirrors_of(mesh)) if tags.parse(line.tag) else []
+    # What a person has to bring the data over for is a major version, whatever its number says.
+    fixed = 2 if line.upgrade.get("minor") == "manual" else tags.major_numbers(line.tag)
+    latest = tags.newest(line.tag, known, 0)
+    tag = latest if major else tags.newest(line.tag, known, fixed)
+    return ImageUpdate(line, tag, _digest(line, tag, mesh), None if latest == tag else latest)
+
+
+def _digest(line: ImageLine, tag: str, mesh: Mesh) -> str:
+    """Of the image for all architectures, among which is that of each node that runs the module."""
+    image = f"{line.repository}:{tag}"
+    seen = registry.inspect(image, registry.mirrors_of(mesh))
+    for each in mesh.assignments.values():
+        node = mesh.nodes.get(each.node) if each.module == line.module else None
+        arch = None if node is None else node.machine.get("arch")
+        if arch is not None and _ARCHITECTURES.get(arch, arch) not in seen.architectures:
+            built = ", ".join(seen.architectures)
+            raise RegistryError(f"{image} is built for {built} alone, and {each.node} is {arch}")
+    return seen.digest

@@ -1,0 +1,8 @@
+images: [docker.io/library/wordpress]
+source: 'docker-library/wordpress: wp-config-docker.php'
+port: 80
+owner: '33:33'
+takes-file: ['*']
+wants:
+  mariadb-database: {WORDPRESS_DB_HOST: '{host}:{port}', WORDPRESS_DB_NAME: '{database}', WORDPRESS_DB_USER: '{user}', WORDPRESS_DB_PASSWORD: '{password}'}
+content: [/var/www/html]

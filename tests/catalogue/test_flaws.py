@@ -1,0 +1,152 @@
+"""What can't run is refused by a check; what looks wrong and may work is a warning of the lint."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from gitmesh.catalogue.lint import lint
+from tests.catalogue.test_lint import SCHEMA, make, module, run
+from tests.cli.begun import Begun, gitmesh
+from tests.cli.small_mesh import commit, git
+from tests.test_template import refusals_of, template
+
+ASSIGNED = "assignments/athens/app.yaml"
+DATA = "requires: {data: {host: directory, owner: '999:999', mode: '0700'}}"
+OLD_DATA = "mounts: {/var/lib/postgresql/data: data}"
+DEAD = "env: {RABBITMQ_SSL_VERIFY: verify_peer}"
+SHELL = "entrypoint: [sh, -c], command: [serve]"
+SCRIPT = "files: {/begin: {from: begin, mode: '0755'}}"
+CRLF = b"#!/bin/sh\r\nexec serve\r\n"
+PYTHON = b"#!/usr/bin/env python3\r\nprint()\r\n"
+REDIS = "requires: {keys: {module: redis}}"
+URL = "env: {URL: {file: '${keys:url}'}}"
+
+
+def mesh(keys: str, more: str = "", image: str = "app:1", script: bytes = b"") -> dict[str, bytes]:
+    """The template with one more module assigned, whose container `app` has `keys`."""
+    said = f"image: 'docker.io/library/{image}@sha256:{'0' * 64}'"
+    text = f"module: app\n{more}\ncontainers:\n  app: {{{said}, {keys}}}\n  cache: {{{said}}}\n"
+    return template() | {"modules/app/module.yaml": text.encode(), "modules/app/begin": script, ASSIGNED: b""}
+
+
+def job(command: str) -> str:
+    return f"jobs: {{first: {{at: init, like: app, command: {command}}}}}"
+
+
+@pytest.mark.parametrize(
+    ("code", "files"),
+    [
+        ("image-differs", mesh(DEAD, job("[migrate]"), "rabbitmq:4.1-management")),
+        ("image-differs", mesh(OLD_DATA, DATA, "postgres:18.1")),
+        ("command-ignored", mesh(SHELL, job("[sh, -c, migrate]"))),
+        ("command-ignored", mesh("entrypoint: [/bin/bash, -ec], command: [/bin/sh, /begin]")),
+        ("script-crlf", mesh(SCRIPT, job("[sh, /begin]"), script=CRLF)),
+        ("script-crlf", mesh(f"{SCRIPT}, entrypoint: [/begin]", script=PYTHON)),
+    ],
+)
+def test_what_cannot_run_is_refused_by_a_check_once_it_is_assigned(
+    code: str, files: dict[str, bytes]
+) -> None:
+    assert [each.code for each in refusals_of(files)] == [code]
+    unassigned = {path: blob for path, blob in files.items() if path != ASSIGNED}
+    assert refusals_of(unassigned) == ()
+    assert [each.code for each in lint(unassigned).refusals] == [code]
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        mesh(DEAD, image="rabbitmq:3-management"),
+        mesh(f"{DEAD}, entrypoint: [/own]", image="rabbitmq:4.1"),
+        mesh(OLD_DATA, DATA, "postgres:alpine3.21"),
+        mesh(f"{OLD_DATA}, command: [pg_upgrade]", DATA, "postgres:18.1"),
+    ],
+)
+def test_an_image_that_may_start_is_left_to_the_lint(files: dict[str, bytes]) -> None:
+    assert refusals_of(files) == ()
+    assert [each.code for each in lint(files).refusals] == ["image-differs"]
+
+
+@pytest.mark.rule("A2", "A3", "A10")
+@pytest.mark.parametrize(
+    ("code", "files"),
+    [
+        ("container-unknown", mesh("env: {CACHE: 'http://cashe:11211'}")),
+        ("container-unknown", mesh("env: {CACHE_HOST: cashe}")),
+        ("container-unknown", mesh("command: ['--cache=memcached:11211']")),
+        ("name-written-out", mesh("env: {DB: 'sparta:5432'}")),
+        ("name-written-out", mesh("files: {/conf: 'url http://sparta/x'}")),
+        ("name-written-out", mesh("env: {DB: '127.0.0.12:5432'}")),
+        ("name-written-out", mesh("env: {BUCKET: mesh-athens-gitea}")),
+        ("name-written-out", mesh("env: {LOGIN: app_athens_a}")),
+        ("host-path-exposed", mesh("command: [--data=/var/lib/mesh/app/data]")),
+        ("host-path-exposed", mesh("files: {/conf: 'dir /var/lib/mesh/app'}")),
+        ("host-path-exposed", mesh("image-paths: [/]")),
+        ("command-ignored", mesh(SHELL, job("[migrate, --all]"))),
+        ("script-crlf", mesh(f"{SCRIPT}, command: [python3, /begin]", script=PYTHON)),
+        ("field-unread", mesh(URL, f"{REDIS}\nunused: {{keys: {{prefix: it has none}}}}")),
+    ],
+)
+def test_what_may_work_is_a_warning(code: str, files: dict[str, bytes]) -> None:
+    found = lint(files)
+    assert refusals_of(files) == found.refusals == ()
+    assert [each.code for each in found.warnings] == [code]
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        mesh(DEAD, "exceptions: {/var/lib/rabbitmq: no queue is durable}", "rabbitmq:3.8.34"),
+        mesh(SHELL, job("['migrate \"$1\"', sh, all]")),
+        mesh(SCRIPT, script=b"[a]\r\nb = c\r\n"),
+        mesh("hostname: me, env: {A: 'cache:11211', B: 'http://localhost:80', C: 's3://b/c', D_HOST: me}"),
+        mesh("env: {NAS: 'nas:445'}", "exceptions: {nas: the search domain has it}"),
+    ],
+)
+def test_of_what_only_looks_like_it_nothing_is_said(files: dict[str, bytes]) -> None:
+    found = lint(files)
+    assert refusals_of(files) == found.refusals == found.warnings == ()
+
+
+@pytest.mark.rule("A10")
+def test_a_prefix_that_redis_enforces_is_not_offered_as_unused() -> None:
+    (refusal,) = refusals_of(mesh(URL, REDIS))
+    answers = " ".join(each.text for each in refusal.answers)
+    assert "a server of its own" in answers and "unused" not in answers
+
+
+def test_the_answer_to_crlf_mends_the_script(tmp_path: Path) -> None:
+    (refusal,) = refusals_of(mesh(f"{SCRIPT}, command: [/begin]", script=CRLF))
+    make(tmp_path, {refusal.at.file: CRLF.decode()})
+    subprocess.run(["sh", "-c", str(refusal.answers[0].command)], cwd=tmp_path, check=True)
+    assert (tmp_path / refusal.at.file).read_bytes() == b"#!/bin/sh\nexec serve\n"
+
+
+def test_a_warning_is_shown_in_each_format_and_the_exit_code_is_0(tmp_path: Path) -> None:
+    make(tmp_path, module(env="{SELF: 'http://ap:80'}"))
+    text = run(tmp_path).output
+    assert "warning[container-unknown]" in text and "did you mean `app`?" in text
+    assert run(tmp_path, "--format", "github").output.startswith("::warning file=modules/app/module.yaml,")
+    said = json.loads(run(tmp_path, "--format", "json").output)
+    SCHEMA.validate(said)
+    assert (said["result"], len(said["warnings"])) == ("clean", 1)
+
+
+def test_what_an_earlier_release_deployed_is_still_audited_and_planned_over(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    begun, path = Begun.enrolled(tmp_path), "modules/app/module.yaml"
+    make(begun.mesh, {path: mesh(SHELL, job("[sh, -c, migrate]"))[path].decode(), ASSIGNED: ""})
+    commit(begun.mesh)
+    git(begun.mesh, "push", "-q", begun.url, "HEAD:main")
+    with monkeypatch.context() as earlier:
+        earlier.setattr("gitmesh.repo.load.command_flaws", lambda _: ())
+        assert begun.deploy().exit_code == 0
+    assert gitmesh("check", "--repo", begun.mesh).exit_code == 3
+    assert gitmesh("audit", "--repo", begun.mesh).exit_code == 0
+    make(begun.mesh, {path: mesh(SHELL, job("[migrate]"))[path].decode()})
+    assert "change-job first" in gitmesh("plan", "HEAD", "--repo", begun.mesh).output

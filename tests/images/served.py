@@ -1,0 +1,92 @@
+"""Debian's docker-registry on this machine, with images that have a configuration and no layers."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+import time
+from contextlib import contextmanager, suppress
+from hashlib import sha256
+from pathlib import Path
+from urllib.request import ProxyHandler, Request, build_opener
+
+import pytest
+
+from tests.host.servers import free_port
+from tests.real import require
+
+OCI = "application/vnd.oci.image"
+
+
+class Registry:
+    def __init__(self, address):
+        self.address = address
+
+    def push(self, image, architectures=("amd64", "arm64"), **config):
+        """Let `name:tag` be an image; answers its digest. That of one architecture has no index."""
+        name, tag = image.split(":")
+        config["Labels"] = {"tag": tag}
+        builds = [self._build(name, tag, each, config) for each in architectures]
+        if len(builds) == 1:
+            return builds[0]["digest"]
+        return self._manifest(name, tag, "index", manifests=builds)["digest"]
+
+    def _build(self, name, tag, architecture, config):
+        platform = {"architecture": architecture, "os": "linux"}
+        blob = json.dumps({**platform, "config": config, "rootfs": {"type": "layers"}}).encode()
+        described = _described(blob, "config")
+        upload = self.send("POST", f"http://{self.address}/v2/{name}/blobs/uploads/")["Location"]
+        self.send("PUT", f"{upload}&digest={described['digest']}", blob)
+        return {**self._manifest(name, tag, "manifest", config=described, layers=[]), "platform": platform}
+
+    def _manifest(self, name, tag, kind, **said):
+        blob = json.dumps({"schemaVersion": 2, "mediaType": f"{OCI}.{kind}.v1+json", **said}).encode()
+        described = _described(blob, kind)
+        self.send("PUT", f"http://{self.address}/v2/{name}/manifests/{tag}", blob, described["mediaType"])
+        return described
+
+    def send(self, method, url, blob=None, kind="application/octet-stream"):
+        request = Request(url, blob, {"Content-Type": kind}, method=method)
+        with build_opener(ProxyHandler({})).open(request) as answer:
+            return answer.headers
+
+
+def _described(blob, kind):
+    digest = f"sha256:{sha256(blob).hexdigest()}"
+    return {"mediaType": f"{OCI}.{kind}.v1+json", "digest": digest, "size": len(blob)}
+
+
+@contextmanager
+def serving(folder: Path, *, private=False):
+    """A registry that skopeo may ask without TLS; a `private` one has no user that anybody knows."""
+    require(shutil.which("skopeo") and shutil.which("docker-registry"), "no skopeo or no docker-registry")
+    registry = Registry(f"127.0.0.1:{free_port('127.0.0.1')}")
+    config = {
+        "version": 0.1,
+        "storage": {"filesystem": {"rootdirectory": str(folder / "images")}},
+        "http": {"addr": registry.address},
+        **({"auth": {"htpasswd": {"realm": "ours", "path": str(folder / "users")}}} if private else {}),
+    }
+    (folder / "registry.yml").write_text(json.dumps(config))
+    settings = folder / ".config/containers/registries.conf"
+    settings.parent.mkdir(parents=True)
+    settings.write_text(f'[[registry]]\nlocation = "{registry.address}"\ninsecure = true\n')
+    command = ["docker-registry", "serve", folder / "registry.yml"]
+    server = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    try:
+        while not _answers(registry):
+            assert server.poll() is None, "the registry ended"
+            time.sleep(0.02)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("HOME", str(folder))
+            yield registry
+    finally:
+        server.kill()
+        server.wait()
+
+
+def _answers(registry):
+    with suppress(OSError):
+        return bool(registry.send("GET", f"http://{registry.address}/"))
+    return False

@@ -1,0 +1,51 @@
+"""A registry is asked through skopeo; here it is one of the test's own, on this machine."""
+
+from __future__ import annotations
+
+import pytest
+
+from gitmesh.images.registry import RegistryError, Seen, ask, inspect, whole_name
+from tests.images.served import serving
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("built", [("riscv64", "s390x"), ("riscv64",)])
+def test_it_tells_the_digest_and_what_the_image_says_whichever_machine_asks(tmp_path, built):
+    with serving(tmp_path) as registry:
+        ports = {"3000/tcp": {}, "53/udp": {}, "80/tcp": {}}
+        known = Seen(
+            registry.push("a/b:1", built, User="1000", ExposedPorts=ports), "1000", (80, 3000), built
+        )
+        names = [f"{registry.address}/a/b:1", f"{registry.address}/a/gone:1"]
+        assert ask(names, {}) == ({names[0]: known}, "")
+        assert ask(["docker.io/a/b:1"], {"docker.io": registry.address}) == ({"docker.io/a/b:1": known}, "")
+        with pytest.raises(RegistryError, match="a/gone:1 is not there"):
+            inspect(names[1], {})
+
+
+@pytest.mark.real
+def test_a_private_registry_is_told_from_one_that_is_down(tmp_path):
+    with serving(tmp_path, private=True) as registry, pytest.raises(RegistryError) as denied:
+        inspect(f"{registry.address}/a/b:1", {})
+    assert denied.value.command == f"skopeo login {registry.address}"
+    with pytest.raises(RegistryError, match=r"connection refused.*a network, or a mirror"):
+        inspect(f"{registry.address}/a/b:1", {})
+
+
+def test_without_skopeo_nothing_is_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", "/nowhere")
+    assert ask(["docker.io/a/b:1"], {}) == ({}, "skopeo is not installed")
+
+
+@pytest.mark.parametrize(
+    ("said", "name"),
+    [
+        ("nginx", "docker.io/library/nginx:latest"),
+        ("a/b:1", "docker.io/a/b:1"),
+        ("ghcr.io/a/b", "ghcr.io/a/b:latest"),
+        ("localhost:5000/a", "localhost:5000/a:latest"),
+        (f"a@sha256:{'0' * 64}", f"docker.io/library/a:latest@sha256:{'0' * 64}"),
+    ],
+)
+def test_a_name_is_written_out(said: str, name: str) -> None:
+    assert whole_name(said) == name

@@ -1,0 +1,27 @@
+"""Which tag is the next one."""
+
+import re
+
+import pytest
+
+from gitmesh.images.tags import major_numbers, newest
+from tests.real import PROJECT
+
+TAGS = (
+    *("16.11", "17", "17.5", "17.6", "17.9", "17.10", "18", "18.1", "19beta1", "19.0-rc1", "latest"),
+    *("17.7-alpine", "18.0-alpine", "18.1-alpine3.22", "20240101", "2021.12", "99ab3f0"),
+    *("v0.9.4", "v0.10.0", "v1.0.0-beta.1", "4.1.0-ls9", "4.1.0-ls31", "4.2.0", "arm64v8-4.2.0-ls32"),
+)
+
+
+def test_the_table_of_the_page_is_true():
+    rows = re.findall(
+        r"^\| `(\S+)` \| `(\S+)` \| `(\S+)` \|$", (PROJECT / "docs/images.md").read_text(), re.M
+    )
+    assert len(rows) == 6
+    assert [(tag, newest(tag, TAGS, major_numbers(tag)), newest(tag, TAGS, 0)) for tag, *_ in rows] == rows
+
+
+@pytest.mark.parametrize("tag", ["18.2", "18beta1", "12ab3f0", "17.6-bookworm"])
+def test_a_tag_without_a_later_one_of_its_kind_stays(tag):
+    assert newest(tag, TAGS, 0) == tag
