@@ -1,0 +1,59 @@
+"""What became of everything in a compose file: nothing of it is lost without a word."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+from gitmesh.composefile.value import Place
+
+
+class NotTaken(Exception):
+    """A value that a module can't say, and why."""
+
+
+class Outcome(StrEnum):
+    """The three lists."""
+
+    TAKEN = "taken over"
+    ASKS = "asks you"
+    LEFT = "left out"
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """One key of the file: where it stands, what it is (`web.ports`), and what became of it. `command` is
+    what a person types for it."""
+
+    outcome: Outcome
+    at: Place
+    about: str
+    said: str
+    command: str | None = None
+
+
+@dataclass(slots=True)
+class Account:
+    """The entries, as they are found, each once."""
+
+    entries: dict[Entry, None] = field(default_factory=dict)
+
+    def take(self, at: Place, about: str, said: str) -> None:
+        """It is in the module, or nothing needs to be said for it."""
+        self._add(Entry(Outcome.TAKEN, at, about, said))
+
+    def ask(self, at: Place, about: str, said: str, command: str | None = None) -> None:
+        """Something that only a person knows."""
+        self._add(Entry(Outcome.ASKS, at, about, said, command))
+
+    def leave(self, at: Place, about: str, said: str) -> None:
+        """It is not in the module, and what runs may differ for it."""
+        self._add(Entry(Outcome.LEFT, at, about, said))
+
+    def _add(self, entry: Entry) -> None:
+        self.entries[entry] = None
+
+    def of(self, outcome: Outcome) -> list[Entry]:
+        """One of the lists, in the order of the files."""
+        found = [each for each in self.entries if each.outcome is outcome]
+        return sorted(found, key=lambda each: (each.at.file, each.at.line))

@@ -1,0 +1,108 @@
+"""A file held against the official schema, so that one bad key costs that key and not the whole file.
+
+`compose-spec.json` is schema/compose-spec.json of compose-spec/compose-spec at 170098b (Apache-2.0).
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from difflib import get_close_matches
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from gitmesh.composefile.value import Problem, Unreadable, Value, at_keys, plain
+
+_TEXTS = frozenset(("environment", "labels", "annotations", "sysctls", "extra_hosts"))
+Keys = tuple[str | int, ...]
+
+
+@cache
+def schema() -> dict[str, Any]:
+    """The official schema of a compose file."""
+    loaded: dict[str, Any] = json.loads((Path(__file__).parent / "compose-spec.json").read_bytes())
+    return loaded
+
+
+@cache
+def part_keys() -> frozenset[str]:
+    """Every key that a service may have."""
+    return frozenset(schema()["definitions"]["service"]["properties"])
+
+
+def checked(document: Value, problems: list[Problem]) -> Value:
+    """The document without what the schema does not allow, which is a problem each. Raises Unreadable where
+    it is no compose file at all."""
+    if not isinstance(document.said, dict):
+        raise Unreadable(document.at, "this is no compose file", "it begins with a map, such as `services:`")
+    if "services" not in document.map and "include" not in document.map and _is_first_version(document):
+        raise Unreadable(
+            document.at, "a file of compose's first version", "put everything in it under `services:`"
+        )
+    for keys, said, answer in _faults(document):
+        at = at_keys(document, keys).at
+        problems.append(Problem(at, f"`{'.'.join(map(str, keys))}`: {said}", answer))
+        document = _without(document, keys)
+    return document
+
+
+def _is_first_version(document: Value) -> bool:
+    return any({"image", "build"} & each.map.keys() for each in document.map.values())
+
+
+@cache
+def _validator() -> Any:
+    from jsonschema_rs import Draft7Validator
+
+    return Draft7Validator(schema())
+
+
+def _faults(document: Value) -> Iterator[tuple[Keys, str, str]]:
+    """What does not fit: its keys, what is wrong with it, and what would be right. The last of a list comes
+    first, so that taking one away leaves the others where they are."""
+    found: dict[Keys, tuple[str, str]] = {}
+    for error in _validator().iter_errors(plain(document)):
+        path = tuple(error.instance_path)
+        if "uniqueItems" in error.schema_path:  # compose takes the later one
+            continue
+        unexpected = getattr(error.kind, "unexpected", None)
+        for key in unexpected or ():
+            near = get_close_matches(key, _known(path), 1, 0.7)
+            found[*path, key] = (
+                "compose knows no such key",
+                f"did you mean `{near[0]}`?" if near else "",
+            )
+        if unexpected is None and path:
+            for keys in _nearer(at_keys(document, path), path):
+                found[keys] = ("not of the form that compose takes here", "")
+    for keys in sorted(
+        found, key=lambda keys: [(isinstance(each, int), each) for each in keys], reverse=True
+    ):
+        yield keys, *found[keys]
+
+
+def _nearer(value: Value, path: Keys) -> list[Keys]:
+    """The entries that a map of texts is wrong for, where it is one; else the whole."""
+    wrong = [key for key, each in value.map.items() if isinstance(each.said, dict | list)]
+    return [(*path, key) for key in wrong] if wrong and path[-1] in _TEXTS else [path]
+
+
+def _known(path: Keys) -> list[str]:
+    return sorted(part_keys()) if len(path) == 2 and path[0] == "services" else list(schema()["properties"])
+
+
+def _without(value: Value, keys: Keys) -> Value:
+    first, *rest = keys
+    if isinstance(first, int):
+        items = list(value.items)
+        if first < len(items):
+            items[first : first + 1] = [_without(items[first], tuple(rest))] if rest else []
+        return value.of(items)
+    entries = dict(value.map)
+    if first in entries:
+        if rest:
+            entries[first] = _without(entries[first], tuple(rest))
+        else:
+            del entries[first]
+    return value.of(entries)

@@ -1,0 +1,124 @@
+"""Files of variables, `.env` and those of `env_file`, as compose reads them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from gitmesh.composefile.interpolate import Malformed, substitute
+from gitmesh.composefile.value import Place, Problem, Unreadable, Value, Variables
+
+_LINE = re.compile(r"[ \t]*(?:export[ \t]+)?([^\s=:#'\"][^\n=:]*?)[ \t]*(?:([=:])[ \t]*|(?=\r?\n|$))")
+_NAME = re.compile(r"[\w.\-\[\]]+")
+_ESCAPE = re.compile(r'\\(?:([abcfnrtv$"\\])|0([0-7]{0,3}))')
+_ESCAPED = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "$": "$$"}
+
+
+def read_variables(
+    text: str, file: str, known: Variables, problems: list[Problem], *, raw: bool = False
+) -> dict[str, Value]:
+    """The variables of a file; those in `known` come before its own where its values name others.
+
+    `raw` takes each value as it stands. A line that can't be read goes to `problems`, unquoted.
+    """
+    text = text.removeprefix("\ufeff")
+    if raw:
+        return _raw(text, file)
+    found: dict[str, Value] = {}
+    bad: list[Problem] = []
+    position, line = 0, 1
+    while position < len(text):
+        start = position
+        end = text.find("\n", position)
+        end = len(text) if end < 0 else end
+        stripped = text[position:end].strip()
+        if not stripped or stripped.startswith("#"):
+            position, line = end + 1, line + 1
+            continue
+        at = Place(file, line)
+        head = _LINE.match(text, position)
+        if head is None or _NAME.fullmatch(head[1]) is None:
+            bad.append(_no_variable(at))
+            position, line = end + 1, line + 1
+            continue
+        if head[2] is None:
+            if head[1] in known:
+                found[head[1]] = Value(known[head[1]], at)
+            position, line = end + 1, line + 1
+            continue
+        value, position = _value(text, head.end(), end)
+        if value is None:
+            bad.append(Problem(at, "a quote that is never closed"))
+        else:
+            try:
+                is_literal = text.startswith("'", head.end())
+                found[head[1]] = Value(value if is_literal else _expanded(value, at, known, found), at)
+            except Unreadable as wrong:
+                bad.append(wrong.problem)
+        line += text.count("\n", start, position)
+    if bad:
+        problems += [*bad, *(_no_variable(found.pop(name).at) for name in _key_ends(found))]
+    return found
+
+
+def _no_variable(at: Place) -> Problem:
+    return Problem(at, "this is no variable", "write `NAME=value`")
+
+
+def _key_ends(found: Mapping[str, Value]) -> list[str]:
+    """The names that may be the last line of a pasted key: the padding of base64 reads as `NAME=`."""
+    return [
+        name
+        for name, each in found.items()
+        if each.text in ("", "=") and name.isalnum() and not name.isupper()
+    ]
+
+
+def _value(text: str, start: int, end: int) -> tuple[str | None, int]:
+    """The value that begins at `start`, None if its quote stays open, and where the next line does."""
+    quote = text[start : start + 1]
+    if quote not in ("'", '"') or start >= end:
+        bare = text[min(start, end) : end].split(" #", 1)[0].rstrip()
+        return bare, end + 1
+    inside, position = [], start + 1
+    while position < len(text) and text[position] != quote:
+        if text[position] == "\\" and text[position + 1 : position + 2] == quote:
+            position += 1
+        elif text[position] == "\\":
+            inside.append("\\")
+            position += 1
+        inside.append(text[position : position + 1])
+        position += 1
+    if position >= len(text):
+        return None, end + 1
+    after = text.find("\n", position)
+    said = "".join(inside)
+    if quote == '"':
+        said = _ESCAPE.sub(_escaped, said)
+    return said, len(text) if after < 0 else after + 1
+
+
+def _escaped(found: re.Match[str]) -> str:
+    if found[1]:
+        return _ESCAPED.get(found[1], found[1])
+    return chr(int(found[2] or "0", 8) & 0xFF)
+
+
+def _expanded(said: str, at: Place, known: Variables, before: Mapping[str, Value]) -> str:
+    if "$" not in said:
+        return said
+    try:
+        return substitute(said, {**{name: each.text for name, each in before.items()}, **known})
+    except Malformed:
+        raise Unreadable(
+            at, "a `${` that compose can't read", "put the value in single quotes to have it as it is"
+        ) from None
+
+
+def _raw(text: str, file: str) -> dict[str, Value]:
+    found = {}
+    for number, line in enumerate(text.splitlines(), 1):
+        name, equals, value = line.partition("=")
+        if equals and not name.lstrip().startswith("#"):
+            found[name.strip()] = Value(value, Place(file, number))
+    return found

@@ -1,0 +1,434 @@
+"""A module drafted of a compose project, with an account of everything in its files."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+
+from gitmesh.composefile.account import Account, NotTaken
+from gitmesh.composefile.health import put_health
+from gitmesh.composefile.keys import DRAFTED, NEEDLESS, REFUSED, TAKES
+from gitmesh.composefile.layout import laid_out
+from gitmesh.composefile.load import Project
+from gitmesh.composefile.mounted import owner_of, put_mounts
+from gitmesh.composefile.ports import put_ports
+from gitmesh.composefile.public import Public, is_web, public_parts, spoken_name
+from gitmesh.composefile.scene import Scene, container_names, host_names, image_of, is_store
+from gitmesh.composefile.sensitive import Secret, gathered
+from gitmesh.composefile.servers import Server, server, unfit
+from gitmesh.composefile.value import Value, unset
+from gitmesh.composefile.variables import (
+    FILED,
+    put_exports,
+    put_image_paths,
+    put_variables,
+    with_secrets_named,
+)
+from gitmesh.composefile.words import LISTS, Kind, is_worker, looks_made, words
+from gitmesh.core.model import Json, Mesh
+from gitmesh.core.release import FIRST, V0_2, reads
+from gitmesh.images.registry import Images
+
+_ORDER = (
+    "image",
+    "user",
+    "reads-as",
+    "hostname",
+    "entrypoint",
+    "command",
+    "env",
+    "env-file",
+    "image-paths",
+    "when",
+    "files",
+    "mounts",
+    "tmpfs",
+    "publish",
+    "health",
+    "limits",
+    "shm",
+    "stop",
+    "network",
+    "pid",
+    "capabilities",
+    "privileged",
+)
+"""How a container's keys are ordered: what runs, what it is told, what it has, who reaches it."""
+_OF_JOBS = (
+    "image",
+    "user",
+    "reads-as",
+    "entrypoint",
+    "command",
+    "env",
+    "env-file",
+    "image-paths",
+    "when",
+    "files",
+    "mounts",
+)
+_SCHEMES = {"postgres-database": "a PostgreSQL database", "mariadb-database": "a MariaDB database"}
+
+
+@dataclass(frozen=True, slots=True)
+class Drafted:
+    """The module's document, the `files` beside it, and what its assignment to a node would say.
+
+    `tells_secret`: the value of one stands in it, so that nothing of it may be written.
+    """
+
+    module: dict[str, Json]
+    files: Mapping[str, bytes]
+    assignment: dict[str, Json]
+    account: Account
+    tells_secret: bool = False
+
+
+def draft(project: Project, name: str, mesh: Mesh, images: Images, unasked: str = "") -> Drafted:
+    """The module `name` for what the project runs, in a mesh that has `mesh`'s contracts. `images` is what
+    registries said, and `unasked` why they weren't asked."""
+    account = Account()
+    project = replace(project, parts={part: with_secrets_named(each) for part, each in project.parts.items()})
+    names = container_names(project.parts)
+    hosts = host_names(project.parts, names)
+    plain = {*hosts, *names.values(), *_plain(project)}
+    secrets = gathered(project.parts, project.variables, plain, in_use=project.runs)
+    scene = Scene(project, images, unasked, account, secrets, names, hosts, domain=mesh.domain)
+    scene.says_owners = not reads(mesh.gitmesh or FIRST, V0_2)
+    for problem in project.problems:
+        account.leave(problem.at, "", f"{problem.said}; {problem.answer}" if problem.answer else problem.said)
+    public = {}
+    # What runs goes on as it is: its database where its data lies, and its ports where people reach them.
+    if not project.runs:
+        _find_servers(scene, mesh)
+        public = _find_public(scene)
+    once = _once(scene)
+    for part, value in project.parts.items():
+        if part not in scene.servers:
+            _put_container(scene, part, value, public.get(part), once=part in once)
+    for part in scene.exported:
+        put_exports(scene, part)
+    for part in once:
+        _make_job(scene, part)
+    _put_order(scene, once)
+    _tell_rest(scene)
+    return _drafted(scene, name, _about(name, runs=project.runs))
+
+
+def _about(name: str, *, runs: bool) -> str:
+    how = "it ran before" if runs else "its compose file ran it"
+    return f"{name.replace('-', ' ').capitalize()}, as {how}."
+
+
+def _plain(project: Project) -> Iterable[str]:
+    """Words that stand where no secret does: what is told to be a user's or a database's name."""
+    for value in project.parts.values():
+        for variable, said in value.under("environment").items():
+            if variable.upper().endswith(("USER", "USERNAME", "DB", "DATABASE", "_NAME", "TYPE", "HOST")):
+                yield from () if looks_made(said.text) else (said.text,)
+
+
+# --- what the mesh provides ------------------------------------------------------------------------------
+
+
+def _find_servers(scene: Scene, mesh: Mesh) -> None:
+    """Make requirements of the servers that the mesh provides and whose users can be told where theirs is."""
+    provided = {each for module in mesh.modules.values() for each in module.provides}
+    for part, value in scene.project.parts.items():
+        facts = scene.facts(value)
+        if facts is None or facts.contract is None or facts.contract not in mesh.contracts:
+            continue
+        if facts.contract not in provided:
+            continue
+        called = {host for host, name in scene.hosts.items() if name == scene.names[part]}
+        found = server(part, value.under("environment"), facts, called, mesh.contracts[facts.contract].fields)
+        why = "there is another one" if scene.servers else unfit(value) or _wire(scene, found)
+        if why:
+            scene.account.take(value.at, part, f"stays a container: {why}")
+            continue
+        scene.servers[part] = found
+        scene.requires["database"] = {"module": facts.contract, **_extensions(scene, found)}
+        scene.account.take(
+            value.at, part, f"`database`: the mesh provides {_SCHEMES.get(facts.contract, facts.contract)}"
+        )
+
+
+def _wire(scene: Scene, found: Server) -> str:
+    """Rewrite the variables of all who use the server; answers why that can't be."""
+    wired = {}
+    for part, value in scene.project.parts.items():
+        if part == found.part:
+            continue
+        texts, why = found.wired(value.under("environment"), scene.facts(value))
+        if why:
+            return f"of `{part}` {why}"
+        if texts:
+            wired[part] = texts
+    if not wired:
+        return "no other service names it"
+    found.users |= set(wired)
+    for part, texts in wired.items():
+        scene.wired.setdefault(part, {}).update(texts)
+    return ""
+
+
+def _extensions(scene: Scene, found: Server) -> dict[str, Json]:
+    known = [scene.facts(scene.project.parts[each]) for each in found.users]
+    wanted = sorted({name for each in known if each is not None for name in each.extensions})
+    return {"extensions": list(wanted)} if wanted else {}
+
+
+# --- who is reached, who runs once -----------------------------------------------------------------------
+
+
+def _find_public(scene: Scene) -> dict[str, Public]:
+    parts = scene.project.parts
+    known = {name: port for name, value in parts.items() if (port := _known_port(scene, value)) is not None}
+    stores = {name for name, value in parts.items() if is_store(value) or name in scene.servers}
+    if stores >= set(parts):
+        stores = set(scene.servers)
+    working = stores | {name for name in parts if is_worker(name)}
+    used = {
+        each for name, value in parts.items() if name not in working for each in _used(scene, name, value)
+    }
+    found = public_parts(parts, stores, used, known, scene.project.name)
+    if found:
+        scene.public_name = next((each.name for each in found if each.name), None) or spoken_name(
+            parts, scene.hosts
+        )
+    return {each.part: each for each in found}
+
+
+def _known_port(scene: Scene, value: Value) -> int | None:
+    """The port that its image is known, or says, to answer at."""
+    facts, seen = scene.facts(value), scene.seen(value)
+    if facts is not None and facts.port is not None:
+        return facts.port
+    ports = [] if seen is None else sorted(seen.ports, key=lambda port: (not is_web(port), port))
+    return ports[0] if ports else None
+
+
+def _used(scene: Scene, part: str, value: Value) -> Iterable[str]:
+    """The services that this one waits for or names."""
+    yield from value.under("depends_on")
+    by_name = {name: other for other, name in scene.names.items()}
+    for said in value.under("environment").values():
+        for host, name in scene.hosts.items():
+            if by_name[name] != part and f"//{host}:" in said.text:
+                yield by_name[name]
+
+
+def _once(scene: Scene) -> list[str]:
+    """The services that run once before others."""
+    waited = {
+        other
+        for value in scene.project.parts.values()
+        for other, how in value.under("depends_on").items()
+        if (said := how.get("condition")) is not None and said.text == "service_completed_successfully"
+    }
+    return [part for part in scene.project.parts if part in waited and part not in scene.servers]
+
+
+# --- containers and jobs ---------------------------------------------------------------------------------
+
+
+def _put_container(scene: Scene, part: str, value: Value, public: Public | None, *, once: bool) -> None:
+    if not image_of(value):
+        why = (
+            "it is built: push the image to a registry, and say `image`"
+            if value.get("build")
+            else "it has no image"
+        )
+        scene.account.leave(value.at, part, why)
+        return
+    restart = value.map["restart"].text if "restart" in value.map else ""
+    may_end = restart == "no" or (restart not in ("always", "unless-stopped") and words(part) & LISTS["once"])
+    if may_end and not once:
+        why = "a node starts it again whenever it ends; if it is to run once, make it one of the `jobs`"
+        scene.account.ask(value.at, part, why)
+    into: dict[str, Json] = {"image": _image(scene, part, value)}
+    for key, said in value.map.items():
+        if key in TAKES and said.said is not None and key not in ("command", "entrypoint"):
+            _take(scene, part, key, said, into)
+    _put_user(scene, value, into)
+    put_variables(scene, part, into)
+    for key in ("entrypoint", "command"):
+        if key in value.map and value.map[key].said is not None:
+            _take(scene, part, key, value.map[key], into)
+    put_mounts(scene, part, value, into, of_image=not (once or scene.project.runs))
+    if not once:
+        put_ports(scene, part, value, into, public)
+        _put_health(scene, part, value, into, public)
+    put_image_paths(into)
+    _put_reader(scene, part, into)
+    scene.containers[scene.names[part]] = {key: into[key] for key in sorted(into, key=_ORDER.index)}
+
+
+def _take(scene: Scene, part: str, key: str, said: Value, into: dict[str, Json]) -> None:
+    try:
+        scene.account.take(said.at, f"{part}.{key}", TAKES[key](scene, part, said, into))
+    except NotTaken as why:
+        scene.account.leave(said.at, f"{part}.{key}", str(why))
+
+
+def _image(scene: Scene, part: str, value: Value) -> str:
+    image, name = value.map["image"], image_of(value)
+    for variable, _ in unset(image):
+        said = f"nothing gives `{variable}` a value, so that this is {name} now"
+        scene.account.ask(image.at, f"{part}.image", said)
+    if "@" in name:
+        scene.account.take(image.at, f"{part}.image", "`image`")
+        return name
+    seen = scene.images.get(name)
+    if seen is not None:
+        scene.account.take(image.at, f"{part}.image", f"{name}, with the digest that it has now")
+        return f"{name}@{seen.digest}"
+    scene.account.ask(
+        image.at,
+        f"{part}.image",
+        f"its digest: {scene.unasked or 'its registry did not answer'}",
+        "gitmesh image pin",
+    )
+    return name
+
+
+def _put_user(scene: Scene, value: Value, into: dict[str, Json]) -> None:
+    facts, seen = scene.facts(value), scene.seen(value)
+    if "user" in into:
+        return
+    if facts is not None and facts.user is not None:
+        into["user"] = facts.user
+    elif seen is not None and seen.user not in ("", "0", "root", "0:0"):
+        into["user"] = seen.user
+
+
+def _put_reader(scene: Scene, part: str, into: dict[str, Json]) -> None:
+    """Let a user who has a name read the files with secrets, which belong to a number."""
+    secret = any(isinstance(each, dict) for each in into.get("env", {}).values())
+    secret = secret or any(isinstance(each, str) for each in into.get("files", {}).values())
+    name = str(into.get("user", "root")).partition(":")[0]
+    if secret and not name.isdecimal() and name != "root" and (owner := owner_of(scene, part)) is not None:
+        into["reads-as"] = owner
+
+
+def _put_health(scene: Scene, part: str, value: Value, into: dict[str, Json], public: Public | None) -> None:
+    said = value.get("healthcheck")
+    if said is not None and said.map:
+        try:
+            scene.account.take(said.at, f"{part}.healthcheck", put_health(scene, part, said, into))
+            return
+        except NotTaken as why:
+            scene.account.leave(said.at, f"{part}.healthcheck", str(why))
+    if public is not None:
+        facts = scene.facts(value)
+        port = into["publish"][0]
+        path = None if facts is None else facts.health
+        into["health"] = {"http": {"port": port, "path": path}} if path else {"tcp": port}
+        into["health"]["within"] = "5m"
+
+
+def _make_job(scene: Scene, part: str) -> None:
+    """Let the container of a service that runs once be a job before the others begin."""
+    value, container = scene.project.parts[part], scene.containers.pop(scene.names[part], None)
+    if container is None:
+        return
+    scene.jobs[scene.names[part]] = {"at": "init"} | {
+        key: container[key] for key in _OF_JOBS if key in container
+    }
+    scene.account.take(value.at, part, "a job that runs before the containers")
+    for key in sorted(container.keys() - _OF_JOBS):
+        scene.account.leave(value.at, f"{part}.{key}", "only a job that is `like` a container has that")
+    for key in sorted(value.map.keys() & {"ports", "healthcheck"}):
+        scene.account.take(value.map[key].at, f"{part}.{key}", "a job ends, and nobody reaches it")
+
+
+def _put_order(scene: Scene, once: list[str]) -> None:
+    """Let containers start after those that they wait for. For a provider a node waits anyway."""
+    for part, value in scene.project.parts.items():
+        into = scene.containers.get(scene.names[part]) or scene.jobs.get(scene.names[part])
+        said = value.get("depends_on")
+        if said is None:
+            continue
+        names = [scene.names[each] for each in said.map if each in scene.names and each not in once]
+        after = [each for each in names if each in scene.containers]
+        if into is not None and after:
+            into["after"] = after
+        if scene.names[part] in scene.jobs and said.map.keys() & once:
+            why = "one job does not wait for another: put both commands into one"
+            scene.account.leave(said.at, f"{part}.depends_on", why)
+        scene.account.take(
+            said.at, f"{part}.depends_on", "`after`" if after else "a node waits for what it requires"
+        )
+
+
+# --- the rest --------------------------------------------------------------------------------------------
+
+
+def _tell_rest(scene: Scene) -> None:
+    """Say of every key that nothing else spoke of what became of it."""
+    for part, value in scene.project.parts.items():
+        if scene.names[part] not in scene.containers and scene.names[part] not in scene.jobs:
+            continue  # it was told as a whole
+        for key, said in value.map.items():
+            if key in NEEDLESS:
+                scene.account.take(said.at, f"{part}.{key}", NEEDLESS[key])
+            elif key in REFUSED:
+                scene.account.leave(said.at, f"{part}.{key}", REFUSED[key])
+            elif key.startswith("x-") and key != FILED:
+                scene.account.take(said.at, f"{part}.{key}", "compose does not read it either")
+            elif key not in TAKES and key not in DRAFTED and key != FILED:
+                scene.account.leave(said.at, f"{part}.{key}", "gitmesh knows no such key")
+    for part, value in scene.project.asleep.items():
+        scene.account.take(value.at, part, "its profile is not on, so that compose does not start it either")
+    for key, said in scene.project.rest.items():
+        scene.account.take(
+            said.at,
+            key,
+            "compose reads it for itself" if not key.startswith("x-") else "compose does not read it either",
+        )
+    for section, entries in scene.project.sections.items():
+        for name, said in entries.items():
+            if section == "volumes" and said.under("driver_opts"):
+                why = "a driver mounts it: let the node do that, and place the directory there"
+                scene.account.leave(said.at, f"{section}.{name}", why)
+            else:
+                scene.account.take(said.at, f"{section}.{name}", "it is where it is used")
+
+
+def _doubt(scene: Scene, secret: Secret) -> str:
+    """When a new value would not do; empty where it surely does."""
+    writes = any(scene.requires[each].get("allow") == "write" for each in scene.place)
+    if secret.takes and (writes or scene.finds_content):
+        return "the data in your folders needs the old one"
+    return "anything outside this project knows the old one" if secret.may_be_shared else ""
+
+
+def _drafted(scene: Scene, name: str, about: str) -> Drafted:
+    for secret in scene.secrets.by_value.values():
+        if secret.name not in scene.secrets.used or secret.name in scene.requires:
+            continue
+        scene.requires[secret.name] = secret.requirement
+        if secret.kind is Kind.HANDED:
+            why = (
+                "nobody gave it a value: use it once there is one"
+                if secret.optional
+                else "others made this one: hand it over"
+            )
+            command = f"--use {secret.name}" if secret.optional else f"gitmesh hand MODULE@NODE.{secret.name}"
+            scene.account.ask(secret.at, secret.variable, why, command)
+        elif doubt := _doubt(scene, secret):
+            why = f"the vault makes a new one; if {doubt}, say `source: operator` for `{secret.name}`"
+            scene.account.ask(secret.at, secret.variable, f"{why} in the module, and hand it over")
+    module: dict[str, Json] = {
+        "module": name,
+        "about": about,
+        "requires": scene.requires,
+        "containers": scene.containers,
+    }
+    if scene.jobs:
+        module["jobs"] = scene.jobs
+    said: dict[str, Json] = {"values": scene.values, "place": scene.place}
+    assignment = {key: value for key, value in said.items() if value}
+    everything = [laid_out(module), *scene.files.values(), repr((assignment, scene.account)).encode()]
+    tells = any(scene.secrets.written_in(each) for each in everything)
+    return Drafted(module, scene.files, assignment, scene.account, tells)

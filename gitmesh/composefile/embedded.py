@@ -1,0 +1,79 @@
+"""Where a secret stands inside a longer text: a connection string, a command, a file of settings. Pure.
+
+Each pattern matches a `head`, which stays, and the `value` behind it.
+"""
+
+from __future__ import annotations
+
+import re
+
+from gitmesh.composefile.words import is_secret
+
+_NAME = r"(?<![\w.-])(?<!\$\{)-{0,2}(?P<name>[A-Za-z_][\w.-]*)"
+_QUOTED = r"""(?P<value>(?:\\.|(?!(?P=quote))[^\\\n])+)(?=(?P=quote))"""
+_QUOTE = r"""(?P<quote>["'])"""
+_BARE = r"""(?P<value>[^\s"'<>=|&;,{\[(\\][^\s"'&;,}\\]*)"""
+_HINT = r"(?=[\w.-]*(?i:pass|pw|secret|token|key|salt|pepper|psk|credential))"
+"""Without it a harmless setting would match, and cover a secret one within its value."""
+_REST = r"""(?P<value>[^\s"']*[^\s"',;])"""
+
+WHOLE = tuple(
+    re.compile(each, re.MULTILINE)
+    for each in (
+        rf"""(?P<head>\b{_HINT}{_NAME}(?! :')["']?\]?[ \t]*(?:=>|[:=])[ \t]*{_QUOTE}){_QUOTED}""",
+        rf"""(?P<head>(?=--){_NAME}[ =]{_QUOTE}){_QUOTED}""",
+        rf"""(?P<head>\bdefine\(\s*["']{_NAME}["']\s*,\s*{_QUOTE}){_QUOTED}""",
+        rf"""(?P<head><(?:\w+ (?:key|name)=["'])?{_NAME}["']?>)(?P<value>[^<\n]+)(?=</)""",
+        rf"""(?P<head>^[ \t-]*{_NAME}: +)(?P<value>[^\s"'#|>!&*{{\[].*?)(?<!,)(?= +#|[ \r]*$)""",
+        rf"""(?P<head>^[ \t]*{_NAME} *= *)(?!.*[;&][\w ]+=)(?P<value>[^\s"'>]\S*)(?<![,;])(?=[ \r]*$)""",
+    )
+)
+"""Settings whose format tells where the value ends: in quotes, in XML, on a line of YAML or INI."""
+WORDS = (
+    re.compile(rf"(?P<head>(?<![\w.-]){_HINT}{_NAME}=){_BARE}"),
+    re.compile(
+        r"(?m)(?P<head>^[ \t]*(?P<name>requirepass|\w*password)[ \t]+\"?)"
+        r"(?P<value>[^\s\"=:{][^\s\"]*)(?=\"?[ \r]*$)"
+    ),
+)
+"""Settings whose value is one word."""
+ISSUED = tuple(
+    (name, re.compile(each))
+    for name, each in (
+        (
+            "password-hash",
+            r"(?P<head>)(?P<value>\$(?:2[abxy]|apr1|argon2\w+|pbkdf2[\w-]*|[156y])\$"
+            r"[\w./+=,-]+\$[\w./+=,$-]{10,}[\w./+=])",
+        ),
+        (
+            "notification",
+            r"(?P<head>\b(?:discord|gotifys?|slack|telegram|tgram|pushover|pover|pushbullet|pbul|teams)://)"
+            + _REST,
+        ),
+        (
+            "webhook",
+            r"(?P<head>/api/webhooks/(?=[0-9])|hooks\.slack\.com/services/|hc-ping\.com/|telegram\.org/bot)"
+            + _REST,
+        ),
+        ("token", r"(?P<head>\bhttps?://)(?P<value>[\w-]{16,})(?=@)"),
+        ("token", r"(?P<head>Authorization[\"':= ]+(?:Bearer|Basic|Token) )(?P<value>[\w.+/=~-]+)"),
+    )
+)
+"""What is secret by its form, with a name for it. No vault can make one."""
+LOGINS = tuple(
+    re.compile(each)
+    for each in (
+        r"(?P<head>(?<![\w.-])[\w.-]+:)(?P<value>[^\s/]\S*)(?=@(?:tcp|unix)\()",
+        r"(?P<head>://[\w.+-]+@[\w.-]+:)(?P<value>[^\s/,]+)(?=@)",
+        r"(?P<head>://[\w.-]*:)(?![0-9]+/)(?P<value>[\w+=]*/[\w+/=]*)(?=@)",
+        r"""(?P<head>\bcurl\b[^|;\n]* (?:-u|--user) ["']?[\w.@-]+:)(?P<value>[^\s"';|]+)""",
+    )
+)
+"""A password behind its user where that is no proper address: Go's DSN, an `@` in the user, a `/` in the
+password, curl's option."""
+
+
+def is_setting_secret(name: str, value: str) -> bool:
+    """Whether a setting has a secret itself, and no variable, placeholder or address in its stead."""
+    is_elsewhere = value.startswith(("$", "<", "{", "%", "`")) or "://" in value
+    return name.lower() not in ("key", "keys") and not is_elsewhere and is_secret(name, value)

@@ -1,0 +1,241 @@
+"""The short forms of a service's keys made long, and its lists made maps by what must be unique in them.
+
+After that two files, or a service and the one that it extends, are laid over each other by keys alone.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+import shlex
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from gitmesh.composefile.value import UNSET, Problem, Value, blank, written
+
+Problems = list[Problem]
+_PORT = re.compile(
+    r"(?:(?:(?P<ip>\[[0-9a-fA-F:.]+\]|[0-9.]+|[^:\[\]]*):)?(?P<published>[^:]*):)?(?P<target>[^:/]+)(?:/(?P<protocol>\w+))?"
+)
+_RANGE = re.compile(r"([0-9]+)-([0-9]+)")
+_MODE = re.compile(r"(?:ro|rw|nocopy|z|Z|r?private|r?shared|r?slave|cached|delegated|consistent)")
+_MOST_PORTS = 1000
+NEAR = "x-near"
+"""Of a mounted folder: whether its path was relative to the files."""
+
+
+def long_form(part: Value, base: Path, problems: Problems) -> Value:
+    """A service with every key in its long form; `base` is the folder that its relative paths are below."""
+    entries = {}
+    for key, value in part.map.items():
+        form = _FORMS.get(key)
+        if value.tag == "reset" or form is None:
+            entries[key] = value
+        elif value.said is not None:
+            entries[key] = form(value, base, problems)
+    return part.of(entries)
+
+
+# --- lists and maps --------------------------------------------------------------------------------------
+
+
+def pairs(value: Value, _base: Path, _problems: Problems) -> Value:
+    """`NAME=value` items as a map; a name alone has no value."""
+    if isinstance(value.said, dict):
+        return value
+    found: dict[str, Value] = {}
+    for each in value.items or ([value] if value.text else []):
+        name, equals, rest = each.text.partition("=")
+        found[name] = each.of(rest if equals else None)
+    return value.of(found)
+
+
+def _hosts(value: Value, base: Path, problems: Problems) -> Value:
+    """`NAME=address` or `NAME:address`."""
+    if isinstance(value.said, dict):
+        return value
+    items = [each.of(re.sub(r"^([^=:]+):", r"\1=", each.text)) for each in value.items]
+    return pairs(value.of(items), base, problems)
+
+
+def _names(value: Value, _base: Path, _problems: Problems) -> Value:
+    """A list, or one text, as a map without values."""
+    if isinstance(value.said, dict):
+        return value
+    return value.of({each.text: each.of(None) for each in value.items or [value]})
+
+
+def _words(value: Value, _base: Path, problems: Problems) -> Value:
+    """A command in one text as its words, in the way of a shell."""
+    if not isinstance(value.said, str):
+        return value
+    try:
+        return value.of([value.of(each) for each in shlex.split(value.said)])
+    except ValueError:
+        problems.append(Problem(value.at, "a quote in this command that is never closed"))
+        return value.of(None)
+
+
+def _test(value: Value, _base: Path, _problems: Problems) -> Value:
+    test = value.get("test")
+    if test is None or not isinstance(test.said, str):
+        return value
+    return value.of({**value.map, "test": test.of([test.of("CMD-SHELL"), test])})
+
+
+def _extends(value: Value, _base: Path, _problems: Problems) -> Value:
+    return value if value.map else value.of({"service": value})
+
+
+# --- ports -----------------------------------------------------------------------------------------------
+
+
+def _ports(value: Value, _base: Path, problems: Problems) -> Value:
+    found: dict[str, Value] = {}
+    for each in value.items:
+        ports = [each] if each.map else list(_port(each, problems))
+        for port in ports:
+            said = {key: port.map[key].text for key in port.map}
+            outside = f"{said.get('host_ip', '')}:{said.get('published', '')}"
+            found[f"{outside}:{said.get('target')}/{said.get('protocol', 'tcp')}"] = port
+    return value.of(found)
+
+
+def _port(value: Value, problems: Problems) -> Iterator[Value]:
+    """`[[IP:]PUBLISHED:]TARGET[/PROTOCOL]`; a range is a port each."""
+    text = value.text
+    found = _PORT.fullmatch(text)
+    if found is None:
+        problems.append(Problem(value.at, "no port", "write `8080:80`"))
+        return
+    targets, published = _numbers(found["target"]), _numbers(found["published"] or "")
+    if len(published) > 1 and len(targets) == 1:
+        published = [found["published"]]
+    if len(published) > 1 and len(published) != len(targets):
+        problems.append(Problem(value.at, "two ranges of ports that are not equally long"))
+        return
+    for index, target in enumerate(targets):
+        entry = {"target": value.of(int(target) if target.isdecimal() else target)}
+        if published:
+            entry["published"] = value.of(published[min(index, len(published) - 1)])
+        if found["ip"]:
+            entry["host_ip"] = value.of(found["ip"].strip("[]"))
+        if found["protocol"]:
+            entry["protocol"] = value.of(found["protocol"].lower())
+        yield value.of(entry)
+
+
+def _numbers(text: str) -> list[str]:
+    found = _RANGE.fullmatch(text)
+    if found is None or not 0 <= int(found[2]) - int(found[1]) < _MOST_PORTS:
+        return [text] if text else []
+    return [str(each) for each in range(int(found[1]), int(found[2]) + 1)]
+
+
+# --- mounts ----------------------------------------------------------------------------------------------
+
+
+def _volumes(value: Value, base: Path, problems: Problems) -> Value:
+    found: dict[str, Value] = {}
+    for each in value.items:
+        volume = each if each.map else _volume(each, problems)
+        target = None if volume is None else volume.get("target")
+        if volume is None or target is None:
+            continue
+        source = volume.get("source")
+        if source is not None and volume.map["type"].text == "bind":
+            near = source.of(not blank(source.text).startswith(("/", "~")))
+            volume = volume.of({**volume.map, "source": source.of(_below(base, source.text)), NEAR: near})
+        found[target.text] = volume
+    return value.of(found)
+
+
+def _volume(value: Value, problems: Problems) -> Value | None:
+    """`[SOURCE:]TARGET[:MODE]`."""
+    parts = value.text.split(":")
+    source, target, *mode = parts if len(parts) > 1 else ("", parts[0])
+    if source and _MODE.fullmatch(target.split(",")[0]) and source.startswith("/"):
+        source, target, mode = "", source, [target]
+    if len(mode) > 1 or not target:
+        problems.append(Problem(value.at, "no volume", "write `name:/path` or `./folder:/path`"))
+        return None
+    is_path = source.startswith(UNSET) or blank(source).startswith((".", "/", "~"))
+    entry = {
+        "type": value.of("bind" if is_path else "volume"),
+        "target": value.of(posixpath.normpath(target)),
+    }
+    if source:
+        entry["source"] = value.of(source)
+    if mode and "ro" in mode[0].split(","):
+        entry["read_only"] = value.of(True)
+    return value.of(entry)
+
+
+def _below(base: Path, path: str) -> str:
+    """An absolute path. One of a home, or with a variable that nobody set, stays as it is."""
+    if path.startswith(("/", "~", UNSET)):
+        return path
+    return str(base / path)
+
+
+def _granted(value: Value, _base: Path, _problems: Problems) -> Value:
+    """The configs or secrets that a service has, by where they are in it."""
+    found = {}
+    for each in value.items:
+        grant = each if each.map else each.of({"source": each})
+        target = grant.get("target") or grant.get("source")
+        found[written(None if target is None else target.said)] = grant
+    return value.of(found)
+
+
+def _env_files(value: Value, base: Path, _problems: Problems) -> Value:
+    found = {}
+    for each in value.items or [value]:
+        entry = each if each.map else each.of({"path": each})
+        path = entry.get("path")
+        if path is not None and path.text:
+            absolute = _below(base, path.text)
+            found[absolute] = entry.of({**entry.map, "path": path.of(absolute)})
+    return value.of(found)
+
+
+def _devices(value: Value, _base: Path, _problems: Problems) -> Value:
+    found = {}
+    for each in value.items:
+        source, _, rest = each.text.partition(":")
+        entry = each if each.map else each.of({"source": each.of(source), "target": each.of(rest or source)})
+        found[entry.map["target"].text if "target" in entry.map else source] = entry
+    return value.of(found)
+
+
+_FORMS: dict[str, Callable[[Value, Path, Problems], Value]] = {
+    **dict.fromkeys(("environment", "labels", "annotations", "sysctls"), pairs),
+    **dict.fromkeys(
+        (
+            "depends_on",
+            "networks",
+            "dns",
+            "dns_opt",
+            "dns_search",
+            "tmpfs",
+            "cap_add",
+            "cap_drop",
+            "expose",
+            "profiles",
+            "links",
+            "external_links",
+            "group_add",
+            "security_opt",
+        ),
+        _names,
+    ),
+    **dict.fromkeys(("command", "entrypoint"), _words),
+    **dict.fromkeys(("configs", "secrets"), _granted),
+    "extra_hosts": _hosts,
+    "healthcheck": _test,
+    "extends": _extends,
+    "ports": _ports,
+    "volumes": _volumes,
+    "env_file": _env_files,
+    "devices": _devices,
+}

@@ -1,0 +1,71 @@
+"""How a compose file knows that a service works, as a module says it."""
+
+from __future__ import annotations
+
+import re
+
+from gitmesh.composefile.account import NotTaken
+from gitmesh.composefile.keys import seconds
+from gitmesh.composefile.scene import Scene
+from gitmesh.composefile.texts import spelt
+from gitmesh.composefile.value import Value
+from gitmesh.composefile.variables import sheltered
+from gitmesh.core.model import Json
+
+_URL = re.compile(
+    r"(?P<scheme>https?)://(?:localhost|127\.0\.0\.1|0\.0\.0\.0|\[::1\])(?::(?P<port>[0-9]+))?(?P<path>/[^\s\"'|;&)?]*)?(?=$|[\s\"'|;&)])"
+)
+_PLAIN = re.compile(
+    r"(?i)(?:.*/)?(?:curl|wget)\b(?!.*(?:-H |--header|-d |--data|--post|-X |grep|jq|-u |--user))"
+)
+
+
+def put_health(scene: Scene, part: str, value: Value, into: dict[str, Json]) -> str:
+    """The check of a service; one that asks for a page over HTTP is asked by the node. Raises NotTaken."""
+    test = value.get("test")
+    off = value.get("disable")
+    if (off is not None and off.text == "true") or (
+        test is not None and [each.text for each in test.items] == ["NONE"]
+    ):
+        return "it has none"
+    times = {
+        key: seconds(value.map[key].text)
+        for key in ("interval", "timeout", "start_period")
+        if key in value.map and value.map[key].text
+    }
+    retries = value.get("retries")
+    tries = int(retries.text) if retries is not None and retries.text.isdecimal() else 3
+    within = max(
+        60, times.get("start_period", 0) + tries * (times.get("interval", 30) + times.get("timeout", 0))
+    )
+    if test is None or not test.items:
+        into["health"] = "image"
+        return "`health`, the image's own"
+    health = _asked(scene, into, test) or _run(scene, part, test, into)
+    into["health"] = {**health, "within": f"{min(within, 3600)}s"}
+    return "`health`"
+
+
+def _asked(scene: Scene, into: dict[str, Json], test: Value) -> dict[str, Json] | None:
+    said = " ".join(each.text for each in test.items[1:])
+    found = _URL.search(said)
+    if found is None or not _PLAIN.match(said):
+        return None
+    number = int(found["port"] or (443 if found["scheme"] == "https" else 80))
+    listens = {scene.requires[name].get("listens"): name for name in into.get("publish", ())}
+    if number not in listens:  # the node asks from outside
+        return None
+    asked: dict[str, Json] = {"port": listens[number], "path": found["path"] or "/"}
+    if found["scheme"] == "https":
+        asked["https"] = True
+    return {"http": asked}
+
+
+def _run(scene: Scene, part: str, test: Value, into: dict[str, Json]) -> dict[str, Json]:
+    how, *words = test.items
+    if how.text == "CMD-SHELL":
+        script = test.of([how.of("sh"), how.of("-c"), *words])
+        return {"command": [spelt(each) for each in sheltered(scene, part, script, into, literal=True)]}
+    if how.text != "CMD" or not words:
+        raise NotTaken("it begins with `CMD` or `CMD-SHELL`")
+    return {"command": [spelt(each) for each in sheltered(scene, part, test.of(words), into, literal=True)]}

@@ -1,0 +1,101 @@
+"""Variables in a compose file, in the forms that compose knows: `$X`, `${X}`, `${X:-y}`, `${X-y}`, `${X:?y}`,
+`${X?y}`, `${X:+y}`, `${X+y}`, and `$$` for a dollar."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+
+from gitmesh.composefile.value import END, UNSET, Problem, Value, Variables, blank
+
+_START = re.compile(r"\$(?:(\$)|([A-Za-z_][A-Za-z0-9_]*)|(\{))")
+_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_OPERATOR = re.compile(r":?[-?+]")
+
+
+class Malformed(Exception):
+    """A `${` that is none of the forms."""
+
+
+def interpolate(value: Value, variables: Variables, problems: list[Problem]) -> Value:
+    """The value with its variables' values; a text that can't be read so is a problem, and left away."""
+    match value.said:
+        case dict():
+            made = {key: _read(each, variables, problems) for key, each in value.map.items()}
+            return value.of({key: each for key, each in made.items() if each is not None})
+        case list():
+            items = [_read(each, variables, problems) for each in value.items]
+            return value.of([each for each in items if each is not None])
+        case _:
+            return value
+
+
+def _read(value: Value, variables: Variables, problems: list[Problem]) -> Value | None:
+    if not isinstance(value.said, str) or "$" not in value.said:
+        return interpolate(value, variables, problems)
+    used: list[str] = []
+    try:
+        text = substitute(value.said, variables, used)
+    except Malformed:
+        answer = "write `${NAME}`, or `$$` where a dollar is meant"
+        problems.append(Problem(value.at, "a `${` that compose can't read", answer))
+        return None
+    return replace(value, said=text, variables=tuple(used))
+
+
+def substitute(text: str, variables: Variables, used: list[str] | None = None) -> str:
+    """The text with the variables' values; one without stays marked (`value.UNSET`). Raises Malformed."""
+    out, position = [], 0
+    while found := _START.search(text, position):
+        out.append(text[position : found.start()])
+        position = found.end()
+        if found[1]:
+            out.append("$")
+        elif found[2]:
+            out.append(_value(found[2], variables, used))
+        else:
+            end = _end(text, position)
+            out.append(_braced(text[position:end], variables, used))
+            position = end + 1
+    return "".join((*out, text[position:]))
+
+
+def _value(name: str, variables: Variables, used: list[str] | None) -> str:
+    if used is not None:
+        used.append(name)
+    return variables.get(name, f"{UNSET}{name}{END}")
+
+
+def _end(text: str, position: int) -> int:
+    """Where the brace that was opened before `position` is closed."""
+    depth = 1
+    for index in range(position, len(text)):
+        if text[index] == "{":
+            depth += 1
+        elif text[index] == "}":
+            depth -= 1
+            if depth == 0:
+                return index
+    raise Malformed
+
+
+def _braced(inside: str, variables: Variables, used: list[str] | None) -> str:
+    name = _NAME.match(inside)
+    if name is None:
+        raise Malformed
+    rest = inside[name.end() :]
+    if not rest:
+        return _value(name[0], variables, used)
+    operator = _OPERATOR.match(rest)
+    if operator is None:
+        raise Malformed
+    other = rest[operator.end() :]
+    value = variables.get(name[0])
+    there = value is not None and (":" not in operator[0] or blank(value) != "")
+    if operator[0].endswith("+"):
+        return substitute(other, variables, used) if there else value or ""
+    if there or operator[0].endswith("?"):
+        return _value(name[0], variables if there else {}, used)
+    if used is not None:
+        used.append(name[0])
+    return substitute(other, variables, used)

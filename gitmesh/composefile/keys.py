@@ -1,0 +1,318 @@
+"""Every key of a service, and what becomes of it. A test holds this against the official schema."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+
+from gitmesh.composefile.account import NotTaken
+from gitmesh.composefile.scene import Scene
+from gitmesh.composefile.texts import spelt
+from gitmesh.composefile.value import UNSET, Value, written
+from gitmesh.composefile.variables import needs_shell, sheltered
+from gitmesh.core.model import Json
+
+Container = dict[str, Json]
+Take = Callable[[Scene, str, Value, Container], str]
+"""Puts a value into the container, and says what became of it. Raises NotTaken."""
+
+
+_DURATION = re.compile(r"(?:([0-9.]+)h)?(?:([0-9.]+)m(?!s))?(?:([0-9.]+)s)?(?:([0-9.]+)ms)?(?:[0-9.]+[un]s)?")
+_SIZE = re.compile(r"([0-9]+)(?:\.[0-9]+)?\s*([bkmgtBKMGT]?)[iI]?[bB]?")
+
+
+def seconds(text: str) -> int:
+    """A length of time as compose writes it, `1m30s`, in whole seconds from 1 on. Raises NotTaken."""
+    found = _DURATION.fullmatch(text)
+    if found is None or not text:
+        raise NotTaken("no length of time")
+    hours, minutes, rest, small = (float(each or 0) for each in found.groups())
+    return max(1, round(hours * 3600 + minutes * 60 + rest + small / 1000))
+
+
+def size(text: str) -> Json:
+    """Bytes as a module says them. Raises NotTaken."""
+    found = _SIZE.fullmatch(text)
+    if found is None or int(found[1]) == 0:
+        raise NotTaken("no size")
+    return f"{found[1]}{found[2].lower()}" if found[2] else int(found[1])
+
+
+def _words(scene: Scene, part: str, value: Value, key: str, into: Container) -> None:
+    """A command's words; a secret may stand in none, since whoever looks at the container sees them."""
+    into[key] = [spelt(each) for each in sheltered(scene, part, value, into)]
+
+
+def _command(scene: Scene, part: str, value: Value, into: Container) -> str:
+    if not value.items:
+        return "`command`"
+    entrypoint = _entrypoint_of(scene, part)
+    if not needs_shell(scene, part, value) or "-c" in entrypoint:
+        _words(scene, part, value, "command", into)
+        return "`command`"
+    # The shell has to come first: an entrypoint would take `sh -c …` for its own arguments.
+    whole = value.of([*map(value.of, entrypoint), *value.items])
+    _words(scene, part, whole, "command", into)
+    if entrypoint:
+        into["entrypoint"] = [into["command"].pop(0)]
+    if not (entrypoint and entrypoint[0].endswith("sh")):
+        said = "`sh` puts its secret in; if the image has no shell, give the secret as a variable or a file"
+        scene.account.ask(value.at, f"{part}.command", said)
+    return "`command`"
+
+
+def _entrypoint_of(scene: Scene, part: str) -> list[str]:
+    value = scene.project.parts[part]
+    if "entrypoint" in value.map:
+        return [each.text for each in value.map["entrypoint"].items]
+    seen = scene.seen(value)
+    return [] if seen is None else seen.config.get("Entrypoint") or []
+
+
+def _entrypoint(scene: Scene, part: str, value: Value, into: Container) -> str:
+    _words(scene, part, value, "entrypoint", into)
+    return "`entrypoint`"
+
+
+def _user(scene: Scene, _part: str, value: Value, into: Container) -> str:
+    if UNSET in value.text:
+        into["user"] = "1000:1000"
+        scene.account.ask(value.at, "user", "no file says who this is; it is 1000:1000 now")
+        return "`user`"
+    if not re.fullmatch(r"[A-Za-z0-9_][\w.-]*(:[A-Za-z0-9_][\w.-]*)?", value.text):
+        raise NotTaken("no user and group")
+    into["user"] = value.text
+    return "`user`"
+
+
+def _hostname(_scene: Scene, _part: str, value: Value, into: Container) -> str:
+    if re.fullmatch(r"[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?", value.text):
+        into["hostname"] = value.text
+        return "`hostname`"
+    return "the container is called by its own name"
+
+
+def _limit(key: str) -> Take:
+    def take(_scene: Scene, _part: str, value: Value, into: Container) -> str:
+        limits = into.setdefault("limits", {})
+        limits[key] = size(value.text) if key == "memory" else _number(value)
+        return f"`limits: {{{key}}}`"
+
+    return take
+
+
+def _number(value: Value) -> Json:
+    text = re.sub(r"\.0*$", "", written(value.said))
+    if not re.fullmatch(r"[0-9]{1,4}(\.[0-9]{1,3})?", text) or float(text) == 0:
+        raise NotTaken("no number")
+    return int(text) if text.isdecimal() else text
+
+
+def _shm(_scene: Scene, _part: str, value: Value, into: Container) -> str:
+    into["shm"] = size(value.text)
+    return "`shm`"
+
+
+def _stop_within(_scene: Scene, _part: str, value: Value, into: Container) -> str:
+    into.setdefault("stop", {})["within"] = f"{seconds(value.text)}s"
+    return "`stop: {within}`"
+
+
+def _stop_signal(_scene: Scene, _part: str, value: Value, into: Container) -> str:
+    into.setdefault("stop", {})["signal"] = value.text.upper()
+    return "`stop: {signal}`"
+
+
+def _deploy(scene: Scene, part: str, value: Value, into: Container) -> str:
+    """Of what is for a swarm the limits count on one machine too."""
+    replicas = value.get("replicas")
+    if replicas is not None and replicas.text not in ("", "1"):
+        raise NotTaken("several of one container: assign the module to several nodes")
+    if value.get("mode") is not None and value.map["mode"].text == "global":
+        raise NotTaken("one on each machine: a file in `spreads/` does that")
+    if value.get("resources", "reservations", "devices") is not None:
+        raise NotTaken("a device that a driver brings; require `{host: device}` and mount it")
+    for key, ours in (("memory", "memory"), ("cpus", "cpus")):
+        limit = value.get("resources", "limits", key)
+        if limit is not None and UNSET not in limit.text:
+            _limit(ours)(scene, part, limit, into)
+    return "its limits; the rest is a swarm's"
+
+
+def _ulimits(_scene: Scene, _part: str, value: Value, into: Container) -> str:
+    said = value.get("nofile")
+    rest = sorted(set(value.map) - {"nofile", "memlock", "core"})
+    if said is not None:
+        hard = said.get("hard") or said
+        into.setdefault("limits", {})["nofile"] = int(hard.text)
+    if rest:
+        raise NotTaken(f"a module has no limit of {', '.join(rest)}")
+    return "`limits: {nofile}`"
+
+
+def _grant(scene: Scene, part: str, value: Value, grant: str, what: str) -> str:
+    scene.account.ask(
+        value.at,
+        f"{part}.{what}",
+        "reaches beyond the container: only a person grants that",
+        f"--grant {grant}",
+    )
+    return f"needs the grant `{grant}`"
+
+
+def _privileged(scene: Scene, part: str, value: Value, into: Container) -> str:
+    if value.text != "true":
+        return "it is not"
+    into["privileged"] = True
+    return _grant(scene, part, value, "privileged", "privileged")
+
+
+def _capabilities(scene: Scene, part: str, value: Value, into: Container) -> str:
+    names = [each.upper().removeprefix("CAP_") for each in value.map]
+    into["capabilities"] = names
+    return (
+        "; ".join(_grant(scene, part, value, f"cap:{each}", "cap_add") for each in names) or "there are none"
+    )
+
+
+def _network_mode(scene: Scene, part: str, value: Value, into: Container) -> str:
+    if value.text == "host":
+        into["network"] = "host"
+        return _grant(scene, part, value, "host-network", "network_mode")
+    if value.text in ("bridge", "default", ""):
+        return "the containers of a module share a network"
+    raise NotTaken("a module's containers share a network, and none is another's or without one")
+
+
+def _pid(scene: Scene, part: str, value: Value, into: Container) -> str:
+    if value.text != "host":
+        raise NotTaken("a container sees its own processes or the machine's")
+    into["pid"] = "host"
+    return _grant(scene, part, value, "host-pid", "pid")
+
+
+def _tmpfs(_scene: Scene, _part: str, value: Value, into: Container) -> str:
+    for each in value.map:
+        path, _, options = each.partition(":")
+        found = re.search(r"size=([0-9]+[kmgKMG]?)", options)
+        into.setdefault("tmpfs", {})[path] = size(found[1]) if found else "256m"
+    return "`tmpfs`"
+
+
+def _replicas(_scene: Scene, _part: str, value: Value, _into: Container) -> str:
+    if value.text not in ("", "1"):
+        raise NotTaken("several of one container: assign the module to several nodes")
+    return "one"
+
+
+def _is_off(what: str) -> Take:
+    def take(_scene: Scene, _part: str, value: Value, _into: Container) -> str:
+        if value.text in ("", "false"):
+            return "it is not"
+        raise NotTaken(what)
+
+    return take
+
+
+def _security(_scene: Scene, _part: str, value: Value, _into: Container) -> str:
+    rest = [
+        each
+        for each in value.map
+        if not each.startswith(("no-new-privileges", "label", "apparmor", "seccomp"))
+    ]
+    if rest:
+        raise NotTaken("a module says no such option")
+    if any(each.startswith(("seccomp", "apparmor", "label")) and "unconfined" in each for each in value.map):
+        raise NotTaken("a container keeps the engine's own confinement")
+    return "containers get no new privileges that they weren't granted"
+
+
+TAKES: Mapping[str, Take] = {
+    "command": _command,
+    "entrypoint": _entrypoint,
+    "user": _user,
+    "hostname": _hostname,
+    "mem_limit": _limit("memory"),
+    "cpus": _limit("cpus"),
+    "shm_size": _shm,
+    "stop_grace_period": _stop_within,
+    "stop_signal": _stop_signal,
+    "deploy": _deploy,
+    "ulimits": _ulimits,
+    "privileged": _privileged,
+    "cap_add": _capabilities,
+    "network_mode": _network_mode,
+    "pid": _pid,
+    "tmpfs": _tmpfs,
+    "scale": _replicas,
+    "read_only": _is_off("a module's container may write to its own layer"),
+    "security_opt": _security,
+}
+"""What a container says in its own words."""
+
+DRAFTED = frozenset(
+    ("image", "environment", "volumes", "ports", "configs", "secrets", "healthcheck", "depends_on", "devices")
+)
+"""What `draft` makes more of than a key."""
+
+NEEDLESS: Mapping[str, str] = {
+    "expose": "the containers of a module reach each other",
+    "env_file": "its variables are among the others",
+    "restart": "a node keeps its containers running",
+    "networks": "the containers of a module share a network",
+    "container_name": "a container is called by its name in the module",
+    "extends": "what it extends is in it",
+    "profiles": "it is taken as it is on",
+    "links": "the containers of a module reach each other",
+    "labels": "other programs read them",
+    "label_file": "other programs read them",
+    "annotations": "other programs read them",
+    "logging": "the node's journal has what it says",
+    "pull_policy": "a digest never changes",
+    "pull_refresh_after": "a digest never changes",
+    "platform": "the digest has the machine's own",
+    "build": "the image is taken as it is",
+    "develop": "it is for who writes the software",
+    "attach": "it is for who watches it in a terminal",
+    "stdin_open": "nobody types into it",
+    "tty": "nobody types into it",
+    "init": "the engine reaps what it leaves behind",
+    "mem_reservation": "it is a wish, and no limit",
+    "memswap_limit": "the limit of memory holds",
+    "mem_swappiness": "it is the machine's to say",
+    "cpu_shares": "it is a wish, and no limit",
+    "oom_score_adj": "it is the machine's to say",
+    "cap_drop": "a container has the engine's few capabilities, and those that are granted",
+}
+"""What makes no difference to what runs."""
+
+REFUSED: Mapping[str, str] = {
+    **dict.fromkeys(("dns", "dns_opt", "dns_search"), "a container asks the node's DNS"),
+    **dict.fromkeys(
+        ("ipc", "uts", "userns_mode", "cgroup", "cgroup_parent", "isolation", "runtime"),
+        "a module says nothing of it",
+    ),
+    **dict.fromkeys(
+        ("cpu_count", "cpu_percent", "cpu_period", "cpu_quota", "cpu_rt_period", "cpu_rt_runtime", "cpuset"),
+        "write `limits: {cpus: …}`",
+    ),
+    **dict.fromkeys(
+        ("blkio_config", "pids_limit", "oom_kill_disable", "storage_opt"), "a module has no such limit"
+    ),
+    **dict.fromkeys(("post_start", "pre_stop"), "write a job `in` the container"),
+    "extra_hosts": "a module names no machine; require what is there",
+    "external_links": "a module reaches others by what it requires of them",
+    "working_dir": "begin its command with `cd`",
+    "domainname": "a container has one name",
+    "mac_address": "a container's network is the node's business",
+    "group_add": "a container has its user's group alone",
+    "volumes_from": "mount the same requirement in both",
+    "sysctls": "the machine's settings are its own",
+    "gpus": "require `{host: device}`, and mount it",
+    "device_cgroup_rules": "require `{host: device}`, and mount it",
+    "credential_spec": "it is for Windows",
+    "provider": "another program would make it",
+    "models": "another program would run them",
+    "use_api_socket": "require `{host: access}` to the socket, and grant it",
+}
+"""What would be another thing without it, and what does the same in a mesh."""

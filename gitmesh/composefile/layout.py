@@ -1,0 +1,75 @@
+"""A module's document as people write one: what is required on a line each, containers over several."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gitmesh.core.model import Json
+from gitmesh.repo.document import read
+from gitmesh.repo.edit import render
+
+_WIDTH = 100
+_BLOCKS = frozenset(("requires", "containers", "jobs", "env", "files", "mounts", "when"))
+"""Maps that stand on lines of their own even where one line would hold them."""
+
+
+def laid_out(document: dict[str, Json]) -> bytes:
+    """The document as a file. Raises ValueError where it would not be read as it is."""
+    blob = ("\n".join(_map(document, 0)) + "\n").encode()
+    said, refusals = read("module.yaml", blob)
+    if refusals or said != document:
+        raise ValueError(
+            f"this can't be written: {refusals[0].message if refusals else 'it reads as another'}"
+        )
+    return blob
+
+
+def _map(value: dict[str, Json], depth: int) -> Iterator[str]:
+    space = "  " * depth
+    width = max((len(render(key)) for key in value), default=0) if depth == 1 else 0
+    for key, each in value.items():
+        head = f"{space}{render(key)}:"
+        flow = render(each)
+        if isinstance(each, str) and (block := _text(each, depth + 1)):
+            yield f"{head} {block[0]}"
+            yield from block[1:]
+        elif (
+            isinstance(each, dict)
+            and each
+            and (key in _BLOCKS or (depth == 1 and _is_deep(each)) or len(head) + len(flow) > _WIDTH)
+        ):
+            yield head
+            yield from _map(each, depth + 1)
+        elif isinstance(each, list) and (
+            len(head) + len(flow) > _WIDTH or any("\n" in str(one) for one in each)
+        ):
+            yield head
+            yield from _list(each, depth + 1)
+        else:
+            yield f"{head:<{len(space) + width + 1}} {flow}"
+
+
+def _is_deep(value: dict[str, Json]) -> bool:
+    """Whether it is a container or a job."""
+    return "image" in value or "like" in value
+
+
+def _list(value: list[Json], depth: int) -> Iterator[str]:
+    space = "  " * depth
+    for each in value:
+        block = _text(each, depth + 1) if isinstance(each, str) else []
+        yield f"{space}- {block[0] if block else render(each)}"
+        yield from block[1:]
+
+
+def _text(text: str, depth: int) -> list[str]:
+    """A text of several lines as a block, its head first; none where only quotes can say it."""
+    lines = text.split("\n")
+    if len(lines) < 2 or text[:1].isspace() or any(each != each.rstrip() or "\t" in each for each in lines):
+        return []
+    if not text.isprintable() and not text.replace("\n", "").isprintable():
+        return []
+    keep = "-" if lines[-1] else "" if (len(lines) > 2 and lines[-2]) or len(lines) == 2 else "+"
+    space = "  " * depth
+    body = lines if lines[-1] else lines[:-1]
+    return [f"|{keep}", *(f"{space}{each}" if each else "" for each in body)]

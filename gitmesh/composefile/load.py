@@ -1,0 +1,260 @@
+"""Compose files as docker compose reads them: variables, includes, what a service extends, several over each
+other. Only files are read: neither the shell's variables nor anything from a network."""
+
+from __future__ import annotations
+
+import re
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from gitmesh.composefile.check import checked
+from gitmesh.composefile.dotenv import read_variables
+from gitmesh.composefile.forms import long_form, pairs
+from gitmesh.composefile.interpolate import interpolate
+from gitmesh.composefile.merge import over, settled
+from gitmesh.composefile.value import END, UNSET, Place, Problem, Unreadable, Value, Variables
+from gitmesh.composefile.yaml import documents
+
+USUAL = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+"""What compose looks for in a folder, in this order."""
+_OVER = tuple(f"{name}.override.{ending}" for name, _, ending in (each.partition(".") for each in USUAL))
+_LARGEST = 4 << 20
+_SECTIONS = ("services", "volumes", "networks", "configs", "secrets")
+_REMOTE = re.compile(r"(?:[a-z][a-z0-9+.-]*://|git@|oci:)")
+
+
+@dataclass(slots=True)
+class Project:
+    """What the files say together, each service in its long form.
+
+    `asleep` are the services that wait for a profile which is not on, `variables` what `.env` says, and
+    `problems` what compose would not take either. `runs`: it was read off containers, which have data.
+    """
+
+    name: str
+    folder: Path
+    parts: dict[str, Value] = field(default_factory=dict)
+    asleep: dict[str, Value] = field(default_factory=dict)
+    sections: dict[str, dict[str, Value]] = field(default_factory=dict)
+    rest: dict[str, Value] = field(default_factory=dict)
+    variables: Variables = field(default_factory=dict)
+    problems: list[Problem] = field(default_factory=list)
+    runs: bool = False
+
+
+def usual_files(folder: Path) -> tuple[Path, ...]:
+    """The files that compose takes in `folder` where it is told none."""
+    found = [
+        next((folder / each for each in names if (folder / each).is_file()), None) for names in (USUAL, _OVER)
+    ]
+    return tuple(each for each in found if each is not None) if found[0] else ()
+
+
+def load(files: Sequence[Path], profiles: Iterable[str] = ()) -> Project:
+    """The project of `files`, later ones over earlier ones. Raises Unreadable, OSError."""
+    folder = files[0].parent
+    problems: list[Problem] = []
+    variables = _variables(folder / ".env", {"PWD": str(folder.resolve())}, problems)
+    variables.setdefault("COMPOSE_PROJECT_NAME", _name(folder.resolve().name))
+    document: Value | None = None
+    for path in files:
+        here = _file(path, folder, variables, problems, (path.resolve(),))
+        document = here if document is None else over(document, here)
+    assert document is not None
+    document = settled(document)
+    name = document.get("name")
+    project_name = _name(name.text) if name else variables["COMPOSE_PROJECT_NAME"]
+    project = Project(project_name, folder, variables=variables, problems=problems)
+    project.sections = {each: document.map[each].map for each in _SECTIONS if each in document.map}
+    project.rest = {key: value for key, value in document.map.items() if key not in _SECTIONS}
+    on = {*profiles, *variables.get("COMPOSE_PROFILES", "").split(",")}
+    for called, part in project.sections.pop("services", {}).items():
+        wanted = part.get("profiles")
+        awake = wanted is None or not wanted.map or on & {*wanted.map, "*"}
+        (project.parts if awake else project.asleep)[called] = _with_environment(part, variables, problems)
+    return project
+
+
+def _name(text: str) -> str:
+    return re.sub(r"[^a-z0-9_-]", "", text.lower()).lstrip("_-")
+
+
+def _variables(path: Path, known: Variables, problems: list[Problem]) -> dict[str, str]:
+    """The variables of a `.env` over none of those that are `known`."""
+    if not path.is_file():
+        return dict(known)
+    try:
+        found = read_variables(_text(path), str(path), known, problems)
+    except Unreadable as wrong:
+        problems.append(wrong.problem)
+        return dict(known)
+    return {**{name: value.text for name, value in found.items()}, **known}
+
+
+def _text(path: Path) -> str:
+    with path.open("rb") as file:
+        blob = file.read(_LARGEST + 1)
+    if len(blob) > _LARGEST:
+        raise Unreadable(Place(str(path), 1), "too large to be a compose file")
+    try:
+        # Windows PowerShell writes UTF-16 for `>`.
+        return blob.decode("utf-16" if blob.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8")
+    except UnicodeDecodeError as wrong:
+        at = Place(str(path), blob.count(b"\n", 0, wrong.start) + 1)
+        raise Unreadable(at, "this is no text in UTF-8", "save the file as UTF-8") from None
+
+
+# --- one file --------------------------------------------------------------------------------------------
+
+
+def _file(
+    path: Path, base: Path, variables: Variables, problems: list[Problem], opened: tuple[Path, ...]
+) -> Value:
+    """What a file says, with what it includes, and each service with what it extends; `base` is the folder
+    that its paths are below, and `opened` the files that led to it."""
+    whole: Value | None = None
+    for raw in documents(_text(path), str(path), problems):
+        document = checked(interpolate(raw, variables, problems), problems)
+        document = _long(document, base, problems)
+        for each in _included(document, base, variables, problems, opened):
+            document = over(each, document)
+        parts = document.get("services")
+        if parts is not None:
+            extended = {
+                name: _extended(name, parts.map, base, variables, problems, (*opened, Path(name)))
+                for name in parts.map
+            }
+            document = document.of({**document.map, "services": parts.of(extended)})
+        whole = document if whole is None else over(whole, document)
+    if whole is None:
+        raise Unreadable(Place(str(path), 1), "this file is empty")
+    return whole
+
+
+def _long(document: Value, base: Path, problems: list[Problem]) -> Value:
+    entries = dict(document.map)
+    if "services" in entries:
+        parts = entries["services"]
+        entries["services"] = parts.of({n: long_form(each, base, problems) for n, each in parts.map.items()})
+    for section in ("configs", "secrets"):
+        if section in entries:
+            said = entries[section]
+            entries[section] = said.of({name: _located(each, base) for name, each in said.map.items()})
+    return document.of(entries)
+
+
+def _located(value: Value, base: Path) -> Value:
+    file = value.get("file")
+    if file is None or file.text.startswith(("/", "~", UNSET)):
+        return value
+    return value.of({**value.map, "file": file.of(str(base / file.text))})
+
+
+def _included(
+    document: Value, base: Path, variables: Variables, problems: list[Problem], opened: tuple[Path, ...]
+) -> Iterable[Value]:
+    included = document.map.pop("include", None)
+    for each in included.items if included is not None else ():
+        entry = each if each.map else each.of({"path": each})
+        paths = entry.map["path"].items or [entry.map["path"]]
+        files = [base / one.text for one in paths]
+        wrong = next(
+            filter(None, (_unopened(one.text, file, opened) for one, file in zip(paths, files, strict=True))),
+            "",
+        )
+        if wrong:
+            problems.append(Problem(each.at, f"`include`: {wrong}"))
+            continue
+        folder = entry.get("project_directory")
+        below = files[0].parent if folder is None else base / folder.text
+        known = variables
+        named = entry.get("env_file")
+        for file in (
+            [below / ".env"] if named is None else [base / one.text for one in named.items or [named]]
+        ):
+            known = _variables(file, known, problems)
+        whole: Value | None = None
+        for file in files:
+            here = _file(file, below, known, problems, (*opened, file.resolve()))
+            whole = here if whole is None else over(whole, here)
+        if whole is not None:
+            yield whole
+
+
+def _unopened(said: str, path: Path, opened: tuple[Path, ...]) -> str:
+    """Why a file that another one names is not read; empty where it is."""
+    if _REMOTE.match(said):
+        return f"{said.partition('://')[0]} is not fetched; download it, and name the file"
+    if not path.is_file():
+        return f"{path} is not there"
+    if path.resolve() in opened:
+        return f"{path} leads back to itself"
+    return ""
+
+
+# --- one service -----------------------------------------------------------------------------------------
+
+
+def _extended(
+    name: str,
+    parts: dict[str, Value],
+    base: Path,
+    variables: Variables,
+    problems: list[Problem],
+    way: tuple[Path, ...],
+) -> Value:
+    """The service `name` over the one that it extends, in this file or another."""
+    part = parts[name]
+    extends = part.get("extends")
+    if extends is None or not extends.map:
+        return part
+    own = part.of({key: value for key, value in part.map.items() if key != "extends"})
+    of, file = extends.map["service"].text, extends.get("file")
+    if file is not None:
+        path = base / file.text
+        wrong = _unopened(file.text, path, ())
+        if wrong:
+            problems.append(Problem(extends.at, f"`extends`: {wrong}"))
+            return own
+        document = next(iter(documents(_text(path), str(path), problems)), None)
+        if document is None:
+            return own
+        base = path.parent
+        document = _long(interpolate(document, variables, problems), base, problems)
+        parts = document.map["services"].map if "services" in document.map else {}
+        way = (*way, path.resolve())
+    step = Path(of)
+    if of not in parts or (step in way and (file is None or way.count(step) > 1)):
+        why = "leads back to itself" if of in parts else "is not there"
+        problems.append(Problem(extends.at, f"`extends`: the service `{of}` {why}"))
+        return own
+    return over(_extended(of, parts, base, variables, problems, (*way, step)), own)
+
+
+def _with_environment(part: Value, variables: Variables, problems: list[Problem]) -> Value:
+    """The service with the variables of its `env_file` under its own, and a value for each."""
+    found: dict[str, Value] = {}
+    for each in part.map["env_file"].map.values() if "env_file" in part.map else ():
+        path, required, form = Path(each.map["path"].text), each.get("required"), each.get("format")
+        if not path.is_file():
+            if required is None or required.said is not False:
+                problems.append(
+                    Problem(each.at, f"`env_file`: {path} is not there", "put it there, or remove it")
+                )
+            continue
+        try:
+            raw = form is not None and form.text == "raw"
+            found |= read_variables(_text(path), str(path), variables, problems, raw=raw)
+        except Unreadable as wrong:
+            problems.append(Problem(each.at, f"`env_file`: {wrong}"))
+    own = part.get("environment")
+    said = {} if own is None else pairs(own, Path(), problems).map
+    found |= {
+        name: value if value.said is not None else value.of(variables.get(name, f"{UNSET}{name}{END}"))
+        for name, value in said.items()
+    }
+    if not found:
+        return part
+    return part.of({**part.map, "environment": (own or part).of(found)})

@@ -1,0 +1,34 @@
+"""Compose files over each other, once every key is in its long form. Pure."""
+
+from __future__ import annotations
+
+from gitmesh.composefile.value import Value
+
+_WHOLE = frozenset(("command", "entrypoint", "test"))
+"""Lists that the later file says whole; it adds to all others."""
+
+
+def over(below: Value, above: Value, key: str = "") -> Value:
+    """`below` with what `above` says of it. Where `above` is tagged, it is alone, or both are gone."""
+    if above.tag == "override":
+        return above
+    if isinstance(below.said, dict) and isinstance(above.said, dict):
+        merged = dict(below.said)
+        for name, value in above.said.items():
+            if value.tag == "reset":
+                merged.pop(name, None)
+            elif name in merged and value.said is None and merged[name].map:
+                continue
+            else:
+                merged[name] = over(merged[name], value, name) if name in merged else value
+        return above.of(merged)
+    if isinstance(below.said, list) and isinstance(above.said, list) and key not in _WHOLE:
+        return above.of([*below.said, *above.said])
+    return above
+
+
+def settled(value: Value) -> Value:
+    """The value without what was only said to take something away."""
+    if isinstance(value.said, dict):
+        return value.of({key: settled(each) for key, each in value.said.items() if each.tag != "reset"})
+    return value

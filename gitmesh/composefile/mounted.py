@@ -1,0 +1,303 @@
+"""The volumes, folders, files, configs and secrets that a service has mounted."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+
+from gitmesh.composefile.forms import NEAR
+from gitmesh.composefile.mounts import Source, source_in_use, source_of, text_of
+from gitmesh.composefile.scene import Scene
+from gitmesh.composefile.texts import spelt, swapped
+from gitmesh.composefile.value import END, UNSET, Place, Value, blank
+from gitmesh.composefile.variables import FILED
+from gitmesh.composefile.words import called, is_secret
+from gitmesh.core.definition_files import below
+from gitmesh.core.model import Json
+from gitmesh.core.reference import Text, references
+from gitmesh.images import uncovered
+
+_KEY = re.compile(
+    r"(?P<head>(?:^|[\s,{;&?\"'])(?P<name>[A-Za-z_][\w.-]*)(?! :')[\"']?[ \t]*[:=](?!>)[ \t]*[\"']?)"
+    r"(?P<value>[^\s\"'#,;{}\[\]]+)",
+    re.MULTILINE,
+)
+"""`password: x`, `"secret" = "x"` or `token=x`, in whatever format a file has."""
+_PRIVATE = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY")
+_ROOT = "/run/secrets/"
+
+
+@dataclass(frozen=True, slots=True)
+class Mount:
+    """Something that a service has mounted at `target`: the compose file's `value`, which `about` names, what
+    it calls the source, and what stands behind that."""
+
+    about: str
+    value: Value
+    target: str
+    said: str
+    source: Source
+    read_only: bool = False
+
+
+def put_mounts(scene: Scene, part: str, value: Value, into: dict[str, Json], *, of_image: bool) -> None:
+    """Everything that a service has mounted; with `of_image` also its image's folders with data."""
+    for mount in _mounts(part, value, runs=scene.project.runs):
+        _put(scene, part, mount, into)
+    for section in ("configs", "secrets"):
+        for target, grant in value.under(section).items():
+            _put_granted(scene, part, section, target, grant, into)
+    if of_image:
+        for mount in _of_image(scene, part, value, into):
+            _put(scene, part, mount, into)
+    files, mounts = into.get("files", {}), into.get("mounts", {})
+    for target in [each for each in files if any(below(each, side) for side in mounts)]:
+        del files[target]
+        said = f"{target} lies in a directory that is kept: bring it along there"
+        scene.account.leave(value.at, f"{part}.volumes", said)
+    if not into.get("files", True):
+        del into["files"]
+
+
+def _mounts(part: str, value: Value, *, runs: bool) -> Iterator[Mount]:
+    for target, volume in value.under("volumes").items():
+        kind = volume.map["type"].text if "type" in volume.map else "volume"
+        source, near, read_only = (volume.get(key) for key in ("source", NEAR, "read_only"))
+        said, ro = "" if source is None else source.text, read_only is not None and read_only.said is True
+        if runs:
+            found = source_in_use(kind, said, target, read_only=ro)
+        else:
+            found = source_of(kind, said, target, near=near is not None and near.said is True, read_only=ro)
+        yield Mount(f"{part}.volumes", volume, target, said, found, ro)
+    for target, device in value.under("devices").items():
+        path = device.map["source"].text
+        yield Mount(f"{part}.devices", device, target.partition(":")[0], path, Source("device", path))
+
+
+def _of_image(scene: Scene, part: str, value: Value, into: dict[str, Json]) -> Iterator[Mount]:
+    """The folders with content that the file does not name. compose keeps those in the container or in
+    anonymous volumes; a node makes a container anew at each start."""
+    facts, seen = scene.facts(value), scene.seen(value)
+    content = () if facts is None or "entrypoint" in value.map else facts.content
+    volumes = () if seen is None else seen.config.get("Volumes") or ()
+    for target in (*content, *sorted(each.rstrip("/") for each in volumes)):
+        mounted = [path for key in ("mounts", "files", "tmpfs") for path in into.get(key, ())]
+        if target.startswith("/") and uncovered([target], mounted):
+            source = Source("directory" if target in content else "volume")
+            yield Mount(f"{part}.image", value.map["image"], target, "", source)
+
+
+def _put(scene: Scene, part: str, mount: Mount, into: dict[str, Json]) -> None:
+    account, at, path = scene.account, mount.value.at, Path(mount.source.path)
+    if mount.source.kind in ("file", "folder") and not mount.read_only:
+        said = f"{mount.target} is read-only from now on; if the application writes there, mount a directory"
+        account.ask(at, mount.about, said)
+    match mount.source.kind:
+        case "clock":
+            account.take(at, mount.about, "its time zone is the mesh's: `TZ`")
+            into.setdefault("env", {}).setdefault("TZ", "${mesh:timezone}")
+            scene.requires.setdefault("mesh", {"mesh": "facts"})
+        case "file":
+            put_file(scene, part, mount.target, path, at, into)
+        case "folder":
+            for each in sorted(each for each in path.rglob("*") if each.is_file()):
+                inside = PurePosixPath(mount.target) / each.relative_to(path).as_posix()
+                put_file(scene, part, str(inside), each, at, into)
+        case "missing":
+            account.leave(at, mount.about, f"{path} is not there: put it there, and import again")
+        case "tmpfs":
+            into.setdefault("tmpfs", {})[mount.target] = "256m"
+            account.take(at, mount.about, "`tmpfs`")
+        case "directory" | "volume" | "access" | "device":
+            name = _requirement(scene, part, mount)
+            into.setdefault("mounts", {})[mount.target] = (
+                {"from": name, "read-only": True} if mount.read_only else name
+            )
+            account.take(at, mount.about, f"`{name}`, {_KINDS[mount.source.kind]}")
+        case _:
+            account.leave(at, mount.about, f"a module mounts no {mount.source.kind}")
+
+
+_NUMBERS = {"node": "1000", "nobody": "65534", "nonroot": "65532"}
+"""Users that have one number in all images."""
+_KINDS = {
+    "directory": "a directory that is kept",
+    "volume": "a volume that may be lost",
+    "access": "a folder that is somebody else's",
+    "device": "a device",
+}
+
+
+def _requirement(scene: Scene, part: str, mount: Mount) -> str:
+    """The name of what is mounted; two services that mount the same have one requirement."""
+    key = mount.said or f"{part}:{mount.target}"
+    if key in scene.sources:
+        if "allow" in scene.requires[scene.sources[key]] and not mount.read_only:
+            scene.requires[scene.sources[key]]["allow"] = "write"
+        return scene.sources[key]
+    source, at, inside = mount.source, mount.value.at, PurePosixPath(mount.target).name
+    asks: dict[str, Json] = {"host": source.kind}
+    if source.kind == "directory":
+        asks |= _ownership(scene, part)
+    elif source.kind == "access":
+        asks["allow"] = "read" if mount.read_only else "write"
+    # The folder of every volume that an engine has made is called `_data`.
+    outside = "" if scene.project.runs else PurePosixPath(blank(mount.said)).name
+    name = scene.sources[key] = scene.require(outside or inside, asks)
+    if source.kind in ("access", "device"):
+        if source.path:
+            scene.place[name] = source.path
+        else:
+            scene.account.ask(at, mount.about, f"where is `{name}`?", f"--place {name}=PATH")
+        if source.kind == "device" or _reaches_beyond(source.path):
+            said = "reaches beyond the container: only a person grants that"
+            scene.account.ask(at, mount.about, said, f"--grant {source.kind}:{name}")
+    elif source.path:
+        scene.finds_content = True
+        where = Path(source.path).resolve()
+        said = f"what is in {where} stays there: bring it along, or let `{name}` be there"
+        scene.account.ask(at, mount.about, said, f"--place {name}={where}")
+    return name
+
+
+def _reaches_beyond(path: str) -> bool:
+    path = path.rstrip("/")
+    return path in ("", "/run", "/var/run") or path.endswith((".sock", ".socket"))
+
+
+def _ownership(scene: Scene, part: str) -> dict[str, Json]:
+    """What a directory says of its owner: nothing where the image tells, or where it is there already."""
+    if scene.project.runs or not (scene.says_owners or _told_owner(scene.project.parts[part])):
+        return {}
+    owner = owner_of(scene, part)
+    return {"owner": owner or "0:0", "mode": "0750" if owner else "0755"}
+
+
+def _told_owner(value: Value) -> str | None:
+    """Whom a service's variables tell it to become, as `uid:gid`."""
+    variables = {name: each.text for name, each in value.under("environment").items()}
+    for uid, gid in (
+        ("PUID", "PGID"),
+        ("USER_UID", "USER_GID"),
+        ("USERMAP_UID", "USERMAP_GID"),
+        ("UID", "GID"),
+    ):
+        if variables.get(uid, "").isdecimal():
+            group = variables.get(gid, "")
+            return f"{variables[uid]}:{group if group.isdecimal() else variables[uid]}"
+    return None
+
+
+def owner_of(scene: Scene, part: str) -> str | None:
+    """Who writes a service's data, as `uid:gid`; None where it begins as root and sees to that itself."""
+    value = scene.project.parts[part]
+    if told := _told_owner(value):
+        return told
+    said, facts, seen = value.get("user"), scene.facts(value), scene.seen(value)
+    known = [
+        "" if said is None else blank(said.text),
+        "" if facts is None else facts.owner or facts.user or "",
+        "" if seen is None else seen.user,
+    ]
+    user = next(filter(None, known), "root")
+    uid, _, gid = user.partition(":")
+    if uid in ("root", "0"):
+        return None
+    if not uid.isdecimal():
+        if uid not in _NUMBERS:
+            said_so = (
+                f"its data belongs to `{uid}`, whose number only the image has: 1000, until you say another"
+            )
+            scene.account.ask(value.at, f"{part}.user", said_so)
+        uid = _NUMBERS.get(uid, "1000")
+    return f"{uid}:{gid if gid.isdecimal() else uid}"
+
+
+# --- files -----------------------------------------------------------------------------------------------
+
+
+def put_file(scene: Scene, part: str, target: str, path: Path, at: Place, into: dict[str, Json]) -> None:
+    """A file that lies beside the module from now on. One with secrets in it is written by the node, and one
+    that is a private key is handed over."""
+    about, text, files = f"{part}.volumes", text_of(path), into.setdefault("files", {})
+    if text is None:
+        scene.account.leave(at, about, f"{path} is too large, or no text: keep it in a directory")
+        return
+    if _PRIVATE.search(text) or _is_secret_file(scene.project.parts[part], target, text):
+        name = scene.require(path.name, {"module": "secret", "source": "operator", "lines": "many"})
+        scene.secrets.names.add(name)
+        files[target] = f"${{{name}:value}}"
+        scene.account.ask(at, about, f"{path} is a key: hand it over", f"gitmesh hand MODULE@NODE.{name}")
+        return
+    hidden = without_secrets(scene, scene.secrets.hidden(Value(text, at)), at)
+    if references(hidden):
+        files[target] = spelt(hidden)
+        scene.account.take(at, about, f"{target}, a file whose secrets the node fills in")
+        return
+    name = _file_name(scene, path, text.encode())
+    files[target] = {"from": name, **({"mode": "0555"} if path.stat().st_mode & 0o111 else {})}
+    scene.account.take(at, about, f"{name}, beside the module")
+
+
+def _is_secret_file(part: Value, target: str, text: str) -> bool:
+    """Whether all of a file is secret: by its place, or one word that its name or a variable calls so."""
+    names = [name for name, each in part.under("environment").items() if each.text == target]
+    bare = (re.sub(r"(?i)file|path", "", each) for each in (*names, PurePosixPath(target).name))
+    return target.startswith(_ROOT) or (len(text.split()) == 1 and any(is_secret(each, "x") for each in bare))
+
+
+def without_secrets(scene: Scene, text: Text, at: Place) -> Text:
+    """A file's text with an answer for each word in it that is named as a secret."""
+
+    def keyed(found: re.Match[str]) -> Text | None:
+        value = found["value"]
+        is_attribute = found["name"] == "key" and found["head"].endswith(("='", '="'))
+        if is_attribute or not is_secret(found["name"], value) or value.startswith(("$", "<", "/", "{")):
+            return None
+        return (found["head"], *scene.secrets.read(scene.secrets.add(found["name"], value, at)))
+
+    return swapped(text, _KEY, keyed)
+
+
+def _file_name(scene: Scene, path: Path, blob: bytes) -> str:
+    """Where the file lies beside the module; one that is there already is not written twice."""
+    stem = re.sub(r"[^A-Za-z0-9._-]+", "-", path.name).lstrip(".") or "file"
+    name, number = stem, 2
+    while scene.files.get(name, blob) != blob or name == "module.yaml":
+        name, number = f"{number}-{stem}", number + 1
+    scene.files[name] = blob
+    return name
+
+
+def _put_granted(
+    scene: Scene, part: str, section: str, target: str, grant: Value, into: dict[str, Json]
+) -> None:
+    """A config or a secret of the file's own sections."""
+    source = grant.map["source"].text if "source" in grant.map else target
+    said = scene.project.sections.get(section, {}).get(source)
+    about = f"{part}.{section}"
+    where = target if target.startswith("/") else f"{_ROOT if section == 'secrets' else '/'}{target}"
+    if said is None:
+        scene.account.leave(grant.at, about, f"`{section}` has no `{source}`")
+        return
+    content, file = said.get("content"), said.get("file")
+    if section == "secrets":
+        mark = f"{UNSET}{source}{END}"
+        known = scene.secrets.by_value.get(mark)
+        value = scene.project.parts[part]
+        named = (value.under("environment")[each].text for each in value.under(FILED))
+        if known is None or mark not in named:
+            secret = known or scene.secrets.add(source, mark, said.at)
+            into.setdefault("files", {})[where] = spelt(scene.secrets.read(secret))
+        scene.secrets.by_value[mark].in_file = file is not None and Path(file.text).exists()
+        scene.account.take(grant.at, about, "a secret of the vault's")
+        return
+    if content is not None:
+        into.setdefault("files", {})[where] = spelt(without_secrets(scene, scene.text(content), content.at))
+        scene.account.take(grant.at, about, "a file of the module's")
+    elif file is not None and Path(file.text).is_file():
+        put_file(scene, part, where, Path(file.text), grant.at, into)
+    else:
+        scene.account.leave(grant.at, about, f"what `{called(source)}` holds is not there")

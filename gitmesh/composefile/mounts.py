@@ -1,0 +1,106 @@
+"""Where a service's data lies: volumes and folders become directories, a configuration file stands beside the
+module, and what is somebody else's is reached as that."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+
+from gitmesh.composefile.value import UNSET, blank
+from gitmesh.composefile.words import LISTS, words
+
+CLOCK = ("/etc/localtime", "/etc/timezone")
+_SYSTEM = LISTS["system"]
+_SHARED = LISTS["shared"]
+"""Folders that people have for themselves, and several applications read."""
+_CACHE = LISTS["cache"]
+_WRITTEN = frozenset(("DATA", "DB", "DATABASE", "STATE", "STORAGE", "UPLOADS"))
+"""Folders that software writes to, though they may hold just a few texts so far."""
+_READ = ("/etc/", "/usr/local/etc/", "/usr/share/", "/docker-entrypoint")
+"""Where software mostly just reads. Elsewhere, as in `/config`, it saves its settings and keys."""
+_IS_FILE = re.compile(r".*\.[A-Za-z0-9]{1,10}|.*(?:Caddyfile|Dockerfile|Corefile|passwd|htpasswd|hosts)")
+LARGEST = 256 << 10
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """What a service has mounted: `kind` is `directory`, `volume`, `access`, `device`, `file`, `folder` of
+    files, `clock` or `missing`; `path` is where it is on this machine."""
+
+    kind: str
+    path: str = ""
+
+
+def source_of(kind: str, source: str, target: str, *, near: bool, read_only: bool) -> Source:
+    """What stands behind a mount of the compose file; `near` is a path that was relative to it."""
+    if kind in ("tmpfs", "npipe", "cluster", "image"):
+        return Source(kind)
+    if kind == "volume":
+        disposable = not source or bool((words(source) | words(PurePosixPath(target).name)) & _CACHE)
+        return Source("volume" if disposable else "directory")
+    if source.rstrip("/") in CLOCK or target in CLOCK:
+        return Source("clock")
+    if UNSET in source or source.startswith("~"):
+        return Source(_somebodys(f"{source} {target}"))
+    if not near and source.startswith("/dev/"):
+        return Source("device", source)
+    path = Path(source)
+    if path.is_file():
+        return Source("file", source)
+    if not near and _is_system(source):
+        return Source("access", source)
+    named = words(path.name) | words(PurePosixPath(target).name)
+    is_written = not read_only and (bool(named & _WRITTEN) or not target.startswith(_READ))
+    if path.is_dir() and not is_written and _is_configuration(path, read_only=read_only):
+        return Source("folder", source)
+    if not path.exists() and _IS_FILE.fullmatch(PurePosixPath(target).name) and _IS_FILE.fullmatch(path.name):
+        return Source("missing", source)
+    if not near:
+        return Source(_somebodys(source), source)
+    return Source("directory", source if path.is_dir() and any(path.iterdir()) else "")
+
+
+def source_in_use(kind: str, source: str, target: str, *, read_only: bool) -> Source:
+    """The same of a container that runs, perhaps on another machine: nothing is read, and all stays where it
+    is. A volume may have data whatever it is called."""
+    if kind == "volume":
+        return Source("directory")
+    if target in CLOCK:
+        return Source("clock")
+    if read_only or _is_system(source) or _IS_FILE.fullmatch(PurePosixPath(target).name):
+        return Source("access", source)
+    return Source(_somebodys(source), source)
+
+
+def _somebodys(path: str) -> str:
+    return "access" if words(blank(path)) & _SHARED or words(path) & _SHARED else "directory"
+
+
+def _is_system(path: str) -> bool:
+    return path == "/" or any(path == each or path.startswith(f"{each}/") for each in _SYSTEM)
+
+
+def _is_configuration(folder: Path, *, read_only: bool) -> bool:
+    """Whether a folder holds a few small texts, as one with configuration does."""
+    files = [each for each in folder.rglob("*") if not each.is_dir()][:31]
+    if (
+        not files
+        or len(files) > 30
+        or not (read_only or all(_IS_FILE.fullmatch(each.name) for each in files))
+    ):
+        return False
+    return all(
+        each.is_file() and each.stat().st_size <= LARGEST and text_of(each) is not None for each in files
+    )
+
+
+def text_of(path: Path) -> str | None:
+    """A small file's text; None for any other."""
+    if path.stat().st_size > LARGEST:
+        return None
+    try:
+        text = path.read_bytes().decode("utf-8")
+    except (UnicodeDecodeError, OSError):
+        return None
+    return None if "\0" in text else text

@@ -1,0 +1,120 @@
+"""At which ports a service is reached, and by whom."""
+
+from __future__ import annotations
+
+from gitmesh.composefile.public import Public, is_guess, is_web, restrictions, scheme_of
+from gitmesh.composefile.scene import Scene, is_store
+from gitmesh.composefile.value import Value
+from gitmesh.composefile.words import PORTS
+from gitmesh.core.model import Json
+
+_MOST = 20
+
+
+def put_ports(scene: Scene, part: str, value: Value, into: dict[str, Json], public: Public | None) -> None:
+    """Require the ports of a service, and publish them. The public one is reached by its route."""
+    ports: list[str] = into.setdefault("publish", [])
+    if public is not None:
+        ports.append(_put_route(scene, part, public))
+    found: dict[tuple[int, str], tuple[Value, set[str]]] = {}
+    for port in value.under("ports").values():
+        listens, protocol = port.map["target"].text, port.get("protocol")
+        if not listens.isdecimal():
+            scene.account.leave(port.at, f"{part}.ports", "its number has no value")
+            continue
+        published = port.get("published")
+        key = (int(listens), "" if published is None else published.text)
+        found.setdefault(key, (port, set()))[1].add("tcp" if protocol is None else protocol.text)
+    if len(found) > _MOST:
+        at = next(iter(found.values()))[0].at
+        scene.account.leave(
+            at,
+            f"{part}.ports",
+            f"{len(found)} ports: let the software use fewer, or the machine's own network (`network: host`)",
+        )
+        return
+    for (target, number), (port, protocols) in found.items():
+        if public is not None and target == public.port and "tcp" in protocols:
+            scene.account.take(port.at, f"{part}.ports", "its route reaches it")
+        elif public is not None and target in (443, 8443) and protocols == {"tcp"} and number in ("443", ""):
+            scene.account.take(port.at, f"{part}.ports", "its route has TLS")
+        else:
+            ports.append(_put_port(scene, part, port, target, number, protocols))
+    if not ports:
+        del into["publish"]
+
+
+def _put_route(scene: Scene, part: str, public: Public) -> str:
+    """Require the port and the way to it; answers the port's name."""
+    port = scene.require("http", {"host": "port", "listens": public.port})
+    asks: dict[str, Json] = {"module": "route", "upstream": f"${{{port}:address}}"}
+    value = scene.project.parts[part]
+    if (scheme := scheme_of(value, public.port)) != "http":
+        asks["scheme"] = scheme
+    if "web" in scene.requires:
+        name = scene.require(f"web-{part}", asks)
+        scene.requires[name]["as"] = "".join(filter(str.isalnum, name))[:18]
+    else:
+        name = "web"
+        scene.requires[name] = asks
+    for label, what in restrictions(value):
+        why = f"{what}: its route lets everybody in; if it has no login, take `{name}` out of the module"
+        scene.account.leave(label.at, f"{part}.labels", why)
+    if not public.sure:
+        scene.account.ask(
+            value.at,
+            f"{part}.ports",
+            f"nothing says at which port it answers; `{port}` listens on 80 until you say another",
+        )
+    elif is_guess(value, public.port) and scene.facts(value) is None:
+        why = f"unless it speaks HTTP at {public.port}, change `{port}`, or take its route `{name}` out"
+        scene.account.ask(value.at, f"{part}.ports", why)
+    said = public.name or (scene.public_name if name == "web" else None)
+    if said is not None and _is_name(said):
+        scene.values[f"{name}.name"] = said
+        scene.account.take(value.at, part, f"people reach it as {said}")
+    elif scene.domain is not None:
+        scene.account.take(value.at, part, f"people reach it: its assignment gets a name in {scene.domain}")
+    else:
+        scene.account.ask(value.at, part, "people reach it: under which name?", f"--set {name}.name=NAME")
+    return port
+
+
+def _is_name(text: str) -> bool:
+    labels = text.split(".")
+    return (
+        len(labels) > 1
+        and all(each.replace("-", "").isalnum() and each.isascii() for each in labels)
+        and not labels[-1].isdecimal()
+    )
+
+
+def _put_port(scene: Scene, part: str, port: Value, target: int, number: str, protocols: set[str]) -> str:
+    said: dict[str, Json] = {"host": "port", "listens": target}
+    if protocols != {"tcp"}:
+        said["protocol"] = "tcp+udp" if len(protocols) > 1 else "udp"
+    address = port.get("host_ip")
+    facts = scene.facts(scene.project.parts[part])
+    if scene.project.runs:
+        is_private = address is not None and bool(address.text)
+    else:
+        is_private = (
+            is_web(target)
+            or is_store(scene.project.parts[part])
+            or (facts is not None and facts.contract is not None)
+        )
+    if address is not None and address.text in ("127.0.0.1", "::1", "localhost"):
+        said["reach"] = "local"
+        told = "this machine reaches it"
+    elif is_private:
+        keys = f"reach: public, number: {number}" if number.isdecimal() else "reach: public"
+        told = f"only the mesh's machines reach it, at a number of its own; if others need it, say `{keys}`"
+    else:
+        said["reach"] = "public"
+        told = "everybody reaches it"
+    if number.isdecimal() and said.get("reach") == "public":
+        said["number"] = int(number)
+    name = scene.require(PORTS.get(target, f"port-{target}"), said)
+    tell = scene.account.take if "reach" in said else scene.account.ask
+    tell(port.at, f"{part}.ports", f"`{name}`: {told}")
+    return name

@@ -1,0 +1,233 @@
+"""Which service people reach, at which port, and under which name."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+
+from gitmesh.composefile.texts import swapped
+from gitmesh.composefile.value import END, UNSET, Value, blank
+from gitmesh.composefile.words import LISTS, PORTS, holds_public_name, is_secret, is_worker, words
+from gitmesh.core.reference import Ref, Text
+
+_MARK = f"{UNSET}[^{END}]*{END}"
+_HOST = rf"(?:[A-Za-z0-9_.<>-]|{_MARK})+"
+_URL = re.compile(
+    rf"(?P<scheme>https?|wss?)://(?P<host>{_HOST})(?P<port>:(?:[0-9]+|{_MARK}))?(?=$|[/\s\"',;|)])"
+)
+_BARE = re.compile(rf"{_HOST}")
+_RULE = re.compile(r"Host\(\s*[`\"']([^`\"']+)[`\"']")
+_NARROWED = re.compile(r"\b(?:Path|ClientIP|Header|Method|Query)\w*\((?!`/`)")
+_HARMLESS = re.compile(r"traefik\.http\.middlewares\.([^.]+)\.(?:redirectscheme|compress|headers|buffering)")
+_STRONG = LISTS["outside"]
+
+_PLACES = frozenset(("URL", "URI", "HOST"))
+_IP = re.compile(r"[0-9.]+|\[?[0-9a-fA-F]*:[0-9a-fA-F:.]*\]?")
+_WEB = (80, 3000, 8080, 8000, 5000, 8888, 9000, 3001, 4000, 5173, 8081, 8090, 1337, 9090, 443, 8443)
+
+
+@dataclass(frozen=True, slots=True)
+class Public:
+    """A service that people reach, the port that it answers at, and the name; `sure` where the file says
+    the port, and `name` None where it says none."""
+
+    part: str
+    port: int
+    sure: bool
+    name: str | None
+
+
+def public_parts(
+    parts: Mapping[str, Value],
+    stores: Collection[str],
+    used: Collection[str],
+    known: Mapping[str, int],
+    project: str,
+) -> list[Public]:
+    """Those that a proxy's labels name, else the one that no other uses. `used` are those that another one
+    names, `stores` those that only others use, `known` the ports that images are known to answer at."""
+    labelled = [name for name, part in parts.items() if name not in stores and _labelled(part)]
+    if labelled:
+        return [_public(name, parts[name], known.get(name)) for name in labelled]
+    free = [name for name in parts if name not in stores]
+    alone = [name for name in free if name not in used] or free
+    if not any(_targets(parts[name]) or name in known for name in alone):
+        # A sidecar waits for the application, and answers nobody.
+        alone = [
+            name for name in free if parts[name].under("ports") and _speaks_http(parts[name], None)
+        ] or alone
+    ranked = sorted(alone, key=lambda name: _rank(name, parts[name], known.get(name), project), reverse=True)
+    if not ranked or not _speaks_http(parts[ranked[0]], known.get(ranked[0])):
+        return []
+    return [_public(ranked[0], parts[ranked[0]], known.get(ranked[0]))]
+
+
+def _labelled(part: Value) -> bool:
+    said = {name: value.text for name, value in part.under("labels").items()}
+    by_traefik = any(
+        name.startswith("traefik.http.routers.") and "Host" in text for name, text in said.items()
+    )
+    return by_traefik or "VIRTUAL_HOST" in part.under("environment") or any(name == "caddy" for name in said)
+
+
+def restrictions(part: Value) -> Iterator[tuple[Value, str]]:
+    """The labels by which a proxy may keep people out, each with what it is. A middleware that is defined
+    elsewhere could be anything."""
+    labels = {name.lower(): each for name, each in part.under("labels").items()}
+    harmless = {found[1] for name in labels if (found := _HARMLESS.match(name))}
+    for name, value in labels.items():
+        if re.fullmatch(r"traefik\.http\.routers\.[^.]+\.middlewares", name):
+            used = re.findall(r"([\w-]+)(?:@\w+)?", blank(value.text))
+            yield from ((value, f"the middleware `{each}`") for each in used if each.lower() not in harmless)
+        elif name.startswith("traefik.") and name.endswith(".rule") and _NARROWED.search(value.text):
+            yield value, "a rule on the path, a header or the client"
+        elif re.match(r"(caddy|traefik\.frontend).*(auth|_ip|whitelist|import)", name):
+            yield value, "the proxy's access control"
+
+
+def scheme_of(part: Value, port: int) -> str:
+    """What the proxy speaks to a service."""
+    said = [each.text for name, each in part.under("labels").items() if name.endswith(".server.scheme")]
+    usual = "https" if port in (443, 8443) else "http"
+    return next((each for each in said if each in ("http", "https", "h2c")), usual)
+
+
+def _rank(name: str, part: Value, known: int | None, project: str) -> tuple[int, ...]:
+    """The more a service looks like what people reach, the greater."""
+    ports = _targets(part)
+    env = part.under("environment")
+    said = words(name)
+    return (
+        -int(is_worker(name)),
+        int(any(map(is_web, ports))),
+        int(
+            name == project
+            or bool(
+                said & {"WEB", "APP", "FRONTEND", "DASHBOARD", "GATEWAY", "NGINX", "PROXY", "SERVER", "UI"}
+            )
+        ),
+        int(any(holds_public_name(each) for each in env)),
+        int(known is not None),
+        len(part.map),
+    )
+
+
+def _speaks_http(part: Value, known: int | None) -> bool:
+    """Whether it speaks HTTP: not where all of its ports are known for something else."""
+    ports = _targets(part)
+    ports = ports or ([] if known is None else [known])
+    return not ports or any(map(is_web, ports))
+
+
+def is_web(port: int) -> bool:
+    """Whether a port is none that is known for something else than HTTP."""
+    return port not in PORTS
+
+
+def is_guess(part: Value, port: int) -> bool:
+    """Whether nothing but its place among several tells that `port` is the one for HTTP."""
+    return port not in _WEB and not _labelled(part) and len(set(filter(is_web, _targets(part)))) > 1
+
+
+def _targets(part: Value) -> list[int]:
+    """The TCP ports that a service is reached at, those that are published first."""
+    found = [
+        int(port.map["target"].text)
+        for port in part.under("ports").values()
+        if port.map["target"].text.isdecimal()
+        and (port.get("protocol") is None or port.map["protocol"].text == "tcp")
+    ]
+    return found + [
+        int(each.split("/")[0]) for each in part.under("expose") if each.split("/")[0].isdecimal()
+    ]
+
+
+def _public(name: str, part: Value, known: int | None) -> Public:
+    port, sure = _port(part, known)
+    return Public(name, port, sure, next(_names(part), None))
+
+
+def _port(part: Value, known: int | None) -> tuple[int, bool]:
+    for label, value in part.under("labels").items():
+        if label.endswith("loadbalancer.server.port") and value.text.isdecimal():
+            return int(value.text), True
+    said = part.under("environment").get("VIRTUAL_PORT")
+    if said is not None and said.text.isdecimal():
+        return int(said.text), True
+    ports = list(filter(is_web, _targets(part)))
+    if known is not None and is_web(known) and (known in ports or not ports):
+        return known, True
+    if ports:
+        return min(ports, key=lambda each: _WEB.index(each) if each in _WEB else len(_WEB)), True
+    test = part.get("healthcheck", "test")
+    for each in test.items if test is not None else ():
+        if found := re.search(r"https?://(?:localhost|127\.0\.0\.1|0\.0\.0\.0):([0-9]+)", each.text):
+            return int(found[1]), True
+    said = part.under("environment").get("PORT")
+    if said is not None and said.text.isdecimal():
+        return int(said.text), True
+    return 80, False
+
+
+def _names(part: Value) -> Iterator[str]:
+    """The names under which a proxy has it."""
+    for label, value in part.under("labels").items():
+        if label.startswith("traefik.http.routers."):
+            yield from _RULE.findall(value.text)
+        elif label == "caddy":
+            yield value.text.split(",")[0].split("//")[-1]
+    said = part.under("environment").get("VIRTUAL_HOST")
+    if said is not None and said.text:
+        yield said.text.split(",")[0]
+
+
+# --- the name in texts -----------------------------------------------------------------------------------
+
+
+def spoken_name(parts: Mapping[str, Value], inside: Collection[str]) -> str | None:
+    """The host under which variables say that people come; `inside` are the names of the services.
+
+    A variable speaks of the application where its name says so, or says nothing but the application's own:
+    `URL`, `PAPERLESS_URL`. Of others a whole address is taken where it was made with a variable.
+    """
+    counted: dict[str, int] = {}
+    for part, value in parts.items():
+        image = value.get("image")
+        own = words(part) | words("" if image is None else image.text.rpartition("/")[2])
+        for variable, said in value.under("environment").items():
+            if is_secret(variable, said.text):  # ROOT_PASSWORD
+                continue
+            named = words(variable)
+            sure = bool(named & _STRONG) or not named - own - _PLACES
+            if not holds_public_name(variable) or not (sure or said.variables):
+                continue
+            for host in _hosts(said.text, url_only=not sure):
+                if host not in inside and not _IP.fullmatch(host):
+                    counted[host] = counted.get(host, 0) + 1 + 2 * (host != "localhost")
+    return max(counted, key=lambda host: counted[host]) if counted else None
+
+
+def _hosts(text: str, *, url_only: bool) -> Iterator[str]:
+    for found in _URL.finditer(text):
+        yield found["host"]
+    if not url_only and _BARE.fullmatch(text) and ("." in text or UNSET in text):
+        yield text
+
+
+def renamed(name: str, text: Text, host: str, web: str) -> Text:
+    """A variable's text with the public name's answers for `host`."""
+    if not holds_public_name(name) and host in ("localhost", ""):
+        return text
+
+    def address(found: re.Match[str]) -> Text | None:
+        if found["host"] != host:
+            return None
+        if found["scheme"] in ("ws", "wss"):
+            return ("wss://", Ref(web, "name"))
+        return (Ref(web, "url"),)
+
+    text = swapped(text, _URL, address)
+    if host == "localhost":
+        return text
+    return swapped(text, re.compile(rf"(?<![\w.-]){re.escape(host)}(?![\w-])"), lambda _: (Ref(web, "name"),))

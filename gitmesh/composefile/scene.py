@@ -1,0 +1,155 @@
+"""What is known while a module is drafted of a project, and the module as it grows."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+from gitmesh.composefile.account import Account
+from gitmesh.composefile.load import Project
+from gitmesh.composefile.public import renamed
+from gitmesh.composefile.sensitive import Secrets
+from gitmesh.composefile.servers import Server
+from gitmesh.composefile.texts import swapped
+from gitmesh.composefile.value import END, UNSET, Place, Value, blank
+from gitmesh.composefile.words import LISTS, called, is_secret
+from gitmesh.core.model import Json
+from gitmesh.core.recognize import repository
+from gitmesh.core.reference import Ref, Text
+from gitmesh.images import Facts, facts_of
+from gitmesh.images.registry import Images, Seen, whole_name
+
+_KEPT = frozenset(("consumer", "database", "mesh", "web"))
+"""Names of requirements that have their own meaning here, or in every module."""
+_MARKED = re.compile(f"{UNSET}([^{END}]*){END}")
+
+
+@dataclass(slots=True)
+class Scene:
+    """A project on its way to being a module.
+
+    `names` are the containers', by service; `hosts` every name by which another container reaches one;
+    `wired` the variables, by service, that a requirement answers. What is drafted: `requires`, `containers`,
+    `jobs`, the `files` beside the module, and of an assignment `values` and `place`.
+    """
+
+    project: Project
+    images: Images
+    unasked: str
+    account: Account
+    secrets: Secrets
+    names: dict[str, str]
+    hosts: dict[str, str]
+    says_owners: bool = False
+    """Whether each directory has to say its owner, as for nodes that can't find it in the image."""
+    domain: str | None = None
+    finds_content: bool = False
+    """Whether a directory has a folder of the user's behind it, which may be brought along."""
+    public_name: str | None = None
+    servers: dict[str, Server] = field(default_factory=dict)
+    """The services that became requirements."""
+    wired: dict[str, dict[str, Text]] = field(default_factory=dict)
+    requires: dict[str, dict[str, Json]] = field(default_factory=dict)
+    containers: dict[str, dict[str, Json]] = field(default_factory=dict)
+    jobs: dict[str, dict[str, Json]] = field(default_factory=dict)
+    files: dict[str, bytes] = field(default_factory=dict)
+    values: dict[str, Json] = field(default_factory=dict)
+    place: dict[str, Json] = field(default_factory=dict)
+    sources: dict[str, str] = field(default_factory=dict)
+    """The requirement of each volume and folder, so that two services share one."""
+    exported: dict[str, dict[str, Place]] = field(default_factory=dict)
+    """By service, the secret variables that no `env-file` can hold: a shell reads each from its file."""
+
+    other_hosts: re.Pattern[str] | None = field(init=False)
+
+    def __post_init__(self) -> None:
+        others = sorted((re.escape(host) for host, name in self.hosts.items() if host != name), key=len)
+        said = "|".join(reversed(others))
+        pattern = rf"(?<=//)(?:{said})(?=[:/]|$)|(?<=@)(?:{said})(?=[:/]|$)|(?<![\w./-])(?:{said})(?=:[0-9])"
+        self.other_hosts = re.compile(pattern) if others else None
+
+    def facts(self, part: Value) -> Facts | None:
+        """What is known of a service's image."""
+        image = image_of(part)
+        return facts_of(repository(image)) if image else None
+
+    def seen(self, part: Value) -> Seen | None:
+        """What the registry said of it."""
+        return self.images.get(image_of(part))
+
+    def require(self, wish: str, said: dict[str, Json]) -> str:
+        """The name of a new requirement, `wish` or near it."""
+        name, number = called(wish), 2
+        while name in self.requires or name in self.secrets.names or name in _KEPT:
+            name, number = f"{called(wish)}-{number}", number + 1
+        self.requires[name] = said
+        return name
+
+    def text(self, value: Value, variable: str = "") -> Text:
+        """A text of the file as a module's: what is secret, public, elsewhere or nobody's is an answer."""
+        text = self.secrets.hidden(value, self.project.variables, variable)
+        if self.public_name is not None:
+            text = renamed(variable, text, self.public_name, "web")
+        text = swapped(text, _MARKED, lambda found: self._unset(found[1], value.at))
+        return self.reached(text, variable)
+
+    def reached(self, text: Text, variable: str = "") -> Text:
+        """The text with the containers' names for every other that they had."""
+        if self.other_hosts is None:
+            return text
+        if variable and len(text) == 1 and text[0] in self.hosts:
+            return (self.hosts[str(text[0])],)
+        return swapped(text, self.other_hosts, lambda found: (self.hosts[found[0]],))
+
+    def _unset(self, variable: str, at: Place) -> Text:
+        """The answer for a variable that nobody set."""
+        if is_secret(variable, "x"):
+            mark = f"{UNSET}{variable}{END}"
+            return self.secrets.read(self.secrets.by_value.get(mark) or self.secrets.add(variable, mark, at))
+        name = called(variable)
+        if name not in self.requires:
+            name = self.require(variable, {"operator": {"type": "string"}})
+            self.account.ask(at, variable, "no file gives this variable a value", f"--set {name}=VALUE")
+        return (Ref(name, "value"),)
+
+
+def image_of(part: Value) -> str:
+    """The whole name of a service's image; empty where it has none. A tag that nobody gave is `latest`."""
+    image = part.get("image")
+    name = "" if image is None else blank(image.text).rstrip(":")
+    return whole_name(name) if name else ""
+
+
+def is_store(part: Value) -> bool:
+    """Whether a service's image is one that only other services use."""
+    return image_of(part).partition("@")[0].rpartition("/")[2].partition(":")[0] in LISTS["stores"]
+
+
+def host_names(parts: Mapping[str, Value], names: Mapping[str, str]) -> dict[str, str]:
+    """Every name by which one container reaches another, and what the other is called now."""
+    found: dict[str, str] = {}
+    for part, value in parts.items():
+        more = [each.text for key in ("container_name", "hostname") if (each := value.get(key)) is not None]
+        for network in value.under("networks").values():
+            aliases = network.get("aliases")
+            more += [each.text for each in aliases.items] if aliases is not None else []
+        for host in filter(None, (part, *more)):
+            found.setdefault(host, names[part])
+    for value in parts.values():
+        for link in value.under("links"):
+            other, _, alias = link.partition(":")
+            if alias and other in names:
+                found.setdefault(alias, names[other])
+    return found
+
+
+def container_names(parts: Iterable[str]) -> dict[str, str]:
+    """What the container of each service is called: as the service, where a module can say that."""
+    found: dict[str, str] = {}
+    for part in parts:
+        name, number = called(part), 2
+        while name in found.values():
+            name, number = f"{called(part)}-{number}", number + 1
+        found[part] = name
+    return found

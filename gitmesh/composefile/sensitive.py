@@ -1,0 +1,290 @@
+"""The secrets of a project: each value once, by whoever says it. None of them is written anywhere."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+
+from gitmesh.composefile import embedded
+from gitmesh.composefile.texts import swapped
+from gitmesh.composefile.value import END, UNSET, Place, Value, Variables
+from gitmesh.composefile.words import (
+    IN_ADDRESS,
+    LISTS,
+    Kind,
+    called,
+    is_secret,
+    kind,
+    looks_made,
+    takes,
+    words,
+)
+from gitmesh.core.model import Json
+from gitmesh.core.reference import Ref, Text
+
+_ADDRESS = re.compile(rf"(?P<head>[A-Za-z][A-Za-z0-9+.-]*://[^:/@\s]*:)(?P<value>{IN_ADDRESS})(?=@)")
+_DELIMITER = re.compile(r"[@\s\"'|;&)]")
+_OF_DATABASE = re.compile(r"(?:POSTGRES|POSTGRESQL|MYSQL|MARIADB|MONGODB)_PASSWORD")
+_LOGINS = frozenset(
+    ("AUTH", "USER", "USERS", "LOGIN", "CREDENTIALS", "ACCOUNT", "ACCOUNTS", "SUPERUSER", "BASICAUTH")
+)
+_LOGIN = re.compile(
+    r"(?P<head>(?:^|,)[\w.@+-]+:|^neo4j/)(?P<value>(?![0-9]+(?:,|$))[^\s:/]{3,})(?=$|,[\w.@+-]+:)"
+)
+"""A user's name and password in one."""
+_CALLED = r"[\w-]*(?:password|passwd|requirepass|secret|token|PASSWORD|PWD|SECRET|TOKEN)"
+_OPTION = re.compile(
+    rf"(?P<head>(?:^|(?<=[\s\"']))(?:-p|-a\s+|-pw\s+|(?:--?|(?=[A-Z]))(?P<name>{_CALLED})[= ])[\"']?)"
+    r"(?P<value>(?![-$]|:'|=>?\s)[^\s\"'|;&)]+)"
+)
+"""What follows an option, or a variable before a command, that is called as a secret is."""
+_MEMBER = re.compile(
+    r"""(?P<head>["'](?P<name>[\w.-]+)["']\s*(?::|=>|\]\s*=)\s*(?P<quote>["']))"""
+    r"(?P<value>(?:\\.|(?!(?P=quote))[^\\\n])+)(?=(?P=quote))"
+)
+"""A text under its key, as JSON, Python, PHP and Ruby write it."""
+_MARKED = re.compile(f"{UNSET}([^{END}]*){END}")
+_TOKEN = re.compile(
+    r"(?<![A-Za-z0-9:/.-])[A-Za-z0-9+_]{16,}={0,2}(?![A-Za-z0-9/.-])|(?<=[a-z]:)[A-Za-z0-9+_]{16,}={0,2}(?![A-Za-z0-9/.-])"
+)
+"""A word in a text that could be a drawn value; no part of a path, a digest or a name."""
+_HEX = re.compile(r"(?=.*[a-f])(?=.*[0-9])[0-9a-f]{16,512}")
+_BASE64 = re.compile(r"(?=.*[0-9])(?=.*[A-Z])(?=.*[a-z])([A-Za-z0-9+/]{16,512})(={1,2})")
+_NONE: Variables = {}
+_LENGTHS = (16, 24, 32, 64)
+"""Lengths that a key has because its cipher wants them."""
+
+
+@dataclass(slots=True)
+class Secret:
+    """One value. `name` is its requirement's, `at` where it is said first; `optional` where nobody gave one
+    and nothing but single variables would hold it."""
+
+    name: str
+    variable: str
+    value: str
+    kind: Kind
+    at: Place
+    optional: bool = False
+    aliases: set[str] = field(default_factory=set)
+    """All variables that hold it."""
+    images: set[str] = field(default_factory=set)
+    """Those of the services that are given it."""
+    in_file: bool = False
+    """Whether a file of the project has the value, for which `value` is only a mark."""
+
+    @property
+    def takes(self) -> str | None:
+        """How a new value would be taken: the strictest that any of its names tells."""
+        names = {self.variable, *self.aliases}
+        found = {"first-start" if _OF_DATABASE.fullmatch(each) else takes(each) for each in names}
+        return next((each for each in ("never", "first-start") if each in found), None)
+
+    @property
+    def may_be_shared(self) -> bool:
+        """Whether something outside the project may know the value that it has now."""
+        is_own = takes(self.variable) or words(self.variable) & LISTS["own"] or len(self.images) > 1
+        return self.in_file or (UNSET not in self.value and not is_own)
+
+    @property
+    def requirement(self) -> dict[str, Json]:
+        """What the module says of it. Of its value only the form is told: a cipher may want that."""
+        if self.kind is Kind.HANDED:
+            return {"module": "secret", "source": "operator", **({"optional": True} if self.optional else {})}
+        said: dict[str, Json] = {"module": "secret"}
+        if _HEX.fullmatch(self.value):
+            said |= {"form": "hex", "length": len(self.value)}
+        elif padded := _BASE64.fullmatch(self._bare):
+            said |= {"form": "base64", "length": len(padded[1])}
+        elif len(self.value) in _LENGTHS and "KEY" in words(self.variable) and UNSET not in self.value:
+            said["length"] = len(self.value)
+        return said | ({"takes": self.takes} if self.takes else {})
+
+    @property
+    def _bare(self) -> str:
+        return self.value.removeprefix("base64:")
+
+    @property
+    def text(self) -> Text:
+        """What stands where the value stood."""
+        if self.kind is Kind.MADE and (padded := _BASE64.fullmatch(self._bare)):
+            head = ("base64:",) if self._bare != self.value else ()
+            return (*head, Ref(self.name, "value"), padded[2])
+        return (Ref(self.name, "value"),)
+
+
+@dataclass(slots=True)
+class Secrets:
+    """All of a project's, by value. `used` are the requirements that something reads. `plain` are words, such
+    as services' names, that also stand where no secret does: a password that is one is known by its place."""
+
+    plain: Collection[str] = ()
+    by_value: dict[str, Secret] = field(default_factory=dict)
+    names: set[str] = field(default_factory=set)
+    used: set[str] = field(default_factory=set)
+    in_use: bool = False
+    """Whether data may depend on any of them, so that all are handed over as they are."""
+
+    def add(self, variable: str, value: str, at: Place, who: Kind | None = None) -> Secret:
+        """The secret with this value. Of two variables that share one, the vault's wins: a key that the
+        project has on both sides is nobody else's."""
+        who = Kind.HANDED if self.in_use else who or kind(variable)
+        found = self.by_value.get(value)
+        if found is None:
+            name = called(_own_variable(value) or variable)
+            while name in self.names:
+                name += "-2"
+            self.names.add(name)
+            found = self.by_value[value] = Secret(name, variable, value, who, at)
+        elif who is Kind.MADE:
+            found.kind = who
+        found.aliases.add(variable)
+        return found
+
+    def read(self, secret: Secret) -> Text:
+        """What stands for the secret, which is a requirement from now on."""
+        self.used.add(secret.name)
+        return secret.text
+
+    def hidden(self, value: Value, variables: Variables = _NONE, variable: str = "") -> Text:
+        """The text of `value` without any secret: neither in an address or behind an option, nor from a
+        variable that is one, nor a known one anywhere in it."""
+        at = value.at
+        own = {variables.get(each) for each in value.variables if is_secret(each, variables.get(each, ""))}
+        longest = sorted(self.by_value.values(), key=lambda each: -len(each.value))
+        text: Text = (value.text,)
+        for known in longest:
+            # The patterns below would cut it in two, and leave the rest standing.
+            if _DELIMITER.search(known.value) and (known.value in own or self._is_told(known.value)):
+                text = self._without(text, known)
+        for name, pattern in embedded.ISSUED:
+            text = swapped(text, pattern, partial(self._issued, name, at))
+        for pattern in (_ADDRESS, *embedded.LOGINS):
+            text = swapped(text, pattern, lambda found: self._behind(found, "password", at))
+        if words(variable) & _LOGINS:
+            text = swapped(text, _LOGIN, lambda found: self._behind(found, variable, at))
+        if variable:
+            text = swapped(text, _MEMBER, lambda found: self._member(found, variable, at))
+        for pattern in embedded.WHOLE:
+            text = swapped(text, pattern, partial(self._setting, variable, at))
+        text = swapped(text, _OPTION, lambda found: self._option(found, at))
+        for known in sorted(self.by_value.values(), key=lambda each: -len(each.value)):
+            if known.value in own or self._is_told(known.value):
+                text = self._without(text, known)
+        for pattern in embedded.WORDS:
+            text = swapped(text, pattern, partial(self._setting, variable, at))
+        return swapped(text, _TOKEN, lambda found: self._drawn(found[0], at))
+
+    def _without(self, text: Text, known: Secret) -> Text:
+        pattern = re.compile(rf"(?<![A-Za-z0-9]){re.escape(known.value)}(?![A-Za-z0-9])")
+        return swapped(text, pattern, lambda _: self.read(known))
+
+    def _behind(self, found: re.Match[str], name: str, at: Place) -> Text | None:
+        if found["value"].startswith("$"):
+            return None
+        return (
+            found["head"],
+            *self.read(self.by_value.get(found["value"]) or self.add(name, found["value"], at)),
+        )
+
+    def _member(self, found: re.Match[str], variable: str, at: Place) -> Text | None:
+        """Such settings mostly hold logins elsewhere, so a value that no variable has is handed over."""
+        name, value = found["name"], found["value"]
+        if name == "key" or not is_secret(name, value):
+            return None
+        secret = self.by_value.get(value) or self.add(
+            f"{variable}_{name}".lstrip("_"), value, at, Kind.HANDED
+        )
+        return (found["head"], *self.read(secret))
+
+    def _issued(self, name: str, at: Place, found: re.Match[str]) -> Text | None:
+        if UNSET in found["value"] or (found["head"] and "$" in found["value"]):
+            return None
+        return (found["head"], *self.read(self.add(name, found["value"], at, Kind.HANDED)))
+
+    def _setting(self, variable: str, at: Place, found: re.Match[str]) -> Text | None:
+        name, value = found["name"], found["value"]
+        if UNSET in value or not embedded.is_setting_secret(name, value):
+            return None
+        if variable or looks_made(value):
+            return self._member(found, variable, at)
+        return self._behind(found, name, at)
+
+    def _option(self, found: re.Match[str], at: Place) -> Text | None:
+        """What follows `-p` may be a port: it is a secret where it is known as one."""
+        known = found["value"] in self.by_value
+        return self._behind(found, found["name"] or "password", at) if known or found["name"] else None
+
+    def _drawn(self, text: str, at: Place) -> Text | None:
+        """What looks drawn is a secret whose maker nobody knows, so that it is handed over as it is."""
+        return self.read(self.add("token", text, at, Kind.HANDED)) if looks_made(text) else None
+
+    def _is_told(self, value: str) -> bool:
+        """Whether a value, wherever it stands, is the secret, and no word that happens to be the same."""
+        distinct = len(value) >= 12 or (len(value) >= 6 and not value.isalpha() and not value.isdigit())
+        return distinct and value not in self.plain
+
+    def written_in(self, blob: bytes) -> bool:
+        """Whether a secret's value stands in what is to be written."""
+        told = [
+            re.escape(each.encode()) for each in self.by_value if self._is_told(each) and UNSET not in each
+        ]
+        return (
+            bool(told)
+            and re.search(rb"(?<![A-Za-z0-9])(?:%s)(?![A-Za-z0-9])" % b"|".join(told), blob) is not None
+        )
+
+
+def _own_variable(value: str) -> str:
+    """The variable that nobody set, where that is the whole value."""
+    found = _MARKED.fullmatch(value)
+    return found[1] if found else ""
+
+
+def gathered(
+    parts: Mapping[str, Value], variables: Variables, plain: Collection[str], *, in_use: bool
+) -> Secrets:
+    """The secrets that variables are named for, or that look drawn."""
+    found = Secrets(plain, in_use=in_use)
+    for part in parts.values():
+        for variable, value in part.under("environment").items():
+            if "://" not in value.text and (is_secret(variable, value.text) or looks_made(value.text)):
+                found.add(variable, value.text, value.at)
+            for inner in _ADDRESS.finditer(value.text):
+                if not inner["value"].startswith("$"):
+                    found.add(_own_variable(inner["value"]) or variable, inner["value"], value.at)
+        for value in (*part.under("environment").values(), *_command(part)):
+            for each in value.variables:
+                text = variables.get(each, "")
+                if text != value.text and (is_secret(each, text) or looks_made(text)):
+                    found.add(each, text, value.at)
+    for name, text in variables.items():
+        if is_secret(name, text) and text in found.by_value:
+            found.by_value[text].variable = name
+    texts = [text for part in parts.values() for text in _texts(part)]
+    everywhere, alone = "\n".join(texts), Counter(texts)
+    given = [
+        (part.map["image"].text, "\n".join(_texts(part))) for part in parts.values() if "image" in part.map
+    ]
+    for secret in found.by_value.values():
+        secret.images = {image for image, text in given if secret.value in text}
+        is_unset = secret.kind is Kind.HANDED and bool(_own_variable(secret.value))
+        secret.optional = is_unset and everywhere.count(secret.value) == alone[secret.value]
+    return found
+
+
+def _command(part: Value) -> Iterator[Value]:
+    for key in ("command", "entrypoint"):
+        yield from part.map[key].items if key in part.map else ()
+    test = part.get("healthcheck", "test")
+    yield from test.items if test is not None else ()
+
+
+def _texts(value: Value) -> Iterator[str]:
+    if isinstance(value.said, str):
+        yield value.said
+    for each in (*value.map.values(), *value.items):
+        yield from _texts(each)

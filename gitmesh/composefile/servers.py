@@ -1,0 +1,202 @@
+"""Servers that the mesh provides. Who uses one is known by naming it, and its login becomes answers wherever
+it stands, inside addresses too. What can't be wired whole stays a container, and works as it did."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+from gitmesh.composefile.texts import joined, reads, swapped
+from gitmesh.composefile.value import Value
+from gitmesh.composefile.words import (
+    IN_ADDRESS,
+    holds_database,
+    holds_host,
+    holds_port,
+    holds_user,
+    is_secret,
+)
+from gitmesh.core.reference import Ref, Text
+from gitmesh.images import Facts
+
+_KEYS = {
+    "host": "host|server|data source|datasource|addr|address",
+    "port": "port",
+    "user": "user|username|user id|uid|userid",
+    "password": "password|pwd|pass",
+    "database": "dbname|database|initial catalog|db",
+    "tls": "sslmode",
+}
+"""How the parts of an address are called where each has its own key: `host=db port=5432`."""
+_DEFAULT_USERS = frozenset(("postgres", "root"))
+_FIELD = re.compile(r"\{([a-z]+)\}")
+_OWN_DATA = "/docker-entrypoint-initdb.d"
+
+
+@dataclass(slots=True)
+class Server:
+    """A service that may become a requirement. `names` are those it answers to, `user`, `password` and
+    `database` what it was told, each in every form in which another one may have it; `users` are the services
+    that use it."""
+
+    part: str
+    facts: Facts
+    requirement: str
+    names: frozenset[str]
+    fields: frozenset[str]
+    said: Mapping[str, frozenset[str]]
+    users: set[str] = field(default_factory=set)
+    host: re.Pattern[str] = field(init=False)
+    address: re.Pattern[str] = field(init=False)
+    dsn: re.Pattern[str] = field(init=False)
+    pair: re.Pattern[str] = field(init=False)
+    option: re.Pattern[str] = field(init=False)
+
+    def __post_init__(self) -> None:
+        names = "|".join(map(re.escape, sorted(self.names, key=len, reverse=True)))
+        self.host = re.compile(names)
+        self.address = re.compile(
+            rf"(?P<scheme>[A-Za-z][A-Za-z0-9+.:-]*://)(?:(?P<user>[^:/@\s]*)(?::(?P<password>{IN_ADDRESS}|))?@)?"
+            rf"(?:{names})(?::(?P<port>[0-9]+))?(?:/(?P<database>[^?\s/\"';,]*))?(?=$|[?\s\"',;])"
+        )
+        self.dsn = re.compile(
+            rf"(?P<user>[^:/@\s]*):(?P<password>{IN_ADDRESS}|)@(?:tcp\((?:{names}):[0-9]+\)|(?:{names}):[0-9]+)/(?P<database>[^?\s]*)"
+        )
+        self.pair = re.compile(rf"(?<![\w.-])(?:{names}):{self.facts.port}(?![0-9])")
+        self.option = re.compile(rf"(?<=-h )(?:{names})(?![\w.-])|(?<=--host[= ])(?:{names})(?![\w.-])")
+
+    def ref(self, name: str) -> Ref:
+        """The answer's field."""
+        return Ref(self.requirement, name)
+
+    # --- one text ----------------------------------------------------------------------------------------
+
+    def rewritten(self, text: Text) -> Text:
+        """The text with answers for every address of the server in it."""
+        text = swapped(text, self.address, self._address)
+        text = swapped(text, self.dsn, self._dsn)
+        text = self._keyed(text)
+        text = swapped(text, self.pair, lambda _: (self.ref("host"), ":", self.ref("port")))
+        return swapped(text, self.option, lambda _: (self.ref("host"),))
+
+    def _address(self, found: re.Match[str]) -> Text:
+        login: Text = ()
+        if found["user"] is not None:
+            login = (
+                self.ref("user"),
+                *((":", self.ref("password")) if found["password"] is not None else ()),
+                "@",
+            )
+        database: Text = ("/", self.ref("database")) if found["database"] else ()
+        if found["database"] == "":
+            database = ("/",)
+        return (found["scheme"], *login, self.ref("host"), ":", self.ref("port"), *database)
+
+    def _dsn(self, found: re.Match[str]) -> Text:
+        head: Text = (self.ref("user"), ":", self.ref("password"), "@")
+        where: Text = (self.ref("host"), ":", self.ref("port"))
+        if "@tcp(" in found[0]:
+            where = ("tcp(", *where, ")")
+        return (*head, *where, "/", self.ref("database"))
+
+    def _keyed(self, text: Text) -> Text:
+        """`host=db;user=x;password=y`, and what follows an address: `?user=x&sslmode=disable`."""
+        plain = "".join(each for each in text if isinstance(each, str))
+        is_ours = reads(text, self.requirement) or re.search(
+            rf"(?i)(?:^|[\s;?&])(?:{_KEYS['host']})\s*=\s*(?:tcp:)?(?:{self.host.pattern})(?![\w.-])", plain
+        )
+        if not is_ours:
+            return text
+        for name, keys in _KEYS.items():
+            if name in self.fields:
+                text = self._behind_key(text, keys, name)
+        return text
+
+    def _behind_key(self, text: Text, keys: str, name: str) -> Text:
+        pattern = re.compile(rf"(?i)(?<![\w-])(?P<key>(?:{keys})\s*=\s*)(?P<value>[^;\s&\"']+)")
+        return swapped(text, pattern, lambda found: (found["key"], self.ref(name)))
+
+    # --- one service's variables ---------------------------------------------------------------------------
+
+    def wired(self, variables: Mapping[str, Value], user: Facts | None) -> tuple[dict[str, Text], str]:
+        """The variables that speak of the server, rewritten, and why that is not enough; empty where it is.
+
+        `user` are the facts of the image that has these variables.
+        """
+        found: dict[str, Text] = {}
+        for name, value in variables.items():
+            text = value.text
+            new = self.rewritten((text,)) if text else ()
+            if text in self.names and holds_host(name):
+                new = (self.ref("host"),)
+            if text and new != (text,):
+                found[name] = new
+        if not found:
+            return {}, ""
+        if user is not None and user.keeps_login:
+            return found, f"the login is in {user.keeps_login}, where no new one would reach it"
+        for name, value in variables.items():
+            if name not in found and value.text and (known := self._field(name, value.text)):
+                found[name] = (self.ref(known),)
+        wants = {} if user is None else user.wants.get(self.facts.contract or "", {})
+        if self._lacking(found):
+            found |= {name: self._wanted(form) for name, form in wants.items()}
+        return found, self._other_database(variables, found) or self._lacking(found)
+
+    def _wanted(self, form: str) -> Text:
+        pieces = _FIELD.split(form)
+        return joined([self.ref(each) if index % 2 else each for index, each in enumerate(pieces)])
+
+    def _field(self, name: str, text: str) -> str:
+        """The field that a variable of a service that uses the server holds; empty where it is none."""
+        if holds_port(name) and text == str(self.facts.port):
+            return "port"
+        if text in self.said["password"] and is_secret(name, text):
+            return "password"
+        if text in self.said["user"] and holds_user(name):
+            return "user"
+        if text in self.said["database"] and holds_database(name):
+            return "database"
+        return ""
+
+    def _other_database(self, variables: Mapping[str, Value], found: Mapping[str, Text]) -> str:
+        """Why one database is not enough: an address names another than the server was told to make."""
+        for name in found:
+            for pattern in (self.address, self.dsn):
+                for match in pattern.finditer(variables[name].text if name in variables else ""):
+                    if match["database"] and match["database"] not in self.said["database"]:
+                        return f"`{name}` uses another database of it"
+        return ""
+
+    def _lacking(self, found: Mapping[str, Text]) -> str:
+        read = {each for text in found.values() for each in reads(text, self.requirement)}
+        lacking = sorted({"host", "port", "user", "password", "database"} - read)
+        return f"nothing says in which variable its {lacking[0]} would go" if lacking else ""
+
+
+def server(
+    part: str, variables: Mapping[str, Value], facts: Facts, names: Iterable[str], fields: Iterable[str]
+) -> Server:
+    """The server that the service `part` is, as its own variables tell; `fields` are the contract's."""
+    said = {
+        key: frozenset(variables[each].text for each in known if each in variables) - {""}
+        for key, known in facts.login.items()
+    }
+    said["user"] = said.get("user", frozenset()) | _DEFAULT_USERS
+    said["password"] = said.get("password", frozenset())
+    said["database"] = said.get("database") or frozenset(("postgres",))
+    return Server(part, facts, "database", frozenset(names), frozenset(fields), said)
+
+
+def unfit(part: Value) -> str:
+    """Why a server is one that no provider stands in for; empty where one does."""
+    if any(target.startswith(_OWN_DATA) for target in (*part.under("volumes"), *part.under("configs"))):
+        return "it begins with data or scripts of its own"
+    for name in part.under("environment"):
+        if name in ("POSTGRES_INITDB_ARGS", "POSTGRES_MULTIPLE_DATABASES"):
+            return f"`{name}` asks for what no provider is asked"
+    command = part.get("command")
+    if command is not None and any("shared_preload_libraries" in each.text for each in command.items):
+        return "it loads libraries of its own"
+    return ""

@@ -1,0 +1,49 @@
+"""Texts in which parts become answers: `${requirement:field}`. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+from gitmesh.core.reference import Ref, Text, references
+
+Swap = Callable[[re.Match[str]], Text | None]
+"""What stands for a match; None leaves it."""
+
+
+def swapped(text: Text, pattern: re.Pattern[str], by: Swap) -> Text:
+    """The text with each match in its literal pieces replaced."""
+    pieces: list[str | Ref] = []
+    for piece in text:
+        if isinstance(piece, Ref):
+            pieces.append(piece)
+            continue
+        position = 0
+        for match in pattern.finditer(piece):
+            new = by(match)
+            if new is not None:
+                pieces += [piece[position : match.start()], *new]
+                position = match.end()
+        pieces.append(piece[position:])
+    return joined(pieces)
+
+
+def joined(pieces: list[str | Ref]) -> Text:
+    """The pieces with literal neighbours made one, and without empty ones."""
+    made: list[str | Ref] = []
+    for each in pieces:
+        if isinstance(each, str) and made and isinstance(made[-1], str):
+            made[-1] += each
+        elif each:
+            made.append(each)
+    return tuple(made)
+
+
+def spelt(text: Text) -> str:
+    """The text as a module's file has it."""
+    return "".join(str(each) if isinstance(each, Ref) else each.replace("${", "$${") for each in text)
+
+
+def reads(text: Text, requirement: str) -> set[str]:
+    """The fields of a requirement that the text reads."""
+    return {each.field for each in references(text) if each.requirement == requirement}

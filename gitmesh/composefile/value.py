@@ -1,0 +1,157 @@
+"""What a compose file says, each value with the place that it came from."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+
+from gitmesh.core.model import Json
+
+Scalar = str | int | float | bool | None
+UNSET, END = "\ue000", "\ue001"
+"""Around the name of a variable that nobody set, in the text that it stood in; compose writes none."""
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """A line of a file, which is called as the user called it."""
+
+    file: str
+    line: int
+
+    def __str__(self) -> str:
+        return f"{self.file}:{self.line}"
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """Something that compose would not take either, and what would be right."""
+
+    at: Place
+    said: str
+    answer: str = ""
+
+
+class Unreadable(Exception):
+    """A file or a line that can't be read at all; nothing of it is taken."""
+
+    def __init__(self, at: Place, said: str, answer: str = "") -> None:
+        super().__init__(f"{at}: {said}" + (f"; {answer}" if answer else ""))
+        self.problem = Problem(at, said, answer)
+
+
+@dataclass(frozen=True, slots=True)
+class Value:
+    """A scalar, map or list. `tag` is `reset` or `override`, where the file says so of another one's.
+
+    `variables` are those that its text was made with.
+    """
+
+    said: Scalar | dict[str, Value] | list[Value]
+    at: Place
+    tag: str = ""
+    variables: tuple[str, ...] = ()
+
+    @property
+    def map(self) -> dict[str, Value]:
+        """Its entries; none where it is no map."""
+        return self.said if isinstance(self.said, dict) else {}
+
+    @property
+    def items(self) -> list[Value]:
+        """Its items; none where it is no list."""
+        return self.said if isinstance(self.said, list) else []
+
+    @property
+    def text(self) -> str:
+        """A scalar as compose writes it; empty for anything else."""
+        return written(self.said)
+
+    def under(self, key: str) -> dict[str, Value]:
+        """The entries of the map at `key`; none where there is none."""
+        return self.map[key].map if key in self.map else {}
+
+    def get(self, *keys: str) -> Value | None:
+        """What stands below these keys."""
+        found: Value | None = self
+        for key in keys:
+            found = None if found is None else found.map.get(key)
+        return found
+
+    def of(self, said: Scalar | dict[str, Value] | list[Value]) -> Value:
+        """Another value at the same place."""
+        return replace(self, said=said)
+
+
+def written(said: object) -> str:
+    """A scalar as compose writes it into a variable or a label."""
+    match said:
+        case None | dict() | list():
+            return ""
+        case bool():
+            return "true" if said else "false"
+        case float():
+            return _float(said)
+        case _:
+            return str(said)
+
+
+def _float(number: float) -> str:
+    """As Go prints it: `1.10` is 1.1, and from 21 digits on there is an exponent."""
+    text = repr(number)
+    if text.endswith(".0"):
+        return text[:-2]
+    return text
+
+
+def plain(value: Value) -> Json:
+    """The value alone, where a variable that nobody set is empty as for compose."""
+    match value.said:
+        case dict():
+            return {key: plain(each) for key, each in value.said.items()}
+        case list():
+            return [plain(each) for each in value.said]
+        case str():
+            return blank(value.said)
+        case _:
+            return value.said
+
+
+def blank(text: str) -> str:
+    """The text with nothing where a variable is that nobody set."""
+    return "".join(each for each, name in pieces(text) if name is None)
+
+
+def pieces(text: str) -> Iterator[tuple[str, str | None]]:
+    """The text in pieces: what stands there, or empty with the name of a variable that nobody set."""
+    first, *rest = text.split(UNSET)
+    if first:
+        yield first, None
+    for each in rest:
+        name, _, after = each.partition(END)
+        yield "", name
+        if after:
+            yield after, None
+
+
+def unset(value: Value) -> Iterator[tuple[str, Value]]:
+    """Every variable in it that nobody set, with the scalar that it stands in."""
+    if isinstance(value.said, str):
+        yield from ((name, value) for _, name in pieces(value.said) if name is not None)
+    for each in (*value.map.values(), *value.items):
+        yield from unset(each)
+
+
+def at_keys(value: Value, keys: tuple[str | int, ...]) -> Value:
+    """What stands at `keys`, or the last thing on the way there."""
+    for key in keys:
+        if isinstance(key, int) and key < len(value.items):
+            value = value.items[key]
+        elif isinstance(key, str) and key in value.map:
+            value = value.map[key]
+        else:
+            break
+    return value
+
+
+Variables = Mapping[str, str]

@@ -1,0 +1,311 @@
+"""A service's variables, and the commands that have secrets in them."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping
+from itertools import pairwise
+
+from gitmesh.composefile.account import NotTaken
+from gitmesh.composefile.scene import Scene
+from gitmesh.composefile.texts import joined, spelt
+from gitmesh.composefile.value import END, UNSET, Value
+from gitmesh.composefile.words import Kind, holds_public_name, is_secret, looks_made, needs_value
+from gitmesh.core.definition_containers import named_paths
+from gitmesh.core.definition_files import below
+from gitmesh.core.definition_variables import shown
+from gitmesh.core.file_formats import Unwritable, write_env, write_environment
+from gitmesh.core.model import Json
+from gitmesh.core.reference import Ref, Text, references
+
+_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
+_SECRETS = "/run/secrets/"
+_SHELLS = frozenset(("sh", "bash", "ash", "/bin/sh", "/bin/bash", "/bin/ash", "/usr/bin/bash"))
+_AS_FILE = "; give it as a file"
+_IP = r"(?!0\.)[0-9]+(?:\.[0-9]+){3}(?![\w.])"
+_IN_SINGLE_QUOTES = re.compile(r"""(?s)(?:(?<!\S)#[^\n]*|\\.|'[^']*'|"(?:\\.|[^"\\])*"|[^'"\\])*+'[^']*""")
+"""A script up to a place at which a shell reads no variable."""
+_THERE = ("/run/secrets", "/dev")
+
+
+def holds_secret(scene: Scene, text: Text) -> bool:
+    """Whether the text reads a secret answer."""
+    return any(_is_secret(scene, each) for each in references(text))
+
+
+def _is_secret(scene: Scene, ref: Ref) -> bool:
+    return ref.requirement in scene.secrets.names or ref.field == "password"
+
+
+def put_variables(scene: Scene, part: str, into: dict[str, Json]) -> None:
+    """The variables of a service: plain ones as they are, secret ones as a file where the image is known to
+    take one, else by its environment with the reason."""
+    value = scene.project.parts[part]
+    environment = value.under("environment")
+    more = {name: value.of("") for name in scene.wired.get(part, {}) if name not in environment}
+    for name, said in {**environment, **more}.items():
+        filed = value.get(FILED, name)
+        about = f"{part}.environment.{name if filed is None else filed.text}"
+        if not _NAME.fullmatch(name):
+            scene.account.leave(said.at, about, "no variable is called so in a module")
+            continue
+        text = _text(scene, part, name, said)
+        try:
+            taken = _put(scene, part, name, text, into)
+        except Unwritable as wrong:
+            scene.account.leave(
+                said.at, about, f"{str(wrong).removesuffix(_AS_FILE)}{_AS_FILE}, under `files`"
+            )
+            continue
+        scene.account.take(said.at, about, taken)
+        if not scene.project.runs and (doubt := _doubt(name, shown(text))):
+            scene.account.ask(said.at, about, doubt)
+
+
+def _doubt(name: str, text: str) -> str:
+    """Why a value that is taken as it is may not do; empty where nothing tells."""
+    if not text and needs_value(name):
+        return "it is empty; if it needs a value, give it one in your files, and import again"
+    if re.match(f"https?://{_IP}", text) or (holds_public_name(name) and re.match(f"(?!127){_IP}", text)):
+        return "it has an IP address; if people came by that, write its route's `${web:url}` or `${web:name}`"
+    return ""
+
+
+def _text(scene: Scene, part: str, name: str, value: Value) -> Text:
+    wired = scene.wired.get(part, {}).get(name)
+    if wired is not None:
+        return wired
+    if name == "TZ":
+        if "mesh" not in scene.requires:
+            scene.requires["mesh"] = {"mesh": "facts"}
+        return (Ref("mesh", "timezone"),)
+    secret = scene.secrets.by_value.get(value.text)
+    if secret is not None and (is_secret(name, value.text) or looks_made(value.text)):
+        return scene.secrets.read(secret)
+    return scene.text(value, name)
+
+
+def _put(scene: Scene, part: str, name: str, text: Text, into: dict[str, Json]) -> str:
+    """Write the variable, and say how."""
+    if not holds_secret(scene, text):
+        write_environment({name: shown(text)})
+        into.setdefault("env", {})[name] = spelt(text)
+        return "`env`"
+    value = scene.project.parts[part]
+    facts = scene.facts(value)
+    filed = value.get(FILED, name)
+    file = filed.text if filed is not None else None if facts is None else facts.file_for(name)
+    if file is None and name.isidentifier() and not _fits_env_file(scene, name, text):
+        file = f"{name}_FILE"
+        scene.exported.setdefault(part, {})[name] = (value.get("environment", name) or value).at
+    optional = _optional(scene, text)
+    there = into if optional is None else into.setdefault("when", {}).setdefault(optional, {})
+    if file is not None:
+        there.setdefault("env", {})[file] = {"file": spelt(text)}
+        return (
+            "a secret, as a file" if optional is None else f"a secret, where an assignment uses `{optional}`"
+        )
+    write_env({name: shown(text)})
+    reason = f"Nothing says that {_image(value)} reads it from a file."
+    there.setdefault("env-file", {"reason": reason, "env": {}})["env"][name] = spelt(text)
+    return (
+        "a secret, in the environment"
+        if optional is None
+        else f"a secret, where an assignment uses `{optional}`"
+    )
+
+
+def _fits_env_file(scene: Scene, name: str, text: Text) -> bool:
+    """Whether a node can write the text there, with the values that will be handed over."""
+    secrets = scene.secrets.by_value.values()
+    handed = {
+        each.name: each.value for each in secrets if each.kind is Kind.HANDED and UNSET not in each.value
+    }
+    pieces = (each if isinstance(each, str) else handed.get(each.requirement, "x") for each in text)
+    try:
+        write_env({name: "".join(pieces)})
+    except Unwritable:
+        return False
+    return True
+
+
+def _started_by(scene: Scene, part: str) -> tuple[list[str], list[str]] | None:
+    """The entrypoint and the command of a drafted container, be they its image's; None where not known."""
+    said, seen = scene.containers[scene.names[part]], scene.seen(scene.project.parts[part])
+    if "entrypoint" in said:
+        return said["entrypoint"], said.get("command", [])
+    if seen is None or not seen.config:
+        return None
+    entrypoint, command = (
+        [spelt((each,)) for each in seen.config.get(key) or ()] for key in ("Entrypoint", "Cmd")
+    )
+    return entrypoint, said.get("command", command)
+
+
+def put_exports(scene: Scene, part: str) -> None:
+    """Let a shell set the variables that no `env-file` can hold, before the entrypoint."""
+    names, start = scene.exported[part], _started_by(scene, part)
+    for name, at in names.items():
+        about, why = f"{part}.environment.{name}", f"no `env-file` can hold it, so it is in `{name}_FILE`"
+        if start is None:
+            how = "say the image's `entrypoint` and `command` in the compose file, and import again"
+            scene.account.leave(at, about, f"{why}; if the image does not read that, {how}")
+        else:
+            scene.account.ask(
+                at, about, f"{why}, which `sh` reads before the entrypoint: has the image `sh`?"
+            )
+    if start is not None:
+        script = "".join(
+            f'{each}=$(cat "${each}_FILE"); export {each}; unset {each}_FILE; ' for each in names
+        )
+        into = scene.containers[scene.names[part]]
+        into["entrypoint"] = ["sh", "-ec", f'{script}exec "$@"', "sh", *start[0]]
+        if start[1]:
+            into["command"] = start[1]
+
+
+def _image(part: Value) -> str:
+    return (
+        part.map["image"].text.partition("@")[0].rpartition("/")[2].partition(":")[0]
+        if "image" in part.map
+        else "it"
+    )
+
+
+def _optional(scene: Scene, text: Text) -> str | None:
+    """The requirement that the text reads alone, where it is optional."""
+    if len(text) != 1 or not isinstance(text[0], Ref):
+        return None
+    named = {each.name: each for each in scene.secrets.by_value.values()}
+    secret = named.get(text[0].requirement)
+    return secret.name if secret is not None and secret.optional else None
+
+
+FILED = "x-filed"
+"""Of a service: the variables that name a file, by those that would hold its content."""
+
+
+def with_secrets_named(part: Value) -> Value:
+    """The service with `X` where it says `X_FILE: /run/secrets/y`, so that who shares `y` is seen. In the
+    end it is a file again."""
+    granted = {
+        f"{_SECRETS}{target.removeprefix(_SECRETS)}": each for target, each in part.under("secrets").items()
+    }
+    variables: dict[str, Value] = {}
+    filed: dict[str, Value] = {}
+    for name, value in part.under("environment").items():
+        plain = re.sub(r"(?i)_+FILE$|^FILE_+", "", name)
+        if value.text in granted and plain != name:
+            source = granted[value.text].map["source"].text
+            variables[plain] = value.of(f"{UNSET}{source}{END}")
+            filed[plain] = value.of(name)
+        else:
+            variables[name] = value
+    if not filed:
+        return part
+    environment = part.map["environment"]
+    return part.of({**part.map, "environment": environment.of(variables), FILED: environment.of(filed)})
+
+
+def put_image_paths(into: dict[str, Json]) -> None:
+    """List the paths that variables name and nothing of the module's lies at: the image has them."""
+    own = [*into.get("mounts", {}), *into.get("files", {}), *into.get("tmpfs", {}), *_THERE]
+    texts = [each for each in into.get("env", {}).values() if isinstance(each, str)]
+    texts += into.get("env-file", {}).get("env", {}).values()
+    found = [path for text in texts for path in named_paths((re.sub(r"\$\{[^}]*\}", "x", text),))]
+    paths = [each for each in dict.fromkeys(found) if not any(below(each, side) for side in own)]
+    sayable = [each for each in paths if not re.search(r"(?:^|/)\.\.?(?:/|$)|\$\{", each)]
+    if sayable:
+        into["image-paths"] = sayable
+
+
+# --- commands --------------------------------------------------------------------------------------------
+
+
+def sheltered(
+    scene: Scene, part: str, value: Value, into: dict[str, Json], *, literal: bool = False
+) -> list[Text]:
+    """The words of a command. A secret among them is read from the environment by a shell, since whoever
+    looks at a container sees its command. Where only a `literal` command may stand, every answer is read so.
+    Raises NotTaken."""
+    texts = _words(scene, part, value)
+    read = {each for text in texts for each in references(text) if literal or _is_secret(scene, each)}
+    if not read:
+        return texts
+    first = texts[0][0] if texts and texts[0] and isinstance(texts[0][0], str) else ""
+    if first.startswith("-") or not first:
+        raise NotTaken("a secret among the arguments of its entrypoint: give it as a variable or a file")
+    known = {each: _variable(scene, each, into) for each in sorted(read, key=str)}
+    is_script = not literal and into.get("entrypoint", [])[-1:] == ["-c"]
+    if _is_script(value) or is_script:
+        return [_by_variables(text, known, quoted=False) for text in texts]
+    line: list[str | Ref] = ["exec"]
+    for text in texts:
+        line += [" ", *_by_variables(text, known, quoted=True)]
+    return [("sh",), ("-c",), joined(line)]
+
+
+def needs_shell(scene: Scene, part: str, value: Value) -> bool:
+    """Whether a command has a secret in it, and no shell of its own that could read that."""
+    return not _is_script(value) and any(holds_secret(scene, each) for each in _words(scene, part, value))
+
+
+def _is_script(command: Value) -> bool:
+    first, *rest = (each.text for each in command.items)
+    return first in _SHELLS and any(re.fullmatch("-[a-z]*c[a-z]*", each) for each in rest)
+
+
+def _words(scene: Scene, part: str, command: Value) -> list[Text]:
+    return [
+        _of_option(scene, before, each) or _reached(scene, part, each)
+        for before, each in pairwise((*command.items[:1], *command.items))
+    ]
+
+
+def _of_option(scene: Scene, before: Value, value: Value) -> Text | None:
+    """The word where it is the secret of the option before it: `--requirepass x`, `-a x`."""
+    option, text = before.text, value.text
+    named = option.startswith("--") and "=" not in option and is_secret(option, text) and text[:1] not in "-$"
+    if before is value or not (named or (option in ("-a", "-p", "-pw") and text in scene.secrets.by_value)):
+        return None
+    return scene.secrets.read(scene.secrets.add(option, text, value.at))
+
+
+def _reached(scene: Scene, part: str, value: Value) -> Text:
+    text = scene.text(value)
+    for server in scene.servers.values():
+        if part in server.users:
+            text = server.rewritten(text)
+    return text
+
+
+def _by_variables(text: Text, known: Mapping[Ref, str], *, quoted: bool) -> Text:
+    """The text with a shell's variable for each answer of `known`; `quoted`: all of it is one word."""
+    pieces: list[str | Ref] = []
+    for each in text:
+        before = "".join(piece for piece in pieces if isinstance(piece, str))
+        if isinstance(each, Ref) and each in known and _IN_SINGLE_QUOTES.fullmatch(before):
+            pieces.append(f"'\"${known[each]}\"'")
+        elif isinstance(each, Ref) and each in known:
+            pieces.append(f'"${known[each]}"' if quoted else f"${{{known[each]}}}")
+        else:
+            pieces.append(shlex.quote(each) if quoted and isinstance(each, str) else each)
+    return joined(pieces)
+
+
+def _variable(scene: Scene, ref: Ref, into: dict[str, Json]) -> str:
+    """The variable that has the answer in this container; a new one where none has."""
+    secret, plain = into.get("env-file", {}).get("env", {}), into.get("env", {})
+    for name, text in {**secret, **plain}.items():
+        if text == str(ref):
+            return str(name)
+    name = re.sub(r"[^A-Z0-9]+", "_", f"{ref.requirement}_{ref.field}".upper()).removesuffix("_VALUE")
+    while name in plain or name in secret:
+        name += "_"
+    if not _is_secret(scene, ref):
+        into.setdefault("env", {})[name] = str(ref)
+        return name
+    reason = "A command reads it, and whoever looks at the container sees that."
+    into.setdefault("env-file", {"reason": reason, "env": {}})["env"][name] = str(ref)
+    return name

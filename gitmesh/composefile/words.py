@@ -1,0 +1,180 @@
+"""What a variable's name tells: whether its value is secret, who makes it, whether it is a host or a name."""
+
+from __future__ import annotations
+
+import re
+from enum import StrEnum
+from itertools import pairwise
+from pathlib import Path
+
+from gitmesh.repo.document import read
+
+_SAID, _ = read("words.yaml", (Path(__file__).parent / "words.yaml").read_bytes())
+LISTS = {key: frozenset(each) for key, each in _SAID.items() if isinstance(each, list)}
+"""What words tell, as `words.yaml` has them."""
+PORTS = {int(number): name for number, name in _SAID["ports"].items()}
+"""What speaks something else than HTTP, by its usual port."""
+IN_ADDRESS = r"""[^@/\s]+(?:@[^@/\s"',;?]*)*"""
+"""A password in an address: clients take the last `@` for its end."""
+_SPLIT = re.compile(r"[^A-Za-z0-9]+|(?<=[a-z0-9])(?=[A-Z])")
+
+
+def words(name: str) -> frozenset[str]:
+    """The words of a variable's name, in capitals: `DB_rootPassword` is DB, ROOT and PASSWORD."""
+    return frozenset(each.upper() for each in _SPLIT.split(name) if each)
+
+
+class Kind(StrEnum):
+    """Who a secret is from."""
+
+    MADE = "made"
+    HANDED = "handed"
+
+
+_SECRET = LISTS["secret"]
+_ENDS = (
+    "PASSWORD",
+    "PASSWD",
+    "PASSWORT",
+    "SECRET",
+    "TOKEN",
+    "APIKEY",
+    "SECRETKEY",
+    "MASTERKEY",
+    "PASS",
+    "PSK",
+    "PW",
+)
+_PLAIN = LISTS["plain"]
+_SURE = frozenset(["PASSWORD", "PASSWD", "SECRET", "PASSPHRASE"])
+"""These make a name secret beside any of the words before."""
+_OTHERS = LISTS["others"]
+"""Who else issues keys: a mail provider, a cloud, a forge."""
+_HASHES = frozenset(("HASH", "HASHED", "SHA2", "SHA256", "BCRYPT", "ARGON2"))
+_FIRST = LISTS["first"]
+_KEEPS = LISTS["keeps"]
+_WORKERS = LISTS["workers"]
+_DRAWN = re.compile(r"[A-Za-z0-9+/_=]{16,}|eyJ[\w.-]{20,}")
+_UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_VALUE = re.compile(r"(?i)|true|false|yes|no|on|off|none|null|[0-9]{1,6}|/[^:]*|[0-9]+[smhd]")
+_PADDED = re.compile(r"/(?=.*[+=])[A-Za-z0-9+/]+={0,2}")
+"""Base64 that happens to begin as a path does."""
+_LAST = re.compile(r"(?i)(?:PASSWORD|PASSWD|_PASS|_PWD?|_TOKEN|(?:API|PUSHOVER_USER)_?KEY)$")
+_WHOSE = frozenset(("USER", "EMAIL", "LOGIN", "HOST"))
+"""Before one of those endings these tell whose secret it is: `EMAIL_PASS`."""
+
+
+def is_secret(name: str, value: str) -> bool:
+    """Whether a variable holds a secret, by its name; a switch, a number or a path is none."""
+    said, is_last = words(name), _LAST.search(name) is not None
+    is_pin = is_last and "PASS" in name.upper() and value.isdecimal() and len(value) >= 4
+    if _VALUE.fullmatch(value) and not is_pin and not _PADDED.fullmatch(value):
+        return False
+    if is_last:
+        said -= _WHOSE
+    named = (
+        bool(said & _SECRET) or said >= {"SNMP", "COMMUNITY"} or any(each.endswith(_ENDS) for each in said)
+    )
+    return named and (
+        not said & _PLAIN or bool(said & _SURE and not said & {"FILE", "PATH", "LENGTH", "POLICY"})
+    )
+
+
+def needs_value(name: str) -> bool:
+    """Whether a variable is surely a password or secret of the project's own."""
+    return bool(words(name) & _SURE) and not words(name) & _PLAIN and kind(name) is Kind.MADE
+
+
+def looks_made(value: str) -> bool:
+    """Whether a value is one that a program drew: letters and digits in no order."""
+    if not _DRAWN.fullmatch(value) or _UUID.fullmatch(value):
+        return False
+    turns = sum(a.isdigit() != b.isdigit() for a, b in pairwise(value))
+    return turns >= 4 and sum(map(str.isdigit, value)) >= 3
+
+
+def is_worker(name: str) -> bool:
+    """Whether a service is one that works for another, and that nobody reaches."""
+    return bool(words(name) & _WORKERS)
+
+
+def kind(name: str) -> Kind:
+    """Whether the vault can make the secret, or somebody else has issued it."""
+    said = words(name)
+    is_issued = said & _OTHERS or said & {"EMAIL", "SNMP"} or ("CLIENT" in said and said & {"ID", "SECRET"})
+    # Nobody knows the password of a hash that was drawn.
+    is_hash = said & {"PASSWORD", "PASS"} and said & _HASHES and not said & {"SALT", "PEPPER"}
+    return Kind.HANDED if is_issued or is_hash else Kind.MADE
+
+
+def takes(name: str) -> str | None:
+    """How a new value of it would be taken, where the name tells: what encrypts data never changes, and a
+    first user's password is read once."""
+    said = words(name)
+    if said & LISTS["encrypts"]:
+        return "never"
+    if said & _FIRST and (said & {"PASSWORD", "PASS", "PASSWD", "PWD"} or name.upper().endswith("PASSWORD")):
+        return "first-start"
+    if name.upper().endswith("SECRET_KEY") or (said & _KEEPS and said & {"KEY", "SECRET", "SALT", "PEPPER"}):
+        return "never"
+    return None
+
+
+def holds_host(name: str) -> bool:
+    """Whether a variable whose whole value is a service's name means the host, not a kind of database."""
+    said = words(name)
+    return not said & LISTS["no-host"] or bool(
+        said & {"HOST", "HOSTNAME", "SERVER", "ADDR", "ADDRESS", "URL"}
+    )
+
+
+def holds_user(name: str) -> bool:
+    """Whether a variable is a login's name."""
+    said = words(name)
+    return bool(said & {"USER", "USERNAME", "LOGIN", "UID", "ROLE"}) or name.upper().endswith("USER")
+
+
+def holds_port(name: str) -> bool:
+    """Whether a variable is a port's number."""
+    return name.upper().endswith("PORT")
+
+
+def holds_database(name: str) -> bool:
+    """Whether a variable is a database's name, and not its kind or its login."""
+    said = words(name)
+    known = {"DB", "DATABASE", "NAME", "DBNAME", "SCHEMA", "CATALOG", "BASE"}
+    found = bool(said & known) or name.upper().endswith(("DBNAME", "DATABASE"))
+    return (
+        found
+        and not holds_user(name)
+        and not said & {"TYPE", "DRIVER", "CLIENT", "ADAPTER", "ENGINE", "HOST"}
+    )
+
+
+def holds_public_name(name: str) -> bool:
+    """Whether a variable is where the application is reached from outside."""
+    said = words(name)
+    ends = {
+        "URL",
+        "URI",
+        "DOMAIN",
+        "DOMAINS",
+        "HOST",
+        "HOSTNAME",
+        "HOSTS",
+        "FQDN",
+        "ORIGIN",
+        "ORIGINS",
+        "ADDRESS",
+        "ROOT",
+    }
+    if said & _OTHERS or said & {"TEMPLATES", "REGISTRY", "UPDATE", "PROXY", "BIND", "LISTEN"}:
+        return False
+    return bool(said & ends) or name.upper().endswith(("URL", "DOMAIN", "HOST", "FQDN"))
+
+
+def called(name: str) -> str:
+    """A variable's, volume's or service's name as one that a module can use."""
+    text = re.sub(r"[^a-z0-9]+", "-", re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", name).lower()).strip("-")
+    text = re.sub(r"^[0-9-]+", "", text)[:48].rstrip("-")
+    return text or "x"

@@ -1,0 +1,129 @@
+# Words that people use in compose files, and what they tell.
+
+# A variable with one of these in its name holds a secret,
+secret:
+  [PASSWORD, PASSWD, PASS, PWD, PASSPHRASE, SECRET, SECRETS, TOKEN, KEY, KEYS, APIKEY, SALT, PEPPER,
+   CREDENTIAL, CREDENTIALS, PASSKEY, AUTHKEY, DSN]
+
+# unless one of these says what else it holds.
+plain:
+  [PUBLIC, PUB, FILE, PATH, DIR, LENGTH, LEN, SIZE, EXPIRY, EXPIRATION, EXPIRES, EXPIRE, TTL, LIFETIME,
+   LIMIT, MAX, MIN, ENABLED, ENABLE, DISABLE, DISABLED, REQUIRE, REQUIRED, ALLOW, ALGORITHM, ALG,
+   HEADER, FIELD, ISSUER, AUDIENCE, TIMEOUT, PREFIX, COUNT, POLICY, ROTATION, RESET, BUCKET, REGION,
+   HOST, PORT, USER, USERNAME, ID, NAME, TYPE, URL, URI, ENDPOINT, EMAIL, INTERVAL, DURATION, AGE, MODE,
+   FORMAT, VERSION, SHOW, HIDE, LOGIN, DAYS, HOURS, MINUTES, SECONDS,
+   SCHEME, MODULE, METHOD, BYPASS, STRATEGY]
+
+# Who issues keys besides the vault: with one of these a secret is handed over.
+others:
+  [SMTP, MAIL, MAILER, MAILGUN, SENDGRID, POSTMARK, RESEND, S3, AWS, AZURE, GCS, GCP, GOOGLE, GITHUB,
+   GITLAB, BITBUCKET, FACEBOOK, TWITTER, DISCORD, SLACK, TELEGRAM, WHATSAPP, OIDC, OAUTH, OAUTH2, SSO,
+   SAML, LDAP, STRIPE, PAYPAL, OPENAI, ANTHROPIC, GEMINI, MISTRAL, GROQ, OPENROUTER, HUGGINGFACE, HF,
+   REPLICATE, CLOUDFLARE, CF, TWILIO, LICENSE, LICENCE, MAXMIND, GEOIP, TMDB, TVDB, CAPTCHA, RECAPTCHA,
+   HCAPTCHA, TURNSTILE, SENTRY, PLEX, CLAIM, TUNNEL, NGROK, TAILSCALE, TS, UNSPLASH, GIPHY, PEXELS,
+   MAPBOX, PUSHOVER, FIREBASE, APNS, LINKEDIN, SPOTIFY, TWITCH, REDDIT, NOTION, AIRTABLE, DEEPL,
+   DROPBOX, BACKBLAZE, B2, VULTR, HETZNER, DIGITALOCEAN, 'DO', NAMECHEAP, GODADDY, DUCKDNS, COHERE,
+   VOYAGE, TAVILY, SERPER, SERPAPI, EXA, FIRECRAWL, LANGFUSE, LANGSMITH, ELEVENLABS, DEEPSEEK, XAI,
+   PERPLEXITY, BOT, IMAP, POP3, OPENVPN, WIREGUARD]
+
+# A secret with one of these is the application's own: nobody else has to know it.
+own: [SESSION, COOKIE, CSRF, JWT, JWTSECRET, NEXTAUTH]
+
+# Any secret with one of these has encrypted data.
+encrypts: [ENCRYPTION, PASSPHRASE, MASTERKEY, RESTIC, BORG]
+
+# A password with one of these is read at the first start alone.
+first:
+  [ADMIN, ROOT, INITIAL, DEFAULT, FIRST, SUPERUSER, BOOTSTRAP, SETUP, INIT, OWNER]
+
+# A key with one of these has encrypted data, and never changes.
+keeps:
+  [ENCRYPTION, ENCRYPT, CRYPT, CRYPTO, CIPHER, SALT, PEPPER, MASTER, BASE, APP, VAULT]
+
+# A service with one of these in its name is reached by nobody.
+workers:
+  [WORKER, WORKERS, CRON, SCHEDULER, MIGRATE, MIGRATION, MIGRATIONS, INIT, SETUP, BACKUP, QUEUE, JOBS,
+   AGENT, CELERY, BEAT, CLI, EXPORTER, SIDEKIQ, PROCESSOR, CONSUMER, RUNNER, UPDATER, SEED, SEEDER]
+
+# A service with one of these in its name may do one thing and end.
+once: [MIGRATE, MIGRATION, MIGRATIONS, INIT, SETUP, SEED, SEEDER, PROVISION, BOOTSTRAP, CREATEBUCKETS]
+
+# With one of these a variable tells under which name people come.
+outside:
+  [DOMAIN, FQDN, BASE, PUBLIC, SITE, APP, ROOT, EXTERNAL, FRONTEND, SERVER, WEB, CANONICAL, NEXTAUTH,
+   INSTANCE, VIRTUAL, MAIN, HOSTNAME, ORIGIN, TRUSTED, ALLOWED, WEBSITE, HOMEPAGE, PORTAL, BETTER, AUTH,
+   BACKEND, DASHBOARD]
+
+# A folder with one of these in its path is a person's own, and several applications read it.
+shared:
+  [MEDIA, MOVIES, MOVIE, FILMS, TV, SHOWS, SERIES, MUSIC, PHOTOS, PICTURES, BOOKS, AUDIOBOOKS, PODCASTS,
+   COMICS, MANGA, DOWNLOADS, DOWNLOAD, TORRENTS, LIBRARY, VIDEOS, VIDEO, DOCUMENTS, SHARE, SHARED, NAS]
+
+# What a volume with one of these in its name holds may be lost.
+cache:
+  [CACHE, CACHES, TMP, TEMP, RUN, SOCKET, SOCKETS, SOCK, MODULES]
+
+# Images, by the last part of their names, that only other services use.
+stores:
+  [postgres, mariadb, mysql, redis, valkey, mongo, memcached, rabbitmq, elasticsearch, opensearch,
+   clickhouse-server, minio, meilisearch, typesense, keydb, dragonfly, couchdb, influxdb, etcd, nats,
+   kafka, zookeeper, qdrant, weaviate, chroma, pgvector, postgis, pgbouncer, solr, neo4j, cassandra,
+   mssql, server-mssql, clickhouse, percona, mongodb, postgresql, timescaledb, redis-stack,
+   redis-stack-server, pgvecto-rs, vectorchord]
+
+# What speaks no HTTP, by its usual port.
+ports:
+  '21': ftp
+  '22': ssh
+  '25': smtp
+  '53': dns
+  '67': dhcp
+  '68': dhcp-client
+  '69': tftp
+  '110': pop3
+  '123': ntp
+  '143': imap
+  '161': snmp
+  '389': ldap
+  '465': smtps
+  '500': ike
+  '514': syslog
+  '587': submission
+  '636': ldaps
+  '853': dot
+  '873': rsync
+  '993': imaps
+  '995': pop3s
+  '1433': mssql
+  '1521': oracle
+  '1883': mqtt
+  '1935': rtmp
+  '2222': ssh
+  '2379': etcd
+  '3306': sql
+  '3389': rdp
+  '4500': ike-nat
+  '5222': xmpp
+  '5269': xmpp-server
+  '5432': sql
+  '5672': amqp
+  '6379': redis
+  '8883': mqtts
+  '9042': cql
+  '9092': kafka
+  '11211': memcached
+  '19132': game
+  '25565': game
+  '27015': game
+  '27017': mongo
+  '34197': game
+  '51820': vpn
+
+# Folders of the machine itself.
+system: [/dev, /proc, /sys, /run, /var/run, /etc, /boot, /lib, /usr, /tmp, /home, /root]
+
+# A variable with one of these is no host, though its value is a service's name: `DB_TYPE: postgres`.
+no-host:
+  [TYPE, DRIVER, CLIENT, ADAPTER, DIALECT, ENGINE, CONNECTION, KIND, BACKEND, PROVIDER, USER, USERNAME,
+   NAME, DATABASE, SCHEMA, PASSWORD, PASS, STORE, MODE, VENDOR, DBMS, TITLE, ENV, ROLE, DRIVERNAME,
+   PREFIX, LABEL, INDEX, BUCKET]

@@ -1,0 +1,126 @@
+"""A compose file's YAML with its lines; unlike a mesh's own it may have anchors, aliases and merge keys."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any
+from warnings import catch_warnings, simplefilter
+
+from ruamel.yaml import YAML
+from ruamel.yaml.error import MarkedYAMLError, YAMLError
+from ruamel.yaml.nodes import MappingNode, ScalarNode, SequenceNode
+
+from gitmesh.composefile.value import Place, Problem, Scalar, Unreadable, Value
+
+_MOST = 100_000
+"""Values that aliases may multiply a file to, as compose has it."""
+_DEPTH = 100
+_TAG = "tag:yaml.org,2002:"
+_OCTAL = re.compile(r"[-+]?0[0-7]+")
+_MERGE = "<<"
+
+
+def documents(text: str, file: str, problems: list[Problem]) -> Iterator[Value]:
+    """Each document of the file. Raises Unreadable."""
+    try:
+        with catch_warnings():
+            simplefilter("ignore")  # an anchor may be used anew; the warning would quote the file
+            nodes = list(YAML(typ="safe", pure=True).compose_all(text))
+        for node in nodes:
+            if node is not None:
+                yield _Reader(file, problems).value(node, node.start_mark.line + 1, 0)
+    except MarkedYAMLError as error:
+        mark = error.problem_mark or error.context_mark
+        line = mark.line + 1 if mark else 1
+        # What it says may quote the file, and there are passwords in it.
+        raise Unreadable(Place(file, line), _said(str(error.problem or error.context or ""))) from None
+    except (YAMLError, ValueError, LookupError, TypeError, AttributeError, RecursionError):
+        raise Unreadable(Place(file, 1), "this is no YAML") from None
+
+
+def _said(problem: str) -> str:
+    for part, said in (
+        ("mapping values are not allowed", "a `: ` where no key can stand: quote the text that holds it"),
+        ("'\\t'", "a tab where only spaces may stand"),
+        ("undefined alias", "an alias (`*`) of what no anchor (`&`) names before it"),
+        ("expected <block end>", "a line whose indentation fits no line above"),
+        ("could not find expected ':'", "a line that is neither `key: value` nor part of one"),
+        ("unexpected end of stream", "quoted text that never ends"),
+    ):
+        if part in problem:
+            return said
+    return "this is no YAML; see the line above it too"
+
+
+class _Reader:
+    """Makes values of nodes. An alias is the node that it names, so a few lines can stand for millions."""
+
+    def __init__(self, file: str, problems: list[Problem]) -> None:
+        self.file = file
+        self.problems = problems
+        self.count = 0
+
+    def value(self, node: Any, line: int, depth: int) -> Value:
+        """The value of `node`, which was written, or named by an alias, on `line`."""
+        self.count += 1
+        at = Place(self.file, line)
+        if self.count > _MOST or depth > _DEPTH:
+            raise Unreadable(at, "too much, or too deep, to be a compose file")
+        tag = node.tag[1:] if node.tag in ("!reset", "!override") else ""
+        if isinstance(node, ScalarNode):
+            return Value(None if tag == "reset" else _scalar(node), at, tag)
+        if isinstance(node, SequenceNode):
+            return Value([self.value(each, _line(each), depth + 1) for each in node.value], at, tag)
+        assert isinstance(node, MappingNode)
+        return Value(self._map(node, depth), at, tag)
+
+    def _map(self, node: Any, depth: int) -> dict[str, Value]:
+        own: dict[str, Value] = {}
+        merged: dict[str, Value] = {}
+        for key, value in node.value:
+            line = _line(key)
+            name = key.value if isinstance(key, ScalarNode) else None
+            if name is None:
+                raise Unreadable(Place(self.file, line), "a key that is no text")
+            if name == _MERGE and not key.style:
+                self._merge(merged, self.value(value, line, depth + 1))
+            elif name in own:
+                said = f"`{name}` stands here a second time, and that of line {own[name].at.line} is taken"
+                self.problems.append(Problem(Place(self.file, line), said, "join the two, or rename one"))
+            else:
+                own[name] = self.value(value, line, depth + 1)
+        return {**merged, **own}
+
+    def _merge(self, into: dict[str, Value], value: Value) -> None:
+        for each in value.items or [value]:
+            if not isinstance(each.said, dict):
+                raise Unreadable(value.at, "`<<` takes a map, or a list of them")
+            for key, inner in each.said.items():
+                into.setdefault(key, inner)
+
+
+def _line(node: Any) -> int:
+    line: int = node.start_mark.line + 1
+    return line
+
+
+def _scalar(node: Any) -> Scalar:
+    text: str = node.value
+    match node.tag.removeprefix(_TAG):
+        case "null":
+            return None
+        case "bool":
+            return text.lower() == "true"
+        case "int":
+            return _integer(text.replace("_", ""))
+        case "float" if text.lower().lstrip("+-") not in (".inf", ".nan"):
+            return float(text.replace("_", ""))
+        case _:
+            return text
+
+
+def _integer(text: str) -> int:
+    if _OCTAL.fullmatch(text):  # as YAML 1.1 had it, and compose still does
+        return int(text, 8)
+    return int(text, 0)

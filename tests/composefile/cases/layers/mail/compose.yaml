@@ -1,0 +1,4 @@
+services:
+  mail:
+    image: example/mail:${MAIL_TAG}
+    volumes: ["./spool:/spool"]

@@ -1,0 +1,96 @@
+"""Public application templates as people have them: a compose file, its `.env` and its mounted files. What is
+right their catalogue says: which service is public, and which values are secret."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from base64 import b64encode
+from dataclasses import dataclass
+from hashlib import sha256
+from pathlib import Path
+from typing import Any
+
+_VARIABLE = re.compile(r"\$\{([^}]*)\}")
+_MADE = ("password", "base64", "hash", "jwt", "uuid")
+
+
+@dataclass(frozen=True, slots=True)
+class Template:
+    """A template written to `folder`. `secrets` are the values that its catalogue generates, `public` the
+    services that it gives a domain."""
+
+    name: str
+    folder: Path
+    public: frozenset[str]
+    secrets: frozenset[str]
+
+
+def written(source: Path, folder: Path) -> Template:
+    """The template in `source`, written to `folder`. Raises ValueError where its catalogue can't read it."""
+    told = tomllib.loads((source / "template.toml").read_text("utf-8"))
+    values = _Values(source.name)
+    for name, text in told.get("variables", {}).items():
+        values.known[name] = values.filled(str(text), name)
+    config = told.get("config", {})
+    env = config.get("env") or []
+    lines = [f"{name}={value}" for name, value in env.items()] if isinstance(env, dict) else env
+    code = folder / "code"
+    code.mkdir(parents=True)
+    (code / "compose.yaml").write_bytes((source / "compose.yml").read_bytes())
+    (code / ".env").write_text("".join(f"{values.filled(str(line))}\n" for line in lines))
+    for mount in config.get("mounts") or []:
+        if isinstance(mount, dict) and "filePath" in mount:
+            path = folder / "files" / mount["filePath"].lstrip("./")
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(values.filled(mount.get("content", "")))
+    public = frozenset(each["serviceName"] for each in _domains(config) if "serviceName" in each)
+    return Template(source.name, code, public, frozenset(values.secrets))
+
+
+def _domains(config: dict[str, Any]) -> list[dict[str, Any]]:
+    domains = config.get("domains") or []
+    return [each for each in domains if isinstance(each, dict)]
+
+
+class _Values:
+    """What the catalogue's placeholders stand for, the same each time."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.known: dict[str, str] = {}
+        self.secrets: set[str] = set()
+        self.count = 0
+
+    def filled(self, text: str, variable: str = "") -> str:
+        """The text with a value for each placeholder."""
+        return _VARIABLE.sub(lambda found: self._value(found[1], variable), text)
+
+    def _value(self, what: str, variable: str) -> str:
+        if what in self.known:
+            return self.known[what]
+        self.count += 1
+        kind, _, size = what.partition(":")
+        digest = sha256(f"{self.name} {self.count}".encode()).hexdigest() * 8
+        length = int(size) if size.isdecimal() else 32
+        match kind:
+            case "domain":
+                return f"{self.name}-{self.count}.example.net"
+            case "email":
+                return "ada@example.net"
+            case "username":
+                return f"user{self.count}"
+            case "randomPort":
+                return str(20000 + self.count)
+            case "timestamp" | "timestamps" | "timestampms":
+                return "1700000000"
+        if kind not in _MADE:
+            return f"${{{what}}}"
+        value = {
+            "base64": lambda: b64encode(bytes.fromhex(digest)[:length]).decode(),
+            "hash": lambda: digest[:length],
+            "uuid": lambda: re.sub(r"^(.{8})(.{4})(.{4})(.{4})(.{12}).*", r"\1-\2-\3-\4-\5", digest),
+            "jwt": lambda: f"eyJ{digest[:40]}.{digest[40:90]}.{digest[90:130]}",
+        }.get(kind, lambda: ("Zq" + digest)[:length])()
+        self.secrets.add(value)
+        return value

@@ -1,0 +1,59 @@
+"""Modules drafted of compose files, in the template's mesh, whose registries know every image."""
+
+from __future__ import annotations
+
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from gitmesh.assets import asset
+from gitmesh.cli.opened import Opened, open_mesh
+from gitmesh.composefile.account import Outcome
+from gitmesh.composefile.draft import Drafted, draft
+from gitmesh.composefile.load import load
+from gitmesh.images.registry import Seen
+
+DIGEST = f"sha256:{'0' * 64}"
+
+
+class Everything(dict[str, Seen]):
+    """A registry that has every image; one called `as-NAME` is started as that user."""
+
+    def get(self, key: str, _default: object = None) -> Any:
+        return Seen(DIGEST, key.partition("/as-")[2].partition(":")[0])
+
+
+@cache
+def template() -> Opened:
+    """The mesh that ships."""
+    return open_mesh(asset("mesh-repo-template"))
+
+
+def drafted(folder: Path, text: str, **files: str) -> Drafted:
+    """The module `app` of a compose file in `folder`; `files` lie beside it, `env` being `.env`."""
+    (folder / "compose.yaml").write_text(text)
+    for name, content in files.items():
+        (folder / name.replace("__", ".")).write_text(content)
+    return draft(load([folder / "compose.yaml"]), "app", template().mesh, Everything())
+
+
+def said(of: Drafted, outcome: Outcome) -> dict[str, str]:
+    """One of the lists: what became of each key."""
+    return {each.about: each.said for each in of.account.of(outcome)}
+
+
+def refused(of: Drafted, **assignment: Any) -> list[str]:
+    """What the mesh is refused for with the module on athens."""
+    from gitmesh.composefile.layout import laid_out
+    from gitmesh.repo.edit import put
+
+    blob = b""
+    for key, value in {**of.assignment, **assignment}.items():
+        blob = put(blob, [key], value)
+    files = {f"modules/app/{name}": text for name, text in of.files.items()}
+    there = {"modules/app/module.yaml": laid_out(of.module), "assignments/athens/app.yaml": blob, **files}
+    there["assignments/sparta/mariadb.yaml"] = b""
+    return [
+        f"{each.code.value} {each.subject}: {each.message}"
+        for each in template().with_files(there).resolve()[1]
+    ]

@@ -1,0 +1,82 @@
+"""What the official parser says of a project, and the same of ours, in a form in which the two compare."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+from gitmesh.composefile.load import Project
+from gitmesh.composefile.value import Value, plain, written
+from tests.real import PROJECT
+
+PROGRAM = shutil.which("docker-compose", path=PROJECT / ".venv/forge/bin")
+"""conda-forge's, which `./dev test` installs: Debian 12 has the first version, which prints no JSON."""
+
+
+class Refused(Exception):
+    """The official parser does not take the files."""
+
+
+def official(folder: Path, files: Iterable[str]) -> Any:
+    """The services as `docker-compose config` prints them, paths relative to `folder`. Raises Refused."""
+    named = [word for each in files for word in ("-f", each)]
+    done = subprocess.run(
+        [str(PROGRAM), *named, "--profile", "*", "config", "--no-normalize", "--format", "json"],
+        cwd=folder, capture_output=True, text=True, env={"PATH": os.environ["PATH"], "HOME": "/nowhere"},
+    )  # fmt: skip
+    if done.returncode:
+        raise Refused(done.stderr.strip().splitlines()[-1])
+    parts = json.loads(done.stdout.replace("$$", "$"))["services"]
+    return {name: _official(each, folder) for name, each in parts.items()}
+
+
+def _official(part: dict[str, Any], folder: Path) -> dict[str, Any]:
+    return {
+        "image": part.get("image", ""),
+        "environment": {name: value or "" for name, value in (part.get("environment") or {}).items()},
+        "command": part.get("command") or [],
+        "entrypoint": part.get("entrypoint") or [],
+        "ports": sorted(_port(each) for each in part.get("ports", ())),
+        "mounts": sorted(_mount(each, folder) for each in part.get("volumes", ())),
+        "test": (part.get("healthcheck") or {}).get("test") or [],
+        "after": sorted(part.get("depends_on") or ()),
+        "configs": sorted(each["source"] for each in part.get("configs", ())),
+    }
+
+
+def ours(project: Project) -> Any:
+    """The same of a project as gitmesh reads it."""
+    return {name: _ours(each, project.folder) for name, each in {**project.parts, **project.asleep}.items()}
+
+
+def _ours(part: Value, folder: Path) -> dict[str, Any]:
+    said = {key: plain(each) for key, each in part.map.items()}
+    return {
+        "image": said.get("image") or "",
+        "environment": {name: written(value) for name, value in (said.get("environment") or {}).items()},
+        "command": said.get("command") or [],
+        "entrypoint": said.get("entrypoint") or [],
+        "ports": sorted(_port(each) for each in (said.get("ports") or {}).values()),
+        "mounts": sorted(_mount(each, folder) for each in (said.get("volumes") or {}).values()),
+        "test": (said.get("healthcheck") or {}).get("test") or [],
+        "after": sorted(said.get("depends_on") or ()),
+        "configs": sorted(each["source"] for each in (said.get("configs") or {}).values()),
+    }
+
+
+def _port(port: dict[str, Any]) -> list[str]:
+    return [str(port.get(key, "")) for key in ("host_ip", "published", "target")] + [
+        port.get("protocol", "tcp")
+    ]
+
+
+def _mount(mount: dict[str, Any], folder: Path) -> list[str]:
+    source = mount.get("source", "")
+    if mount["type"] == "bind":
+        source = os.path.relpath(folder / source, folder)
+    return [mount["type"], source, mount["target"], "ro" if mount.get("read_only") else "rw"]

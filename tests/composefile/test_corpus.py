@@ -1,0 +1,198 @@
+"""Public compose files by the hundred: how many become modules, and how many of those resolve once a person
+has answered what only a person can know. docs/compose.md says the figures."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import Counter
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from gitmesh.cli.opened import Opened
+from gitmesh.composefile.account import Outcome
+from gitmesh.composefile.draft import Drafted, draft
+from gitmesh.composefile.layout import laid_out
+from gitmesh.composefile.load import Project, load
+from gitmesh.composefile.scene import container_names
+from gitmesh.composefile.words import called
+from gitmesh.core.model import Json
+from gitmesh.core.refusal import Code, Refusal
+from gitmesh.repo.edit import put
+from tests.composefile.corpus import Template, written
+from tests.composefile.drafts import Everything, template
+from tests.composefile.official import PROGRAM, Refused, official, ours
+from tests.real import PROJECT, require, shared
+
+DOC = PROJECT / "docs/compose.md"
+SENTENCE = """\
+Of {all} public application templates {whole} become modules with all of their services, and {resolve} resolve
+once places, grants and the like are given. The service that people reach is found in {found} of {public}.
+
+"""
+FIGURES = re.compile(r"Of [0-9]+ public application templates.*?\n\n", re.DOTALL)
+
+
+def mesh() -> Opened:
+    """Of the template's mesh what answers others, and a MariaDB server; applications would only cost time."""
+    rest = ("gitea", "miniflux", "umami", "vaultwarden", "redis")
+    gone = {path: None for path in template().files if any(f"/{each}" in path for each in rest)}
+    return template().with_files({**gone, "assignments/sparta/mariadb.yaml": b""})
+
+
+def is_whole(project: Project, done: Drafted) -> bool:
+    """Whether every service of the project is in the module."""
+    left = {each.about for each in done.account.of(Outcome.LEFT)}
+    return bool(done.module["containers"]) and not left & set(project.parts)
+
+
+def untold(project: Project, done: Drafted) -> list[str]:
+    """The services and keys of which nothing is said: of one that is in the module each key is told, of one
+    that is not the whole."""
+    about = {each.about for each in done.account.entries}
+    names = container_names(project.parts)
+    there = {*done.module["containers"], *done.module.get("jobs", ())}
+    return [part for part in project.parts if names[part] not in there and part not in about] + [
+        f"{part}.{key}"
+        for part, value in project.parts.items()
+        for key, said in value.map.items()
+        for name in (said.map if key == "environment" else [""])
+        if names[part] in there and not {f"{part}.{key}", f"{part}.{key}.{name}"} & about
+    ]
+
+
+def open_refusals(there: Opened, name: str, done: Drafted) -> list[Refusal]:
+    """What is still refused once a person gave values, places and grants, and handed over others' secrets."""
+    files = {f"modules/{name}/module.yaml": laid_out(done.module)}
+    files |= {f"modules/{name}/{path}": blob for path, blob in done.files.items()}
+    said: dict[str, Json] = {key: dict(values) for key, values in done.assignment.items()}
+    while True:
+        blob = b""
+        for key, value in said.items():
+            blob = put(blob, [key], value)
+        _, refusals = there.with_files({**files, f"assignments/athens/{name}.yaml": blob}).resolve()
+        rest = [each for each in refusals if each.code is not Code.HANDED_MISSING]
+        if not sum(_answered(said, name, each) for each in rest):
+            return rest
+
+
+def _answered(said: dict[str, Json], name: str, refusal: Refusal) -> bool:
+    """Answer as a person would; whether there was something to answer."""
+    key = refusal.subject.rpartition(f"{name}@athens.")[2]
+    if refusal.code is Code.GRANT_MISSING:
+        grants = said.setdefault("grants", [])
+        grants += sorted(set(re.findall(r"needs `([^`]+)`", refusal.message)) - set(grants))
+        return True
+    if (
+        refusal.code is not Code.VALUE_MISSING
+        or key in said.get("values", {})
+        or key in said.get("place", {})
+    ):
+        return False
+    if "nothing says where" in refusal.message:
+        said.setdefault("place", {})[key] = f"/mnt/{key}"
+    else:
+        said.setdefault("values", {})[key] = f"{key.replace('.', '-')}.{name}.example.net"
+    return True
+
+
+def routed(done: Drafted) -> set[str]:
+    """The containers that a route leads to."""
+    ways = [each.get("upstream", "") for each in done.module["requires"].values()]
+    return {
+        name
+        for name, each in done.module["containers"].items()
+        if any(f"${{{port}:address}}" in ways for port in each.get("publish", ()))
+    }
+
+
+def tells(done: Drafted, secrets: frozenset[str]) -> bool:
+    """Whether a secret's value stands anywhere in what is written or said."""
+    everything = [laid_out(done.module).decode(), str(done.assignment), str(done.account)]
+    everything += [blob.decode() for blob in done.files.values()]
+    return any(len(each) > 5 and each in text for each in secrets for text in everything)
+
+
+def test_application_templates_become_modules_that_resolve(
+    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folder, there = tmp_path_factory.mktemp("composefile"), mesh()
+    counted: Counter[str] = Counter()
+    refused, told = [], []
+    for source in sorted(each for each in shared("templates").iterdir() if each.is_dir()):
+        try:
+            found: Template = written(source, folder / source.name)
+        except ValueError:  # two of the catalogue's own files can't be read
+            continue
+        monkeypatch.chdir(found.folder)
+        project = load([Path("compose.yaml")])
+        name = f"a-{called(source.name)}"
+        done = draft(project, name, there.mesh, Everything())
+        assert untold(project, done) == []
+        counted["all"] += 1
+        counted["whole"] += is_whole(project, done)
+        rest = open_refusals(there, name, done)
+        counted["resolve"] += is_whole(project, done) and not rest
+        refused += [f"{source.name}: {each.code.value} {each.subject}" for each in rest]
+        if found.public:
+            counted["public"] += 1
+            counted["found"] += bool(routed(done) & {called(each) for each in found.public})
+        told += [source.name] if done.tells_secret or tells(done, found.secrets) else []
+    assert not told
+    assert counted["whole"] >= 0.95 * counted["all"]
+    assert counted["resolve"] >= 0.85 * counted["all"], refused
+    assert counted["found"] >= 0.95 * counted["public"]
+    sentence = SENTENCE.format(**counted)
+    text = DOC.read_text()
+    made = FIGURES.sub(lambda _: sentence, text)
+    if os.environ.get("GITMESH_BLESS") == "1":
+        DOC.write_text(made)
+    assert sentence in made and made == text
+
+
+def test_compose_files_of_projects_become_modules_that_resolve(
+    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Those that stand alone: many include others, or want files that lie beside them in their repository."""
+    folder, there = tmp_path_factory.mktemp("composefile"), mesh()
+    whole = resolve = 0
+    refused = []
+    for source in sorted(shared("compose").glob("*.y*ml")):
+        (folder / source.stem).mkdir()
+        monkeypatch.chdir(folder / source.stem)
+        Path("compose.yaml").write_bytes(source.read_bytes())
+        project = load([Path("compose.yaml")])
+        name = f"a-{called(source.stem)}"
+        done = draft(project, name, there.mesh, Everything())
+        assert untold(project, done) == []
+        assert not done.tells_secret
+        rest = open_refusals(there, name, done)
+        refused += [f"{source.name}: {each.code.value} {each.subject}: {each.message}" for each in rest]
+        whole += is_whole(project, done) and not project.problems
+        resolve += is_whole(project, done) and not project.problems and not rest
+    assert whole > 40
+    assert resolve >= 0.85 * whole, refused
+    assert refused == []
+
+
+@pytest.mark.real
+def test_each_file_is_read_as_the_official_parser_reads_it(tmp_path_factory):
+    """Images, variables, mounts, ports and commands; that each is told in a list is held above."""
+    require(PROGRAM, "no docker-compose (conda-forge has it)")
+    folder = tmp_path_factory.mktemp("composefile")
+    projects = []
+    for source in sorted(each for each in shared("templates").iterdir() if each.is_dir()):
+        with suppress(ValueError):  # two of the catalogue's own files can't be read
+            projects.append(written(source, folder / source.name).folder)
+    for source in sorted(shared("compose").glob("*.y*ml")):
+        projects.append(folder / f"of-{source.stem}")
+        projects[-1].mkdir()
+        (projects[-1] / "compose.yaml").write_bytes(source.read_bytes())
+    compared = 0
+    for each in projects:
+        with suppress(Refused):
+            assert official(each, ["compose.yaml"]) == ours(load([each / "compose.yaml"])), each.name
+            compared += 1
+    assert compared > 300

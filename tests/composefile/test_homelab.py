@@ -1,0 +1,127 @@
+"""What people's own compose files have, and makers' templates don't."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+
+from gitmesh.composefile.account import Outcome
+from gitmesh.composefile.draft import draft
+from gitmesh.composefile.layout import laid_out
+from gitmesh.composefile.load import load
+from gitmesh.images.registry import Seen
+from tests.composefile.drafts import DIGEST, drafted, refused, said, template
+
+
+@pytest.fixture
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("composefile")
+
+
+def project(web, **others):
+    services = {"web": f"image: a/b:1, ports: ['80:80'], {web}", **others}
+    return "services:\n" + "".join(f"  {name}: {{{keys}}}\n" for name, keys in services.items())
+
+
+@pytest.mark.parametrize("server", ["postgres:16", "pgvector/pgvector:pg16"])
+@pytest.mark.parametrize("password", ["GMCANARY1@rest", "GMCANARY1@a/rest", "GMCANARY1@a;rest"])
+def test_no_part_of_a_password_stays_in_an_address(folder, server, password):
+    web = f"environment: {{DB: 'postgres://postgres:{password}@db/postgres'}}"
+    done = drafted(
+        folder, project(web, db=f"image: {server}, environment: {{POSTGRES_PASSWORD: '{password}'}}")
+    )
+    assert b"rest" not in laid_out(done.module)
+    assert len(done.module["requires"].keys() & {"database", "db", "postgres-password"}) == 1
+
+
+def test_a_secret_that_others_may_know_is_not_replaced_without_a_word(folder):
+    names = ("IDP_CLIENT_SECRET", "SONARR_API_KEY", "DB_PASSWORD", "SESSION_SECRET")
+    variables = ", ".join(f"{name}: GMCANARY{number}" for number, name in enumerate(names))
+    done = drafted(folder, project(f"environment: {{DB_HOST: nas.lan, {variables}}}"))
+    assert done.module["requires"]["idp-client-secret"]["source"] == "operator"
+    assert tuple(said(done, Outcome.ASKS)) == names[:3]
+
+
+@pytest.mark.parametrize("place", ["/home/ada/db", "/opt/app/db"])
+def test_what_data_depends_on_is_not_rotated_and_is_asked_where_the_data_is_there(folder, place):
+    web = "environment: {APP_KEY: '${TOKEN}', RESTIC_PASSWORD: GMCANARY2, DB_PASS: GMCANARY3}"
+    db = f"image: a/pg:1, environment: {{POSTGRES_PASSWORD: GMCANARY3}}, volumes: ['{place}:/data']"
+    done = drafted(folder, project(web, db=db), __env="TOKEN=GMCANARY1")
+    takes = {name: each["takes"] for name, each in done.module["requires"].items() if "takes" in each}
+    assert takes == {"app-key": "never", "restic-password": "never", "db-pass": "first-start"}
+    assert sum("your folders" in each for each in said(done, Outcome.ASKS).values()) == 3
+
+
+@pytest.mark.parametrize("first", ["start ", ""])
+def test_an_entrypoint_gets_its_arguments_where_a_secret_is_among_them(folder, first):
+    (folder / "compose.yaml").write_text(project(f"command: {first}--masterkey GMCANARY1"))
+    images = {"docker.io/a/b:1": Seen(DIGEST, config={"Entrypoint": ["/bin/echo"]})}
+    web = draft(load([folder / "compose.yaml"]), "app", template().mesh, images).module["containers"]["web"]
+    command = [*web.get("entrypoint", ["/bin/echo"]), *web["command"]]
+    assert (
+        subprocess.check_output(command, env={"MASTERKEY": "new"}, text=True) == f"{first}--masterkey new\n"
+    )
+
+
+def test_a_login_at_the_proxy_is_left_out_aloud(folder):
+    labels = [
+        "traefik.http.routers.a.rule=Host(`a.example.net`) && ClientIP(`10.0.0.0/8`)",
+        "traefik.http.routers.a.middlewares=tls,authelia@docker",
+        "traefik.http.middlewares.tls.redirectScheme.scheme=https",
+        "traefik.http.services.a.loadbalancer.server.scheme=h2c",
+    ]
+    done = drafted(folder, project(f"labels: {labels}"))
+    left = [each.said.partition(":")[0] for each in done.account.of(Outcome.LEFT)]
+    assert left == ["a rule on the path, a header or the client", "the middleware `authelia`"]
+    assert done.module["requires"]["web"]["scheme"] == "h2c"
+
+
+def test_a_sidecar_is_not_the_public_service(folder):
+    done = drafted(folder, project("", socat="image: a/socat:1, depends_on: [web]"))
+    assert done.module["containers"]["web"]["publish"] == ["http"]
+
+
+def test_nextcloud_keeps_its_database_server(folder):
+    login = "MYSQL_USER: a, MYSQL_DATABASE: b, MYSQL_PASSWORD: GMCANARY1"
+    text = project(
+        f"environment: {{MYSQL_HOST: 'db:3306', {login}}}", db=f"image: mariadb, environment: {{{login}}}"
+    )
+    assert "config.php" in said(drafted(folder, text.replace("a/b:1", "nextcloud")), Outcome.TAKEN)["db"]
+
+
+def test_what_an_application_may_write_stays_writable_or_is_asked(folder):
+    (folder / "config").mkdir()
+    (folder / "config/settings.json").write_text("{}")
+    text = project("volumes: ['./config:/config', './users.json:/users.json']")
+    done = drafted(folder, text, users__json="[]")
+    assert done.module["requires"]["config"] == {"host": "directory"}
+    assert "/users.json is read-only" in said(done, Outcome.ASKS)["web.volumes"]
+
+
+def test_a_job_keeps_its_user_and_mounts(folder):
+    web = "depends_on: {own: {condition: service_completed_successfully}}, volumes: ['./data:/data']"
+    own = "image: a/b:1, user: root, command: chown 1000 /mnt, volumes: ['./data:/mnt']"
+    done = drafted(folder, project(web, own=own))
+    job = done.module["jobs"]["own"]
+    assert (job["user"], job["mounts"]) == ("root", {"/mnt": "data"})
+    assert refused(done, values={"web.name": "a.example.net"}) == []
+
+
+def test_a_job_comes_after_a_container_that_is_there_on_nodes_that_know_of_it(folder):
+    web = "depends_on: {own: {condition: service_completed_successfully}}"
+    done = drafted(folder, project(web, own="image: a/b:1, command: up, depends_on: [db]", db="image: mongo"))
+    assert done.module["jobs"]["own"]["after"] == ["db"]
+    older = {
+        "mesh.yaml": template().files["mesh.yaml"].replace(b"0.2.0", b"0.1.0"),
+        "modules/app/module.yaml": laid_out(done.module),
+        "assignments/athens/app.yaml": b"",
+    }
+    assert "app.jobs.own" in {each.subject for each in template().with_files(older).resolve()[1]}
+    done.module["jobs"]["own"]["after"] = ["gone"]
+    assert "`gone`" in refused(done)[0]
+
+
+def test_what_may_run_once_though_nobody_waits_for_it_is_asked(folder):
+    done = drafted(folder, project("", seed="image: a/c:1", load="image: a/c:1, restart: 'no'"))
+    assert list(said(done, Outcome.ASKS)) == ["seed", "load"]

@@ -1,0 +1,97 @@
+"""What makers' own compose files have, and the slips that people make in filling them in."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+
+import pytest
+
+from gitmesh.composefile.account import Outcome
+from gitmesh.composefile.draft import draft
+from gitmesh.composefile.layout import laid_out
+from gitmesh.composefile.load import load
+from gitmesh.images.registry import Seen
+from tests.composefile.drafts import DIGEST, drafted, refused, said, template
+from tests.composefile.test_homelab import project
+
+NAMED = {"web.name": "app.example.org"}
+
+
+@pytest.fixture
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("composefile")
+
+
+def with_image(folder, text, config):
+    (folder / "compose.yaml").write_text(text)
+    images = {"docker.io/a/b:1": Seen(DIGEST, "", config=config)} if config else {}
+    return draft(load([folder / "compose.yaml"]), "app", template().mesh, images)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "text"),
+    [
+        ("APPS", '{"id": "p", "secret": "GMCANARY-x"}', '{"id": "p", "secret": "${apps-secret:value}"}'),
+        ("PASSWORD_HASH", "$$2a$$GMCANARY", "${password-hash:value}"),
+    ],
+)
+def test_a_secret_that_no_env_file_can_hold_reaches_the_program(folder, name, value, text):
+    compose = project(f"environment: {{{name}: '{value}'}}")
+    done = with_image(folder, compose, {"Entrypoint": ["printenv"], "Cmd": [name]})
+    assert b"GMCANARY" not in laid_out(done.module)
+    assert not said(done, Outcome.LEFT)
+    assert [each.split()[0] for each in refused(done, values=NAMED)] == ["handed-missing"]
+    web = done.module["containers"]["web"]
+    assert web["env"] == {f"{name}_FILE": {"file": text}}
+    (folder / "filled").write_text(value)
+    env = {**os.environ, f"{name}_FILE": str(folder / "filled")}
+    assert subprocess.check_output([*web["entrypoint"], *web["command"]], env=env, text=True) == f"{value}\n"
+    assert "`entrypoint`" in said(with_image(folder, compose, None), Outcome.LEFT)[f"web.environment.{name}"]
+
+
+def test_a_one_shot_keeps_its_own_image_entrypoint_and_secrets(folder):
+    waits = "depends_on: {m: {condition: service_completed_successfully}}"
+    own = "image: a/tool:1, entrypoint: app up, environment: {SESSION_SECRET: GMCANARYx1}, shm_size: 1g"
+    done = drafted(folder, project(waits, m=own))
+    job = done.module["jobs"]["m"]
+    assert job["image"].startswith("docker.io/a/tool:1@") and job["entrypoint"] == ["app", "up"]
+    assert job["env-file"]["env"] == {"SESSION_SECRET": "${session-secret:value}"}
+    assert set(said(done, Outcome.LEFT)) == {"m.shm"}
+
+
+def test_ports_that_fewer_reach_than_before_are_asked_about(folder):
+    text = "services:\n  web: {image: a/b, ports: ['21115:21115', '21118:21118', '3479:3478/udp']}\n"
+    done = drafted(folder, text + "  db: {image: mongo, ports: ['27017:27017']}\n")
+    asked = "\n".join(each.said for each in done.account.of(Outcome.ASKS))
+    assert "`reach: public, number: 3479`" in asked and "speaks HTTP at 21115" in asked
+    assert "`mongo`" in asked and "reach" not in done.module["requires"]["mongo"]
+
+
+def test_a_root_password_is_no_public_name(folder):
+    done = drafted(folder, project("environment: {ROOT_PASSWORD: GMCANARY.x, APP_URL: 'http://localhost'}"))
+    assert not done.tells_secret
+    assert done.module["containers"]["web"]["env"] == {"APP_URL": "${web:url}"}
+
+
+def test_an_empty_password_and_an_old_address_are_asked_about(folder):
+    doubtful = "DB_PASSWD: '', TA_HOST: 192.0.2.1, ISSUER: 'http://127.0.0.1:4444'"
+    done = drafted(
+        folder, project(f"environment: {{{doubtful}, SMTP_PASSWORD: '', HOST: 0.0.0.0, V: 1.2.3.4}}")
+    )
+    assert [each.split(".")[-1] for each in said(done, Outcome.ASKS)] == ["DB_PASSWD", "TA_HOST", "ISSUER"]
+
+
+def test_a_bad_line_of_variables_costs_that_line_alone(folder):
+    env = 'A=1\nGMCANARY pasted\nGMCANARYab==\nK="GMCANARY\nM=${x\nB=2\nEMPTY=\n'
+    done = drafted(folder, project("env_file: .env"), __env=env)
+    assert done.module["containers"]["web"]["env"] == {"A": "1", "B": "2", "EMPTY": ""}
+    assert [each.at.line for each in done.account.of(Outcome.LEFT)] == [2, 3, 4, 5]
+    assert "GMCANARY" not in repr(done)
+
+
+def test_of_a_key_that_stands_twice_the_first_is_taken(folder):
+    done = drafted(folder, project("environment: {A: 1}") + "  web: {image: c}\n")
+    assert done.module["containers"]["web"]["env"] == {"A": "1"}
+    [left] = done.account.of(Outcome.LEFT)
+    assert left.at.line == 3 and "line 2" in left.said

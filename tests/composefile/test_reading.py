@@ -1,0 +1,109 @@
+"""Compose files are read as the official parser reads them."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+
+from gitmesh.composefile.load import load, usual_files
+from gitmesh.composefile.value import Unreadable
+from tests.composefile.official import PROGRAM, official, ours
+
+CASES = sorted(each for each in (Path(__file__).parent / "cases").iterdir() if each.is_dir())
+
+
+@pytest.mark.parametrize("folder", CASES, ids=lambda each: each.name)
+def test_a_project_is_what_the_official_parser_makes_of_it(folder: Path) -> None:
+    """`official.json` is what docker-compose said; where it is installed it is asked again."""
+    files = usual_files(folder)
+    kept = folder / "official.json"
+    if PROGRAM is not None:
+        said = official(folder, [each.name for each in files])
+        if os.environ.get("GITMESH_BLESS") == "1":
+            kept.write_text(json.dumps(said, indent=1, sort_keys=True) + "\n")
+        assert json.loads(kept.read_text()) == said
+    project = load(files)
+    assert project.problems == []
+    assert ours(project) == json.loads(kept.read_text())
+
+
+def test_a_profile_that_is_not_on_leaves_its_services_asleep() -> None:
+    files = usual_files(Path(__file__).parent / "cases/layers")
+    assert list(load(files).asleep) == ["debug"]
+    assert not load(files, ["debug"]).asleep
+
+
+MANY = "a: &a [x, x]\n" + "".join(
+    f"{name}: &{name} [{', '.join([f'*{before}'] * 9)}]\n"
+    for before, name in zip("abcdefg", "bcdefgh", strict=True)
+)
+"""A few lines that stand for millions."""
+
+BROKEN = [
+    ("", "compose.yaml:1: this file is empty"),
+    ("- a\n", "compose.yaml:1: this is no compose file; it begins with a map, such as `services:`"),
+    ("a: 1\nb: c: d\n", "compose.yaml:2: a `: ` where no key can stand: quote the text that holds it"),
+    ("services:\n  a: *b\n", "compose.yaml:2: an alias (`*`) of what no anchor (`&`) names before it"),
+    ("web:\n  image: nginx\n", "compose.yaml:1: a file of compose's first version; put everything in it"),
+    (MANY, "too much, or too deep"),
+]
+
+
+@pytest.mark.parametrize(("text", "said"), BROKEN, ids=lambda each: each[-30:])
+def test_what_can_not_be_read_is_said_with_its_line(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str, said: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("compose.yaml").write_text(text)
+    with pytest.raises(Unreadable) as wrong:
+        load([Path("compose.yaml")])
+    assert said in str(wrong.value)
+
+
+def test_one_bad_key_costs_that_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("compose.yaml").write_text("""\
+services:
+  a:
+    image: b
+    comand: x
+    ports: {a: 1}
+    env_file: gone.env
+    environment: ["A=${", B=1, "C=${D:?say it}"]
+  b:
+    image: c
+    command: 'echo "x'
+    extends: nobody
+    ports: ["1-2:3-5", "x:y:z:1:2"]
+include: [https://example.org/compose.yaml]
+""")
+    project = load([Path("compose.yaml")])
+    assert [f"{each.at}: {each.said}" for each in project.problems] == [
+        "compose.yaml:7: a `${` that compose can't read",
+        "compose.yaml:5: `services.a.ports`: not of the form that compose takes here",
+        "compose.yaml:4: `services.a.comand`: compose knows no such key",
+        "compose.yaml:10: a quote in this command that is never closed",
+        "compose.yaml:12: two ranges of ports that are not equally long",
+        "compose.yaml:12: no port",
+        "compose.yaml:13: `include`: https is not fetched; download it, and name the file",
+        "compose.yaml:11: `extends`: the service `nobody` is not there",
+        "compose.yaml:6: `env_file`: gone.env is not there",
+    ]
+    assert project.problems[2].answer == "did you mean `command`?"
+    assert sorted(project.parts) == ["a", "b"]
+    assert project.parts["a"].map["environment"].map["B"].text == "1"
+
+
+@pytest.mark.filterwarnings("error")
+def test_no_message_quotes_a_value(tmp_path_factory: pytest.TempPathFactory) -> None:
+    folder = tmp_path_factory.mktemp("composefile")
+    (folder / ".env").write_text("A='GMCANARY1\nGMCANARY2 b\n")
+    (folder / "compose.yaml").write_text(
+        "services: {a: {image: b, ports: [GMCANARY3:4:5:6:7]}}\nx-a: &a GMCANARY4\nx-b: &a GMCANARY5\n"
+    )
+    project = load([folder / "compose.yaml"])
+    assert len(project.problems) == 3
+    assert "GMCANARY" not in str(project.problems)
