@@ -8,13 +8,14 @@ withholds nothing else (G9); an assignment that lacks an image stays whole as it
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import assert_never
 
 from gitmesh.core.compare import Decision, Fate, Marks, decide
+from gitmesh.core.orphans import holds_any
 from gitmesh.core.plan import in_order
 from gitmesh.fsops import Root
 from gitmesh.host import clock
@@ -78,11 +79,7 @@ def apply(
     runs = [
         _Run(root, runtime, filled.assignments[each], before.assignments.get(each), now) for each in order
     ]
-    left = [
-        _Leaving(root, runtime, each, before.assignments[each])
-        for each in sorted(before.assignments.keys() - filled.declared)
-    ]
-    left += [
+    resting = [
         _Resting(root, runtime, each, before.assignments.get(each, AppliedAssignment(FAILED)), why_, now)
         for each, why_ in sorted(filled.resting.items())
     ]
@@ -91,6 +88,8 @@ def apply(
     for run in reversed(runs):
         run.take_over()
     runs, held = [each for each in runs if not each.held], [each for each in runs if each.held]
+    gone = _gone(before.assignments, filled, [each.id for each in runs])
+    left = [_Leaving(root, runtime, each, before.assignments[each]) for each in gone] + resting
     booted = not root.exists(APPLIED_SINCE_BOOT)
     for run in runs:
         run.look(booted)
@@ -99,9 +98,9 @@ def apply(
     state.save_applied(Applied(ahead, os.geteuid()))
     for run in runs:
         run.place(booted)
-    gone = {location: why_ for run in runs for location, why_ in run.gone.items()}
+    missing = {location: why_ for run in runs for location, why_ in run.gone.items()}
     for run in runs:
-        run.miss(gone)
+        run.miss(missing)
     for leaving in left:
         leaving.stop()
     for run in reversed(runs):
@@ -111,8 +110,9 @@ def apply(
         run.start(wrong)
     for run in runs:
         run.prune()
+    taken_over = {path for run in runs for path in run.paths}
     for leaving in left:
-        leaving.prune()
+        leaving.prune(taken_over)
     wrong = _settled(runtime)
     for run in runs:
         run.note(wrong)
@@ -124,7 +124,16 @@ def apply(
     state.save_applied(Applied(after, os.geteuid()))
     if booted:
         root.write(APPLIED_SINCE_BOOT, b"")
-    return (*(each.outcome() for each in left), *(each.outcome() for each in runs + held))
+    in_use = {made.location for each in after.values() for made in each.directories.values()}
+    return (*(each.outcome(in_use) for each in left), *(each.outcome() for each in runs + held))
+
+
+def _gone(before: Collection[str], filled: FilledDeclaration, runs: Collection[str]) -> list[str]:
+    """The assignments that are declared no more. Where the machine has another name, each goes on under the
+    old one until the same module is ready to run under the new one."""
+    still_waits = filled.declared - filled.resting.keys() - set(runs)
+    modules = {each.partition("@")[0] for each in still_waits}
+    return [each for each in sorted(set(before) - filled.declared) if each.partition("@")[0] not in modules]
 
 
 def directories_of(root: Root, runtime: Runtime, filled: FilledAssignment, now: int) -> Directories:
@@ -136,7 +145,7 @@ def directories_of(root: Root, runtime: Runtime, filled: FilledAssignment, now: 
             return runtime.runs_on(filled, location)
         return False
 
-    return Directories(root, filled, runs, now)
+    return Directories(root, filled, runs, now, starts=runtime.enter is not None)
 
 
 def start_order(assignments: Mapping[str, FilledAssignment]) -> list[str]:
@@ -224,9 +233,14 @@ class _Run:
 
     def place(self, booted: bool) -> None:
         """Directories, then files."""
-        place_directories(self._root, self._directories, self._before, self._placed)
+        place_directories(self._root, self._runtime, self._directories, self._before, self._placed)
         make_way(self._root, self._items, self._before, self._placed)
         place_files(self._root, self._items, self._before, self._placed, booted)
+
+    @property
+    def paths(self) -> Collection[str]:
+        """Where its files are."""
+        return self._items.keys()
 
     @property
     def gone(self) -> Mapping[str, str]:
@@ -416,12 +430,14 @@ class _Leaving:
             if _tried(self._placed, _subject(name), partial(self._runtime.stop, self.id, name)):
                 self._stopped.append(name)
 
-    def prune(self) -> None:
-        """Remove its files, unless something of it still runs with them."""
+    def prune(self, taken_over: Collection[str]) -> None:
+        """Remove its files, unless something of it still runs with them, or they are another's by now: units
+        have the names that they had before the machine was renamed."""
+        files = {path: mark for path, mark in self._before.files.items() if path not in taken_over}
         if self._placed.failed:
-            self._placed.files |= self._before.files
+            self._placed.files |= files
         else:
-            prune(self._root, self._before.files, self._placed)
+            prune(self._root, files, self._placed)
 
     def record(self, now: int) -> dict[str, AppliedAssignment]:
         """Nothing, or what could not be removed, for the next apply."""
@@ -439,9 +455,11 @@ class _Leaving:
             )
         }
 
-    def outcome(self) -> Outcome:
-        """What was done, and the directories that stay."""
-        made = (self._root.shown(each.location) for each in self._before.directories.values())
+    def outcome(self, in_use: Collection[str]) -> Outcome:
+        """What was done, and the directories that stay and have nothing in them that is still `in_use`: after
+        the machine was renamed, each is the same assignment's under another name."""
+        locations = (each.location for each in self._before.directories.values())
+        made = (self._root.shown(each) for each in locations if not holds_any(each, in_use))
         return Outcome(
             self.id,
             FAILED if self._placed.failed else LEFT,
@@ -481,9 +499,9 @@ class _Resting(_Leaving):
         )
         return {self.id: kept}
 
-    def outcome(self) -> Outcome:
+    def outcome(self, in_use: Collection[str]) -> Outcome:
         """What was done, and what there is to do."""
-        done = super().outcome()
+        done = super().outcome(in_use)
         return replace(done, result=FAILED, kept=(), failed=self._why | dict(done.failed))
 
 

@@ -22,6 +22,8 @@ _WANTED = ("cpu", "memory", "pids")
 _OLDEST = (4, 0)
 _MOST_NAMES = 5
 _ANEW = "sudo gitmesh enrol --timer"
+_LET_IN = "iptables -I DOCKER-USER -o podman+ -m conntrack --ctstate DNAT -j ACCEPT"
+"""Lets through what is sent to a port that podman has published, and nothing else."""
 
 
 def check_time(_: Patient) -> Iterator[Finding]:
@@ -131,6 +133,24 @@ def check_podman(patient: Patient) -> Iterator[Finding]:
         yield ok("podman", f"{said.out}, {how}")
 
 
+def check_firewall(_: Patient) -> Iterator[Finding]:
+    """Whether Docker keeps other machines from podman's ports. From this one they answer all the same, so
+    that no health check tells."""
+    rules = ask("iptables", "--wait", "--list-rules").out.splitlines()
+    if not {"-P FORWARD DROP", "-N DOCKER-USER"} <= set(rules):
+        return
+    if any("-o podman" in each and each.endswith("-j ACCEPT") for each in rules):
+        yield ok("firewall", "Docker's lets other machines reach podman's ports")
+        return
+    yield doubtful(
+        "firewall",
+        "Docker's drops what other machines send to podman's ports, unless a rule of yours lets it in",
+        f"sudo {_LET_IN} && printf '[Service]\\nExecStartPost=-{_LET_IN}\\n' | "
+        "sudo install -D -m 644 /dev/stdin /etc/systemd/system/docker.service.d/podman.conf && "
+        "sudo systemctl daemon-reload",
+    )
+
+
 def check_limits(_: Patient) -> Iterator[Finding]:
     """Whether the kernel can hold containers to their limits."""
     unified = CGROUP / "cgroup.controllers"
@@ -203,6 +223,7 @@ CHECKS: Mapping[str, Check] = {
     "timer": check_timer,
     "units": check_units,
     "podman": check_podman,
+    "firewall": check_firewall,
     "limits": check_limits,
     "address": check_names,
 }

@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
+import tempfile
 from collections.abc import Iterator, Mapping
+from pathlib import Path
 
 from gitmesh import __version__, fsops
 from gitmesh.fsops import Root
@@ -17,9 +19,10 @@ from gitmesh.host.memory import is_in_memory
 from gitmesh.host.policy import read_policy
 from gitmesh.host.pull import trusted_root
 from gitmesh.host.release import standing
+from gitmesh.host.renamed import called_now
 from gitmesh.host.runtimes.base import SECRETS
 from gitmesh.host.settings import read_settings
-from gitmesh.repo.transport import Limits, RepoError, remote_refs, without_credentials
+from gitmesh.repo.transport import Limits, RepoError, init_bare, remote_refs, without_credentials
 from gitmesh.trust.declared import read_declaration
 from gitmesh.trust.envelope import Kind, read_unverified
 from gitmesh.vault.orders import location
@@ -141,6 +144,25 @@ def check_remotes(patient: Patient) -> Iterator[Finding]:
             yield ok(name, f"{shown} is reached")
 
 
+def check_name(patient: Patient) -> Iterator[Finding]:
+    """Whether the mesh still has this machine, and calls it so."""
+    installed = read_installed(patient.root)
+    if not patient.accepted():
+        return  # it may wait for its approval, which another check says
+    with tempfile.TemporaryDirectory(prefix="gitmesh-doctor-") as folder:
+        cache = Path(folder) / "git"
+        init_bare(cache)
+        name = called_now(cache, installed)
+    if name is None:
+        yield wrong("name", "no node of the mesh has this machine's keys", "gitmesh pull")
+    elif name != installed.node:
+        yield wrong(
+            "name", f"the mesh calls this machine `{name}` now", f"sudo gitmesh enrol {name} --renamed"
+        )
+    else:
+        yield ok("name", f"the mesh calls it {name} too")
+
+
 def check_accepted(patient: Patient) -> Iterator[Finding]:
     """What it goes by, and for how long."""
     accepted = patient.accepted()
@@ -206,6 +228,7 @@ CHECKS: Mapping[str, Check] = {
     "disk": check_disk,
     "secrets": check_secrets,
     "origin": check_remotes,
+    "name": check_name,
     "declaration": check_accepted,
     "release": check_release,
     "vault": check_vault,

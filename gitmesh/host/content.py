@@ -14,15 +14,17 @@ from pathlib import Path
 
 from gitmesh.core.marker import Awaited, Beginning, Expected, Lying, Marker, Whose, whose
 from gitmesh.core.record import Origin
-from gitmesh.fsops import Root
+from gitmesh.fsops import Outside, Root
 from gitmesh.host import clock
 from gitmesh.host.expected import (
     MARKER,
+    QUIET,
     OnMount,
     expect,
     expected_in,
     folder_of,
     holds_anything,
+    is_being_restored,
     marker_blob,
     marker_in,
     mount_of,
@@ -33,6 +35,9 @@ from gitmesh.host.filled import FilledAssignment, FilledDirectory, assign
 from gitmesh.host.state import Made
 
 _UNWRITABLE = frozenset({errno.EACCES, errno.EPERM, errno.EROFS})
+_UNTIL = ".until-$(date +%s)"
+"""What is added to the name of an older copy: no second one takes its place."""
+_ENTRIES = "-mindepth 1 -maxdepth 1"
 _VANISHED = "it was there and is gone: mount or restore it, or make it by hand to start with an empty one"
 
 
@@ -69,12 +74,14 @@ class Allowed:
 @dataclass(frozen=True, slots=True)
 class Directories:
     """The directories of one assignment. `runs` tells whether one of its containers runs on the very folder
-    that lies at a location; `now` is in seconds. All methods raise OSError."""
+    that lies at a location; `now` is in seconds; `starts`: whether the runtime starts programs at all. All
+    methods raise OSError."""
 
     root: Root
     filled: FilledAssignment
     runs: Callable[[str], bool]
     now: int
+    starts: bool
 
     def check(self, name: str, before: Mapping[str, Made]) -> list[Allowed]:
         """Look at a directory, and at those below it that have or had a disk of their own. `before` are the
@@ -125,6 +132,22 @@ class Directories:
             for below in self._below(each):
                 self.root.remove_tree(below.kept)
 
+    def check_free(self, name: str) -> None:
+        """Its content is to be copied here. Raises `ContentGone` where it would be mixed with another's."""
+        each = self.filled.directories[name]
+        there, own = marker_in(self.root, each.location), each.marker
+        if there is None or own is None or not self._holds_anything(each):
+            return
+        if (there.mesh, there.as_) != (own.mesh, own.as_):
+            raise ContentGone(
+                f"holds {_named(there, own.mesh)}, and {_named(own)} is to come here: move that away, or "
+                f"choose another place: gitmesh place {self.filled.id} {name} PATH"
+            )
+
+    def has_older(self, name: str) -> bool:
+        """Whether what it had when it was here before still lies there: earlier releases made no marker."""
+        return self._holds_anything(self.filled.directories[name])
+
     def mark_working(self) -> None:
         """Mark what began and works by now. One that is empty is as it should be where its software runs on
         it."""
@@ -157,19 +180,43 @@ class Directories:
             origin = each.moving.location
         elif last is None or last.location == each.location:
             return
+        elif each.earlier is not None and self._is_not_loaded(each, last.location):
+            self.await_content(name)
+            raise ContentGone(
+                f"its data, in {self.root.shown(last.location)}, {upgrade_it(each.earlier)}, "
+                f"then copy the file {MARKER} here"
+            )
         elif self._holds_anything(each):
             self.await_content(name)  # a commit says that this is it, be it copied with its marker or without
+            return
+        elif self._began_anew(each, last.location):
             return
         else:
             origin = last.location
         if holds_anything(self.root, origin, each.subs):
             self.await_content(name)
-            raise ContentGone(_move_it(self.root, origin, each.location))
+            how = _move_it(self.root, origin, each.location, self._holds_anything(each))
+            if each.moving is not None and Path(origin) in Path(each.location).parents:
+                # The old place never gets empty.
+                how += f", then say so: {assign(self.filled.id, f'--moved {name}')}"
+            raise ContentGone(how)
         there, folder = marker_in(self.root, origin), _folder(each)
         if there is not None and folder is not None and there.as_ == folder.marker.as_:
             # It was empty there, and as it should be: so it may be here.
             self.root.remove_tree(folder.kept)
             self.root.remove(f"{origin}/{MARKER}")
+
+    def _began_anew(self, each: FilledDirectory, origin: str) -> bool:
+        """Whether a commit said `fresh` since it was at `origin`, so that nothing is brought along."""
+        marker = marker_in(self.root, origin)
+        return marker is not None and each.marker is not None and marker.begun < each.marker.begun
+
+    def _is_not_loaded(self, each: FilledDirectory, origin: str) -> bool:
+        """Whether the data at `origin` is still to be loaded, or is being so: its marker is brought last."""
+        marker = marker_in(self.root, origin)
+        if marker is None:
+            return holds_anything(self.root, origin, each.subs) and not self._holds_anything(each)
+        return marker == each.marker and marker_in(self.root, each.location) is None
 
     def _holds_anything(self, each: FilledDirectory) -> bool:
         return holds_anything(self.root, each.location, each.subs)
@@ -203,10 +250,26 @@ class Directories:
                 raise
             return Allowed(folder, expected, None, Whose.GOES_ON)
         lying = Lying(marker, more, marker is None and not gone and self.runs(folder.location))
+        if marker is None and not lying.runs and isinstance(expected, Marker | Awaited):
+            self._check_depth(folder)
         found = whose(expected, folder.marker, lying, self._others(folder))
+        if found is Whose.GOES_ON and self._is_being_restored(folder):
+            raise ContentGone(f"being restored: it starts once nothing was written there for {QUIET} seconds")
         if found in (Whose.BEGINS, Whose.GOES_ON, Whose.UNMARKED):
             return Allowed(folder, expected, lying, found)
         raise ContentGone(self._said(folder, expected, lying, found))
+
+    def _check_depth(self, folder: _Folder) -> None:
+        """`cp -a`, `rsync` without a last slash and `tar` leave a copy below the place that was meant. Its
+        software would begin anew beside it."""
+        for name in (*self.root.entries(folder.location), folder.location.strip("/")):
+            below = f"{folder.location}/{name}"
+            if _has(self.root, below, folder.marker):
+                raise ContentGone(_move_it(self.root, below, folder.location, taken=False))
+
+    def _is_being_restored(self, folder: _Folder) -> bool:
+        written = self.starts and is_being_restored(self.root, folder.location, folder.kept, self.now)
+        return written and not self.runs(folder.location)
 
     def _others(self, folder: _Folder) -> set[str]:
         tops = filter(None, map(_folder, self.filled.directories.values()))
@@ -251,27 +314,69 @@ def _folder(each: FilledDirectory) -> _Folder | None:
     return None if each.marker is None else _Folder(each.location, each.marker, each.subs, each.fresh)
 
 
-def _move_it(root: Root, origin: str, location: str) -> str:
+def _has(root: Root, location: str, marker: Marker) -> bool:
+    """Whether a folder has this marker; what can't be looked into has none."""
+    try:
+        return marker_in(root, location) == marker
+    except (OSError, Outside):
+        return False
+
+
+def _aside(location: str) -> str:
+    """The options that have rsync put aside whatever it replaces or deletes: it may be the only copy, should
+    nothing be where it copies from."""
+    return f"--delete -b --backup-dir={location}{_UNTIL} "
+
+
+def _move_it(root: Root, origin: str, location: str, taken: bool) -> str:
+    """Where its data is on this machine, and how to bring it to `location`; what has `taken` that, such as an
+    older copy, is put aside."""
     new = root.shown(location).rstrip("/")
-    if mount_of(Path(new)) == new:
+    if Path(origin) in Path(location).parents:
+        first = Path(location).relative_to(origin).parts[0]
+        old, new, first = map(shlex.quote, (root.shown(origin), new, first))
+        how = f"mkdir -p {new} && find {old} {_ENTRIES} ! -name {first} -exec mv -b -t {new} {{}} +"
+    elif Path(location) in Path(origin).parents:
+        # Under another name first: something in it may be called as it is.
+        old, new = map(shlex.quote, (root.shown(origin).rstrip("/"), new))
+        lift = f"find {old}.moved {_ENTRIES} -exec mv -b -t {new} {{}} +"
+        how = f"mv -T {old} {old}.moved && {lift} && rmdir {old}.moved"
+    elif mount_of(Path(new)) == new:
         # A disk's own folder takes nobody's place.
         old, new, kept = map(
             shlex.quote, (root.shown(origin), new, root.shown(f"{origin.rstrip('/')}.moved"))
         )
-        how = f"cp -a {old}/. {new}/ && mv -T {old} {kept}"
+        copy = f"rsync -aHAX {_aside(new)}{old}/ {new}/" if taken else f"cp -a {old}/. {new}/"
+        how = f"{copy} && mv -T {old} {kept}"
     else:
         old, new, above = map(shlex.quote, (root.shown(origin), new, new.rpartition("/")[0] or "/"))
-        how = f"mkdir -p {above} && mv -T {old} {new}"
+        aside = f"mv -T {new} {new}{_UNTIL} && " if taken else ""
+        how = f"{aside}mkdir -p {above} && mv -T {old} {new}"
     return f"its data still is in {old}: stop what uses it, then {how}"
 
 
-def fetch_it(id_: str, origin: Origin, location: str) -> str:
-    """Where the data of a directory is that comes from another node, and how to bring it to `location`."""
-    there, here = shlex.quote(f"{origin.node}:{origin.location}/"), shlex.quote(f"{location}/")
+def upgrade_it(version: str) -> str:
+    """What is said of data that no copy of its files brings over."""
     return (
-        f"its data is on {origin.node}: copy it, rsync -aHAX --numeric-ids {there} {here}, "
-        f"then say `moved: {{data: true}}`: {assign(id_, '--moved')}"
+        f"is of version {version}, which the new image does not read: dump it and load it here "
+        "(docs/operating.md, A new major version of a database)"
     )
+
+
+def fetch_it(id_: str, name: str, origin: Origin, location: str, older: bool, lost: bool) -> str:
+    """Where the data of a directory is that comes from another node, and how to bring it to `location`, where
+    it takes the place of an `older` copy: files that were deleted since must not be back. From a node that is
+    `lost` nothing is copied."""
+    said = f"say so: {assign(id_, f'--moved {name}')}"
+    if lost:
+        gone = f"its data was on {origin.node}, which is revoked"
+        return f"{gone}: restore a backup of it to {location}, then {said}"
+    there, here = shlex.quote(f"{origin.node}:{origin.location}/"), shlex.quote(f"{location}/")
+    aside = _aside(shlex.quote(location.rstrip("/"))) if older else ""
+    copy = f"copy it, rsync -aHAX --numeric-ids {aside}{there} {here}"
+    if older:
+        return f"its data is on {origin.node}, and a copy is here: if that is today's, {said}; else {copy}"
+    return f"its data is on {origin.node}: {copy}, then {said}"
 
 
 def _named(marker: Marker, mesh: str | None = None) -> str:

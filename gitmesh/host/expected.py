@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import json
+import os
 from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,6 +22,8 @@ from gitmesh.host.home import HOME
 
 MARKER = ".gitmesh"
 """The marker's name in a directory."""
+QUIET = 30
+"""After so many seconds without a write a restore counts as finished."""
 _AWAITED, _MOUNTED = "awaited ", "mounted at "
 _NOT_CONTENT = frozenset({MARKER, "lost+found"})
 _TOLD = frozenset({errno.EACCES, errno.EPERM, errno.EIO, errno.ESTALE})
@@ -138,6 +141,24 @@ def marker_in(root: Root, location: str) -> Marker | None:
         if error.errno in _TOLD:
             raise
         return None
+
+
+def is_being_restored(root: Root, location: str, folder: str, now: int) -> bool:
+    """Whether its marker was copied in while it was waited for, and something is still written there: rsync
+    brings the marker first. A disk that is mounted again has its marker from before. Raises OSError."""
+    since, marker = root.stat(f"{folder}/since"), root.stat(f"{location}/{MARKER}")
+    if since is None or marker is None or marker.st_ctime_ns <= since.st_mtime_ns:
+        return False
+    for above, folders, files in os.walk(root.path / location.lstrip("/")):
+        for name in (*folders, *files):
+            try:
+                changed = Path(above, name).lstat().st_ctime
+            except FileNotFoundError:
+                return True
+            # `now` is when the pull began; what is much later was written by a wrong clock.
+            if now - QUIET < changed < now + 3600:
+                return True
+    return False
 
 
 def can_have_marker(root: Root, location: str) -> bool:

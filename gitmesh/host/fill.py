@@ -121,12 +121,17 @@ def fill(declaration: Declaration, values: Values) -> FilledDeclaration:
     return FilledDeclaration(done, tuple(waiting), tuple(withheld), resting=resting)
 
 
+_COPY = "copy it to the new provider, or restore a backup of it there"
+
+
 def _bring_over(id_: str, spec: AssignmentSpec, name: str) -> str:
-    """What a person does about data that is at another provider."""
-    how = f"bring it over: {spec.bring[name]}" if name in spec.bring else "copy it to the new provider"
+    """What a person does about data that is at another provider, or outside the mesh."""
+    how = f"bring it over: {spec.bring[name]}" if name in spec.bring else _COPY
+    is_provider = "@" in spec.moving[name]
+    back = "say that alone if you take back a move before anything was copied; " if is_provider else ""
     return (
         f"it is stopped, and its data is at {spec.moving[name]}: {how}; then, in the mesh's repository: "
-        f"{assign(id_, '--moved')}; or, to begin with nothing: {assign(id_, f'--fresh {name}')}"
+        f"{assign(id_, f'--moved {name}')}; {back}or, to begin with nothing: {assign(id_, f'--fresh {name}')}"
     )
 
 
@@ -171,16 +176,21 @@ class Filler:
             return Withheld(id_, self._whose(assignment_holes(spec)), id_, str(unwritable))
 
     def _directory(self, id_: str, spec: AssignmentSpec, name: str) -> FilledDirectory:
-        each = spec.directories[name]
+        each, marker = spec.directories[name], marker_of(self.declaration.mesh, spec, name)
         counts = reads(self.declaration.gitmesh or FIRST, GROWN[0])
+        # To another node the vault's store comes from its backup: as it lies on the old one nobody reads it.
+        elsewhere = each.moving is not None and each.moving.node != id_.partition("@")[2]
         return FilledDirectory(
             each.location,
-            owner(each.owner),
-            mode(each.mode),
+            owner(each.owner) if each.owner else None,
+            mode(each.mode) if each.mode else None,
             each.subs,
-            each.moving,
-            marker_of(self.declaration.mesh, spec, name),
+            None if marker is None and elsewhere else each.moving,
+            marker,
             assign(id_, f"--fresh {name}") if counts else "",
+            each.lost,
+            each.moved,
+            each.earlier,
         )
 
     # what a hole is held against

@@ -49,16 +49,21 @@ class FilledFile:
 class FilledDirectory:
     """A directory of the host, and the paths below it that are made alike; `moving` is where its data was.
 
-    `marker` says whose its content is; None where its software knows that by itself. `fresh` is the command
-    that has a commit say that it begins anew; empty where the mesh's formats can't."""
+    `lost`: that node is revoked. `marker` says whose its content is; None where its software knows that by
+    itself. `fresh` is the command that has a commit say that it begins anew; empty where the mesh's formats
+    can't. `moved`: its data is said to have come from another node. `earlier` is the version at its
+    last place, where the image does not read that. Without `owner` and `mode` its image tells them."""
 
     location: str
-    owner: Owner
-    mode: int
+    owner: Owner | None
+    mode: int | None
     subs: tuple[str, ...]
     moving: Origin | None = None
     marker: Marker | None = None
     fresh: str = ""
+    lost: bool = False
+    moved: bool = False
+    earlier: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -59,11 +59,14 @@ class Leaving:
         if each.login and not stopped(each.to.rpartition(".")[0], each.left):
             node = each.to.partition("@")[2].partition(".")[0]
             said = f"keeps the login of {each.to} until {node} reports that it has stopped"
-            self.provided.kept.append(f"{provider}: {said}")
+            # The server that had it may have moved away, and another one have come under its name.
+            found = self.provided.found.get((provider, contract))
+            if found is None or any(login.as_ == as_ for login in found.logins):
+                self.provided.kept.append(f"{provider}: {said}")
             return each
         if not self._do(_removed(each), provider, contract, Consumer(each.to, as_), _remove):
             return each
-        return replace(each, closed=True) if each.login else None
+        return replace(each, closed=True) if each.login or each.answered else None
 
     def _close_again(self, key: str, each: Served) -> None:
         """A restored backup brings back logins that were removed, and data that was purged."""
@@ -92,11 +95,12 @@ class Leaving:
         done = []
         for id_, orphan in sorted(self.declaration.purging.items()):
             key = key_of(orphan.where, orphan.contract, orphan.as_)
-            if orphan.kind != "resource" or (key in kept and not kept[key].closed):
+            if orphan.kind != "resource" or (id_ not in before and key in kept and not kept[key].closed):
                 continue
             if orphan.where not in self.declaration.assignments:
                 continue  # nobody can, until it comes back or its own directory is purged
-            who = Consumer(f"{orphan.assignment}.{orphan.requirement}", orphan.as_)
+            answered = kept[key].answered if key in kept else {}
+            who = Consumer(f"{orphan.assignment}.{orphan.requirement}", orphan.as_, answered=answered)
             what = f"purged {orphan.as_}, the data of {who.to}"
             if id_ in before:
                 done.append(id_)

@@ -10,6 +10,7 @@ from pathlib import Path
 _PR_SET_DUMPABLE = 4
 _MLOCK_CURRENT, _MLOCK_FUTURE, _MLOCK_ON_FAULT = 1, 2, 4
 _CAP_IPC_LOCK = 14
+_MACHINE = Path("/")
 _IN_MEMORY = ("tmpfs", "ramfs")
 
 
@@ -55,3 +56,11 @@ def is_in_memory(path: Path, mounts: str = "/proc/self/mountinfo") -> bool:
     number = f"{os.major(device)}:{os.minor(device)}"
     kinds = [line.partition(" - ")[2].split()[0] for line in lines if line.split()[2] == number]
     return not kinds or any(kind in _IN_MEMORY for kind in kinds)
+
+
+def on_disk(root: Path, secrets: Path) -> list[str]:
+    """A remark where the `secrets` of the machine itself lie on a disk: below another root nothing is mounted
+    (S59)."""
+    if root != _MACHINE or not secrets.exists() or is_in_memory(secrets):
+        return []
+    return [f"{secrets} lies on a disk, so that secrets stay there: mount a tmpfs at {_MACHINE / 'run'}"]

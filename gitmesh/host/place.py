@@ -11,9 +11,14 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+from gitmesh.core.marker import Marker
+from gitmesh.core.record import Origin
 from gitmesh.fsops import Outside, Owner, Root
-from gitmesh.host.content import ContentGone, Directories, fetch_it
-from gitmesh.host.runtimes.base import FILES, SECRETS, Item
+from gitmesh.host.content import ContentGone, Directories, fetch_it, upgrade_it
+from gitmesh.host.expected import expected_in, folder_of, holds_anything
+from gitmesh.host.filled import FilledAssignment, FilledDirectory, assign
+from gitmesh.host.runtimes.base import FILES, SECRETS, Item, Runtime
+from gitmesh.host.runtimes.programs import RuntimeFailed
 from gitmesh.host.state import APPLYING, AppliedAssignment, Made
 
 
@@ -37,32 +42,73 @@ class Placed:
 
 
 def place_directories(
-    root: Root, directories: Directories, before: AppliedAssignment, placed: Placed
+    root: Root, runtime: Runtime, directories: Directories, before: AppliedAssignment, placed: Placed
 ) -> None:
     """Make the directories with their owners and modes (E5, E6). One whose content is gone, or still is at an
     earlier place or on another node, fails and is left as it is found (G8)."""
     filled = directories.filled
     node = filled.id.partition("@")[2]
     for name, each in filled.directories.items():
-        wanted = {name: Made(each.location, each.owner, each.mode)}
-        for sub in each.subs:
-            wanted[f"{name}/{sub}"] = Made(f"{each.location}/{sub}", each.owner, each.mode)
+        wanted = {name: each.location} | {f"{name}/{sub}": f"{each.location}/{sub}" for sub in each.subs}
         shown = root.shown(each.location)
         try:
             origin = None if each.moving is None or each.moving.node == node else each.moving
+            if origin is not None:
+                directories.await_content(name)
+                directories.check_free(name)
+            if each.moving is not None and each.earlier is not None:
+                directories.await_content(name)
+                raise ContentGone(_upgrade_it(filled.id, name, each.moving, each.earlier))
+            if each.moved and _was_never_here(root, each.marker):
+                directories.await_content(name)
             allowed = [] if origin is not None else directories.check(name, before.directories)
-            for key, made in wanted.items():
-                shown = root.shown(made.location)
+            for key, location in wanted.items():
+                shown = root.shown(location)
+                made = _wanted(root, runtime, filled, each, location, before.directories.get(key))
+                if each.owner is None and origin is None and not root.exists(location):
+                    runtime.populate(filled, location, (made.owner, made.mode))
                 _place_directory(root, key, made, before, placed)
             shown = root.shown(each.location)
             if origin is not None:
-                directories.await_content(name)
-                raise ContentGone(fetch_it(filled.id, origin, shown))
+                older = directories.has_older(name)
+                raise ContentGone(fetch_it(filled.id, name, origin, shown, older, each.lost))
             placed.drifted += map(root.shown, directories.keep(allowed))
-        except (OSError, Outside) as error:
+        except (OSError, Outside, RuntimeFailed) as error:
             placed.failed[shown] = why(error)
             if isinstance(error, ContentGone):
                 placed.gone[each.location] = why(error)
+
+
+def _upgrade_it(id_: str, name: str, origin: Origin, version: str) -> str:
+    return (
+        f"its data, in {origin.location} on {origin.node}, {upgrade_it(version)}, "
+        f"then say so: {assign(id_, f'--moved {name}')}"
+    )
+
+
+def _was_never_here(root: Root, marker: Marker | None) -> bool:
+    return marker is not None and expected_in(root, folder_of(marker.as_, marker.directory)) is None
+
+
+def _wanted(
+    root: Root,
+    runtime: Runtime,
+    filled: FilledAssignment,
+    its: FilledDirectory,
+    location: str,
+    before: Made | None,
+) -> Made:
+    """What the directory `its`, or one in it, is to be like. Where no module says that, a new one is as its
+    image needs it, and from then on as its software keeps it."""
+    if its.owner is not None and its.mode is not None:
+        return Made(location, its.owner, its.mode)
+    found = root.stat(location)
+    if found is not None and stat.S_ISDIR(found.st_mode):
+        there = Made(location, (found.st_uid, found.st_gid), stat.S_IMODE(found.st_mode))
+        # An empty one of root's that was not left so is a new disk, or what a killed pull made by half.
+        if found.st_uid or there == before or holds_anything(root, location):
+            return there
+    return Made(location, *runtime.ownership(filled, location))
 
 
 def _place_directory(root: Root, key: str, made: Made, before: AppliedAssignment, placed: Placed) -> None:
@@ -201,7 +247,7 @@ def _prune_folders(root: Root, path: str) -> None:
         folder = folder.rpartition("/")[0]
 
 
-def why(error: OSError | Outside) -> str:
+def why(error: OSError | Outside | RuntimeFailed) -> str:
     """What went wrong, without the path, which is named beside it."""
     if isinstance(error, OSError) and error.strerror:
         return error.strerror

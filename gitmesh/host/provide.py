@@ -218,6 +218,7 @@ class _Provision:
         else:
             if self.found is not None:
                 self.provided.found[self.id, self.contract] = self.found
+                self.provided.remarks += [f"{self.id}: {each}" for each in self.found.remarks]
 
     def make_all(self, consumers: Sequence[Consumer], beside: Collection[str]) -> Collection[str]:
         """Whose resource is there after one change for all; nobody's where the backend takes none such."""
@@ -267,9 +268,10 @@ class _Serving:
             self.consumer.asks,
             plain(self.consumer.serves),
             self.consumer.address,
-            self.before.answers.get(self.consumer.to, {}),
+            self._answered(),
             self.secret.field if self.secret is not None and self._is_issued() else "",
-            self._known().may_begin(self.consumer.begun),
+            self._known().may_begin(self.consumer.begun, self.consumer.moved or self.consumer.awaits),
+            (self.consumer.moved or self.consumer.awaits) and not self._known().mark,
         )
 
     def serve(self, *, done: bool = False) -> None:
@@ -326,12 +328,16 @@ class _Serving:
     def _miss(self, what: str) -> None:
         """Say since when `what` is gone, and what a person can do."""
         known = self._known()
-        since = known.gone or self.now
+        since, arrives = known.gone or self.now, self.consumer.moved and not known.mark
         self.at.provided.served[self._key()] = replace(known, gone=since)
         assignment, _, requirement = self.consumer.to.rpartition(".")
         module, _, node = assignment.partition("@")
         ways = f"restore it, or let it begin anew: gitmesh assign {module} {node} --fresh {requirement}"
-        self._fail(f"had {what} for it, which is gone since {in_utc(since)}: {ways}")
+        if arrives:
+            writes = f"{assignment} may still write to its earlier provider: keep it stopped while you copy"
+            self._fail(f"lacks {what}, which a commit says moved there ({writes}): {ways}")
+        else:
+            self._fail(f"had {what} for it, which is gone since {in_utc(since)}: {ways}")
 
     def _known(self) -> Served:
         """What this node remembers of it."""
@@ -370,8 +376,8 @@ class _Serving:
             one = self._login("a") == self._login("b")  # then it may be it
             # Where a rotation was given up, the vault may not know that its login was set already.
             there = last is not None and last.slot != value.slot and not one
-            there = not stopped and (there or value.phase is Phase.RETIRE)
-        if there:
+        # A login that somebody changed may be missing from the inventory, and sign in all the same.
+        if there or (value.phase is Phase.RETIRE and not stopped):
             self.at.its.retire(self.at.backend, who, other, at_once=self.urgent)
             if stopped:
                 self.at.provided.did.append(f"{self.at.id}: closed an old login of {who.to}, which was back")
@@ -401,8 +407,12 @@ class _Serving:
         if not known or wrong is not None:
             if self.at.closed:
                 raise Down("nobody can make it")
-            if self._make(who, credential) and wrong is not None:
-                self.at.provided.did.append(f"{self.at.id}: put {who.to} right: {wrong}")
+            try:
+                if self._make(who, credential) and wrong is not None:
+                    self.at.provided.did.append(f"{self.at.id}: put {who.to} right: {wrong}")
+            except Gone:
+                if not self.consumer.awaits:
+                    raise  # else its login is there, and the rest comes with its data
         if value is not None:
             self.at.provided.confirms[who.to] = Confirm(value.slot, value.version, applied=True)
 
@@ -432,9 +442,9 @@ class _Serving:
                 raise
             trouble = wrong
         else:
-            self.at.provided.served[self._key()] = self._served()
             if ensured.answers:
                 self.at.provided.answers[who.to] = dict(ensured.answers)
+            self.at.provided.served[self._key()] = self._served()
         try:
             self.at.its.confirm(self.at.backend, who, credential)
         except Full as full:
@@ -466,10 +476,21 @@ class _Serving:
 
     def _served(self) -> Served:
         """With a mark of everything that the resource depends on but its credential."""
-        asked = [self.at.spec.adapter, encode(self.at.spec.options), encode(self.consumer)]
+        asked = [
+            self.at.spec.adapter,
+            encode(self.at.spec.options),
+            encode(replace(self.consumer, moved=False, awaits=False)),
+        ]
         text = json.dumps(asked, sort_keys=True)
         mark = hashlib.sha256(text.encode()).hexdigest()[:16]
-        return Served(self.consumer.to, mark, self.secret is not None, begun=self.consumer.begun)
+        served = Served(self.consumer.to, mark, self.secret is not None, begun=self.consumer.begun)
+        # Other adapters go by its name, and what they answered may be another's once it has left.
+        return replace(served, answered=self._answered()) if self.at.spec.adapter == "exec" else served
+
+    def _answered(self) -> Answers:
+        """What was answered for it last, also before it moved or was unassigned."""
+        to = self.consumer.to
+        return self.at.provided.answers.get(to) or self.before.answers.get(to) or self._known().answered
 
     def _have_issued(self, who: Consumer) -> None:
         """See that the backend knows the value that came back from the vault, else have it issue another;
@@ -495,6 +516,7 @@ class _Serving:
             except Rejected:
                 given = False
             if given:
+                self.at.provided.served[self._key()] = self._served()
                 confirms[who.to] = Confirm(value.slot, value.version, applied=True)
                 if value.phase in (Phase.RETIRE, Phase.CURRENT):
                     self._let_go(who, value)
@@ -504,6 +526,7 @@ class _Serving:
         issued = its.issue(backend, who, slot, login)
         if issued.answers:
             self.at.provided.answers[who.to] = dict(issued.answers)
+        self.at.provided.served[self._key()] = self._served()
         try:
             sealed = self.to_vault(who.to, issued.secret)
         except ValueError:

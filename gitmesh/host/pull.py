@@ -7,10 +7,9 @@ what drifted, and says so.
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from pathlib import Path
 
 from gitmesh import __version__, fsops
 from gitmesh.core import codec
@@ -21,6 +20,7 @@ from gitmesh.host.expected import MARKER, await_everything, can_have_marker
 from gitmesh.host.fetched import Fetched, fetch_documents
 from gitmesh.host.fill import fill
 from gitmesh.host.filled import FilledAssignment, FilledDeclaration, Withheld
+from gitmesh.host.full import report_from_memory
 from gitmesh.host.glance import Files, Glance, note
 from gitmesh.host.granted import grant_accounts, grants_accounts
 from gitmesh.host.held_back import hold_back
@@ -28,30 +28,38 @@ from gitmesh.host.home import CACHE, COUNTERS, ETC, HOME, StateDamaged, alone
 from gitmesh.host.installed import Installed
 from gitmesh.host.leave import Leaving
 from gitmesh.host.mailbox import REPORT_EVERY, Outbox, Sent, is_due, load_outbox, save_outbox, send
-from gitmesh.host.memory import is_in_memory
+from gitmesh.host.memory import on_disk
 from gitmesh.host.own_keys import OwnPairs
 from gitmesh.host.paused import paused_now
 from gitmesh.host.policy import POLICY_FILE, Policy, read_policy
 from gitmesh.host.provide import Before, Provided, ToVault, provide
 from gitmesh.host.pulled import Pulled
 from gitmesh.host.purge import purge
+from gitmesh.host.renamed import called_now
 from gitmesh.host.rolled import held_here, how_it_stands, said_failing
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, SECRETS, Runtime
 from gitmesh.host.runtimes.choose import runtime_of
 from gitmesh.host.runtimes.inside import EnterOf
 from gitmesh.host.runtimes.programs import RuntimeFailed, fitting
 from gitmesh.host.runtimes.strangers import running_here
-from gitmesh.host.said import document, said_answers, said_confirms, said_drifted, said_now, said_waits
-from gitmesh.host.served import about_to_serve
+from gitmesh.host.said import (
+    document,
+    said_answers,
+    said_confirms,
+    said_drifted,
+    said_now,
+    said_waits,
+)
+from gitmesh.host.served import ServedConsumers, about_to_serve, served_before
 from gitmesh.host.settle import Settled, forget_failures, settle
 from gitmesh.host.sign_in import authenticate_all
 from gitmesh.host.state import ACCEPTED, APPLIED, State
 from gitmesh.host.stopped import Reports
 from gitmesh.host.take import Taken, take, without_vault
 from gitmesh.host.taken_over import let_end
-from gitmesh.repo.transport import Damaged, RepoError, init_bare, rebuild
+from gitmesh.repo.transport import Damaged, Full, RepoError, init_bare, rebuild
 from gitmesh.trust.counters import Counters
-from gitmesh.trust.documents import Failed, ReportedWait, Way
+from gitmesh.trust.documents import Failed, ReportedWait, Way, said_purged
 from gitmesh.trust.envelope import Kind, read_unverified
 from gitmesh.trust.keys import KeyRefused, raw_seal
 from gitmesh.trust.refused import Refused, Why
@@ -59,16 +67,23 @@ from gitmesh.trust.root import TrustedRoot, open_root, pinned_root
 from gitmesh.trust.seal import seal_issued
 from gitmesh.trust.secret import Secret
 from gitmesh.trust.verify import Bundle, Verified, walk_roots
+from gitmesh.vault.backup import strays
 from gitmesh.vault.run import Ran, Vault, is_vault
 from gitmesh.vault.sops import SopsFailed, Unreadable
 
 _ROOT_FILE = f"{HOME}/trust/root.json"
-_MACHINE = Path("/")
 
 
-def pull(installed: Installed, now: int, retry: bool = False, ending: Collection[str] = ()) -> Pulled:
+def pull(
+    installed: Installed,
+    now: int,
+    retry: bool = False,
+    ending: Collection[str] = (),
+    clock: Callable[[], int] | None = None,
+) -> Pulled:
     """One pull of the node at the time `now`, in seconds. `retry`: what did not work is tried again.
-    `ending`: names of others' containers whose place the mesh may take, now or later.
+    `ending`: names of others' containers whose place the mesh may take, now or later. `clock` tells the time
+    after a step that may have taken long; without it that is `now` too.
 
     Raises `KeyRefused`, `StateDamaged`, `Busy`, `NotThere`, and `Refused` or `RepoError` where nothing was
     ever accepted that it could go on with.
@@ -80,7 +95,7 @@ def pull(installed: Installed, now: int, retry: bool = False, ending: Collection
             forget_failures(State(root), now)
         if ending:
             let_end(root, running_here(), ending)
-        return Puller(installed, root, now).pull()
+        return Puller(installed, root, now, clock).pull()
 
 
 def trusted_root(root: Root) -> TrustedRoot:
@@ -91,10 +106,13 @@ def trusted_root(root: Root) -> TrustedRoot:
 class Puller:
     """One pull, step by step; the node's files are reached through `root`."""
 
-    def __init__(self, installed: Installed, root: Root, now: int) -> None:
+    def __init__(
+        self, installed: Installed, root: Root, now: int, clock: Callable[[], int] | None = None
+    ) -> None:
         self.installed = installed
         self.node = installed.node
         self.now = now
+        self._clock = clock
         self.pulled = Pulled(installed.node)
         self._root = root
         self._state = State(root)
@@ -120,15 +138,18 @@ class Puller:
     def _pull(self) -> Taken | None:
         """Every step in order; answers what is newest and counts."""
         accepted = self._accepted()
-        newest, refused = None, False
+        newest, tells, full = None, False, False
         try:
             newest = self._take_new(accepted)
         except (Refused, RepoError) as wrong:
             if not accepted:
                 raise self._damaged or wrong from None
-            self.pulled.stale, refused = str(wrong), isinstance(wrong, Refused)
+            self.pulled.stale, full = str(wrong), isinstance(wrong, Full)
+            tells = isinstance(wrong, Refused) and wrong.why is not Why.NOT_MY_KEY
             if isinstance(wrong, Refused) and wrong.why is Why.EXPIRED:
                 self.pulled.remarks.append(clock.ahead(self.now))
+            if isinstance(wrong, Refused) and wrong.why in (Why.NOT_IN_MESH, Why.NOT_MY_KEY):
+                self._say_renamed()
         self.pulled.paused = paused_now(
             self._root, None if newest is None else newest.verified.slice, self.now
         )
@@ -142,10 +163,22 @@ class Puller:
         provided = Provided() if taken is None else self._apply(taken)
         if newest is not None:
             self._answer(newest.verified, taken, provided)
-        elif refused and taken is not None:
-            # Whoever shows this node something else than others is not to keep it quiet too.
+        elif tells and taken is not None:
+            # Whoever misleads this node is not to keep it quiet too. A replaced one's refs are another's now.
             self._answer(taken.verified, taken, provided)
+        elif full and taken is not None:
+            said = said_now(taken.verified, taken, self.pulled, provided, load_outbox(self._root))
+            report_from_memory(self.installed, taken.verified, said, self._own, self.now)
         return newest
+
+    def _say_renamed(self) -> None:
+        """Say it where the mesh has another name for this machine, which was not told."""
+        with suppress(RepoError):
+            name = called_now(self._cache, self.installed)
+            if name not in (None, self.node):
+                self.pulled.remarks.append(
+                    f"the mesh calls this machine `{name}` now: sudo gitmesh enrol {name} --renamed"
+                )
 
     def _went_by(self) -> Files | None:
         """The files that this node goes by, and those that it applied; None where that can't be told."""
@@ -211,7 +244,7 @@ class Puller:
         self._runtime = runtime
         settled = self._settle(taken, filled, runtime)
         self.pulled.runs = tuple(sorted(self._state.applied().assignments))
-        self._say_if_on_disk()
+        self.pulled.remarks += on_disk(self.installed.root, self.installed.root / SECRETS)
         provided = self._provide(taken, settled, runtime.enter)
         self._purge(taken)
         self._tell(filled, provided)
@@ -227,6 +260,7 @@ class Puller:
         """Apply it, and put back what does not work."""
         if taken.verified.slice.epoch > 1 and self._state.is_new():
             await_everything(self._root, taken.declaration)
+            self._state.save_served(ServedConsumers(served_before(taken.declaration)))
         before = self._earlier(taken)
         settled = settle(
             self._root,
@@ -236,6 +270,7 @@ class Puller:
             now=self.now,
             bundle=self._state.accepted_name(),
             held=held_here(taken.verified.deploy.rollout, taken.declaration),
+            clock=self._clock,
         )
         self.pulled.outcomes = settled.outcomes
         return settled
@@ -264,12 +299,13 @@ class Puller:
         return [each for each in found if each is not None]
 
     def _purge(self, taken: Taken) -> None:
-        """Remove the orphaned directories that an operator named."""
-        purged = purge(self._root, taken.declaration, self._state.applied(), self._state.purged())
+        """Remove the orphaned directories that an operator named, and say what is gone, also at providers."""
+        awaited = Reports(self._cache, self.installed, taken.verified, self.pulled.runs or ()).awaited
+        purged = purge(self._root, taken.declaration, self._state.applied(), self._state.purged(), awaited)
         self._state.save_purged(purged.ids)
         self.pulled.new += purged.done
         self.pulled.failed += [Failed(id_, message) for id_, message in purged.failed.items()]
-        self.pulled.remarks += [f"{id_} is purged: take it out of purges.yaml" for id_ in purged.ids]
+        self.pulled.remarks += map(said_purged, [*purged.ids, *self._state.served().purged])
 
     def _tell_release(self, wanted: str | None) -> None:
         """Say why another gitmesh than the declared one runs; the other is taken once this pull has ended."""
@@ -280,14 +316,6 @@ class Puller:
             failed, remarks = standing(self._root, wanted)
             self.pulled.failed += failed
             self.pulled.remarks += remarks
-
-    def _say_if_on_disk(self) -> None:
-        """Of the machine itself, since below another root nothing is mounted (S59)."""
-        secrets = self.installed.root / SECRETS
-        if self.installed.root == _MACHINE and secrets.exists() and not is_in_memory(secrets):
-            self.pulled.remarks.append(
-                f"{secrets} lies on a disk, so that secrets stay there: mount a tmpfs at {_MACHINE / 'run'}"
-            )
 
     def _fill(self, taken: Taken) -> FilledDeclaration:
         """Everything that can be applied and that this machine allows (SECURITY §1.6 step 8)."""
@@ -327,6 +355,8 @@ class Puller:
         trusted = self._trusted(fetched.files)
         if is_vault(trusted.root, self.node):
             self._run_vault(fetched, trusted)
+        else:
+            self.pulled.remarks += strays(self.installed.root, trusted.root.roles.vault.node)
         counters = self._counters()
         if remark := clock.behind(self.now, counters.newest):
             self.pulled.remarks.append(remark)
@@ -367,10 +397,10 @@ class Puller:
                 None,
                 keys.earlier,
             )
-        except (Refused, KeyError) as wrong:
-            self.pulled.remarks.append(
-                f"what was accepted last does not count any more, and runs on untouched: {wrong}"
-            )
+        except (Refused, KeyError, FileNotFoundError) as wrong:
+            why = wrong if self._root.exists(_ROOT_FILE) else "this node has no root to check it against"
+            remark = f"what was accepted last does not count any more, and runs on untouched: {why}"
+            self.pulled.remarks.append(remark)
             self.pulled.seq = self._counters().deploy.seq
             return None
 
@@ -451,7 +481,7 @@ class Puller:
 
     def _vault(self, fetched: Fetched, trusted: TrustedRoot) -> Ran:
         installed = self.installed
-        vault = Vault.of(installed.root, trusted.root)
+        vault = Vault.of(installed.root, trusted.root, tuple(each.public_text for each in self._own.signs))
 
         def run() -> Ran:
             return vault.run(

@@ -6,13 +6,13 @@ What a provider made in its backend is purged there, by its adapter.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from gitmesh.core.declaration import Declaration
 from gitmesh.fsops import Outside, Root
-from gitmesh.host.expected import forget
+from gitmesh.host.expected import forget, holds_anything
 from gitmesh.host.home import HOME
 from gitmesh.host.place import why
 from gitmesh.host.state import Applied
@@ -30,10 +30,17 @@ class Purged:
     failed: dict[str, str] = field(default_factory=dict)
 
 
-def purge(root: Root, declaration: Declaration, applied: Applied, before: tuple[str, ...]) -> Purged:
+def purge(
+    root: Root,
+    declaration: Declaration,
+    applied: Applied,
+    before: tuple[str, ...],
+    awaited: Callable[[str], bool] = lambda _: False,
+) -> Purged:
     """Remove each directory that is to be purged, but for those that were `before`, whatever lies there now.
 
-    One that anything uses or is mounted in stays, and is named. A killed purge goes on with the next pull.
+    One that anything uses or is mounted in stays, and is named; so does one whose assignment is `awaited` at
+    another place. A killed purge goes on with the next pull.
     """
     purged = Purged()
     for id_, orphan in sorted(declaration.purging.items()):
@@ -42,6 +49,11 @@ def purge(root: Root, declaration: Declaration, applied: Applied, before: tuple[
         if id_ not in before:
             try:
                 _check(root, orphan.where, dict(_used(declaration, applied)))
+                if awaited(orphan.assignment) and holds_anything(root, orphan.where):
+                    raise OSError(
+                        f"it may be the only copy, and goes once {orphan.assignment} works at its new place: "
+                        "bring the data there; if nobody needs it, remove it by hand"
+                    )
                 forget(root, orphan.where, declaration)
                 if root.remove_tree(orphan.where):
                     purged.done.append(f"purged {id_}: {root.shown(orphan.where)}")

@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 from gitmesh import fsops
+from gitmesh.fsops import Root
 from gitmesh.host.home import COUNTERS, HOME, alone
-from gitmesh.host.installed import NODE_FILE, read_installed
+from gitmesh.host.installed import NODE_FILE, Installed, read_installed
+from gitmesh.host.own_keys import OwnPairs
+from gitmesh.host.state import State
 from gitmesh.repo.edit import put
+from gitmesh.repo.objects import Malformed, read_files
+from gitmesh.repo.transport import fetch
 from gitmesh.trust.counters import NEVER, Counters
+from gitmesh.trust.documents import read_slice
 from gitmesh.trust.refused import Refused
+
+_NODES = "refs/gitmesh/node/"
 
 
 def rename_here(root: Path, node: str) -> str:
@@ -25,6 +34,8 @@ def rename_here(root: Path, node: str) -> str:
     with alone(root / HOME):
         if before != node:
             _forget_vault(root / COUNTERS)
+            with Root(root) as files:
+                State(files).rename_node(before, node)
             path = root / NODE_FILE
             fsops.write(path, put(path.read_bytes(), ["node"], node), 0o600)
     return before
@@ -37,3 +48,21 @@ def _forget_vault(path: Path) -> None:
         return  # the next pull says what it makes of it
     text = json.dumps(replace(counters, vault=NEVER).to_json(), sort_keys=True)
     fsops.write(path, text.encode(), 0o600)
+
+
+def called_now(cache: Path, installed: Installed) -> str | None:
+    """What the mesh calls the machine with these keys now, by the newest on origin; None where no node has
+    them. `cache` takes what is fetched. Raises RepoError, and `KeyRefused`.
+
+    Nothing of it is verified: a person acts on it, and the next pull verifies that.
+    """
+    mine = {each.public_text for each in OwnPairs.read(installed.root).signs}
+    # Nearly always it is called as it was, and in a large mesh all others are many.
+    for asked in (f"{_NODES}{installed.node}", f"{_NODES}*:refs/called/*"):
+        refs = fetch(cache, installed.origin, [asked], access=installed.access(), newest=True)
+        for commit in refs.values():
+            with suppress(Malformed, Refused):
+                slice_ = read_slice(read_files(cache, commit).get("slice.json", b""))
+                if slice_.sign in mine:
+                    return slice_.node
+    return None

@@ -6,7 +6,11 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
 from gitmesh.core.declaration import Declaration
+from gitmesh.core.model import Json
 from gitmesh.host.adapters import ADAPTERS
+
+ELSEWHERE = "elsewhere"
+"""The mark of a resource that was made before its provider came to this machine."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,7 +20,8 @@ class Served:
     node missed it in first, 0 while it is there. `begun` is how often a commit had said by then that its
     resource begins anew, and `gone` since when that is missed, in seconds, 0 while it is there. `lingers` is
     since when a login that was retired still has sessions. Of one that left, `closed`: its logins are gone
-    and its data stays; `purged`: that is gone too."""
+    and its data stays; `purged`: that is gone too. `answered` is what a module's own program answered for it,
+    by which that finds a resource that a person has renamed."""
 
     to: str
     mark: str = ""
@@ -27,10 +32,12 @@ class Served:
     lingers: int = 0
     closed: bool = False
     purged: bool = False
+    answered: Mapping[str, Json] = field(default_factory=dict)
 
-    def may_begin(self, begun: int) -> bool:
-        """Whether its resource may be made: it never was, or a commit has said anew that it begins."""
-        return not self.mark or begun > self.begun
+    def may_begin(self, begun: int, moved: bool) -> bool:
+        """Whether its resource may be made: it never was and has not `moved` here, or a commit has said anew
+        that it begins."""
+        return begun > self.begun if self.mark else not moved
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +56,8 @@ def key_of(provider: str, contract: str, as_: str) -> str:
 def about_to_serve(
     declaration: Declaration, running: Collection[str], served: Mapping[str, Served]
 ) -> dict[str, Served]:
-    """`served` with everybody who is about to be: a killed run then leaves nothing that nobody knows of."""
+    """`served` with everybody who is about to be: a killed run then leaves nothing that nobody knows of. Who
+    left is among them too, also from a machine that was here before this one."""
     found = dict(served)
     for id_, spec in declaration.assignments.items():
         for contract, provision in spec.provides.items():
@@ -59,8 +67,27 @@ def about_to_serve(
                     known = found.get(key)
                     if known is None or known.purged:
                         known = Served(each.to, login=each.secret is not None)
+                    if each.had is not None:
+                        begun = max(known.begun, each.had)
+                        known = replace(known, mark=known.mark or ELSEWHERE, begun=begun)
                     found[key] = replace(known, left=0, closed=False)
+                for as_, to in provision.left.items():
+                    # It may have another name by now, and its node reports of it by that.
+                    key = key_of(id_, contract, as_)
+                    found[key] = replace(found.get(key, Served(to, login=True)), to=to)
     return found
+
+
+def served_before(declaration: Declaration) -> dict[str, Served]:
+    """Everybody who has a provider of this node, which takes the place of another: what was made on that one
+    is to be brought here, and begins anew only where a commit says so from now on."""
+    return {
+        key_of(id_, contract, each.as_): Served(each.to, ELSEWHERE, each.secret is not None, begun=each.begun)
+        for id_, spec in declaration.assignments.items()
+        for contract, provision in spec.provides.items()
+        if provision.adapter in ADAPTERS
+        for each in provision.consumers
+    }
 
 
 def declared_keys(declaration: Declaration) -> set[str]:

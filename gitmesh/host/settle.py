@@ -66,9 +66,14 @@ def settle(
     now: int,
     bundle: str,
     held: Collection[str] = (),
+    clock: Callable[[], int] | None = None,
 ) -> Settled:
     """Apply `newest`, which the bundle of that name declares, look at what runs, and put back at once what
-    has failed. The newest of the assignments that are `held` is not begun. Raises as `apply` does."""
+    has failed. The newest of the assignments that are `held` is not begun. Raises as `apply` does.
+
+    `now` is when the pull began, and `clock` tells the time of each look: images may come for an hour before
+    anything starts.
+    """
     state = State(root)
     tried = {id_: _until(now, each) for id_, each in state.tried().items()}
     if not root.exists(APPLIED_SINCE_BOOT):
@@ -81,7 +86,8 @@ def settle(
             if failed is None or done.assignment in failed:
                 outcomes[done.assignment] = done
         looks = _look(runtime, chosen.runs, outcomes)
-        before, tried = tried, _looked(chosen, looks, tried, now, bundle)
+        seen = now if clock is None else clock()
+        before, tried = tried, _looked(chosen, looks, tried, seen, bundle)
         state.save_tried(tried)
         for id_ in looks.keys() & chosen.filled.assignments.keys():
             if tried[id_].stands.state is Standing.WORKS:
@@ -105,12 +111,12 @@ def _until(now: int, tried: Tried) -> Tried:
 
 
 def _after_boot(tried: Tried, now: int) -> Tried:
-    """What was left alone is begun anew by a boot, and so has its time again."""
-    if not _has_failed(tried):
+    """What was left alone, or was still starting, is begun anew by a boot, and has its time again from the
+    next look at it."""
+    if tried.stands.state is Standing.WORKS:
         return tried
-    digest = tried.stands.digest
-    bad = {each: why_ for each, why_ in tried.bad.items() if each != digest}
-    return replace(tried, stands=Watched(digest, Standing.STARTING, now), bad=bad)
+    bad = {each: why_ for each, why_ in tried.bad.items() if each != tried.stands.digest}
+    return replace(tried, stands=Watched("", Standing.STARTING, now), bad=bad)
 
 
 def forget_failures(state: State, now: int) -> None:

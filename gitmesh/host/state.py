@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 import shlex
 import stat
 from collections.abc import Collection, Mapping
@@ -185,6 +186,15 @@ class State:
         """Record them; the same again write nothing."""
         if served != self.served():
             self._save(_SERVED, served)
+
+    def rename_node(self, old: str, new: str) -> None:
+        """Know whom this machine's providers serve, and the answers it goes by, as the mesh calls them now
+        that it is called `new`. What is applied has its old names until it is taken over."""
+        for path in (_SERVED, _ANSWERS):
+            if self._root.exists(path):
+                text = self._root.read(path).decode()
+                text = re.sub(rf"@{re.escape(old)}(?![a-z0-9-])", f"@{new}", text)
+                self._root.write(path, text.encode(), 0o600)
 
     def accept(self, seq: int, documents: Mapping[str, bytes], keep: Collection[str] = ()) -> str:
         """Keep the documents as the bundle that applies from now on; answers its name.

@@ -39,14 +39,25 @@ class Reports:
             return assignment not in self.runs
         if left is None or left.sign is None:
             return left is not None
-        if node not in self.found:
-            self.found[node] = self._report(node, left)
-        report = self.found[node]
+        report = self._report(node, left)
         if report is None or report.runs is None or report.deploy_seq < since:
             return False
         return report.works(assignment) if moved else assignment not in report.runs
 
+    def awaited(self, assignment: str) -> bool:
+        """Whether `assignment` has moved, and its node does not report that it works at its new place."""
+        left = (self.verified.slice.left or {}).get(assignment)
+        if left is None or not left.moved:
+            return False
+        report = None if left.sign is None else self._report(assignment.partition("@")[2], left)
+        return report is None or not report.works(assignment)
+
     def _report(self, node: str, left: Left) -> Report | None:
+        if node not in self.found:
+            self.found[node] = self._fetch(node, left)
+        return self.found[node]
+
+    def _fetch(self, node: str, left: Left) -> Report | None:
         """The report that stands for a node, where it counts; else it is asked for again by the next pull."""
         ref = f"refs/gitmesh/report/{node}"
         try:

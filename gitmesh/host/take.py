@@ -145,9 +145,14 @@ class _Taking:
         opened = _Opened()
 
         def open_one(secret: str, value: Value) -> Secret | None:
+            name = sealed_name(secret, value.slot)
+            if name not in self._files and name not in self._kept:
+                # After a change of provider the vault has yet to seal it: its reader waits, and runs on.
+                self.renewed = False
+                return None
             header = expected_header(self.verified, secret, value)
             opens = partial(self._open, header=header, seal=seal, earlier=earlier, vault=vault)
-            found = self._first(sealed_name(secret, value.slot), secret, opens)
+            found = self._first(name, secret, opens)
             self.renewed = self.renewed and found is not None
             return found
 
@@ -170,7 +175,10 @@ class _Taking:
         reads, by = readable(stands), entry.by or spec.by
         wanted = [reads]
         if _applies(spec):
-            wanted += [each for each in at_provider(stands) if each != stands.current or by == spec.by]
+            # What works at the provider before is sealed to no node that has the one of today.
+            wanted = [
+                each for each in (reads, *at_provider(stands)) if each != stands.current or by == spec.by
+            ]
         found: dict[Value, SecretValue] = {}
         for value in dict.fromkeys(each for each in wanted if each is not None):
             to_be_issued = value == stands.next and sealed_name(secret, value.slot) not in self._files

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable
-from contextlib import ExitStack
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from typing import Generic, Protocol
 
@@ -189,3 +190,24 @@ def consumer(as_: str | None = None, **asks: object) -> Consumer:
 
 def credential(of: Consumer, slot: Slot = "a", secret: str = PASSWORDS[0]) -> Credential:
     return Credential(slot, login_of(of, slot), Secret(secret))
+
+
+@contextmanager
+def signed_in(bench: PostgresBench, login: str, secret: Secret, database: str) -> Iterator[Session]:
+    with Session(bench.server.address, bench.server.port, login, secret, database) as session:
+        yield session
+
+
+@contextmanager
+def as_admin(bench: PostgresBench, database: str = "postgres") -> Iterator[Session]:
+    assert bench.backend.admin is not None
+    with signed_in(bench, "postgres", bench.backend.admin, database) as session:
+        yield session
+
+
+def eventually(holds: Callable[[], bool]) -> None:
+    for _ in range(500):
+        if holds():
+            return
+        time.sleep(0.02)
+    pytest.fail("it did not come to hold")

@@ -145,6 +145,8 @@ class FakeIssuer(FakeAdapter):
 
     def issue(self, backend: Backend, consumer: Consumer, slot: Slot, login: str) -> Issued:
         self._administer(backend, "issue", login)
+        if consumer.as_ not in self.server.resources and not consumer.begins:
+            raise Gone(f"the resource {consumer.as_}")
         self.issued = getattr(self, "issued", 0) + 1
         secret = Secret(f"GMCANARY{self.issued:032d}")
         self.server.resources.setdefault(consumer.as_, [])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import json
 import os
 import stat
 from collections.abc import Mapping
@@ -12,9 +13,10 @@ from pathlib import Path
 import pytest
 
 from gitmesh import fsops
-from gitmesh.core.declaration import AssignmentSpec, ContainerSpec, DirectorySpec, FileSpec
+from gitmesh.core.codec import decode, encode
+from gitmesh.core.declaration import AssignmentSpec, ContainerSpec, Declaration, DirectorySpec, FileSpec
 from gitmesh.host.apply import Outcome, start_order
-from gitmesh.host.fill import fill
+from gitmesh.host.fill import Values, fill
 from gitmesh.host.filled import FilledAssignment
 from gitmesh.host.runtimes.base import Item
 from gitmesh.host.runtimes.programs import RuntimeFailed
@@ -348,3 +350,62 @@ def test_row_69_one_of_forty_that_cannot_be_applied_is_named_and_tried_again_alo
     node.runtime.broken = set()
     assert node.apply(many)["a7@athens"].started == ("c7",)
     assert node.runtime.take() == ["start c7"]
+
+
+# --- the machine has another name ------------------------------------------------------------------------
+
+
+class Units(FakeRuntime):
+    """Has a unit for each container, whose name does not tell the node's, as podman's units have."""
+
+    def items(self, filled: FilledAssignment) -> Mapping[str, Item]:
+        module = filled.id.partition("@")[0]
+        said = filled.id.encode()
+        units = {
+            f"etc/{module}.{name}": Item(said, 0o644, None, name, filled.id) for name in filled.containers
+        }
+        return {**super().items(filled), **units}
+
+    def fetch(self, filled: FilledAssignment, container: str) -> None:
+        if container in self.broken:
+            raise RuntimeFailed("the image could not be pulled")
+
+
+def on_corinth(declaration: Declaration) -> Declaration:
+    """What a mesh says of the same machine once it calls it so."""
+    text = json.dumps(encode(declaration)).replace("@athens", "@corinth")
+    return replace(decode(Declaration, json.loads(text)), node="corinth")
+
+
+CORINTH = Values(
+    {id_.replace("athens", "corinth"): each for id_, each in VALUES.secrets.items()},
+    {id_.replace("athens", "corinth"): each for id_, each in VALUES.answers.items()},
+)
+
+
+@pytest.mark.rule("G8", "E5")
+def test_a_renamed_machine_takes_over_what_it_runs_and_nothing_runs_twice(node: Node) -> None:
+    node.runtime = Units(node.root)
+    node.apply()
+    (node.path / "var/lib/mesh/app/data/kept").write_text("kept")
+    units = sorted(node.path.glob("etc/*"))
+    node.runtime.take()
+
+    waits = node.apply(on_corinth(DECLARATION), Values())
+    assert node.runtime.take() == [] and waits == {}, "the vault has sealed nothing for its new name yet"
+    node.runtime.broken = {"web"}
+    assert not node.apply(on_corinth(DECLARATION), CORINTH)["app@corinth"].started
+    assert "web" in node.runtime.running["app@athens"], "nor ends what can't start again"
+    node.runtime.broken = set()
+    done = node.apply(on_corinth(DECLARATION), CORINTH)
+    left = [path for each in done.values() for path in each.kept]
+    assert done["app@athens"].result == "left" and left == [], "its data is in use under the new name"
+    running = {id_: set(each) for id_, each in node.runtime.running.items() if each}
+    assert running == {"app@corinth": {"web"}, "site@corinth": {"site"}, "store@corinth": {"db"}}
+    asked = node.runtime.take()
+    assert all(asked.index(f"stop {each}") < asked.index(f"start {each}") for each in ("web", "site", "db"))
+    assert sorted(node.path.glob("etc/*")) == units and {each.read_text() for each in units} == set(running)
+    assert (node.path / "var/lib/mesh/app/data/kept").read_text() == "kept"
+    assert not list(node.path.rglob("*@athens"))
+    node.apply(on_corinth(DECLARATION), CORINTH)
+    assert node.runtime.take() == []

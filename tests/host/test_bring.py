@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from gitmesh.core.bring import commands
+from gitmesh.core.bring import commands, from_outside
 from gitmesh.core.declaration import (
     AssignmentSpec,
     ConsumerSpec,
@@ -24,6 +24,7 @@ from gitmesh.core.declaration import (
     PublishSpec,
     SecretHole,
 )
+from gitmesh.core.model import Source
 from gitmesh.host.adapters.base import Adapter, Backend
 from gitmesh.host.adapters.mariadb import MariaDB
 from gitmesh.host.adapters.mariadb_session import Session as MariaDBSession
@@ -56,7 +57,8 @@ def test_a_consumer_is_stopped_while_its_data_is_on_the_way(tmp_path: Path) -> N
         (app,) = (each for each in done.outcomes if each.assignment == APP)
         assert app.failed == {
             "database": "since 1970-01-01 00:02 UTC it is stopped, and its data is at store@sparta: "
-            f"bring it over: {COMMAND}; then, in the mesh's repository: gitmesh assign app athens --moved; "
+            f"bring it over: {COMMAND}; then, in the mesh's repository: gitmesh assign app athens "
+            "--moved database; say that alone if you take back a move before anything was copied; "
             "or, to begin with nothing: gitmesh assign app athens --fresh database"
         }
         assert not app.kept and APP not in done.running and not node.runtime.running[APP]
@@ -150,6 +152,14 @@ def test_the_command_brings_everything_over(kind: str) -> None:
         old, new = backends
         ask(old, given.login, given.secret, "CREATE TABLE kept (n int)")
         ask(old, given.login, given.secret, "INSERT INTO kept VALUES (7)")
+        # The new server is one that it was at before.
+        ask(new, given.login, given.secret, "CREATE TABLE kept (n int PRIMARY KEY)")
+        ask(
+            new,
+            given.login,
+            given.secret,
+            "CREATE TABLE since_dropped (n int, FOREIGN KEY (n) REFERENCES kept (n))",
+        )
         command = commands("hellas", specs, "app@athens")["database"]
         # Both containers have one name, on two machines; here they are on one.
         first, pipe, second = command.partition(" | ")
@@ -161,10 +171,78 @@ def test_the_command_brings_everything_over(kind: str) -> None:
         environment = {**os.environ, "PATH": f"{folder}:{os.environ['PATH']}", "CONTAINERS": str(folder)}
         done = subprocess.run(["bash", "-c", command], env=environment, capture_output=True, text=True)
         assert (done.returncode, done.stderr) == (0, ""), (command, done.stderr)
+        adapter.ensure(new, who, given)  # as the next pull does
+        ask(new, given.login, given.secret, "CREATE TABLE since_dropped (n int)")
         ask(new, given.login, given.secret, "INSERT INTO kept VALUES (8)")
-        rows = ask(new, given.login, given.secret, "SELECT n FROM kept ORDER BY n")
-        assert [str(row[0]) for row in rows] == ["7", "8"]
+
+        def has(backend: Backend) -> list[str]:
+            return [str(row[0]) for row in ask(backend, given.login, given.secret, "SELECT n FROM kept")]
+
+        assert sorted(has(new)) == ["7", "8"]
         ask(new, given.login, given.secret, "ALTER TABLE kept ADD COLUMN m int")
+        # What was there before stays, and all of it where nothing comes.
+        assert kept_aside(server, new, who.as_) == 1
+        adapter.purge(old, who)
+        done = subprocess.run(["bash", "-c", command], env=environment, capture_output=True, text=True)
+        assert sorted(has(new)) == ["7", "8"], done.stderr
+        if kind == "postgres":
+            adapter.purge(new, who)
+            assert kept_aside(server, new, who.as_) == 0
+
+
+_DOCKER = '#!/bin/sh\necho "$1 $2" >>"$CONTAINERS/asked"\n[ "$1" != exec ] || exec podman - "$@"\n'
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("kind", SERVERS)
+def test_a_database_from_outside_becomes_the_consumers_own(kind: str) -> None:
+    """It had another name and another owner there, who is gone afterwards."""
+    adapter, make, backend_of, inside, ask = SERVERS[kind]
+    who = replace(consumer(), asks={"extensions": ["cube", "earthdistance", "uuid-ossp"]})
+    before = replace(who, to="old@athens.database", as_="old")
+    given, had = credential(who), credential(before)
+    with TemporaryDirectory(prefix="gitmesh-bring-") as name, thrown_away(make) as server:
+        folder, backend = Path(name), backend_of(server)
+        for file, text in {
+            "ssh": _SSH, "podman": _PODMAN, "docker": _DOCKER, "mariadb": _MARIADB, "mariadb-dump": _MARIADB,
+            "password": PASSWORD, "hellas.store.db": inside(server),
+            "db-1": f"{inside(server)}export ROOT_FILE={folder}/password\n",
+        }.items():  # fmt: skip
+            (folder / file).write_text(text)
+            (folder / file).chmod(0o755)
+        adapter.ensure(backend, before, had)
+        adapter.ensure(backend, who, given)
+        ask(backend, had.login, had.secret, "CREATE TABLE kept AS SELECT 'DEFINER=ada' AS n")
+        ask(backend, had.login, had.secret, "CREATE VIEW seen AS SELECT n FROM kept")
+        store = replace_adapter(kind)["store@delphi"]
+        secret = FileSpec("text", "0:0", "0400", Holed((SecretHole(ADMIN),)), secret=True)
+        served = (ConsumerSpec(DATABASE, who.as_, "athens", "", asks=who.asks),)
+        provision = replace(store.provides["a-database"], login=backend.login, admin=ADMIN, consumers=served)
+        db = replace(store.containers["db"], files={f"{folder}/password": secret})
+        specs = {"store@delphi": replace(store, containers={"db": db}, provides={"a-database": provision})}
+        source = Source("athens", "docker", "db-1", "old", str(backend.login), "ROOT_FILE", ("web-1", "db-1"))
+        command = str(from_outside("hellas", specs, DATABASE, source))
+        environment = {**os.environ, "PATH": f"{folder}:{os.environ['PATH']}", "CONTAINERS": name}
+        done = subprocess.run(["sh", "-c", command], env=environment, capture_output=True, text=True)
+        assert (done.returncode, done.stderr) == (0, ""), command
+        adapter.purge(backend, before)
+        assert subprocess.run(["sh", "-c", command], env=environment, capture_output=True).returncode
+        asked = [each for each in (folder / "asked").read_text().splitlines() if "update" not in each]
+        assert asked[:3] == ["stop web-1", "exec db-1", "stop db-1"]
+        assert asked[3:] == ["stop web-1", "exec db-1"], "after a dump that failed its server runs on"
+        ask(backend, given.login, given.secret, "ALTER TABLE kept ADD COLUMN m int")
+        assert ask(backend, given.login, given.secret, "SELECT n FROM seen")[0][0] == "DEFINER=ada"
+
+
+def kept_aside(server: Any, backend: Backend, as_: str) -> int:
+    """How many copies a server has of what a database was before another took its place."""
+    if isinstance(backend.login, str) and backend.login == "root":
+        files = Path(server.folder).glob(f"**/{as_}.*.sql")
+        return sum("since_dropped" in each.read_text() for each in files)
+    assert backend.address is not None and backend.port is not None and backend.admin is not None
+    with PostgresSession(backend.address, backend.port, "postgres", backend.admin, "postgres") as session:
+        found = session.run("SELECT datname FROM pg_database")
+    return sum(str(row[0]).startswith(f"{as_}_until_") for row in found)
 
 
 def test_what_no_program_copies_is_said_without_a_command() -> None:

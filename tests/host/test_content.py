@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+import time
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -16,9 +17,11 @@ from gitmesh.core.record import Origin, Orphan
 from gitmesh.host.expected import MARKER, marker_blob, marker_in
 from gitmesh.host.filled import FilledAssignment
 from gitmesh.host.purge import purge
+from gitmesh.host.runtimes import may_start
 from gitmesh.host.state import State
 from tests.host.declared import DECLARATION, with_assignment, with_container
 from tests.host.test_settle import Looked, Settling
+from tests.real import require
 
 APP, DATA, KEPT = "app@athens", "var/lib/mesh/app/data", "var/lib/gitmesh/content/app_athens/data"
 MINE = Marker(DECLARATION.mesh, "app_athens", "data")
@@ -228,11 +231,59 @@ def test_what_was_said_to_be_here_and_is_not_is_waited_for(machine: Machine) -> 
     place = DirectorySpec("/srv/app", "1000:1000", "0750", moving=Origin("delphi", "/srv/app"))
     moving = with_assignment(NEWER, APP, directories={"data": place})
     assert "rsync" in machine.pull(moving)
+    lost = machine.pull(with_assignment(NEWER, APP, directories={"data": replace(place, lost=True)}))
+    assert "on delphi, which is revoked: restore a backup of it to " in lost and "--moved data" in lost
+    assert "rsync" not in lost, "nobody copies from a machine that was stolen"
     moved = with_assignment(NEWER, APP, directories={"data": replace(place, moving=None)})
     (machine.data / "precious").unlink()
     assert machine.pull(moved).startswith("empty since ")
     (machine.path / "srv/app/copied").write_text("data")
     assert machine.pull(moved) == "" and marker_in(machine.root, "srv/app") == MINE
+
+
+@pytest.mark.rule("G8")
+def test_data_that_comes_back_takes_the_place_of_the_copy_that_stayed(machine: Machine) -> None:
+    """As after a move there and back, where the first place was never emptied."""
+    here = DECLARATION.assignments[APP].directories["data"]
+
+    def back(node: str) -> str:
+        moving = replace(here, moving=Origin(node, "/srv/app"))
+        return machine.pull(with_assignment(NEWER, APP, directories={"data": moving}))
+
+    newer = machine.path / "srv/app"
+    aside = f"--delete -b --backup-dir={machine.data}.until-$(date +%s)"
+    assert f"--numeric-ids {aside} delphi:/srv/app/ {machine.data}/" in back("delphi")
+    newer.mkdir(parents=True)
+    (newer / "newer").write_text("data")
+    how = back("athens").partition(", then ")[2]
+    subprocess.run(["sh", "-ec", how], check=True)
+    assert back("athens") == "" and {each.name for each in machine.data.iterdir()} == {MARKER, "newer"}
+    (before,) = machine.data.parent.glob("data.until-*")
+    assert before.joinpath("precious").exists()
+
+
+@pytest.mark.real
+@pytest.mark.rule("G8")
+@pytest.mark.parametrize("marked", [True, False])
+def test_the_copy_that_is_shown_mixes_nothing_and_loses_nothing(machine: Machine, marked: bool) -> None:
+    """`precious` stands for what was deleted since, and for the `-wal` of a database that was cut off."""
+    require(shutil.which("rsync"), "no rsync is installed here (Debian: rsync)")
+    here = DECLARATION.assignments[APP].directories["data"]
+    moving = replace(here, moving=Origin("delphi", "/srv/app"))
+    there = machine.path / "delphi/srv/app"
+    there.mkdir(parents=True)
+    (there / "newer").write_text("data")
+    if not marked:
+        (machine.data / MARKER).unlink()
+    for second, has in enumerate(({"newer"}, set[str]())):
+        says = machine.pull(with_assignment(NEWER, APP, directories={"data": moving}))
+        command = says.partition("copy it, ")[2].partition(", then say so")[0]
+        command = command.replace("delphi:/srv/app", str(there)).replace("$(date +%s)", str(second))
+        subprocess.run(["sh", "-ec", command], check=True)
+        assert {each.name for each in machine.data.iterdir()} - {MARKER} == has
+        (there / "newer").unlink(missing_ok=True)
+    kept = {each.name for aside in machine.data.parent.glob("data.until-*") for each in aside.iterdir()}
+    assert kept - {MARKER} == {"precious", "newer"}
 
 
 @pytest.mark.rule("G8")
@@ -260,3 +311,67 @@ def test_what_was_purged_is_missed_by_nobody(machine: Machine) -> None:
     named = replace(NEWER, assignments=fewer, purging={"o1": orphan})
     assert purge(machine.root, named, State(machine.root).applied(), ()).ids == ["o1"]
     assert machine.pull() == ""
+
+
+@pytest.mark.rule("G8")
+@pytest.mark.parametrize("settled", ["never", "with its data", "and waited for it"])
+def test_a_module_that_is_renamed_twice_does_not_begin_with_nothing(machine: Machine, settled: str) -> None:
+    def called(name: str) -> str:
+        """Settle on the module by another name, whose data nobody has said to be there; why it waits."""
+        place = DirectorySpec(f"/srv/{name}", "1000:1000", "0750", moving=Origin("athens", f"/{DATA}"))
+        declared = with_container(NEWER, APP, "web", mounts={"/data": MountSpec(f"/srv/{name}")})
+        declared = with_assignment(declared, APP, directories={"data": place})
+        others = {id_: each for id_, each in declared.assignments.items() if id_ != APP}
+        id_ = f"{name}@athens"
+        renamed = replace(declared, assignments={**others, id_: declared.assignments[APP]})
+        machine.now += 60
+        done = machine.settle(1, renamed, machine.now)
+        (its,) = (each for each in done.outcomes if each.assignment == id_)
+        assert bool(its.failed) != bool(machine.runtime.running.get(id_))
+        return next(iter(its.failed.values()), "")
+
+    there = machine.data
+    (machine.path / "srv").mkdir()
+    if settled != "never":
+        assert called("shop").startswith(f"its data still is in {there}")
+    if settled == "with its data":
+        there = there.rename(machine.path / "srv/shop")
+        assert called("shop") == ""
+    waits = "`data` of app_athens is expected" if settled == "with its data" else str(there)
+    assert waits in called("forge")
+    there.rename(machine.path / "srv/forge")
+    assert called("forge") == "" and (machine.path / "srv/forge/precious").exists()
+
+
+def may_start_says(machine: Machine, quiet: str = "30 seconds ago") -> str:
+    """What systemd is told before a start, where what was written before `quiet` counts as finished."""
+    script = may_start.TEXT.replace("30 seconds ago", quiet)
+    command = ["sh", "-c", script, "sh", str(machine.data), str(machine.path / KEPT)]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert (bool(done.returncode), done.stderr) == (bool(done.stdout), "")
+    return done.stdout
+
+
+@pytest.mark.rule("G8")
+def test_nothing_starts_while_a_backup_is_copied_in(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """rsync brings the marker first."""
+    monkeypatch.setattr(machine.runtime, "enter", lambda *_: None)
+    backup = machine.data.rename(machine.path / "backup")
+    assert "not there" in may_start_says(machine)
+    backup.rename(machine.data)
+    assert may_start_says(machine) == "", "a disk that is back is whole"
+    machine.data.rename(backup)
+    assert "not there" in machine.pull()
+    time.sleep(0.02)  # the times of files are coarse
+    shutil.copytree(backup, machine.data)
+    machine.now = int(time.time()) - 60
+    assert "being restored" in may_start_says(machine)
+    assert "being restored" in machine.pull() and "start web" not in machine.runtime.take()
+    since = machine.path / KEPT / "since"
+    shutil.copy2(since, machine.path / "since")
+    assert may_start_says(machine, quiet="1 second") == ""
+    (machine.path / "since").rename(since)
+    assert machine.pull() == "" and machine.runtime.take() == ["start web"]
+    assert may_start_says(machine) == "", "what it writes itself holds up nothing"

@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 import json
+import shutil
+import socket
+import ssl
+import subprocess
+from contextlib import closing
 from dataclasses import replace
 from http.client import HTTPConnection
+from pathlib import Path
+from threading import Thread
 from typing import Any
 
 import pytest
 
+from gitmesh.assets import asset
 from gitmesh.core.declaration import AssignmentSpec, ConsumerSpec, Declaration, ProvisionSpec
 from gitmesh.host.adapters.base import Backend, Consumer, NotYet, Rejected
 from gitmesh.host.adapters.edge import Edge, route_of
@@ -18,7 +26,8 @@ from gitmesh.host.provide import Before, provide
 from gitmesh.host.served import ServedConsumers, about_to_serve
 from gitmesh.trust.secret import Secret
 from tests.host.more_benches import EdgeBench
-from tests.host.servers import ADDRESS, caddy_in, free_port, newer_caddy_in
+from tests.host.servers import ADDRESS, Server, caddy_in, free_port, newer_caddy_in, thrown_away
+from tests.real import require
 
 NOBODY = {"module": "acme", "ca": "http://127.0.0.1:1/"}
 """A certificate authority that is not there."""
@@ -241,6 +250,32 @@ def test_a_websocket_outlives_another_sites_change(newer: EdgeBench) -> None:
 
 
 @pytest.mark.real
+def test_an_encrypted_consumer_hears_the_name_that_its_visitor_asked_for(alone: EdgeBench) -> None:
+    require(shutil.which("openssl"), "no openssl is installed here")
+    folder = alone.server.folder
+    kind = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=its own")
+    files = ("-keyout", str(folder / "its.key"), "-out", str(folder / "its.crt"))
+    subprocess.run(["openssl", "req", "-x509", *kind, *files], check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(folder / "its.crt", folder / "its.key")
+    app, heard = alone.consumer(), []
+
+    def hear(listening: socket.socket) -> None:
+        with context.wrap_socket(listening.accept()[0], server_side=True) as caddy:
+            heard.append(caddy.recv(4096).decode())
+            caddy.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+
+    with socket.create_server((ADDRESS, 0)) as listening:
+        Thread(target=hear, args=(listening,), daemon=True).start()
+        upstream = f"athens.hellas.internal:{listening.getsockname()[1]}"
+        app = replace(app, asks={**app.asks, "scheme": "https", "upstream": upstream})
+        alone.adapter.ensure(alone.backend, app, None)
+        alone.adapter.confirm(alone.backend, app, None)
+        assert alone.fetched(str(app.asks["name"]))[0] == 200
+    assert f"\r\nHost: {app.asks['name']}\r\n" in heard[0]
+
+
+@pytest.mark.real
 def test_a_site_that_is_bound_to_one_address_takes_no_route_away(alone: EdgeBench) -> None:
     """A person's `bind` of a private address: the others' visitors come in at all of them."""
     port = (alone.server.folder / "https").read_text()
@@ -321,3 +356,22 @@ def test_a_pull_gives_a_caddy_what_it_lost_and_takes_what_left(newer: EdgeBench)
     assert newer.adapter.inventory(newer.backend).resources == {each.as_ for each in apps[1:]}
     assert pulled(served, *others) == (served, 0)
     assert pulled(served)[0] == ServedConsumers()
+
+
+@pytest.mark.real
+def test_the_templates_caddy_counts_requests() -> None:
+    module = (asset("mesh-repo-template") / "modules/caddy/module.yaml").read_text()
+    shipped = module.partition("/etc/caddy/Caddyfile: |\n")[2].partition("    mounts:")[0]
+
+    def as_shipped(folder: Path) -> Server:
+        server, port = newer_caddy_in(folder), free_port()
+        text = shipped.replace("${acme:value}", "ops@example.org")
+        text = text.replace(":2020 {", f":{port} {{\nbind {ADDRESS}")
+        (folder / "Caddyfile").write_text(text.replace("0.0.0.0:2019", f"{ADDRESS}:{server.port}"))
+        return replace(server, port=port)
+
+    with thrown_away(as_shipped) as server, closing(HTTPConnection(ADDRESS, server.port)) as connection:
+        for _ in range(2):
+            connection.request("GET", "/metrics")
+            counted = connection.getresponse().read()
+    assert b"caddy_http_requests_total{" in counted

@@ -12,13 +12,21 @@ from pathlib import Path
 import pytest
 
 from gitmesh.assets import asset
+from gitmesh.core.declaration import AssignmentSpec, ConsumerSpec, ProvisionSpec
+from gitmesh.core.record import Orphan
+from gitmesh.fsops import Root
 from gitmesh.host.adapters.base import Answers, Backend, Consumer, Down, Ensured, Gone, Rejected
 from gitmesh.host.adapters.exec import Exec
+from gitmesh.host.leave import Leaving
+from gitmesh.host.provide import Before, provide
 from gitmesh.host.runtimes.inside import NotRunning, in_podman
+from gitmesh.host.served import ServedConsumers, about_to_serve
+from gitmesh.host.state import State
 from gitmesh.trust.secret import Secret
 from tests.host.benches import credential
 from tests.host.containers import Podman
 from tests.host.more_benches import ExecBench
+from tests.host.test_provide import DECLARATION, to_vault
 from tests.real import require
 
 APP = Consumer("gitea@athens.stats", "gitea_athens", {"domain": "git.example.org", "size": 3}, {"page": "/x"})
@@ -55,6 +63,38 @@ def test_what_is_secret_is_its_readers_alone_and_gone_afterwards(bench: ExecBenc
         )
     answers = Exec().ensure(shell(bench, modes.replace("; exit 3", "")), APP, None).answers
     assert str(answers["modes"]).splitlines() == [f"600 {os.geteuid()}", f"700 {os.geteuid()}"]
+
+
+@pytest.mark.rule("D5")
+def test_what_is_known_by_its_answer_alone_is_found_again_and_purged(
+    bench: ExecBench, tmp_path: Path
+) -> None:
+    sites, provider, enter = tmp_path / "sites", "umami@sparta", bench.backend.enter
+    sites.mkdir()
+    by_id = f"""cd {sites}; case $1 in
+        ensure) {{ cat "$2/answered/site" || mktemp XXXXXX; }} > "$2/answer/site" ;;
+        purge) rm -f "$(cat "$2/answered/site")" ;;
+    esac"""
+    gitea = ConsumerSpec(APP.to, APP.as_, "athens", "127.0.0.11", answers=("site",))
+
+    def pull(*consumers: ConsumerSpec, **purging: Orphan) -> list[Path]:
+        assert enter is not None
+        provision = ProvisionSpec("exec", options=shell(bench, by_id).options, consumers=consumers)
+        spec = AssignmentSpec("umami_sparta", provides={"site": provision})
+        declared = replace(DECLARATION, assignments={provider: spec}, purging=purging)
+        with Root(tmp_path) as root:
+            known = about_to_serve(declared, {provider}, State(root).served().consumers)
+            done = provide(
+                declared, {provider}, {}, Before(served=known), to_vault, lambda _, name: enter(name)
+            )
+            leaving = Leaving(declared, {}, done, lambda _, name: enter(name))
+            State(root).save_served(leaving.leave(ServedConsumers(known), 1, lambda *_: True))
+        assert not done.failed
+        return list(sites.iterdir())
+
+    (site,) = pull(gitea)
+    assert pull() == pull(gitea) == pull() == [site]
+    assert not pull(o1=Orphan("resource", "gitea@athens", "stats", "sparta", provider, "site", APP.as_))
 
 
 def test_what_is_gone_is_not_made_anew(bench: ExecBench) -> None:
@@ -157,13 +197,15 @@ def test_umamis_own_program_answers_from_its_container(podman: Podman) -> None:
     assert not any(b"GMCANARYadmin" in each for each in seen)
     assert Exec().ensure(backend, app, None).answers == first
     Exec().confirm(backend, app, None)
+    renamed = replace(app, as_="not_its_name", answered=first, begins=False)
+    assert Exec().ensure(backend, renamed, None).answers == first, "a person may rename a site"
     Exec().remove(backend, app)
     Exec().confirm(backend, app, None)
     Exec().purge(backend, app)
     with pytest.raises(Rejected, match="no such site"):
         Exec().confirm(backend, app, None)
     with pytest.raises(Gone, match="the site gitea_athens"):
-        Exec().ensure(backend, replace(app, begins=False), None)
+        Exec().ensure(backend, replace(app, answered=first, begins=False), None)
     assert podman.run("exec", UMAMI, "ls", "-A", "/dev/shm") == ""
     podman.run("stop", "--time=0", UMAMI)
     with pytest.raises(Down):

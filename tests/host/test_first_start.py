@@ -17,7 +17,7 @@ from gitmesh.assets import asset
 from gitmesh.core.compose import compose
 from gitmesh.core.record import Record
 from gitmesh.core.resolve import resolve
-from gitmesh.host.adapters.base import Consumer, Credential, Down, Rejected
+from gitmesh.host.adapters.base import Consumer, Credential, Down, Gone, Rejected
 from gitmesh.host.adapters.exec import Exec
 from gitmesh.repo.load import load
 from gitmesh.trust.secret import Secret
@@ -86,6 +86,15 @@ def test_gitea_begins_with_an_administrator_and_lets_nobody_sign_up(gitea: Gitea
     assert gitea.asked(gitea.serve(), USERS, 'user = "admin:GMCANARYtheirs"') == "200"
 
 
+@pytest.mark.rule("C4")
+def test_gitea_takes_a_password_as_a_person_handed_it_over(podman: Podman, tmp_path: Path) -> None:
+    password = r"""GMCANARY"\n\"$HOME`\\'&%s"""
+    gitea = Gitea(podman, tmp_path, password)
+    gitea.first_start()
+    typed = f"admin:{password}".replace("\\", r"\\").replace('"', r"\"")
+    assert gitea.asked(gitea.serve(), USERS, f'user = "{typed}"') == "200"
+
+
 def test_a_gitea_that_has_its_own_administrator_is_left_alone(gitea: Gitea) -> None:
     grace = "gitea admin user create --admin --username grace --email g@example.org --random-password"
     assert gitea.podman.run("wait", gitea.start("sh", "-c", f"gitea migrate && {grace}")) == "0"
@@ -93,6 +102,14 @@ def test_a_gitea_that_has_its_own_administrator_is_left_alone(gitea: Gitea) -> N
     users = gitea.users(gitea.start("sleep", "60"))
     assert "grace" in users
     assert "admin@" not in users
+
+
+def test_a_gitea_with_users_and_no_administrator_gets_one(gitea: Gitea) -> None:
+    """Such as the users of its consumers; nobody can sign up to become one."""
+    bot = "gitea admin user create --username bot_athens --email b@example.org --random-password"
+    assert gitea.podman.run("wait", gitea.start("sh", "-c", f"gitea migrate && {bot}")) == "0"
+    gitea.first_start()
+    assert gitea.asked(gitea.serve(), USERS, f'user = "admin:{ADMIN}"') == "200"
 
 
 def test_a_first_start_that_was_killed_is_finished_by_the_next(gitea: Gitea) -> None:
@@ -129,6 +146,9 @@ def test_giteas_token_is_issued_once_and_what_is_gone_is_done(gitea: Gitea) -> N
     for _ in range(2):  # the second time there is no such user
         its.purge(backend, APP)
     its.remove(backend, APP)
+    with pytest.raises(Gone, match="the user bot_athens"):
+        its.issue(backend, replace(APP, begins=False), "a", "bot_athens")
+    its.issue(backend, APP, "a", "bot_athens")
 
 
 class Umami:

@@ -103,6 +103,23 @@ def test_a_backend_that_was_rebuilt_issues_another(its: FakeIssuer) -> None:
     }
 
 
+@pytest.mark.rule("C5", "D5")
+def test_an_account_that_is_gone_is_missed_and_not_issued_anew(its: FakeIssuer) -> None:
+    first = provide(ISSUES, RUNNING, GIVEN, Before(), to_vault)
+    came = GIVEN | {TO: value_of(first.confirms[TO], 1)}
+    done = provide(ISSUES, RUNNING, came, said(first), to_vault)
+    its.server.logins.clear()
+    rebuilt = provide(ISSUES, RUNNING, came, said(done), to_vault)
+    assert rebuilt.failed == [] and rebuilt.confirms[TO].issued, "a token alone is issued again"
+    for before in (first, done):
+        its.server.logins.clear()
+        its.server.resources.clear()
+        provided = provide(ISSUES, RUNNING, came, said(before), to_vault)
+        (failed,) = provided.failed
+        assert failed[0] == TO and "had the resource gitea_athens for it, which is gone since" in failed[1]
+        assert its.server.resources == {}
+
+
 @pytest.mark.rule("C5", "G9")
 def test_a_backend_that_issues_nothing_is_named(its: FakeIssuer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backends, "adapter", lambda _: FakeAdapter(its.server))

@@ -154,6 +154,26 @@ def test_a_restored_backup_brings_back_nobody_who_left(its: FakeAdapter) -> None
 
 
 @pytest.mark.rule("D5")
+def test_a_backup_on_another_machine_brings_back_nobody_who_left_before_it_was_there(
+    its: FakeAdapter,
+) -> None:
+    pull(DECLARATION, ServedConsumers(), 1)
+    its.server.logins["shop_a"] = ("shop", secret(9).value)
+    its.server.resources["gitea_athens"].append("a row")
+    store = without(TO).assignments["postgres@sparta"]
+    provides = {CONTRACT: replace(store.provides[CONTRACT], left={"gitea_athens": TO})}
+    declared = replace(without(TO), assignments={"postgres@sparta": replace(store, provides=provides)})
+    served, waits = pull(declared, ServedConsumers(), 7)
+    assert "gitea_athens_a" in its.server.logins, "its node has not reported yet that it stopped"
+    served, done = pull(declared, served, 7, {"gitea@athens"})
+    assert done.did == [f"postgres@sparta: removed the login of {TO}, whose data stays"]
+    assert set(its.server.logins) == {"umami_athens_a", "shop_a"}, "who is nobody's of the mesh stays"
+    assert its.server.resources["gitea_athens"] == ["a row"]
+    assert [each for each in (*waits.remarks, *done.remarks) if "shop" not in each] == []
+    assert pull(declared, served, 8)[1].did == []
+
+
+@pytest.mark.rule("D5")
 def test_data_that_stayed_is_missed_if_its_consumer_comes_back_without_it(its: FakeAdapter) -> None:
     served, _ = pull(DECLARATION, ServedConsumers(), 1)
     served, _ = pull(without(TO), served, 2, {"gitea@athens"})
@@ -229,3 +249,22 @@ def test_a_route_goes_at_once(its: FakeAdapter, monkeypatch: pytest.MonkeyPatch)
     assert [each.split()[0] for each in routes.said] == [*first, *looked, *again, "remove"]
     assert provided.did == ["postgres@sparta: removed gitea@athens.web"]
     assert OTHER not in str(served)
+
+
+@pytest.mark.rule("D5")
+def test_one_that_left_is_waited_for_under_the_name_that_it_had_last(its):
+    served, _ = pull(DECLARATION, ServedConsumers(), 1)
+    store = without(TO).assignments["postgres@sparta"]
+    provision = replace(store.provides[CONTRACT], left={"gitea_athens": "gitea@corinth.database"})
+    renamed = replace(
+        DECLARATION, assignments={"postgres@sparta": replace(store, provides={CONTRACT: provision})}
+    )
+    pull(renamed, served, 2, {"gitea@corinth"})
+    assert "gitea_athens_a" not in its.server.logins
+
+
+@pytest.mark.rule("D5")
+def test_no_login_is_said_to_be_kept_that_another_server_of_the_same_name_had(its):
+    served, _ = pull(DECLARATION, ServedConsumers(), 1)
+    del its.server.logins["gitea_athens_a"], its.server.resources["gitea_athens"]
+    assert pull(without(TO), served, 2)[1].kept == []

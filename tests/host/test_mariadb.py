@@ -29,6 +29,7 @@ from gitmesh.host.adapters.mariadb_session import Session, digest
 from gitmesh.trust.secret import Secret
 from tests.host.benches import PASSWORDS, credential
 from tests.host.more_benches import MariaDBBench
+from tests.host.servers import ADMIN
 
 
 @pytest.fixture
@@ -207,6 +208,51 @@ def test_what_a_restored_backup_runs_as_is_there(real: MariaDBBench) -> None:
 
 
 @pytest.mark.real
+@pytest.mark.rule("D2", "E2")
+def test_a_whole_server_from_a_dump_has_the_logins_of_today(real: MariaDBBench) -> None:
+    """A dump writes the tables of users, which the server reads at its next start only."""
+    tables, older = ("global_priv", "db"), Secret("GMCANARYolder")
+    today = real.rebuild()
+    app = served(real)
+    real.adapter.apply(today, older)
+    with real.session("root", older) as session:
+        session.run("CREATE DATABASE dump")
+        for table in tables:
+            session.run(f"CREATE TABLE dump.{table} AS SELECT * FROM mysql.{table}")
+    real.adapter.apply(replace(today, admin=older), Secret(ADMIN))
+    with as_admin(real) as session:
+        session.run(f"DROP USER {login_of(app, 'a')}, {login_of(app, 'b')}")
+        for table in tables:
+            session.run(f"DELETE FROM mysql.{table}")
+            session.run(f"INSERT INTO mysql.{table} SELECT * FROM dump.{table}")
+
+    new = credential(app, "a", "GMCANARYnew")
+    real.adapter.ensure(today, replace(app, begins=False), new)
+    real.adapter.retire(today, app, "b")
+    real.server.stop()
+    real.server.start()
+    real.adapter.confirm(today, app, new)
+    inventory = real.adapter.inventory(today)
+    assert inventory is not None
+    assert inventory.logins == {Login(app.as_, "a")}
+
+
+@pytest.mark.real
+@pytest.mark.rule("D2")
+@pytest.mark.parametrize("mode", ["ANSI", "ORACLE", "NO_BACKSLASH_ESCAPES"])
+def test_a_servers_own_way_to_quote_changes_nothing(real: MariaDBBench, mode: str) -> None:
+    with as_admin(real) as session:
+        ((usual,),) = session.run("SELECT @@GLOBAL.sql_mode")
+        session.run("SET GLOBAL sql_mode = %s", mode)
+        try:
+            app = served(real)
+            real.adapter.confirm(real.backend, app, credential(app))
+            real.adapter.remove(real.backend, app)
+        finally:
+            session.run("SET GLOBAL sql_mode = %s", str(usual))
+
+
+@pytest.mark.real
 @pytest.mark.rule("D2", "G9")
 def test_a_table_that_is_being_altered_holds_up_no_login(real: MariaDBBench) -> None:
     app, other = real.consumer(), real.consumer()
@@ -255,6 +301,45 @@ def test_a_plugin_that_checks_passwords_refuses_no_consumer(real: MariaDBBench) 
             assert session.run(strict) == [(1,)], "also after what failed"
         finally:
             session.run("UNINSTALL SONAME 'simple_password_check'")
+
+
+@pytest.mark.real
+@pytest.mark.rule("D2", "D4")
+@pytest.mark.parametrize("shuts_out", [0, 1])
+def test_no_login_of_the_mesh_ends_by_a_servers_rule_for_passwords(
+    real: MariaDBBench, shuts_out: int
+) -> None:
+    """Such as it gave to logins of an earlier release."""
+    as_before = "JSON_REMOVE(Priv, '$.password_lifetime')"
+    a_year_old = f"JSON_SET({as_before}, '$.password_last_changed', UNIX_TIMESTAMP() - 366 * 86400)"
+    app = served(real)
+    with as_admin(real) as session:
+
+        def passwords_are(made: str) -> None:
+            session.run(f"UPDATE mysql.global_priv SET Priv = {made} WHERE Host = '%'")
+            session.run("FLUSH PRIVILEGES")
+
+        passwords_are(as_before)
+        real.adapter.confirm(real.backend, app, credential(app))
+        session.run(
+            f"SET GLOBAL default_password_lifetime = 365, disconnect_on_expired_password = {shuts_out}"
+        )
+        try:
+            with pytest.raises(Amiss, match="would expire"):
+                real.adapter.confirm(real.backend, app, credential(app))
+            real.adapter.ensure(real.backend, app, credential(app))
+            real.adapter.confirm(real.backend, app, credential(app))
+            ((root,),) = session.run("SHOW CREATE USER root@'%'")
+            assert "PASSWORD EXPIRE NEVER" in str(root)
+
+            passwords_are(a_year_old)
+            with pytest.raises(Rejected, match="SET PASSWORD"):
+                real.adapter.confirm(real.backend, app, credential(app))
+            assert Login(app.as_, "a") in real.adapter.inventory(real.backend).logins
+            real.adapter.ensure(real.backend, app, credential(app))
+            real.adapter.confirm(real.backend, app, credential(app))
+        finally:
+            session.run("SET GLOBAL default_password_lifetime = 0, disconnect_on_expired_password = 0")
 
 
 @pytest.mark.real

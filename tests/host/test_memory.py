@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh.cli.main import COMMANDS, KEEP_PRIVATE
-from gitmesh.host import pull as pulling
+from gitmesh.host import memory
 from gitmesh.host.memory import is_in_memory
 from tests.canary import CANARY
 from tests.host.settled import copy_of
@@ -104,10 +104,10 @@ def test_row_59_a_pull_says_that_secrets_lie_on_a_disk(
     settled: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world = copy_of(settled, tmp_path / "world")
-    monkeypatch.setattr(pulling, "is_in_memory", lambda path: False)
+    monkeypatch.setattr(memory, "is_in_memory", lambda path: False)
     assert not any("disk" in each for each in world.pull("athens").remarks), "below another root"
-    monkeypatch.setattr(pulling, "_MACHINE", world.root("athens"))
+    monkeypatch.setattr(memory, "_MACHINE", world.root("athens"))
     (said,) = [each for each in world.pull("athens").remarks if "lies on a disk" in each]
     assert "run/gitmesh/secrets" in said and "mount a tmpfs" in said
-    monkeypatch.setattr(pulling, "is_in_memory", lambda path: True)
+    monkeypatch.setattr(memory, "is_in_memory", lambda path: True)
     assert not any("disk" in each for each in world.pull("athens").remarks)

@@ -84,8 +84,10 @@ def test_of_a_directory_that_moves_the_old_place_counts_while_its_data_is_there(
 @pytest.mark.rule("E6", "G8")
 def test_mariadb_goes_on_with_older_data_and_not_with_newer(tmp_path: Path) -> None:
     server = ContainerSpec("mariadb:11.4.8", mounts={"/var/lib/mysql": MountSpec(DATA)})
-    put(tmp_path, f"{DATA}/mariadb_upgrade_info", "10.11.6-MariaDB")
+    put(tmp_path, f"{DATA}/mysql_upgrade_info", "10.11.6-MariaDB")
     assert not refused(tmp_path, server, MARIADB)
+    older = {**MARIADB, "MARIADB_VERSION": "1:10.6.22+maria~ubu2204"}
+    assert "is of MariaDB 10.11, which 10.6 can't read" in refused(tmp_path, server, older)
     put(tmp_path, f"{DATA}/mariadb_upgrade_info", "11.8.2-MariaDB")
     assert "is of MariaDB 11.8, which 11.4 can't read: let its module" in refused(tmp_path, server, MARIADB)
 

@@ -8,8 +8,6 @@ import subprocess
 import threading
 import time
 from base64 import b64encode
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from urllib.parse import quote
@@ -17,14 +15,10 @@ from urllib.parse import quote
 import pytest
 
 from gitmesh.host.adapters.base import (
-    Amiss,
     Backend,
     Consumer,
     Credential,
     Down,
-    Full,
-    Gone,
-    Login,
     Rejected,
     Slow,
     login_of,
@@ -33,26 +27,13 @@ from gitmesh.host.adapters.postgres import Postgres
 from gitmesh.host.adapters.postgres_session import Session, verifier
 from gitmesh.trust.secret import Secret
 from tests.frames import with_locals
-from tests.host.benches import PASSWORDS, PostgresBench, consumer, credential
+from tests.host.benches import PASSWORDS, PostgresBench, as_admin, consumer, credential, eventually, signed_in
 from tests.real import require
 
 
 @pytest.fixture
 def real(request: pytest.FixtureRequest) -> PostgresBench:
     return PostgresBench(request)
-
-
-@contextmanager
-def signed_in(bench: PostgresBench, login: str, secret: Secret, database: str) -> Iterator[Session]:
-    with Session(bench.server.address, bench.server.port, login, secret, database) as session:
-        yield session
-
-
-@contextmanager
-def as_admin(bench: PostgresBench, database: str = "postgres") -> Iterator[Session]:
-    assert bench.backend.admin is not None
-    with signed_in(bench, "postgres", bench.backend.admin, database) as session:
-        yield session
 
 
 @pytest.mark.real
@@ -222,7 +203,7 @@ def test_tls_encrypts_where_the_server_has_it(real: PostgresBench) -> None:
         session.run("ALTER SYSTEM SET ssl = on")
         session.run("SELECT pg_reload_conf()")
         try:
-            _eventually(lambda: session.one("SHOW ssl") == "on")
+            eventually(lambda: session.one("SHOW ssl") == "on")
             real.adapter.ensure(replace(real.backend, serves=app.serves), app, given)
             real.adapter.confirm(real.backend, app, given)
             with Session(
@@ -237,7 +218,7 @@ def test_tls_encrypts_where_the_server_has_it(real: PostgresBench) -> None:
         finally:
             session.run("ALTER SYSTEM RESET ssl")
             session.run("SELECT pg_reload_conf()")
-            _eventually(lambda: session.one("SHOW ssl") == "off")
+            eventually(lambda: session.one("SHOW ssl") == "off")
 
 
 def _changes_where_all_is_encrypted(real: PostgresBench, session: Session) -> None:
@@ -247,7 +228,7 @@ def _changes_where_all_is_encrypted(real: PostgresBench, session: Session) -> No
     rules.write_text("hostssl all all all scram-sha-256\n")
     try:
         session.run("SELECT pg_reload_conf()")
-        _eventually(lambda: _refuses_plain(real))
+        eventually(lambda: _refuses_plain(real))
         real.adapter.apply(replace(real.backend, serves={"tls": "require"}), new)
         assert real.backend.admin is not None
         real.adapter.apply(replace(real.backend, admin=new), real.backend.admin)
@@ -273,14 +254,6 @@ def _certificate(folder: Path) -> None:
     for file in ("server.key", "server.crt"):
         os.chown(folder / file, owner.st_uid, owner.st_gid)
         (folder / file).chmod(0o600)
-
-
-def _eventually(holds: Callable[[], bool]) -> None:
-    for _ in range(500):
-        if holds():
-            return
-        time.sleep(0.02)
-    pytest.fail("it did not come to hold")
 
 
 @pytest.mark.real
@@ -361,182 +334,21 @@ def test_row_53_no_error_carries_a_frame_that_holds_a_password(real: PostgresBen
         assert "SCRAM-SHA-256$" not in shown
 
 
-# --- what somebody else did ----------------------------------------------------------------------------
-
-BACKUP = """
-CREATE TABLE members (id serial PRIMARY KEY, name text);
-INSERT INTO members (name) VALUES ('Ada');
-CREATE SCHEMA own;
-CREATE TABLE own."Odd ""one" (n int GENERATED ALWAYS AS IDENTITY);
-CREATE VIEW names AS SELECT name FROM members;
-CREATE MATERIALIZED VIEW copied AS SELECT name FROM members;
-CREATE SEQUENCE tickets;
-CREATE TYPE mood AS ENUM ('fine');
-CREATE DOMAIN port AS int;
-CREATE FUNCTION greet(mood) RETURNS int LANGUAGE sql AS 'SELECT 1';
-CREATE FUNCTION rights() RETURNS name SECURITY DEFINER LANGUAGE sql AS 'SELECT current_user';
-CREATE FUNCTION for_nobody() RETURNS int SECURITY DEFINER LANGUAGE sql AS 'SELECT 1';
-REVOKE ALL ON FUNCTION for_nobody() FROM PUBLIC;
-SELECT lo_from_bytea(4711, 'x');
-CREATE EXTENSION citext VERSION '1.4'
-"""
-
-
-def restored(real: PostgresBench, app: Consumer, owner: str = "postgres") -> None:
-    """The database dropped, created and loaded by a superuser, as most people restore one."""
-    with as_admin(real) as session:
-        session.run(f"DROP DATABASE IF EXISTS {app.as_} WITH (FORCE)")
-        session.run(f"CREATE DATABASE {app.as_} OWNER {owner}")
-    with as_admin(real, app.as_) as session:
-        for statement in BACKUP.split(";\n"):
-            session.run(statement)
-
-
-@pytest.mark.real
-@pytest.mark.rule("D5", "E2")
-@pytest.mark.parametrize("for_itself", [True, False])
-def test_a_database_that_a_superuser_restored_is_the_consumers_again(
-    real: PostgresBench, for_itself: bool
-) -> None:
-    app, other = consumer(), consumer()
-    given = credential(app)
-    for each in (app, other):
-        real.adapter.ensure(real.backend, each, credential(each))
-    with as_admin(real) as session:
-        session.run(f"DROP DATABASE {app.as_}")
-    with pytest.raises(Gone):
-        real.authenticate(app, given)
-    restored(real, app, "postgres" if for_itself else app.as_)
-    with pytest.raises(Amiss):
-        real.adapter.confirm(real.backend, app, given)
-    real.adapter.ensure(real.backend, replace(app, begins=False), given)
-    real.adapter.confirm(real.backend, app, given)
-    with signed_in(real, given.login, given.secret, app.as_) as session:
-        for statement in (
-            "INSERT INTO members (name) VALUES ('Bob')",
-            "ALTER TABLE members ADD COLUMN more int",
-            "CREATE TABLE further (n int)",
-            'DROP TABLE own."Odd ""one"',
-            "CREATE OR REPLACE VIEW names AS SELECT name FROM members",
-            "REFRESH MATERIALIZED VIEW copied",
-            "ALTER TYPE mood ADD VALUE 'better'",
-            "DROP FUNCTION greet",
-            "SELECT lo_unlink(4711)",
-        ):
-            session.run(statement)
-        assert session.one("SELECT rights()") == app.as_, "nothing it may call runs as a superuser"
-        assert session.one("SELECT extversion FROM pg_extension WHERE extname = 'citext'") != "1.4"
-        kept = "SELECT pg_get_userbyid(proowner) FROM pg_proc WHERE proname = 'for_nobody'"
-        assert session.one(kept) == "postgres", "what it may not call stays a superuser's"
-    with pytest.raises(Rejected), signed_in(real, login_of(other, "a"), given.secret, app.as_):
-        pass
-
-
-@pytest.mark.real
-@pytest.mark.rule("G13")
-def test_a_database_that_was_there_before_is_given_whole_by_the_printed_answer(real: PostgresBench) -> None:
-    app = consumer()
-    before = f"{app.as_}_before"
-    with as_admin(real) as session:
-        session.run(f"CREATE ROLE {before}")
-    restored(real, app, before)
-    with as_admin(real, app.as_) as session:
-        session.run(f"ALTER TABLE members OWNER TO {before}")
-    with pytest.raises(Rejected, match=f"was there before, and belongs to {before}") as rejected:
-        real.adapter.ensure(real.backend, app, credential(app))
-    with as_admin(real) as session:
-        session.run(str(rejected.value).rpartition(": ")[2])
-    real.adapter.ensure(real.backend, app, credential(app))
-    real.adapter.confirm(real.backend, app, credential(app))
-    with signed_in(real, login_of(app, "a"), credential(app).secret, app.as_) as session:
-        assert session.one("SELECT name FROM members") == "Ada"
-        session.run("ALTER TABLE members ADD COLUMN more int")
-
-
-@pytest.mark.real
-@pytest.mark.rule("C2")
-@pytest.mark.parametrize(
-    "right", ["ALTER ROLE {0}_a SUPERUSER", "GRANT {1} TO {0}", "GRANT pg_read_all_data TO {0}_a"]
-)
-def test_a_right_that_nobody_declared_is_named_with_what_takes_it_back(
-    real: PostgresBench, right: str
-) -> None:
-    app, other = consumer(), consumer()
-    new = credential(app, secret="GMCANARYnew")
-    for each in (app, other):
-        real.adapter.ensure(real.backend, each, credential(each))
-    with as_admin(real) as session:
-        session.run(right.format(app.as_, other.as_))
-        with pytest.raises(Amiss) as amiss:
-            real.adapter.confirm(real.backend, app, credential(app))
-        real.adapter.ensure(real.backend, replace(app, begins=False), new)
-        session.run(str(amiss.value).rpartition(": ")[2])
-    real.adapter.confirm(real.backend, app, new)
-
-
-@pytest.mark.real
-@pytest.mark.rule("D5")
-def test_a_purge_takes_what_the_consumer_left_in_other_databases(real: PostgresBench) -> None:
-    app, other = consumer(), consumer()
-    for each in (app, other):
-        real.adapter.ensure(real.backend, each, credential(each))
-    with as_admin(real) as session:
-        session.run(f"GRANT CREATE ON SCHEMA public TO {app.as_}")
-        session.run(f"GRANT CONNECT ON DATABASE {other.as_} TO {app.as_}")
-        with signed_in(real, login_of(app, "a"), credential(app).secret, "postgres") as its:
-            its.run(f"CREATE TABLE public.{app.as_} (n int)")
-            for role in ("RESET ROLE", "SET ROLE NONE"):
-                its.run(role)
-                its.run("SELECT lo_create(0)")
-        real.adapter.purge(real.backend, app)
-        assert session.run("SELECT rolname FROM pg_roles WHERE rolname LIKE :n", n=f"{app.as_}%") == []
-        assert session.one("SELECT to_regclass(:n)", n=f"public.{app.as_}") is None
-
-
-@pytest.mark.real
-@pytest.mark.rule("D2", "G9")
-def test_a_login_is_known_where_its_database_has_no_room(real: PostgresBench) -> None:
-    app = consumer()
-    b = credential(app, "b", "GMCANARYb")
-    real.adapter.ensure(real.backend, app, credential(app))
-    with as_admin(real) as session:
-        session.run(f"ALTER DATABASE {app.as_} CONNECTION LIMIT 1")
-    with signed_in(real, login_of(app, "a"), credential(app).secret, app.as_):
-        real.adapter.ensure(real.backend, app, b)
-        with pytest.raises(Full, match="too many connections for database"):
-            real.adapter.confirm(real.backend, app, b)
-        with pytest.raises(Rejected, match="password") as wrong:
-            real.adapter.confirm(real.backend, app, credential(app, "b", "GMCANARYwrong"))
-        assert not isinstance(wrong.value, Full)
-
-
-@pytest.mark.real
-@pytest.mark.rule("D2", "D5")
-def test_a_retired_login_is_closed_and_its_work_goes_on(real: PostgresBench) -> None:
-    app = consumer()
-    a, b = credential(app), credential(app, "b")
-    for each in (a, b):
-        real.adapter.ensure(real.backend, app, each)
-    with signed_in(real, a.login, a.secret, app.as_) as at_work:
-        at_work.run("BEGIN")
-        at_work.run("CREATE TABLE rows (line text)")
-        real.adapter.retire(real.backend, app, "a", at_once=False)
-        with pytest.raises(Rejected), signed_in(real, a.login, a.secret, app.as_):
-            pass
-        assert Login(app.as_, "a") in real.adapter.inventory(real.backend).lingering
-        at_work.run("INSERT INTO rows VALUES ('kept')")
-        at_work.run("COMMIT")
-    assert real.rows(app, b) == ["kept"]
-    _eventually(lambda: _is_done_with(real, app))
-
-
-def _is_done_with(real: PostgresBench, app: Consumer) -> bool:
-    real.adapter.retire(real.backend, app, "a", at_once=False)
-    return Login(app.as_, "a") not in real.adapter.inventory(real.backend).lingering
-
-
 def _command_line(of: Path) -> str:
     try:
         return of.read_bytes().replace(b"\0", b" ").decode(errors="replace")
     except OSError:  # it ended in between
         return ""
+
+
+@pytest.mark.real
+def test_a_login_changed_beyond_recognition_is_closed_after_the_statement_shown(real: PostgresBench) -> None:
+    app = consumer()
+    real.adapter.ensure(real.backend, app, credential(app))
+    with as_admin(real) as session:
+        session.run(f"ALTER ROLE {app.as_}_a RESET ALL; ALTER ROLE {app.as_}_a CREATEDB")
+        with pytest.raises(Rejected, match="if it is one: ") as rejected:
+            real.adapter.retire(real.backend, app, "a")
+        session.run(str(rejected.value).rpartition(": ")[2])
+        real.adapter.retire(real.backend, app, "a")
+        assert not session.run(f"SELECT 1 FROM pg_roles WHERE rolname = '{app.as_}_a' AND rolcanlogin")

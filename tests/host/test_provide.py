@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
@@ -19,7 +20,7 @@ from gitmesh.core.rotation import Phase, Slot
 from gitmesh.core.waiting import Waiting
 from gitmesh.host import backends
 from gitmesh.host import sign_in as under_test
-from gitmesh.host.adapters.base import Amiss, Down, Full, Gone, NoAdapter, Rejected, Slow
+from gitmesh.host.adapters.base import Amiss, Down, Full, Gone, Inventory, NoAdapter, Rejected, Slow
 from gitmesh.host.authenticate import NoCheck
 from gitmesh.host.fill import SecretValue, Values
 from gitmesh.host.provide import Before, Provided, provide
@@ -138,11 +139,11 @@ def test_a_rebuilt_backend_gets_every_credential_again(its: FakeAdapter) -> None
     assert set(its.server.logins) == {"gitea_athens_a", "umami_athens_a"}
 
 
-def begun(number: int) -> Declaration:
-    """The declaration after a commit said for the `number`th time that gitea's database begins anew."""
+def declared(**said: Any) -> Declaration:
+    """The declaration with something said of gitea's database."""
     store = DECLARATION.assignments["postgres@sparta"]
     provision = store.provides["postgres-database"]
-    anew = replace(provision.consumers[0], begun=number)
+    anew = replace(provision.consumers[0], **said)
     provides = {"postgres-database": replace(provision, consumers=(anew, provision.consumers[1]))}
     return replace(DECLARATION, assignments={"postgres@sparta": replace(store, provides=provides)})
 
@@ -165,10 +166,45 @@ def test_what_was_lost_is_missed_until_it_is_back_or_begins_anew(its: FakeAdapte
     assert back.failed == [] and back.confirms.keys() == {TO, OTHER}
     del its.server.resources["gitea_athens"]
     assert provide(DECLARATION, RUNNING, APPLYING, said(back), to_vault).failed
-    again = provide(begun(1), RUNNING, APPLYING, said(back), to_vault)
+    again = provide(declared(begun=1), RUNNING, APPLYING, said(back), to_vault)
     assert again.failed == [] and its.server.resources["gitea_athens"] == []
     del its.server.resources["gitea_athens"]
-    assert provide(begun(1), RUNNING, APPLYING, said(again), to_vault).failed, "the word counts once"
+    assert provide(declared(begun=1), RUNNING, APPLYING, said(again), to_vault).failed, "the word counts once"
+
+
+@pytest.mark.rule("G8")
+def test_nothing_empty_is_there_that_could_be_taken_for_what_is_to_come(its: FakeAdapter) -> None:
+    before = Before()
+    for _ in range(2):
+        waits = provide(declared(awaits=True), RUNNING, APPLYING, before, to_vault)
+        assert waits.failed == [] and waits.confirms.keys() == {TO, OTHER}, "its login is there"
+        assert "gitea_athens" not in its.server.resources
+        before = said(waits)
+    forgotten = provide(declared(moved=True), RUNNING, APPLYING, before, to_vault)
+    ((to, why),) = forgotten.failed
+    assert to == TO and "lacks the resource gitea_athens, which a commit says moved there" in why
+    its.server.resources["gitea_athens"] = ["copied"]
+    for word in ("awaits", "moved"):
+        there = provide(declared(**{word: True}), RUNNING, APPLYING, before, to_vault)
+        assert there.failed == [] and there.confirms.keys() == {TO, OTHER}
+
+
+@pytest.mark.rule("G8")
+def test_what_a_commit_says_is_there_is_not_made_where_it_is_not(its: FakeAdapter) -> None:
+    before = Before()
+    for _ in range(2):
+        provided = provide(declared(moved=True), RUNNING, APPLYING, before, to_vault)
+        ((to, why),) = provided.failed
+        assert to == TO and "lacks the resource gitea_athens, which a commit says moved there" in why
+        assert "gitea@athens may still write to its earlier provider" in why
+        assert "gitea_athens" not in its.server.resources and provided.confirms.keys() == {OTHER}
+        before = said(provided)
+    its.server.resources["gitea_athens"] = ["copied"]
+    there = provide(declared(moved=True), RUNNING, APPLYING, before, to_vault)
+    assert there.failed == [] and there.confirms.keys() == {TO, OTHER}
+    its.said.clear()
+    assert provide(DECLARATION, RUNNING, APPLYING, said(there), to_vault).failed == []
+    assert not [each for each in its.said if each.startswith("ensure")], "once it works there nothing changes"
 
 
 @pytest.mark.rule("B11")
@@ -267,6 +303,18 @@ def test_a_restored_backup_brings_no_retired_login_back(its: FakeAdapter) -> Non
     moving = current | {TO: replace(secret(1, 3, "a"), phase=Phase.MOVE, beside=secret(1, 2, "b"))}
     provide(DECLARATION, RUNNING, moving, said(provided), to_vault)
     assert {"gitea_athens_a", "gitea_athens_b"} <= its.server.logins.keys(), "both work while readers move"
+
+
+@pytest.mark.rule("D5")
+def test_a_rotation_ends_a_login_that_the_backend_does_not_list(
+    its: FakeAdapter, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Changed by hand, it may not look like one of the mesh's any more."""
+    before = said(provide(DECLARATION, RUNNING, APPLYING, Before(), to_vault))
+    monkeypatch.setattr(its, "inventory", lambda _: Inventory())
+    retiring = APPLYING | {TO: replace(secret(1, 2, "b"), phase=Phase.RETIRE)}
+    assert provide(DECLARATION, RUNNING, retiring, before, to_vault).confirms[TO].stopped
+    assert "gitea_athens_a" not in its.server.logins
 
 
 @pytest.mark.rule("D5")

@@ -50,6 +50,7 @@ def test_everything_is_delivered(athens: Path) -> None:
 @pytest.mark.rule("E1")
 @pytest.mark.parametrize("node", ["delphi", "sparta", "athens"])
 def test_with_nothing_new_nothing_is_written_and_nothing_pushed(world: World, node: str) -> None:
+    world.pull(node)  # it notes by what it had nothing to do
     before, refs = stamps(world.root(node)), world.refs()
     with counting() as operations:
         pulled = world.pull(node)

@@ -94,6 +94,15 @@ def test_a_bad_deploy_is_put_back_from_what_was_accepted_and_named(world: World)
     assert greeting(world) == "better"
 
 
+@pytest.mark.rule("E4")
+def test_a_pull_that_fetches_for_an_hour_takes_nothing_of_the_time_to_start(world: World) -> None:
+    greet(world, "bad")
+    begun = world.now
+    pull.pull(world.installed("athens"), begun, clock=lambda: begun + 3600)
+    world.pass_time(3600)
+    assert [each.way for each in world.pull("athens").stands] == [Way.STARTING]
+
+
 @pytest.mark.rule("E3", "G10")
 def test_what_drifted_is_told_for_a_day(world: World) -> None:
     world.round()

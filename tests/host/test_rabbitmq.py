@@ -15,7 +15,18 @@ import amqp
 import pytest
 
 from gitmesh.host.adapters.amqp_session import sign_in
-from gitmesh.host.adapters.base import Backend, Consumer, Credential, Down, Rejected, Slow, login_of
+from gitmesh.host.adapters.base import (
+    Amiss,
+    Backend,
+    Consumer,
+    Credential,
+    Down,
+    Full,
+    Login,
+    Rejected,
+    Slow,
+    login_of,
+)
 from gitmesh.host.adapters.rabbitmq import RabbitMQ
 from gitmesh.trust.secret import Secret
 from tests.canary import encodings
@@ -75,6 +86,46 @@ def test_ensure_leaves_live_sessions_alone_and_retire_ends_those_of_its_login(re
             real.adapter.retire(real.backend, app, "a")
             of_a.connection.drain_events(timeout=30)
         assert of_b.basic_get("rows") is None
+
+
+@pytest.mark.real
+@pytest.mark.rule("D2", "G9")
+@pytest.mark.parametrize("of", ["vhost", "user"])
+def test_a_login_is_known_where_it_has_no_room(real: RabbitMQBench, of: str) -> None:
+    app = served(real)
+    limited = app.as_ if of == "vhost" else login_of(app, "a")
+    real.asked("PUT", f"{of}-limits/{limited}/max-connections", {"value": 1})
+    with real.queue(app, credential(app)):
+        until = time.monotonic() + 30
+        while True:
+            try:
+                real.adapter.confirm(real.backend, app, credential(app))
+            except Full as full:
+                assert "limit (1) is reached" in str(full)
+                break
+            assert time.monotonic() < until, "the server counts a connection a little later"
+        with pytest.raises(Rejected, match="ACCESS_REFUSED") as wrong:
+            real.adapter.confirm(real.backend, app, credential(app, secret="GMCANARYwrong"))
+        assert not isinstance(wrong.value, Full)
+
+
+@pytest.mark.real
+@pytest.mark.rule("D5")
+def test_a_retired_login_is_closed_and_its_work_goes_on(real: RabbitMQBench) -> None:
+    app, until = served(real), time.monotonic() + 60
+    given, at = credential(app), ("127.0.0.6", real.server.port)
+    with real.queue(app, given) as at_work:
+        while not real.asked("GET", "connections"):
+            assert time.monotonic() < until, "the server tells of it a little later"
+        for _ in range(3):
+            real.adapter.retire(real.backend, app, "a", at_once=False)
+            with pytest.raises(Rejected):
+                sign_in(*at, given.login, given.secret, app.as_)
+            assert real.adapter.inventory(real.backend).lingering == {Login(app.as_, "a")}
+            assert at_work.basic_get("rows") is None
+    while real.adapter.inventory(real.backend).lingering:
+        assert time.monotonic() < until
+        real.adapter.retire(real.backend, app, "a", at_once=False)
 
 
 @pytest.mark.real
@@ -221,3 +272,23 @@ def test_it_has_to_be_served_where_amqp_is(real: RabbitMQBench) -> None:
     app = replace(served(real), serves={"host": "127.0.0.6"})
     with pytest.raises(Rejected, match="serve `host` and `port`"):
         real.adapter.confirm(real.backend, app, credential(app))
+
+
+@pytest.mark.real
+@pytest.mark.rule("C2", "D5")
+def test_rights_given_by_hand_are_named_and_keep_no_login_alive(real: RabbitMQBench) -> None:
+    app = real.consumer()
+    given = credential(app)
+    real.adapter.ensure(real.backend, app, given)
+    real.asked("PUT", f"users/{given.login}", {"password": PASSWORDS[0], "tags": "management"})
+    with pytest.raises(Amiss, match="the tag management"):
+        real.adapter.confirm(real.backend, app, given)
+    real.adapter.ensure(real.backend, app, given)
+    real.adapter.confirm(real.backend, app, given)
+    real.asked("PUT", f"permissions/%2F/{given.login}", {"configure": "", "write": "", "read": ".*"})
+    with pytest.raises(Amiss, match=f"rabbitmqctl clear_permissions -p / {given.login}"):
+        real.adapter.confirm(real.backend, app, given)
+    assert Login(app.as_, "a") in real.adapter.inventory(real.backend).logins
+    real.adapter.retire(real.backend, app, "a")
+    with pytest.raises(Rejected):
+        real.authenticate(app, given)

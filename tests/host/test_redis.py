@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from gitmesh.host.adapters.base import Backend, Consumer, Credential, Down, Rejected, login_of
+from gitmesh.host.adapters.base import Amiss, Backend, Consumer, Credential, Down, Login, Rejected, login_of
 from gitmesh.host.adapters.redis import NUMBERS, Redis
 from gitmesh.host.adapters.redis_session import Session
 from gitmesh.trust.secret import Secret
@@ -93,6 +93,58 @@ def test_a_retired_login_has_its_sessions_ended(real: RedisBench) -> None:
     real.put(app, credential(app, "b"), "b goes on")
 
 
+@pytest.mark.rule("D5")
+def test_a_retired_login_is_closed_and_its_work_goes_on(real: RedisBench) -> None:
+    app = served(real)
+    with signed_in(real, app) as at_work:
+        for _ in range(2):
+            real.adapter.retire(real.backend, app, "a", at_once=False)
+            at_work.run("PING")
+            with pytest.raises(Rejected), signed_in(real, app):
+                pass
+            assert real.adapter.inventory(real.backend).lingering == {Login(app.as_, "a")}
+    until = time.monotonic() + 30
+    while real.adapter.inventory(real.backend).lingering:
+        assert time.monotonic() < until
+        real.adapter.retire(real.backend, app, "a", at_once=False)
+
+
+@pytest.mark.rule("D2", "D5")
+@pytest.mark.parametrize("refused", ["MISCONF", "maxmemory"])
+def test_a_server_that_takes_no_writes_has_its_logins_changed(real: RedisBench, refused: str) -> None:
+    app = served(real)
+    settings = {"maxmemory": ("1", "0")}
+    if refused == "MISCONF":
+        (real.server.folder / "dump.rdb").mkdir()  # no snapshot can take its place
+        settings = {"appendonly": ("no", "yes"), "save": ("3600 1", "")}
+    with real.session("default", real.backend.admin) as admin:
+        for name, (now, _) in settings.items():
+            admin.run("CONFIG", "SET", name, now)
+        try:
+            if refused == "MISCONF":
+                admin.run("BGSAVE")
+            until = time.monotonic() + 30
+            while True:
+                try:
+                    admin.run("SET", "x", "y")
+                except Rejected as rejected:
+                    assert refused in str(rejected)
+                    break
+                assert time.monotonic() < until
+            assert Login(app.as_, "a") in real.adapter.inventory(real.backend).logins
+            real.adapter.ensure(real.backend, app, credential(app, "b"))
+            real.adapter.confirm(real.backend, app, credential(app, "b"))
+            real.adapter.retire(real.backend, app, "a")
+            with pytest.raises(Rejected, match="invalid username"):
+                real.adapter.confirm(real.backend, app, credential(app))
+        finally:
+            if refused == "MISCONF":
+                (real.server.folder / "dump.rdb").rmdir()
+            for name, (_, before) in settings.items():
+                admin.run("CONFIG", "SET", name, before)
+    real.put(app, credential(app, "b"), "goes on")
+
+
 @pytest.mark.rule("B12")
 def test_a_rebuilt_server_answers_the_same_number(real: RedisBench) -> None:
     apps = [served(real) for _ in range(3)]
@@ -119,6 +171,22 @@ def test_after_a_flush_the_servers_own_rules_tell_whose_database_is_whose(real: 
     with real.session("default", real.backend.admin, 3) as session:
         assert session.run("KEYS", "*") == []
     assert real.adapter.ensure(real.backend, first, credential(first)).answers == {"db": 1}
+
+
+@pytest.mark.rule("C2")
+def test_a_server_that_gives_new_users_all_channels_gives_them_their_own(real: RedisBench) -> None:
+    """As Redis 6 does, and the settings that people kept of it."""
+    setting = ("CONFIG", "SET", "acl-pubsub-default")
+    with real.session("default", real.backend.admin) as session:
+        session.run(*setting, "allchannels")
+        try:
+            app = served(real)
+        finally:
+            session.run(*setting, "resetchannels")
+    with signed_in(real, app) as session:
+        session.run("PUBLISH", f"{app.as_}:news", "x")
+        with pytest.raises(Rejected):
+            session.run("PUBLISH", "news", "x")
 
 
 def test_what_a_mere_cache_held_is_made_anew(real: RedisBench) -> None:
@@ -194,3 +262,44 @@ def test_what_it_can_not_serve_is_rejected(changes: dict[str, Any], login: str, 
             app,
             Credential("a", login, Secret("GMCANARY")),
         )
+
+
+@pytest.mark.rule("C2", "E2")
+@pytest.mark.parametrize("rule", ["+flushall", "+config", "+select", "-@write", "nopass", ">GMCANARYsecond"])
+def test_rules_changed_by_hand_are_put_right(real: RedisBench, rule: str) -> None:
+    app = served(real)
+    number = real.number(app)
+    with real.session("default", real.backend.admin) as session:
+        session.run("ACL", "SETUSER", login_of(app, "a"), rule)
+    with pytest.raises(Amiss):
+        real.adapter.confirm(real.backend, app, credential(app))
+    assert real.adapter.ensure(real.backend, app, credential(app)).answers == {"db": number}
+    real.adapter.confirm(real.backend, app, credential(app))
+
+
+@pytest.mark.rule("C2", "D5")
+@pytest.mark.parametrize("rule", ["~*", "~cache:*", "(~* +@read)"])
+def test_keys_given_by_hand_are_named_and_keep_no_login_alive(real: RedisBench, rule: str) -> None:
+    app = served(real)
+    with real.session("default", real.backend.admin) as session:
+        session.run("ACL", "SETUSER", login_of(app, "a"), rule)
+        for verb in (real.adapter.confirm, real.adapter.ensure):
+            with pytest.raises(Amiss, match="take that back") as amiss:
+                verb(real.backend, app, credential(app))
+        session.run(*str(amiss.value).rpartition(": ")[2].split())
+        real.adapter.confirm(real.backend, app, credential(app))
+        session.run("ACL", "SETUSER", login_of(app, "a"), rule)
+    assert Login(app.as_, "a") in real.adapter.inventory(real.backend).logins
+    real.adapter.retire(real.backend, app, "a")
+    with pytest.raises(Rejected):
+        signed_in(real, app)
+
+
+@pytest.mark.rule("G8")
+def test_keys_restored_by_hand_are_not_missed(real: RedisBench) -> None:
+    app = replace(real.consumer(), begins=False)
+    with real.session("default", real.backend.admin, 7) as session:
+        session.run("RPUSH", f"{app.as_}:rows", "restored")
+    ensured = real.adapter.ensure(real.backend, app, credential(app))
+    assert (ensured.answers, ensured.made) == ({"db": 7}, False)
+    assert real.rows(app, credential(app)) == ["restored"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 import shutil
 import subprocess
@@ -36,10 +37,10 @@ def folder() -> Iterator[Path]:
     shutil.rmtree(made)
 
 
-def begin(folder: Path) -> int:
-    """Run the module's job, as its container would; answers how it ended."""
-    shell, flag, script = MODULE["jobs"]["snapshot"]["command"]
-    script = re.sub(r"/(data|tmp)\b", rf"{folder}/\1", script)
+def begin(folder: Path, job: str = "snapshot") -> int:
+    """Run a job of the module, as its container would; answers how it ended."""
+    shell, flag, script = MODULE["jobs"][job]["command"]
+    script = re.sub(r"/(data|tmp|run)\b", rf"{folder}/\1", script)
     path = f"{folder}/bin:/usr/bin:/bin"
     return subprocess.run([shell, flag, script], env={"PATH": path}, capture_output=True).returncode
 
@@ -87,3 +88,16 @@ def test_a_snapshot_that_can_not_be_read_lets_nothing_start(folder: Path) -> Non
     (folder / "data/dump.rdb").write_bytes(b"REDIS9999 of a later version")
     assert begin(folder) != 0
     assert (folder / "data/dump.rdb").read_bytes() == b"REDIS9999 of a later version"
+
+
+@pytest.mark.rule("E6")
+def test_a_restored_server_gets_the_administrator_of_today_once_its_users_are_removed(folder: Path) -> None:
+    (folder / "run/secrets").mkdir(parents=True)
+    users = folder / "data/users.acl"
+    for said, kept in (("GMCANARYolder", None), ("GMCANARYtoday", "GMCANARYolder")):
+        (folder / "run/secrets/admin").write_text(said)
+        assert begin(folder, "first-user") == 0
+        assert hashlib.sha256((kept or said).encode()).hexdigest() in users.read_text()
+    users.unlink()
+    assert begin(folder, "first-user") == 0
+    assert hashlib.sha256(b"GMCANARYtoday").hexdigest() in users.read_text()

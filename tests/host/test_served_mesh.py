@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import shutil
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -77,6 +79,109 @@ def test_a_consumer_that_leaves_loses_its_login_then_by_a_purge_its_data(
     world.deploy()
     world.pull("sparta")
     assert store.server.resources == {}
+
+
+@pytest.mark.rule("D5", "G8")
+def test_the_only_copy_is_not_purged_while_its_new_place_waits_for_it(store: Store, tmp_path: Path) -> None:
+    world = World.begin(tmp_path)
+    world.deploy()
+    rounds(world, 1)
+    old, new = (world.root(node) / "var/lib/mesh/postgres/data" for node in ("sparta", "athens"))
+    (old / "precious").write_text("data")
+    world.edit(f"assignments/{moved(world)}/postgres.yaml", ["moved"], ["data"])
+    world.commit_push("said too early")
+    assert world.deploy().refusals == ()
+    world.write("purges.yaml", "[o1]\n")
+    world.commit_push()
+    assert world.deploy().refusals == ()
+    rounds(world, 1)
+    (held,) = world.pull("sparta").failed
+    assert held.subject == "o1" and "goes once postgres@athens works at its new place" in held.message
+    shutil.copytree(old, new, dirs_exist_ok=True)
+    rounds(world, 2)
+    assert not old.exists() and (new / "precious").exists()
+
+
+def replaced(world: World) -> str:
+    """sparta is another machine, which has nothing of the one before; answers where PostgreSQL runs."""
+    shutil.rmtree(world.root("sparta"))
+    world.enrol("sparta")
+    world.edit("nodes/sparta.yaml", ["keys", "epoch"], 2)
+    return "sparta"
+
+
+def moved(world: World) -> str:
+    """PostgreSQL moves to athens."""
+    (world.mesh / "assignments/sparta/postgres.yaml").unlink()
+    world.write("assignments/athens/postgres.yaml", "as: postgres_sparta\nholds: [mesh-store]\n")
+    world.write("assignments/athens/gitea.yaml", "values: {web.name: git.example.org}\n")
+    return "athens"
+
+
+@pytest.mark.rule("D5", "G8")
+@pytest.mark.parametrize("change", [replaced, moved])
+def test_a_server_that_begins_anew_elsewhere_gives_nobody_an_empty_database_for_the_lost_one(
+    store: Store, tmp_path: Path, change: Callable[[World], str]
+) -> None:
+    world = World.begin(tmp_path)
+    world.deploy()
+    rounds(world, 3)
+    assert "gitea_athens" in store.server.resources
+    node = change(world)
+    store.server.resources.clear()
+    store.server.logins.clear()
+    at = f"assignments/{node}/postgres.yaml"
+    if change is replaced:
+        world.commit_push("another machine")
+        assert world.deploy().refusals == ()
+        rounds(world, 1)
+        assert any("--fresh data" in each.message for each in world.pull(node).failed), (
+            "its directory is missed"
+        )
+    world.edit(at, ["fresh"], ["data"])
+    world.commit_push("PostgreSQL begins with nothing")
+    assert world.deploy().refusals == ()
+    rounds(world, 2)
+    for _ in range(3):
+        (missed,) = [each for each in world.pull(node).failed if each.subject == DATABASE]
+        assert "had the resource gitea_athens for it, which is gone since" in missed.message
+        assert missed.message.endswith(": gitmesh assign gitea athens --fresh database")
+        rounds(world, 1)
+    assert store.server.resources == {}
+
+    world.edit("assignments/athens/gitea.yaml", ["fresh"], ["database"])
+    world.commit_push("there is no backup")
+    assert world.deploy().refusals == ()
+    rounds(world, 1)
+    assert not [each for each in world.pull(node).failed if each.subject == DATABASE]
+    assert "gitea_athens" in store.server.resources
+
+
+@pytest.mark.rule("D5")
+def test_a_server_from_a_backup_on_another_machine_lets_in_nobody_who_left(
+    store: Store, tmp_path: Path
+) -> None:
+    world = World.begin(tmp_path)
+    world.deploy()
+    rounds(world, 3)
+    logins = dict(store.server.logins)
+    (world.mesh / "assignments/athens/gitea.yaml").unlink()
+    world.edit("mesh.yaml", ["allow"], {"drop": ["athens"]})
+    world.commit_push("gitea leaves")
+    world.deploy()
+    rounds(world, 2)
+    assert store.server.logins == {} and logins
+    files, backup = world.root("sparta") / "var/lib/mesh", tmp_path / "backup"
+    shutil.copytree(files, backup)
+    replaced(world)
+    shutil.copytree(backup, files)
+    world.edit("mesh.yaml", ["allow"], {})
+    world.commit_push("another machine, with the data of the backup")
+    store.server.logins.update(logins)
+    assert world.deploy().refusals == ()
+    rounds(world, 3)
+    assert store.server.logins == {}
+    assert not [each for each in world.pull("sparta").remarks if "gitea" in each]
 
 
 @pytest.mark.real

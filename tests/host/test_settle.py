@@ -14,7 +14,7 @@ from gitmesh.core.health import Health, HealthState, Standing
 from gitmesh.host.fill import Values, fill
 from gitmesh.host.filled import FilledAssignment
 from gitmesh.host.rolled import said_failing
-from gitmesh.host.settle import Settled, settle
+from gitmesh.host.settle import Settled, forget_failures, settle
 from gitmesh.host.state import State
 from gitmesh.trust.documents import Failed
 from tests.host.declared import (
@@ -66,6 +66,7 @@ class Settling(Node):
         now: int,
         values: Values = VALUES,
         held: tuple[str, ...] = (),
+        took: int = 0,
     ) -> Settled:
         self.declared[f"{seq}-x"] = declaration
 
@@ -73,7 +74,8 @@ class Settling(Node):
             return fill(self.declared[bundle], values).assignments.get(id_)
 
         filled = fill(declaration, values)
-        return settle(self.root, self.runtime, filled, earlier, now=now, bundle=f"{seq}-x", held=held)
+        name, clock = f"{seq}-x", lambda: now + took
+        return settle(self.root, self.runtime, filled, earlier, now=now, bundle=name, held=held, clock=clock)
 
     def bundle(self) -> str:
         """The bundle that app runs from."""
@@ -122,6 +124,25 @@ def test_what_began_by_a_clock_that_ran_ahead_has_its_time_from_where_that_is_ri
     assert node.settle(1, FIRST, 100).starting == {"app@athens": 100}
     assert node.settle(1, FIRST, 159).failing == ()
     assert node.settle(1, FIRST, 160).failing
+
+
+@pytest.mark.rule("E4")
+def test_its_time_is_counted_from_its_start_and_not_from_that_of_the_pull(node: Settling) -> None:
+    ill(node, FIRST)
+    assert node.settle(1, FIRST, 100, took=3600).starting == {"app@athens": 3700}, "its image came slowly"
+    assert node.settle(1, FIRST, 3759).failing == ()
+    assert node.settle(1, FIRST, 3760).failing
+
+
+@pytest.mark.rule("E4")
+def test_what_a_boot_or_a_retry_begins_anew_has_its_time_again(node: Settling) -> None:
+    ill(node, FIRST)
+    node.settle(1, FIRST, 0)
+    shutil.rmtree(node.path / "run")
+    assert node.settle(1, FIRST, 1000, took=500).starting == {"app@athens": 1500}, "the machine was off"
+    assert node.settle(1, FIRST, 1560).failing
+    forget_failures(State(node.root), 2000)
+    assert node.settle(1, FIRST, 2000, took=500).starting == {"app@athens": 2500}
 
 
 @pytest.mark.rule("E1")

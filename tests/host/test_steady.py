@@ -10,11 +10,10 @@ import pytest
 
 from gitmesh.core.rotation import Slot
 from gitmesh.host.adapters.base import Consumer
-from tests.host.benches import PostgresBench, credential
+from tests.host.benches import PostgresBench, as_admin, credential
 from tests.host.more_benches import MariaDBBench, RabbitMQBench, RedisBench
 from tests.host.servers import ADDRESS
 from tests.host.steady import Steady, hand_over
-from tests.host.test_postgres import as_admin
 
 pytestmark = pytest.mark.real
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -26,6 +27,8 @@ if [ ! -s "$PGDATA/PG_VERSION" ]; then
 fi
 exec "$@"
 """
+DEBIANS = ("coreutils", "grep", "sed")
+"""What the official image has of Debian's, whose `sed` differs from BusyBox'."""
 SERVER = "--detach --rm --network none --user 999:999 --env PGDATA=/var/lib/postgresql/data/pgdata"
 BEFORE = """\
 ALTER ROLE postgres PASSWORD 'GMCANARYvault';
@@ -59,7 +62,7 @@ def test_roles_passwords_and_rows_go_to_the_new_server(podman: Podman, tmp_path:
     require(binaries, "no PostgreSQL server is installed here (Debian: postgresql)")
     version = str(binaries).split("/")[-2]
     image = Image(
-        packages=(f"postgresql-{version}", f"postgresql-client-{version}", "tzdata"),
+        packages=(f"postgresql-{version}", f"postgresql-client-{version}", "tzdata", *DEBIANS),
         programs=("/usr/bin/bash",),
         files={"docker-entrypoint.sh": ENTRYPOINT},
     )
@@ -76,11 +79,15 @@ def test_roles_passwords_and_rows_go_to_the_new_server(podman: Podman, tmp_path:
     block = block.replace("/var/lib/mesh/postgres", str(here))
     path = programs(tmp_path, podman)
 
-    def shell(script: str) -> str:
-        done = subprocess.run(
-            ["bash", "-euo", "pipefail", "-c", script], env={**os.environ, "PATH": path}, capture_output=True,
+    def typed(script: str, *strictly: str) -> subprocess.CompletedProcess[str]:
+        """What a shell does with it that goes on after a failure, as a person's does, or not."""
+        return subprocess.run(
+            ["bash", *strictly, "-c", script], env={**os.environ, "PATH": path}, capture_output=True,
             text=True, timeout=120,
         )  # fmt: skip
+
+    def shell(script: str) -> str:
+        done = typed(script, "-euo", "pipefail")
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
@@ -100,7 +107,11 @@ def test_roles_passwords_and_rows_go_to_the_new_server(podman: Podman, tmp_path:
     os.chown(here / "data", 999, 999)
     asked("data", BEFORE)
     (here / "data/.gitmesh").write_text("whose it is")
-    shell(re.sub(r"^# on sparta.*\n", "", block))
+    block = re.sub(r"^# on sparta.*\n", "", block)
+    assert typed(block.replace("pg_dumpall", "false")).returncode != 0
+    assert not (here / "data-18/.gitmesh").exists(), "what was not loaded is not taken for the data"
+    shutil.rmtree(here / "data-18")
+    shell(block)
     assert sorted(each.name for each in here.iterdir()) == ["data", "data-18"]
     assert (here / "data-18/.gitmesh").read_text() == "whose it is"
     said = asked(

@@ -32,6 +32,8 @@ createServer(async (request, response) => {
     const at = sites.findIndex((site) => path === `/api/websites/${site.id}`);
     answer = at >= 0 && sites.splice(at, 1);
   }
-  response.writeHead(answer ? 200 : 401, { 'content-type': 'application/json' });
-  response.end(JSON.stringify(answer || {}));
+  const one = open && request.method === 'GET' && path.startsWith('/api/websites/');
+  if (one) answer = sites.find((site) => path === `/api/websites/${site.id}`);
+  response.writeHead(answer || one ? 200 : 401, { 'content-type': 'application/json' });
+  response.end(JSON.stringify(answer || null));
 }).listen(3000, '127.0.0.1');

@@ -6,6 +6,7 @@ dropped, once each, and every row looks at one thing that has to hold after that
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 import sys
@@ -15,8 +16,10 @@ from dataclasses import dataclass, replace
 
 import pytest
 
+from gitmesh.core.codec import decode, encode
 from gitmesh.core.declaration import AssignmentSpec, Declaration, MountSpec
 from gitmesh.host.apply import Outcome
+from gitmesh.host.fill import Values
 from tests.lab.network import MESH
 from tests.real import PROJECT
 from tests.runtimes.benches import BENCHES, Bench, FilesBench, NothingRuns
@@ -70,6 +73,7 @@ CANNOT: Mapping[str, Mapping[str, str]] = {
             "test_drift_is_repaired_and_named",
             "test_a_network_that_somebody_removed_is_made_again",
             "test_a_boot_brings_everything_back",
+            "test_a_renamed_machine_runs_all_of_it_once_and_keeps_its_volumes",
             "test_what_leaves_leaves_its_data_and_nothing_else",
             "test_an_image_that_nothing_needs_goes_after_a_while",
         ),
@@ -454,12 +458,34 @@ def test_a_boot_brings_everything_back(spoilt: Changed) -> None:
         assert (each.changed, each.started, each.drifted) == ((), (), ())
 
 
+# --- on a machine that has another name -----------------------------------------------------------------
+
+
+@pytest.fixture(scope="module")
+def renamed(spoilt: Changed) -> Changed:
+    bench = spoilt.bench
+    before = {} if isinstance(bench, FilesBench) else ids(bench)
+    said = json.dumps(encode(second(bench.image, bench.hub))).replace("@athens", "@corinth")
+    given = values(admin=2).secrets.items()
+    secrets = {id_.replace("@athens", "@corinth"): each for id_, each in given}
+    return Changed(bench, bench.apply(decode(Declaration, json.loads(said)), Values(secrets)), before)
+
+
+@pytest.mark.rule("G8")
+def test_a_renamed_machine_runs_all_of_it_once_and_keeps_its_volumes(renamed: Changed) -> None:
+    assert ids(renamed.bench).keys() == renamed.ids.keys()
+    assert "hellas.app.web" in renamed.anew() and "hellas.other.web" not in renamed.anew(), (
+        "it lacks its image"
+    )
+    assert "hellas.app.cache.volume" in renamed.bench.machine("podman", "volume", "ls", "--quiet").split()
+
+
 # --- dropped -------------------------------------------------------------------------------------------
 
 
 @pytest.fixture(scope="module")
-def dropped(spoilt: Changed) -> Step:
-    return Step(spoilt.bench, spoilt.bench.apply(declaration({}), values()))
+def dropped(renamed: Changed) -> Step:
+    return Step(renamed.bench, renamed.bench.apply(declaration({}), values()))
 
 
 @pytest.mark.rule("E5")

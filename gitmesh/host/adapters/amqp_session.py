@@ -8,7 +8,7 @@ from typing import Any
 import amqp
 from amqp.method_framing import frame_handler
 
-from gitmesh.host.adapters.base import Down, Rejected, Slow, without
+from gitmesh.host.adapters.base import Down, Full, Rejected, Slow, without
 from gitmesh.trust.secret import Secret
 
 LIMIT = 30.0
@@ -20,8 +20,8 @@ def sign_in(
 ) -> amqp.Connection:
     """A connection of `login` in `vhost`, for the caller to close.
 
-    Raises `Down`, `Slow` and `Rejected`, and does so outside the handler: no error carries the client's
-    frames, whose locals hold the password (S53).
+    Raises `Down`, `Slow`, `Full` and `Rejected`, and does so outside the handler: no error carries the
+    client's frames, whose locals hold the password (S53).
     """
     try:
         password = secret.text()
@@ -45,7 +45,8 @@ def sign_in(
     try:
         connection.connect()
     except amqp.AMQPError as error:
-        failure = Rejected(f"{login}: {without((secret,), str(error.reply_text))}")
+        said = without((secret,), str(error.reply_text))
+        failure = (Full if _FULL in said else Rejected)(f"{login}: {said}")
     except TimeoutError:
         failure = Slow("the broker gave no answer within the limit") if taken else Down(_UNREACHED)
     except OSError:
@@ -59,3 +60,5 @@ def sign_in(
 
 
 _UNREACHED = "the broker can't be reached"
+_FULL = "connection limit ("
+"""Of a virtual host, a user or the whole broker, which looks at them once it has taken the password."""

@@ -98,6 +98,9 @@ class Consumer:
     begins: bool = True
     """whether its resource may be made where there is none: it was never served, or is to begin anew. Of any
     other a backend that has none has lost it"""
+    arrives: bool = False
+    """whether this is the first that is heard of it, and its data was said to be there: what has its name may
+    be another's"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +143,8 @@ class Inventory:
     logins: frozenset[Login] = frozenset()
     lingering: frozenset[Login] = frozenset()
     resources: frozenset[str] = frozenset()
+    remarks: tuple[str, ...] = ()
+    """what a person should see to in the backend as a whole, and that stops nobody"""
 
 
 class Adapter(Protocol):

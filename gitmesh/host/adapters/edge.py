@@ -53,7 +53,11 @@ _NAME = re.compile(r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?", re.ASCII)
 _TRANSPORTS: dict[str, dict[str, Json]] = {
     "http": {},
     # What listens on a private address has no certificate that anybody vouches for: encrypted, not verified.
-    "https": {"transport": {"protocol": "http", "tls": {"insecure_skip_verify": True}}},
+    # A Caddy from 2.11 on would call it by that address, and not by the name that its visitors ask for.
+    "https": {
+        "transport": {"protocol": "http", "tls": {"insecure_skip_verify": True}},
+        "headers": {"request": {"set": {"Host": ["{http.request.hostport}"]}}},
+    },
     "h2c": {"transport": {"protocol": "http", "versions": ["h2c", "2"]}},
 }
 

@@ -170,6 +170,7 @@ def _given(backend: Backend, consumer: Consumer, credential: Credential | None) 
         given |= {"slot": credential.slot, "login": credential.login, "secret": credential.secret}
     given["begins"] = "yes" if consumer.begins else "no"
     given |= {f"asks/{name}": _text(value) for name, value in consumer.asks.items()}
+    given |= {f"answered/{name}": _text(value) for name, value in consumer.answered.items()}
     given |= {f"serves/{name}": text for name, text in consumer.serves.items()}
     if backend.admin is not None:
         given |= _administrator(backend, backend.admin, Secret(""))

@@ -27,12 +27,14 @@ from gitmesh.host.adapters.base import (
     own_login,
     reached,
 )
-from gitmesh.host.adapters.mariadb_session import LIMIT, Session, digest
+from gitmesh.host.adapters.mariadb_session import LIMIT, Expired, Session, digest
 from gitmesh.trust.secret import Secret
 
 _LOCKED = 5.0
 """Seconds to wait for a lock: who holds it is some consumer at work, and others are to be served."""
 _CLOSED = "IDENTIFIED VIA mysql_native_password USING 'invalid' ACCOUNT LOCK"
+_FOR_GOOD = "PASSWORD EXPIRE NEVER"
+"""A server may have passwords expire, for people to change theirs. The mesh rotates its own."""
 _OWN_DATABASES = frozenset({"information_schema", "mysql", "performance_schema", "sys"})
 
 
@@ -68,14 +70,16 @@ class MariaDB:
         _check(consumer)
         login = own_login("MariaDB", consumer, credential)
         other = login_of(consumer, "a" if credential.slot == "b" else "b")
-        with self._administration(backend) as session:
+        with self._users(backend) as session:
             for each in (login, other):
                 _check_own(session, consumer, each)
                 # Locked until it has its rights: no kill leaves a login that can sign in and reaches nothing.
                 session.set_password(f"CREATE USER IF NOT EXISTS {each} {_CLOSED}")
                 session.run(f"GRANT ALL PRIVILEGES ON {_pattern(consumer)} TO {each}")
             stored = digest(credential.secret)
-            session.set_password(f"ALTER USER {login} IDENTIFIED BY PASSWORD %s ACCOUNT UNLOCK", stored)
+            session.set_password(
+                f"ALTER USER {login} IDENTIFIED BY PASSWORD %s ACCOUNT UNLOCK {_FOR_GOOD}", stored
+            )
             # Asked first: while an `ALTER TABLE` waits in it, `IF NOT EXISTS` would wait too.
             made = not session.run(
                 "SELECT 1 FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = %s", consumer.as_
@@ -93,9 +97,12 @@ class MariaDB:
         login, secret = credential.login, credential.secret
         with Session(address, port, login, secret, consumer.as_, limit=self._limit) as session:
             granted = [str(row[0]) for row in session.run("SHOW GRANTS")]
+            expires = _expires(session)
         its_own = f"GRANT ALL PRIVILEGES ON {_pattern(consumer)} TO"
         if not any(each.startswith(its_own) for each in granted):
             raise Rejected(f"{login} signs in, but has not all rights to the database {consumer.as_}")
+        if expires:
+            raise Amiss(f"the password of {login} would expire")
         for each in granted:
             right, to, _ = each.partition(f" TO `{login}`@")
             if to and not each.startswith((its_own, "GRANT USAGE ON *.*")):
@@ -106,7 +113,7 @@ class MariaDB:
         """As `Adapter.retire`."""
         _check(consumer)
         login = login_of(consumer, slot)
-        with self._administration(backend) as session:
+        with self._users(backend) as session:
             if _check_own(session, consumer, login):
                 session.set_password(f"ALTER USER {login} {_CLOSED}")
                 if at_once:
@@ -126,34 +133,44 @@ class MariaDB:
                 session.run(f"DROP USER IF EXISTS {login_of(consumer, slot)}")
 
     def apply(self, backend: Backend, value: Secret) -> None:
-        """As `Adapter.apply`. The server's image makes one administrator for the network and another of the
-        same name for its own machine: all that had the password that goes are given the new one."""
+        """As `Adapter.apply`."""
         address, port = reached("mariadb", backend)
-        login, current = administrator("mariadb", backend)
+        login, _ = administrator("mariadb", backend)
         try:
             session = self._administration(backend)
         except Rejected:
             pass  # `value` may be in force already, from before a kill; whether it is, the last line tells
         else:
             with session:
-                own = session.run("SELECT SUBSTRING_INDEX(CURRENT_USER(), '@', -1)")
-                others = session.run(
-                    "SELECT Host FROM mysql.user WHERE User = %s AND authentication_string = %s",
-                    login,
-                    digest(current),
-                )
-                for row in [*(each for each in others if each not in own), *own]:  # a kill leaves a way in
-                    session.set_password(
-                        "ALTER USER %s@%s IDENTIFIED BY PASSWORD %s", login, str(row[0]), digest(value)
-                    )
+                _set_own_password(session, login, value)
         with Session(address, port, login, value, limit=self._limit):
             pass
 
+    def _users(self, backend: Backend) -> Session:
+        """A session that changes users, as their tables have them. A restored backup may have written those
+        behind the server's back, which would read them at its next start: then the administrator's password
+        is that of the backup, and is given back before anybody is shut out."""
+        session = self._administration(backend)
+        session.run("FLUSH LOCAL PRIVILEGES")
+        try:
+            self._administration(backend).close()
+        except Rejected:
+            _set_own_password(session, *administrator("mariadb", backend))
+        return session
+
     def _administration(self, backend: Backend) -> Session:
         """A session of the administrator, of which the general and the slow log say nothing."""
-        session = Session(*reached("mariadb", backend), *administrator("mariadb", backend), limit=self._limit)
+        login, secret = administrator("mariadb", backend)
+        session = Session(*reached("mariadb", backend), login, secret, limit=self._limit)
         session.run("SET sql_log_off = 1, slow_query_log = 0")
         session.run(f"SET lock_wait_timeout = {max(1, int(min(self._limit, _LOCKED)))}")
+        try:
+            expires = _expires(session)
+        except Expired:
+            session.run("SET PASSWORD = %s", digest(secret))  # the same one; nothing else is allowed before
+            expires = True
+        if expires:
+            session.run(f"ALTER USER CURRENT_USER() {_FOR_GOOD}")
         return session
 
 
@@ -165,6 +182,27 @@ WHERE u.Host = '%'
   AND u.User IN (CONCAT(REPLACE(d.Db, '\_', '_'), '_a'), CONCAT(REPLACE(d.Db, '\_', '_'), '_b'))
 """
 """The logins of the mesh, whether each is locked, and whether it has sessions."""
+
+
+def _expires(session: Session) -> bool:
+    """Whether the server's rule for passwords ends that of this session some day."""
+    ((days,),) = session.run("SELECT @@default_password_lifetime")
+    return bool(days) and _FOR_GOOD not in str(session.run("SHOW CREATE USER"))
+
+
+def _set_own_password(session: Session, login: str, value: Secret) -> None:
+    """Give the administrator of this session another password, and so whoever has the same name and password:
+    the server's image makes one for the network and another for its own machine."""
+    ((host,),) = session.run("SELECT SUBSTRING_INDEX(CURRENT_USER(), '@', -1)")
+    alike = session.run(
+        "SELECT Host FROM mysql.user WHERE User = %s AND Host <> %s AND authentication_string ="
+        " (SELECT authentication_string FROM mysql.user WHERE User = %s AND Host = %s)",
+        *(login, str(host)) * 2,
+    )
+    for each in (*(str(row[0]) for row in alike), str(host)):  # its own last: a kill leaves a way in
+        session.set_password(
+            f"ALTER USER %s@%s IDENTIFIED BY PASSWORD %s {_FOR_GOOD}", login, each, digest(value)
+        )
 
 
 def _check_own(session: Session, consumer: Consumer, login: str) -> bool:

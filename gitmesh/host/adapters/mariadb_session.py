@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any, NoReturn, Self
 
 import pymysql
+from pymysql.constants import CLIENT
 
 from gitmesh.core.model import Json
 from gitmesh.host.adapters.base import Down, Full, Gone, Rejected, Slow, without
@@ -23,8 +24,13 @@ _FULL = frozenset({1203, 1226})
 """Too many connections of this user, which is told to nobody who can't sign in."""
 
 
+_EXPIRED = 1820
 _TOOK_LONG = frozenset({1205, 1969})
 """The limit of a lock or of a statement."""
+
+
+class Expired(Rejected):
+    """The password was right and is too old: the session may do nothing but set another."""
 
 
 class _Refused:
@@ -80,6 +86,8 @@ class Session:
                 program_name="gitmesh",
                 ssl_disabled=True,  # as its consumers have it; what verifies nobody would only cost time
                 auth_plugin_map=_NOT_TOLD,
+                client_flag=CLIENT.HANDLE_EXPIRED_PASSWORDS,  # else a server may let no such one in
+                sql_mode="",  # a server's own may quote otherwise, in statements and in answers
             )
         except Exception as error:  # a server of another kind makes the driver fail in any way
             failure = self._said(error)
@@ -91,6 +99,10 @@ class Session:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """End the session."""
         if self._connection.open:
             self._connection.close()
 
@@ -127,6 +139,8 @@ class Session:
             return Full(text)
         if number == _NO_DATABASE:
             return Gone(text)
+        if number == _EXPIRED:
+            return Expired(f"{self._login}: {text}")
         if number in _TOOK_LONG:
             return Slow(text)
         if number in _NOT_READY:

@@ -32,7 +32,7 @@ from gitmesh.host.adapters.base import (
     own_login,
     reached,
 )
-from gitmesh.host.adapters.postgres_inside import look, put_right
+from gitmesh.host.adapters.postgres_inside import look, old_extensions, put_right
 from gitmesh.host.adapters.postgres_session import (
     LIMIT,
     NeedsTls,
@@ -75,11 +75,13 @@ class Postgres:
         with self._administration(backend, "postgres") as session:
             rows = session.run(_LOGINS)
             databases = session.run(_DATABASES)
+            remarks = _sorted_otherwise(session)
         logins = {Login(str(owner), "a" if end == "a" else "b"): opens for owner, end, opens in rows}
         return Inventory(
             frozenset(each for each, opens in logins.items() if opens),
             frozenset(each for each, opens in logins.items() if not opens),
             frozenset(str(row[0]) for row in databases),
+            remarks,
         )
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> Ensured:
@@ -95,8 +97,23 @@ class Postgres:
             made = _ensure_database(session, consumer)
         with self._administration(backend, consumer.as_) as session:
             _ensure_extensions(session, wanted)
-            put_right(session, consumer.as_)
+            refused = put_right(session, consumer.as_)
+            old = old_extensions(session)
+        refused += [each for each in (self._update(backend, consumer, one) for one in old) if each]
+        if refused:
+            raise refused[0]
         return Ensured(made=made)
+
+    def _update(self, backend: Backend, consumer: Consumer, extension: str) -> Rejected | None:
+        """Bring an extension of the consumer's database to the server's version; answers why not. It is the
+        first statement of its session: TimescaleDB takes it as no other."""
+        admin = administrator("postgres", backend)
+        try:
+            with self._signed_in(backend, *admin, consumer.as_) as session:
+                session.run(f"ALTER EXTENSION {quoted(extension)} UPDATE")
+        except Rejected as refusal:
+            return refusal
+        return None
 
     def confirm(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> None:
         """As `Adapter.confirm`, from the consumer's own session alone."""
@@ -138,6 +155,8 @@ class Postgres:
             if _owner_of_database(session, consumer.as_) not in (None, consumer.as_):
                 raise Rejected(f"the database {consumer.as_} belongs to another role; it stays")
             session.run(f"DROP DATABASE IF EXISTS {name} WITH (FORCE)")
+            for each in session.run(_SET_ASIDE, name=consumer.as_):
+                session.run(f"DROP DATABASE IF EXISTS {quoted(str(each[0]))} WITH (FORCE)")
             places = _places(session, consumer.as_)
         for database in places:
             with self._administration(backend, database) as session:
@@ -199,7 +218,7 @@ def _ensure_owner(session: Session, consumer: Consumer) -> None:
         session.run(f"CREATE ROLE {quoted(owner)} NOLOGIN")
         session.run(f"COMMENT ON ROLE {quoted(owner)} IS 'gitmesh: {_plain(consumer.to)}'")
         return
-    if not consumer.begins:
+    if not (consumer.begins or consumer.arrives):
         return  # whatever it may do by now, it is this consumer's; `confirm` names what is too much
     if found.powerful:
         raise Rejected(f"the role {owner} has rights over the whole server; no consumer is given it")
@@ -212,16 +231,20 @@ def _ensure_login(session: Session, consumer: Consumer, login: str, secret: Secr
     owner, found = consumer.as_, _role(session, login)
     other = login_of(consumer, "a" if login == login_of(consumer, "b") else "b")
     if found is not None and not _is_login_of(found, owner):
-        raise Rejected(f"the role {login} is there already and is no login of {owner}")
+        raise Rejected(
+            f"the role {login} is there already and is no login of {owner}; {_claim(login, owner)}"
+        )
     session.run("BEGIN")
     if found is None:
         session.run(f"CREATE ROLE {quoted(login)} IN ROLE {quoted(owner)}")
+    elif owner not in found.member_of:
+        session.run(f"GRANT {quoted(owner)} TO {quoted(login)}")
     beside = _role(session, other)
     if beside is not None and _is_login_of(beside, owner) and (found is None or not found.signs_in):
         # Where the server ignores the setting below, the newer login has what the older one makes meanwhile.
         session.run(f"REVOKE {quoted(login)} FROM {quoted(other)}")
         session.run(f"GRANT {quoted(other)} TO {quoted(login)}")
-    session.run(f"ALTER ROLE {quoted(login)} LOGIN")
+    session.run(f"ALTER ROLE {quoted(login)} LOGIN VALID UNTIL 'infinity'")
     session.run(f"ALTER ROLE {quoted(login)} SET role = {quoted(owner)}")
     _set_password(session, login, secret)
     session.run("COMMIT")
@@ -245,7 +268,7 @@ def _close_login(session: Session, owner: str, login: str, at_once: bool) -> boo
     if found is None:
         return False
     if not _is_login_of(found, owner):
-        raise Rejected(f"the role {login} is no login of {owner}; it stays")
+        raise Rejected(f"the role {login} is no login of {owner}; it stays; {_claim(login, owner)}")
     session.run(f"ALTER ROLE {quoted(login)} NOLOGIN PASSWORD NULL")
     if at_once:
         session.run(
@@ -268,7 +291,12 @@ class _Role:
 
 def _is_login_of(found: _Role, owner: str) -> bool:
     """An identity may itself end in `_a`: another consumer's owner could be called like this login."""
-    return owner in found.member_of and (found.becomes == owner or not found.powerful)
+    return found.becomes == owner or (owner in found.member_of and not found.powerful)
+
+
+def _claim(login: str, owner: str) -> str:
+    """How a person says that a role which somebody changed is that consumer's login after all."""
+    return f"if it is one: ALTER ROLE {quoted(login)} SET role = {quoted(owner)}"
 
 
 def _role(session: Session, name: str) -> _Role | None:
@@ -300,6 +328,46 @@ WHERE shobj_description(owner.oid, 'pg_authid') LIKE 'gitmesh: %' OR EXISTS (SEL
 """The databases of the mesh, also where nobody has a login any more or somebody else made them anew."""
 
 
+_SET_ASIDE = r"""
+SELECT d.datname FROM pg_database d JOIN pg_roles owner ON owner.oid = d.datdba
+WHERE owner.rolname = :name AND regexp_replace(d.datname, '_(until_\d+|being_brought_over)$', '') = :name
+"""
+"""What a consumer had there before its data came from another server, and what of that came by half."""
+
+
+_SORTED = """
+SELECT datname, datcollversion IS NOT NULL AND pg_database_collation_actual_version(oid) IS NOT NULL
+FROM pg_database
+WHERE datallowconn AND datcollversion IS DISTINCT FROM pg_database_collation_actual_version(oid)
+ORDER BY datname LIKE 'template_', datname
+"""
+"""The databases whose indexes are in the order of another C library or ICU than the server has now, and
+whether both tell their version: that of Alpine has none."""
+
+
+def _sorted_otherwise(session: Session) -> tuple[str, ...]:
+    """What mends indexes that another base system wrote. The server itself tells its own sessions alone."""
+    if session.one("SELECT current_setting('server_version_num')::int < 150000"):
+        return ()
+    found = session.run(_SORTED)
+    if not found:
+        return ()
+    name, both = str(found[0][0]), found[0][1]
+    others = ", ".join(str(row[0]) for row in found[1:4]) + (", …" if found[4:] else "")
+    refresh = (
+        f"ALTER DATABASE {quoted(name)} REFRESH COLLATION VERSION"
+        if both  # else the server refuses that
+        else "UPDATE pg_database SET datcollversion = pg_database_collation_actual_version(oid)"
+        " WHERE datname = current_database()"
+    )
+    return (
+        f"the indexes of the database {name} are from another base system, which sorts text otherwise: rows "
+        f"are missed, or stored twice. In it: REINDEX DATABASE {quoted(name)}; {refresh}"
+        + (f"; then so for {others}" if others else "")
+        + " (docs/operating.md, Another base system under PostgreSQL)",
+    )
+
+
 def _ensure_database(session: Session, consumer: Consumer) -> bool:
     """The database, which only its owner may enter; until the public's right is taken away, nobody can.
     Answers whether it was made."""
@@ -313,11 +381,12 @@ def _ensure_database(session: Session, consumer: Consumer) -> bool:
         )
     elif current != owner:
         mend = f"ALTER DATABASE {quoted(owner)} OWNER TO {quoted(owner)}"
-        if consumer.begins:
+        if consumer.begins or consumer.arrives:
             before = f"the database {owner} was there before, and belongs to {current}"
             raise Rejected(f"{before}; if it is this consumer's, with all that is in it: {mend}")
         session.run(mend)  # whoever restored it
     session.run(f"REVOKE ALL ON DATABASE {quoted(owner)} FROM PUBLIC")
+    session.run(f"GRANT ALL ON DATABASE {quoted(owner)} TO {quoted(owner)}")
     if session.one("SELECT datconnlimit FROM pg_database WHERE datname = :name", name=owner) == 0:
         session.run(f"ALTER DATABASE {quoted(owner)} CONNECTION LIMIT -1")
     return current is None

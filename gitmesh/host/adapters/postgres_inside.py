@@ -7,19 +7,54 @@ own session, so that a pull needs no other, and `put_right` mends it as the admi
 
 from __future__ import annotations
 
+import re
+from functools import partial
+
 from gitmesh.host.adapters.base import Amiss, Rejected
 from gitmesh.host.adapters.postgres_session import Session, quoted
 
-_LOOK = """
+_STRANGE = """
 WITH relation AS (
-  SELECT r.rolname AS owner,
-    r.rolsuper OR r.rolname IN (CAST(:owner AS text) || '_a', CAST(:owner AS text) || '_b') AS strange
-  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_roles r ON r.oid = c.relowner
+  SELECT c.oid AS id, c.relowner AS owner
+  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
   WHERE c.relkind IN ('r', 'p', 'v', 'm', 'S', 'f')
   AND n.nspname !~ '^pg_' AND n.nspname <> 'information_schema'
   AND NOT EXISTS (SELECT FROM pg_depend d
-    WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')
-)
+    WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND (d.deptype = 'e'
+      OR c.relkind = 'S' AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')))
+), thing (class, id, owner) AS (
+  SELECT 'pg_class'::regclass, id, owner FROM relation
+  UNION ALL SELECT 'pg_namespace'::regclass, oid, nspowner FROM pg_namespace
+    WHERE nspname = 'public' OR oid >= 16384 AND nspname !~ '^pg_'
+  UNION ALL SELECT 'pg_proc'::regclass, oid, proowner FROM pg_proc
+    WHERE oid >= 16384 AND (NOT prosecdef OR has_function_privilege(:owner, oid, 'EXECUTE'))
+    AND prorettype <> 'event_trigger'::regtype
+  UNION ALL SELECT 'pg_type'::regclass, oid, typowner FROM pg_type WHERE oid >= 16384
+  UNION ALL SELECT 'pg_collation'::regclass, oid, collowner FROM pg_collation WHERE oid >= 16384
+  UNION ALL SELECT 'pg_conversion'::regclass, oid, conowner FROM pg_conversion WHERE oid >= 16384
+  UNION ALL SELECT 'pg_operator'::regclass, oid, oprowner FROM pg_operator WHERE oid >= 16384
+  UNION ALL SELECT 'pg_opclass'::regclass, oid, opcowner FROM pg_opclass WHERE oid >= 16384
+  UNION ALL SELECT 'pg_opfamily'::regclass, oid, opfowner FROM pg_opfamily WHERE oid >= 16384
+  UNION ALL SELECT 'pg_ts_config'::regclass, oid, cfgowner FROM pg_ts_config WHERE oid >= 16384
+  UNION ALL SELECT 'pg_ts_dict'::regclass, oid, dictowner FROM pg_ts_dict WHERE oid >= 16384
+  UNION ALL SELECT 'pg_statistic_ext'::regclass, oid, stxowner FROM pg_statistic_ext
+  UNION ALL SELECT 'pg_largeobject'::regclass, oid, lomowner FROM pg_largeobject_metadata
+), strange AS (
+  SELECT t.class, t.id FROM thing t JOIN pg_roles r ON r.oid = t.owner
+  WHERE r.rolname <> :owner AND r.rolname !~ '^pg_'
+  AND (r.rolsuper OR r.rolname IN (CAST(:owner AS text) || '_a', CAST(:owner AS text) || '_b')
+    OR NOT EXISTS (SELECT FROM relation JOIN pg_roles its ON its.oid = relation.owner
+      AND its.rolname = :owner))
+  AND (t.class = 'pg_class'::regclass OR NOT EXISTS (SELECT FROM pg_depend d
+    WHERE d.classid = t.class AND d.objid = t.id AND d.deptype IN ('e', 'i')))
+)"""
+"""What is to be given to the :owner: what belongs to a superuser, who loses nothing by it, or to a login that
+did not act as the owner; and everything, where no table is the consumer's own, since it can only be meant for
+it. Left out is what an extension has, what goes with something else, as a column's sequence does, and what
+runs with the rights of a superuser and is not for the consumer to call, such as an event trigger. What every
+database has is below 16384."""
+
+_LOOK = f"""{_STRANGE}
 SELECT
   current_user,
   (SELECT 'role=' || CAST(:owner AS text) = ANY (rolconfig) FROM pg_roles WHERE rolname = session_user),
@@ -28,23 +63,21 @@ SELECT
   (SELECT min(quote_ident(above.rolname) || ' FROM ' || quote_ident(its.rolname)) FROM pg_auth_members m
     JOIN pg_roles above ON above.oid = m.roleid JOIN pg_roles its ON its.oid = m.member
     WHERE its.rolname IN (session_user, :owner) AND above.rolname <> :owner
-    AND (EXISTS (SELECT FROM pg_database WHERE datdba = above.oid) OR above.rolname IN (
+    AND (above.rolsuper OR EXISTS (SELECT FROM pg_database WHERE datdba = above.oid) OR above.rolname IN (
       'pg_read_all_data', 'pg_write_all_data', 'pg_execute_server_program', 'pg_read_server_files',
       'pg_write_server_files'))),
   pg_get_userbyid(datdba),
   EXISTS (SELECT FROM aclexplode(coalesce(datacl, acldefault('d', datdba))) WHERE grantee = 0),
-  EXISTS (SELECT FROM relation WHERE strange)
-    OR EXISTS (SELECT FROM relation) AND NOT EXISTS (SELECT FROM relation WHERE owner = :owner),
+  EXISTS (SELECT FROM strange),
   (SELECT min(e.extname) FROM pg_extension e JOIN pg_roles r ON r.oid = e.extowner
     JOIN pg_available_extensions a ON a.name = e.extname AND a.default_version <> e.extversion
     WHERE r.rolsuper AND EXISTS (SELECT FROM pg_extension_update_paths(e.extname) p
       WHERE p.source = e.extversion AND p.target = a.default_version AND p.path IS NOT NULL))
 FROM pg_database WHERE datname = current_database()
-"""
+"""  # noqa: S608 - made of constants of this file; values are bound
 """Who this session acts as, and whether it is set to act as the :owner; who of both has rights over the
 whole server, or reaches the data of others, and by what; whose the database is; whether everybody may
-connect to it; whether anything in it is to be given to the :owner, as `_THINGS` has it; and which extension
-is old."""
+connect to it; whether anything in it is to be given to the :owner; and which extension is old."""
 
 
 def look(session: Session, login: str, owner: str) -> None:
@@ -70,64 +103,48 @@ def look(session: Session, login: str, owner: str) -> None:
         raise Amiss(f"the extension {old} is older than the server's")
 
 
-_THINGS = """
-WITH relation AS (
-  SELECT c.oid AS id, c.relowner AS owner, c.relnamespace AS schema
-  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-  WHERE c.relkind IN ('r', 'p', 'v', 'm', 'S', 'f')
-  AND n.nspname !~ '^pg_' AND n.nspname <> 'information_schema'
-  AND NOT EXISTS (SELECT FROM pg_depend d
-    WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND (d.deptype = 'e'
-      OR c.relkind = 'S' AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')))
-), thing (class, id, owner) AS (
-  SELECT 'pg_class'::regclass, id, owner FROM relation
-  UNION ALL SELECT 'pg_namespace'::regclass, oid, nspowner FROM pg_namespace
-    WHERE nspname = 'public' OR oid IN (SELECT schema FROM relation)
-  UNION ALL SELECT 'pg_proc'::regclass, oid, proowner FROM pg_proc
-    WHERE oid >= 16384 AND (NOT prosecdef OR has_function_privilege(:owner, oid, 'EXECUTE'))
-  UNION ALL SELECT 'pg_type'::regclass, oid, typowner FROM pg_type WHERE oid >= 16384
-  UNION ALL SELECT 'pg_collation'::regclass, oid, collowner FROM pg_collation WHERE oid >= 16384
-  UNION ALL SELECT 'pg_conversion'::regclass, oid, conowner FROM pg_conversion WHERE oid >= 16384
-  UNION ALL SELECT 'pg_operator'::regclass, oid, oprowner FROM pg_operator WHERE oid >= 16384
-  UNION ALL SELECT 'pg_opclass'::regclass, oid, opcowner FROM pg_opclass WHERE oid >= 16384
-  UNION ALL SELECT 'pg_opfamily'::regclass, oid, opfowner FROM pg_opfamily WHERE oid >= 16384
-  UNION ALL SELECT 'pg_ts_config'::regclass, oid, cfgowner FROM pg_ts_config WHERE oid >= 16384
-  UNION ALL SELECT 'pg_ts_dict'::regclass, oid, dictowner FROM pg_ts_dict WHERE oid >= 16384
-  UNION ALL SELECT 'pg_statistic_ext'::regclass, oid, stxowner FROM pg_statistic_ext
-  UNION ALL SELECT 'pg_largeobject'::regclass, oid, lomowner FROM pg_largeobject_metadata
-)
-SELECT found.type, found.identity
-FROM thing t JOIN pg_roles r ON r.oid = t.owner, LATERAL pg_identify_object(t.class, t.id, 0) found
-WHERE r.rolname <> :owner AND r.rolname !~ '^pg_'
-AND (r.rolsuper OR r.rolname IN (CAST(:owner AS text) || '_a', CAST(:owner AS text) || '_b')
-  OR NOT EXISTS (SELECT FROM relation JOIN pg_roles its ON its.oid = relation.owner AND its.rolname = :owner))
-AND (t.class = 'pg_class'::regclass OR NOT EXISTS (SELECT FROM pg_depend d
-  WHERE d.classid = t.class AND d.objid = t.id AND d.deptype IN ('e', 'i')))
-"""
-"""What is to be given to the :owner, as a statement names it: what belongs to a superuser, who loses nothing
-by it, or to a login that did not act as the owner; and everything, where no table is the consumer's own,
-since it can only be meant for it. Left out is what an extension has, what goes with something else, as a
-column's sequence does, and what runs with the rights of a superuser and is not for the consumer to call.
-What every database has is below 16384."""
+_THINGS = f"""{_STRANGE}
+SELECT found.type, found.identity FROM strange, LATERAL pg_identify_object(class, id, 0) found
+"""  # noqa: S608 - made of constants of this file; values are bound
+"""What is to be given to the :owner, as a statement names it."""
 
 _SPELT = {"statistics object": "STATISTICS"}
 _AT_ONCE = 200
 """So many changes of an owner in one transaction, since each holds a lock until its end."""
 
 
-def put_right(session: Session, owner: str) -> None:
-    """Give everything in the database to its owner, as far as it is to be, and update old extensions.
-    `session` is the administrator's in that database."""
-    things = session.run(_THINGS, owner=owner)
+def put_right(session: Session, owner: str) -> list[Rejected]:
+    """Give everything in the database to its owner, as far as it is to be; answers what was refused, which
+    holds up nothing else. `session` is the administrator's in that database."""
+    refused = []
+    things = [_given(str(kind), str(name), owner) for kind, name in session.run(_THINGS, owner=owner)]
     for first in range(0, len(things), _AT_ONCE):
         some = things[first : first + _AT_ONCE]
-        session.run(";".join(_given(str(kind), str(name), owner) for kind, name in some))
-    for row in session.run(_OLD):
-        session.run(f"ALTER EXTENSION {quoted(str(row[0]))} UPDATE")
+        try:
+            session.run(";".join(some))
+        except Rejected:  # then none of them was done
+            refused += [each for each in map(partial(_refusal, session), some) if each is not None]
+    return refused
+
+
+def _refusal(session: Session, statement: str) -> Rejected | None:
+    try:
+        session.run(statement)
+    except Rejected as refusal:
+        return refusal
+    return None
 
 
 def _given(kind: str, name: str, owner: str) -> str:
+    if kind == "aggregate":
+        name = re.sub(r"\(\)$", "(*)", name)  # as a statement spells that it has no arguments
     return f"ALTER {_SPELT.get(kind, kind.upper())} {name} OWNER TO {quoted(owner)}"
+
+
+def old_extensions(session: Session) -> list[str]:
+    """The extensions of the database that are older than the server has them, and that a superuser made:
+    nobody else may update them."""
+    return [str(row[0]) for row in session.run(_OLD)]
 
 
 _OLD = """
@@ -136,5 +153,3 @@ JOIN pg_available_extensions a ON a.name = e.extname AND a.default_version <> e.
 WHERE r.rolsuper AND EXISTS (SELECT FROM pg_extension_update_paths(e.extname) p
   WHERE p.source = e.extversion AND p.target = a.default_version AND p.path IS NOT NULL)
 """
-"""The extensions that are older than the server has them, and that a superuser made: nobody else may update
-them."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shlex
 from base64 import b64encode
 from typing import Any
 
@@ -50,19 +51,20 @@ class RabbitMQ:
         self._limit = limit
 
     def inventory(self, backend: Backend) -> Inventory:
-        """As `Adapter.inventory`: a login is who may do something in the virtual host of its name alone."""
+        """As `Adapter.inventory`: a login is who may do something in the virtual host of its name."""
         reached_by: dict[str, set[str]] = {}
         for each in self._ask(backend, "GET", "permissions"):
             reached_by.setdefault(each["user"], set()).add(each["vhost"])
-        found = []
+        found: dict[bool, list[Login]] = {True: [], False: []}
         for user in self._ask(backend, "GET", "users"):
             as_ = user["name"][:-2]
             slot: Slot = "b" if user["name"].endswith("_b") else "a"
-            if user["name"] == f"{as_}_{slot}" and reached_by.get(user["name"]) == {as_} and not user["tags"]:
-                found.append(Login(as_, slot))
+            if user["name"] == f"{as_}_{slot}" and as_ in reached_by.get(user["name"], ()):
+                found[bool(user["password_hash"])].append(Login(as_, slot))
         vhosts = self._ask(backend, "GET", "vhosts")
         made = {each["name"] for each in vhosts if each.get("description") == _DESCRIPTION}
-        return Inventory(frozenset(found), resources=frozenset(made | {each.as_ for each in found}))
+        made |= {each.as_ for each in (*found[True], *found[False])}
+        return Inventory(frozenset(found[True]), frozenset(found[False]), frozenset(made))
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> Ensured:
         """As `Adapter.ensure`; nothing is answered, since the mesh derives every field."""
@@ -83,22 +85,36 @@ class RabbitMQ:
         credential = needed(consumer, credential)
         login, serves = credential.login, consumer.serves
         try:
-            granted = self._ask(backend, "GET", f"permissions/{consumer.as_}/{login}") or {}
+            tags, granted = self._rights(backend, login) or ([], {})
         except Rejected:
-            granted = _ALL
-        if {name: granted.get(name) for name in _ALL} != _ALL:
+            tags, granted = [], {consumer.as_: _ALL}
+        if granted.pop(consumer.as_, None) != _ALL:
             raise Amiss(f"{login} may not do everything in the virtual host {consumer.as_}")
         if not serves.get("port", "").isdecimal() or "host" not in serves:
             raise Rejected(f"{consumer.to}: serve `host` and `port`, where RabbitMQ takes AMQP")
         address = backend.hosts.get(serves["host"], serves["host"])
         at = address, int(serves["port"])
         sign_in(*at, login, credential.secret, consumer.as_, limit=self._limit).close()
+        if tags:
+            raise Amiss(f"{login} has the tag {tags[0]}")
+        if granted:
+            taken = shlex.join(["rabbitmqctl", "clear_permissions", "-p", min(granted), login])
+            raise Amiss(f"it reaches what is not its own; take that back: {taken}")
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
-        """As `Adapter.retire`; the server ends the sessions of a user that is gone."""
+        """As `Adapter.retire`; the server ends the sessions of a user that is gone, and so one whose sessions
+        may go on loses its password first. The server tells of a new session a little later, so that nobody
+        is asked for before the next time."""
         login = login_of(consumer, slot)
-        if self._check_own(backend, consumer, login):
-            self._ask(backend, "DELETE", f"users/{login}")
+        if not self._check_own(backend, consumer, login):
+            return
+        if not at_once:
+            if self._ask(backend, "GET", f"users/{login}")["password_hash"]:
+                self._ask(backend, "PUT", f"users/{login}", {"password_hash": "", "tags": ""})
+                return
+            if any(each.get("user") == login for each in self._ask(backend, "GET", "connections") or ()):
+                return
+        self._ask(backend, "DELETE", f"users/{login}")
 
     def remove(self, backend: Backend, consumer: Consumer) -> None:
         """As `Adapter.remove`."""
@@ -122,16 +138,25 @@ class RabbitMQ:
         self._ask(backend, "GET", "whoami", secret=value)
 
     def _check_own(self, backend: Backend, consumer: Consumer, login: str) -> bool:
-        """Whether there is such a user; `Rejected` for one that has rights elsewhere."""
+        """Whether there is such a user; `Rejected` for one that has rights, and none in the consumer's
+        virtual host."""
         if not IDENTITY.fullmatch(consumer.as_):
             raise Rejected(f"{consumer.to}: RabbitMQ can't call a virtual host by its identity")
-        user = self._ask(backend, "GET", f"users/{login}")
-        if user is None:
+        rights = self._rights(backend, login)
+        if rights is None:
             return False
-        permissions = self._ask(backend, "GET", f"users/{login}/permissions") or ()
-        if user["tags"] or any(each["vhost"] != consumer.as_ for each in permissions):
+        tags, granted = rights
+        if (tags or granted) and consumer.as_ not in granted:
             raise Rejected(f"the user {login} is there already and is no login of {consumer.as_}; it stays")
         return True
+
+    def _rights(self, backend: Backend, login: str) -> tuple[list[str], dict[str, dict[str, str]]] | None:
+        """A user's tags, and its permissions by virtual host; None where there is no such user."""
+        user = self._ask(backend, "GET", f"users/{login}")
+        if user is None:
+            return None
+        permissions = self._ask(backend, "GET", f"users/{login}/permissions") or ()
+        return user["tags"], {each["vhost"]: {name: each[name] for name in _ALL} for each in permissions}
 
     def _ask(
         self, backend: Backend, method: str, path: str, value: Json = None, secret: Secret | None = None

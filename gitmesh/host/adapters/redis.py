@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from gitmesh.core.rotation import Slot
@@ -45,6 +45,16 @@ _COMMANDS = (
     *("-" + "|".join(each.lower().split()[:2]) for each in _EVERYBODYS),
 )
 """All that touches only one's own keys. `function` is left out, since functions are the whole server's."""
+_FORBIDDEN = (
+    *_EVERYBODYS,
+    "FLUSHALL",
+    "SWAPDB 0 1",
+    "CONFIG SET x y",
+    "ACL SETUSER x",
+    "SHUTDOWN",
+    "MONITOR",
+)
+"""Calls by which a user's commands are tested: each version of the server spells the same rules otherwise."""
 _SELECT = "+select|"
 _NO_FILE = "not configured to use an ACL file"
 
@@ -61,9 +71,10 @@ class Redis:
         """As `Adapter.inventory`: by the rules of the server's users."""
         with self._administration(backend) as session:
             users, numbers = _users(session), _numbers(session)
-        logins = (Login(each.as_, each.slot) for each in users.values() if each.signs_in)
         return Inventory(
-            frozenset(logins), resources=frozenset(numbers) | {each.as_ for each in users.values()}
+            frozenset(Login(each.as_, each.slot) for each in users.values() if each.signs_in),
+            frozenset(Login(each.as_, each.slot) for each in users.values() if not each.signs_in),
+            frozenset(numbers) | {each.as_ for each in users.values()},
         )
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> Ensured:
@@ -72,17 +83,23 @@ class Redis:
         _check(consumer)
         login = own_login("Redis", consumer, credential)
         with self._administration(backend) as session:
-            _check_own(session, consumer, login)
-            numbers = _numbers(session) | {each.as_: each.number for each in _users(session).values()}
+            if _check_own(session, consumer, login):
+                _check_keys(consumer, login, _rules(session, login) or [])
+            kept, users = _numbers(session), _users(session).values()
+            numbers = kept | {each.as_: each.number for each in users if each.number is not None}
+            if consumer.as_ not in numbers and not consumer.begins:
+                numbers |= _found(session, consumer)
             made = consumer.as_ not in numbers
             if made and not consumer.begins and _persists(session):
                 raise Gone(f"the keys of {consumer.as_}")
             number = numbers.get(consumer.as_, _free(session, consumer, numbers))
-            session.run("HSET", NUMBERS, consumer.as_, number)
+            if kept.get(consumer.as_) != number:  # a server that is full or can't save takes no write
+                session.run("HSET", NUMBERS, consumer.as_, number)
             keys = (f"~{consumer.as_}:*", f"&{consumer.as_}:*")
             session.run(
-                "ACL", "SETUSER", login, "reset", "on", _digest(credential.secret), *keys, *_COMMANDS,
-                f"+select|{number}",
+                # A server's own settings may give whoever is new all channels.
+                "ACL", "SETUSER", login, "reset", "resetchannels", "on", _digest(credential.secret), *keys,
+                *_COMMANDS, f"+select|{number}",
             )  # fmt: skip
             _save(session)
         return Ensured({"db": number}, made)
@@ -97,15 +114,19 @@ class Redis:
         except Rejected:
             return
         with session:
-            for each in _EVERYBODYS:
-                if session.run("ACL", "DRYRUN", credential.login, *each.split()) == "OK":
-                    raise Amiss(f"{credential.login} may do what concerns everybody: {each}")
+            _check_rules(session, consumer, credential)
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
         """As `Adapter.retire`."""
         _check(consumer)
+        login = login_of(consumer, slot)
         with self._administration(backend) as session:
-            _drop(session, consumer, login_of(consumer, slot))
+            clients = () if at_once else str(session.run("CLIENT", "LIST")).splitlines()
+            if any(f"user={login}" in each.split() for each in clients):
+                if _check_own(session, consumer, login):
+                    session.run("ACL", "SETUSER", login, "off", "resetpass")  # whoever is in stays
+            else:
+                _drop(session, consumer, login)
             _save(session)
 
     def remove(self, backend: Backend, consumer: Consumer) -> None:
@@ -119,7 +140,8 @@ class Redis:
         with self._administration(backend) as session:
             for each in _with_keys(session):
                 session.run("SELECT", each)
-                _remove_keys(session, f"{consumer.as_}:*")
+                for keys in _scan(session, consumer):
+                    session.run("UNLINK", *keys)
             session.run("SELECT", 0)
             session.run("HDEL", NUMBERS, consumer.as_)
 
@@ -155,26 +177,63 @@ class _User:
 
     as_: str
     slot: Slot
-    number: int
+    number: int | None
     signs_in: bool
 
 
 def _users(session: Session) -> dict[str, _User]:
-    """The consumers' logins by name, told by the keys that each may reach."""
+    """The consumers' logins by name."""
     found = {}
     for line in session.run("ACL", "LIST"):
         _, login, *rules = str(line).split()
         as_ = login[:-2]
         slot: Slot = "b" if login.endswith("_b") else "a"
-        if login == f"{as_}_{slot}" and _keys(rules) == [f"~{as_}:*"]:
-            number = next((each for each in rules if each.startswith(_SELECT)), f"{_SELECT}0")
+        if login == f"{as_}_{slot}" and _is_login_of(as_, rules):
             signs_in = "on" in rules and any(each.startswith("#") or each == "nopass" for each in rules)
-            found[login] = _User(as_, slot, int(number.removeprefix(_SELECT)), signs_in)
+            found[login] = _User(as_, slot, _number(rules), signs_in)
     return found
 
 
-def _keys(rules: list[str]) -> list[str]:
-    return [each for each in rules if each[0] in "~%"]
+def _is_login_of(as_: str, rules: list[str]) -> bool:
+    """Told by its keys or its channels: whoever gives it all of either replaces that rule."""
+    return f"~{as_}:*" in rules or f"&{as_}:*" in rules
+
+
+def _number(rules: list[str]) -> int | None:
+    """The one database that a user may select; None where somebody let it select others."""
+    numbers = [each.removeprefix(_SELECT) for each in rules if each.startswith(_SELECT)]
+    return int(numbers[0]) if len(numbers) == 1 and numbers[0].isdecimal() else None
+
+
+def _check_keys(consumer: Consumer, login: str, rules: list[str]) -> None:
+    """`Amiss` where it reaches other keys. A person takes that back: the application may have data there."""
+    own = f"~{consumer.as_}:*"
+    if any(each[0] in "~%(" and each != own for each in rules):
+        taken = f"ACL SETUSER {login} clearselectors resetkeys {own}"
+        raise Amiss(f"it reaches what is not its own; take that back: {taken}")
+
+
+def _check_rules(session: Session, consumer: Consumer, credential: Credential) -> None:
+    """`Amiss` where the user has other passwords or rights than it was given."""
+    login = credential.login
+    rules = _rules(session, login) or []
+    _check_keys(consumer, login, rules)
+    if [each for each in rules if each.startswith("#")] != [_digest(credential.secret)]:
+        raise Amiss(f"{login} may sign in without its own password")
+    for each in _FORBIDDEN:
+        if _may(session, login, each):
+            raise Amiss(f"{login} may do what concerns everybody: {each}")
+    if _number(rules) is None:
+        raise Amiss(f"{login} is not held to one database")
+    if not _may(session, login, f"SET {consumer.as_}: x"):
+        raise Amiss(f"{login} may not write its keys")
+
+
+def _may(session: Session, login: str, call: str) -> bool:
+    try:
+        return bool(session.run("ACL", "DRYRUN", login, *call.split()) == "OK")
+    except Rejected:  # the server's settings took that command away from everybody
+        return False
 
 
 def _rules(session: Session, login: str) -> list[str] | None:
@@ -186,8 +245,9 @@ def _rules(session: Session, login: str) -> list[str] | None:
 def _check_own(session: Session, consumer: Consumer, login: str) -> bool:
     """Whether there is such a user; `Rejected` for one that is not this consumer's."""
     rules = _rules(session, login)
-    if rules is not None and _keys(rules) != [f"~{consumer.as_}:*"]:
-        raise Rejected(f"the user {login} is there already and is no login of {consumer.as_}; it stays")
+    if rules is not None and not _is_login_of(consumer.as_, rules):
+        there = f"the user {login} is there already and is no login of {consumer.as_}; it stays"
+        raise Rejected(f"{there}. If nobody else needs it: ACL DELUSER {login}")
     return rules is not None
 
 
@@ -241,12 +301,26 @@ def _persists(session: Session) -> bool:
     return any(each not in ("no", "") for each in settings)
 
 
-def _remove_keys(session: Session, pattern: str) -> None:
+def _found(session: Session, consumer: Consumer) -> dict[str, int]:
+    """As `_numbers`, of this consumer alone and by its keys: a copy of them brings no number along. The one
+    that it had is looked in first, and the one in which every session begins last."""
+    before, found = consumer.answered.get("db"), {}
+    for number in sorted(_with_keys(session), key=lambda each: (each != before, each == 0)):
+        session.run("SELECT", number)
+        if any(_scan(session, consumer)):
+            found[consumer.as_] = number
+            break
+    session.run("SELECT", 0)
+    return found
+
+
+def _scan(session: Session, consumer: Consumer) -> Iterator[list[str]]:
+    """The consumer's keys in the session's database, some at a time."""
     cursor = "0"
     while True:
-        cursor, keys = session.run("SCAN", cursor, "MATCH", pattern, "COUNT", 1000)
+        cursor, keys = session.run("SCAN", cursor, "MATCH", f"{consumer.as_}:*", "COUNT", 1000)
         if keys:
-            session.run("UNLINK", *keys)
+            yield keys
         if str(cursor) == "0":
             return
 

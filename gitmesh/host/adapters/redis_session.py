@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Self
 
 import redis
@@ -44,7 +45,9 @@ class Session:
             encoding_errors="replace",
         )
         del password
-        self.run("PING")
+        # The answer to the login is enough: a server that can't save refuses PING as it does a write.
+        pool = self._client.connection_pool
+        self._tried(lambda: pool.release(pool.get_connection()))
 
     def __enter__(self) -> Self:
         return self
@@ -54,9 +57,13 @@ class Session:
 
     def run(self, *command: str | int) -> Any:
         """What the server answers."""
+        its: Callable[..., Any] = self._client.execute_command
+        return self._tried(lambda: its(*command))
+
+    def _tried(self, ask: Callable[[], Any]) -> Any:
         failure: Exception
         try:
-            return self._client.execute_command(*command)  # type: ignore[no-untyped-call]  # the client's own
+            return ask()
         except (redis.RedisError, OSError) as error:
             failure = self._said(error)
         raise failure

@@ -12,6 +12,7 @@ from gitmesh.core.model import Json
 from gitmesh.host.filled import FilledAssignment, FilledContainer
 from gitmesh.host.runtimes.inside import EnterOf
 from gitmesh.host.runtimes.looks import Seen
+from gitmesh.host.runtimes.ownership import Ownership
 
 FILES = "var/lib/gitmesh/files"
 """Where the files that hold no secret are, below the root: by assignment and container, at their paths."""
@@ -58,6 +59,12 @@ class Runtime(Protocol):
 
     def fetch(self, filled: FilledAssignment, container: str) -> None:
         """Have the container's image here, by its digest. Called before anything is changed or stopped."""
+
+    def ownership(self, filled: FilledAssignment, location: str) -> Ownership:
+        """Owner and mode that its containers need of a new directory, by their images, which are here."""
+
+    def populate(self, filled: FilledAssignment, location: str, ownership: Ownership) -> None:
+        """Make a directory that is not there of what its image has at that path, if it has anything."""
 
     def take_over(self, filled: FilledAssignment, container: str) -> None:
         """End what somebody else runs in its place, where a person said so. Called once all images of the

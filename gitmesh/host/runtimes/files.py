@@ -17,6 +17,7 @@ from gitmesh.core.model import Json
 from gitmesh.fsops import Root
 from gitmesh.host.filled import FilledAssignment, FilledContainer
 from gitmesh.host.runtimes.base import FILES, Item, env_file_path, file_path, folder_path, unit_of_job
+from gitmesh.host.runtimes.ownership import OF_ROOT, Ownership
 
 _SUFFIX = ".json"
 
@@ -77,6 +78,13 @@ class FilesRuntime:
 
     def fetch(self, filled: FilledAssignment, container: str) -> None:
         """Nothing runs, and no image is needed."""
+
+    def ownership(self, filled: FilledAssignment, location: str) -> Ownership:
+        """No image is here to tell."""
+        return OF_ROOT
+
+    def populate(self, filled: FilledAssignment, location: str, ownership: Ownership) -> None:
+        """No image is here to copy from."""
 
     def take_over(self, filled: FilledAssignment, container: str) -> None:
         """Nothing is started in another's place."""

@@ -1,8 +1,8 @@
 """The units of an assignment's jobs: a service for each, and a timer where it runs at times (FORMATS "Jobs").
 
 They are services that run podman whether or not the machine has Quadlet. A job at `init` has no timer: no
-container of its assignment starts before it is done. One that runs `in` a container can't come before it, and
-follows each of its starts. Pure.
+container of its assignment starts before it is done, but those that it comes `after`. One that runs `in` a
+container can't come before it, and follows each of its starts. Pure.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from gitmesh.host.runtimes.units import (
     needs_of,
     places_of,
     podman_words,
+    started_before,
     volume_name,
 )
 
@@ -56,6 +57,8 @@ def _job(owned: Owned, filled: FilledAssignment, name: str, job: FilledJob) -> s
         case _:
             needs = needs_of(owned, filled.id, job.container)
             unit += [(key, each.started) for each in needs for key in ("Requires", "After")]
+            before = started_before(filled, job.container)
+            unit += after(*(f"{owned.unit(filled.id, each)}.service" for each in before))
             service += _like(owned, filled.id, name, job)
     return unit_text({"Unit": unit, "Service": service})
 

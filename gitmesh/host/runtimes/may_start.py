@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator, Mapping
 
-from gitmesh.host.expected import MARKER
+from gitmesh.host.expected import MARKER, QUIET
 from gitmesh.host.home import HOME
 from gitmesh.host.runtimes.unit_text import words
 
@@ -27,6 +27,11 @@ refuse() {{
         "mount or restore it; what else helps is said by: gitmesh pull"
     exit 1
 }} 2> /dev/null
+# The marker was copied in during the wait, and more is still coming.
+restoring() {{
+    test -n "$(find "$marker" -cnewer "$kept/since")" &&
+        test -n "$(find "$folder/" -newerct '{QUIET} seconds ago' ! -newerct '1 hour' -print -quit)"
+}} 2> /dev/null
 while test $# -ge 2; do
     folder=$1 kept=$2 marker=$1/{MARKER}
     shift 2
@@ -40,6 +45,11 @@ while test $# -ge 2; do
     *)
         if test -f "$marker" && ! test -L "$marker"; then
             cmp --quiet "$marker" "$kept/expected" || refuse "holds another's content"
+            if restoring; then
+                echo "Error: $folder: being restored:" \\
+                    "it starts once nothing was written there for {QUIET} seconds"
+                exit 1
+            fi
         elif test -s "$kept/expected"; then
             test -d "$folder" || refuse 'not there'
             test -n "$(ls -A "$folder" | grep -vx lost+found)" || refuse 'empty'

@@ -39,9 +39,10 @@ def _check_version(
     root: Root, filled: FilledAssignment, container: str, variables: Mapping[str, str], known: DatabaseImage
 ) -> None:
     folder = _on_node(root, filled, container, variables.get(known.folder) or known.usual)
-    if folder is None or not root.exists(f"{folder}/{known.file}"):
+    file = next((each for each in known.files if folder and root.exists(f"{folder}/{each}")), None)
+    if folder is None or file is None:
         return
-    said = root.read(f"{folder}/{known.file}", _LONGEST).decode(errors="replace")
+    said = root.read(f"{folder}/{file}", _LONGEST).decode(errors="replace")
     old, new = (version_in(each, known.upgrade) for each in (said, variables[known.version]))
     if old is None or new is None or is_read(old, new, known.upgrade):
         return

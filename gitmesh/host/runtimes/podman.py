@@ -36,12 +36,15 @@ from gitmesh.host.runtimes.installed_units import InstalledUnits
 from gitmesh.host.runtimes.jobs import job_files
 from gitmesh.host.runtimes.on_disk import check_on_disk
 from gitmesh.host.runtimes.options import single_files
-from gitmesh.host.runtimes.programs import RuntimeFailed, podman, run, said, systemctl
+from gitmesh.host.runtimes.ownership import Ownership, from_images, populate
+from gitmesh.host.runtimes.programs import RuntimeFailed, podman, run, said, stop_container, systemctl
 from gitmesh.host.runtimes.strangers import Strangers
-from gitmesh.host.runtimes.units import BOOTED, Owned, Printer, first_jobs, job_unit, units_of
+from gitmesh.host.runtimes.units import BOOTED, Owned, Printer, first_jobs, job_unit, started_before, units_of
 
 _RELOADED = "run/gitmesh/reloaded"
 """By podman's id, the identity of containers that took changed files without being made anew."""
+_COMES_UP = 60
+"""How many seconds a pull waits for the health of a container that something comes `after`."""
 _HOSTS = "/etc/hosts"
 
 
@@ -60,8 +63,10 @@ class PodmanRuntime:
         self._looking = Lock()
         self._answered: list[looks.Answered] = []
         self._strangers = Strangers(root, declaration.mesh)
+        self._awaited: dict[tuple[str, str], float] = {}
+        """by assignment and container, until when its health is waited for"""
         self._first: dict[str, str] = {}
-        """by assignment why its jobs at `init` failed, once they ran; empty where they did not"""
+        """by its service why a job at `init` failed, once it ran; empty where it did not"""
 
     @property
     def enter(self) -> EnterOf:
@@ -103,9 +108,23 @@ class PodmanRuntime:
         first start its data and ports have to be free."""
         image = filled.containers[container].spec.image
         fetch(self._root, self._declaration, self._values, image, int(time.time()))
+        self._fetch_for_jobs(filled)
         check_on_disk(self._root, filled, container, variables_of(image))
         if not self._units.has(self._owned.unit(filled.id, container)):
             self._strangers.check(filled, container)
+
+    def _fetch_for_jobs(self, filled: FilledAssignment) -> None:
+        for job in filled.jobs.values():
+            if job.spec.where == "like" and job.spec.container is None:
+                fetch(self._root, self._declaration, self._values, job.spec.spec.image, int(time.time()))
+
+    def ownership(self, filled: FilledAssignment, location: str) -> Ownership:
+        """As the files of its images tell."""
+        return from_images(filled, location)
+
+    def populate(self, filled: FilledAssignment, location: str, ownership: Ownership) -> None:
+        """As `Runtime.populate`."""
+        populate(self._root, filled, location, ownership)
 
     def take_over(self, filled: FilledAssignment, container: str) -> None:
         """End what it takes the place of, before its first start here."""
@@ -170,14 +189,19 @@ class PodmanRuntime:
             each for each in self._look() if (each.assignment, each.container) == (assignment, container)
         ]
         self._forget()
-        systemctl("stop", f"{self._owned.unit(assignment, container)}.service", missing_is_fine=True)
+        stop_container(f"{self._owned.unit(assignment, container)}.service")
         for each in there:
             podman("rm", "--force", "--ignore", "--volumes", each.id)
             self._root.remove(f"{_RELOADED}/{each.id}")
 
     def start(self, filled: FilledAssignment, container: str) -> None:
         """Start its service, which makes the container; systemd waits until it runs."""
-        self._do_first(filled)
+        for job in first_jobs(filled, container):
+            self._do_first(filled, job)
+        for each in started_before(filled, filled.containers[container]):
+            # It starts all the same after a while: the other one's health may need it.
+            if filled.containers[each].spec.health:
+                self._gets_healthy(filled, each)
         unit = f"{self._owned.unit(filled.id, container)}.service"
         self._forget()
         try:
@@ -185,18 +209,41 @@ class PodmanRuntime:
         except RuntimeFailed:
             raise RuntimeFailed(said(unit)) from None
 
-    def _do_first(self, filled: FilledAssignment) -> None:
-        """Run the assignment's jobs at `init`, once for all its containers that are started now."""
-        if filled.id not in self._first:
-            self._first[filled.id] = ""
-            for each in first_jobs(self._owned, filled):
-                if run("systemctl", "restart", each).returncode:
-                    self._first[filled.id] = f"a job that comes first failed; see `journalctl --unit={each}`"
-        if self._first[filled.id]:
-            raise RuntimeFailed(self._first[filled.id])
+    def _do_first(self, filled: FilledAssignment, job: str) -> None:
+        """Run a job at `init`, once for all containers that are started now."""
+        unit = job_unit(self._owned, filled.id, job)
+        if unit not in self._first:
+            self._first[unit] = ""
+            needed = started_before(filled, filled.jobs[job].container)
+            if late := next((each for each in needed if not self._comes_up(filled, each)), None):
+                self._first[unit] = (
+                    f"the job {job} comes first, and waits for {late}, which is not healthy yet"
+                )
+            elif run("systemctl", "restart", unit).returncode:
+                self._first[unit] = f"a job that comes first failed; see `journalctl --unit={unit}`"
+        if self._first[unit]:
+            raise RuntimeFailed(self._first[unit])
+
+    def _comes_up(self, filled: FilledAssignment, container: str) -> bool:
+        """Start a container that a job needs; whether it gets healthy soon."""
+        self.start(filled, container)
+        return self._gets_healthy(filled, container)
+
+    def _gets_healthy(self, filled: FilledAssignment, container: str) -> bool:
+        """Wait for that, once in a pull however many need it."""
+        end = self._awaited.setdefault((filled.id, container), time.monotonic() + _COMES_UP)
+        while self.health(filled, container).state is not HealthState.HEALTHY:
+            if time.monotonic() > end:
+                return False
+            time.sleep(2)
+            # By itself podman tries only twice a minute.
+            run("podman", "healthcheck", "run", self._owned.unit(filled.id, container))
+            self._forget()
+        return True
 
     def refresh(self, filled: FilledAssignment, container: str) -> None:
         """Mount anew each of its files that was written since it was made."""
+        self._fetch_for_jobs(filled)  # a job's image may change alone, and the next boot needs it
         there = self._find(filled.id, container)
         if there is None:
             return

@@ -6,10 +6,13 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import time
 from pathlib import Path
 
 _LIMIT = 600
 """How long one of them may take, in seconds; systemd has its own limits for a start and a stop."""
+_START = 90
+"""How many seconds systemd gives a start by default."""
 
 _ERROR = "Error: "
 _GENERATOR = "usr/lib/systemd/system-generators/podman-system-generator"
@@ -44,6 +47,19 @@ def systemctl(*arguments: str, missing_is_fine: bool = False) -> str:
     if done.returncode and not (missing_is_fine and done.returncode == 5):
         raise RuntimeFailed(f"systemctl {' '.join(arguments)}: {_last_line(done.stderr)}")
     return done.stdout
+
+
+def stop_container(unit: str) -> None:
+    """Stop a container's service, after a start that is under way. A podman that is ended halfway leaves
+    rules that lead its ports nowhere, ahead of the next container's. Raises `RuntimeFailed`."""
+    end = time.monotonic() + _START
+    while _is_starting(unit) and time.monotonic() < end:
+        time.sleep(0.2)
+    systemctl("stop", unit, missing_is_fine=True)
+
+
+def _is_starting(unit: str) -> bool:
+    return systemctl("show", "--property=SubState", "--value", unit).strip() in ("start-pre", "start")
 
 
 def said(unit: str) -> str:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from gitmesh.core.declaration import PublishSpec
 from gitmesh.core.inspected import Inspected, inspected
-from gitmesh.core.recognize import repository
+from gitmesh.core.recognize import is_same, repository
 from gitmesh.fsops import Root
 from gitmesh.host.filled import FilledAssignment
 from gitmesh.host.runtimes.programs import RuntimeFailed, podman, run, systemctl
@@ -55,7 +55,16 @@ class Strangers:
 
     def check(self, filled: FilledAssignment, container: str) -> None:
         """Raise `RuntimeFailed` where one writes to the assignment's data, or has the container's port, and
-        nobody said that it may end."""
+        nobody said that it may end; so too where the container would begin without the data of the compose
+        service that it was made of."""
+        for each in self._running:
+            if _would_be_left_behind(filled, container, each) and each.id not in said_to_end(self._root):
+                raise RuntimeFailed(
+                    f"{each.name} of {each.engine} runs the same, and this may begin without its data; "
+                    "to go on with that, in the mesh's repository: "
+                    f"gitmesh node adopt {filled.id.partition('@')[2]}; "
+                    f"if that is done, or nothing is to be kept: {taking_over([each])}"
+                )
         for each, held in self._in_the_way(filled, container):
             if each.id not in said_to_end(self._root):
                 raise RuntimeFailed(
@@ -105,6 +114,14 @@ def _stop(container: Inspected) -> None:
     done = run(container.engine, "stop", container.id)
     if done.returncode:
         raise RuntimeFailed(f"{container.name} of {container.engine} could not be stopped")
+
+
+def _would_be_left_behind(filled: FilledAssignment, container: str, stranger: Inspected) -> bool:
+    spec = filled.containers[container].spec
+    if not is_same(stranger, filled.id.partition("@")[0], container, spec.image):
+        return False
+    ours = {each.location for each in filled.directories.values()}
+    return not ours <= set(_held(filled, container, stranger)) if ours else bool(filled.spec.checks)
 
 
 def _held(filled: FilledAssignment, container: str, stranger: Inspected) -> Iterator[str]:

@@ -172,7 +172,7 @@ def _container(
     run = options_of(filled.id, name, container, networks, lambda at: volume_name(owned, filled.id, at))
     others = [each for each in plainly.get("after", ()) if each in filled.containers]
     before = [f"{owned.unit(filled.id, each)}.service" for each in others]
-    first = first_jobs(owned, filled)
+    first = [job_unit(owned, filled.id, each) for each in first_jobs(filled, name)]
     places = places_of(container)
     looked_at = owned.looked_at(filled.id, places)
     stops = seconds(plainly.get("stop", {}).get("within", "10s"))
@@ -226,13 +226,30 @@ def _lies_in(location: str, folders: Collection[str]) -> bool:
 # --- jobs that come with containers --------------------------------------------------------------------
 
 
-def first_jobs(owned: Owned, filled: FilledAssignment) -> list[str]:
-    """The services that have to be done before any container of the assignment starts."""
-    return [
-        job_unit(owned, filled.id, name)
+def first_jobs(filled: FilledAssignment, container: str) -> list[str]:
+    """The jobs that have to be done before a container starts, in their order. One that a job needs waits
+    only for those that need none, so that nothing waits in a circle."""
+    needs = {
+        name: started_before(filled, job.container)
         for name, job in filled.jobs.items()
         if job.spec.schedule == INIT and job.spec.where != "in"
-    ]
+    }
+    early = [name for name in needs if not needs[name]]
+    if any(container in each for each in needs.values()):
+        return early
+    return early + [name for name in needs if needs[name]]
+
+
+def started_before(filled: FilledAssignment, container: FilledContainer) -> list[str]:
+    """The containers that it comes `after`, and those that they do."""
+    found: list[str] = []
+    waiting = [container]
+    while waiting:
+        for each in waiting.pop().spec.plain.get("after", ()):
+            if each in filled.containers and each not in found:
+                found.append(each)
+                waiting.append(filled.containers[each])
+    return found
 
 
 def following_jobs(owned: Owned, filled: FilledAssignment, container: str) -> list[str]:

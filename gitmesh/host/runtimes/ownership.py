@@ -1,0 +1,116 @@
+"""A new directory whose module says no owner: its image tells whose it is, and what it begins with."""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from gitmesh.core.declaration import qualified
+from gitmesh.fsops import Outside, Owner, Root
+from gitmesh.host.filled import FilledAssignment
+from gitmesh.host.runtimes.programs import RuntimeFailed, podman, run
+
+Ownership = tuple[Owner, int]
+"""Owner and mode."""
+OF_ROOT: Ownership = ((0, 0), 0o755)
+
+
+def from_images(filled: FilledAssignment, location: str) -> Ownership:
+    """What the containers that write to the directory at `location` need of it. Root may write anywhere, so
+    the first that needs anything else counts. Their images are here. Raises `RuntimeFailed`, OSError."""
+    needs = (
+        _from_image(qualified(each.spec.image), each.spec.user, path)
+        for each in filled.containers.values()
+        for path, mount in each.spec.mounts.items()
+        if not mount.read_only and f"{mount.location}/".startswith(f"{location}/")
+    )
+    return next((each for each in needs if each != OF_ROOT), OF_ROOT)
+
+
+def _from_image(image: str, user: str | None, path: str) -> Ownership:
+    user = user or podman("image", "inspect", "--format={{.Config.User}}", image).strip()
+    with _mounted(image) as files:
+        return _from_files(files, user, path)
+
+
+def populate(root: Root, filled: FilledAssignment, location: str, ownership: Ownership) -> None:
+    """Make the directory at `location` a copy of the first folder with content that it would hide, as an
+    engine fills a new volume. Raises `RuntimeFailed`, OSError."""
+    for each in filled.containers.values():
+        for path, mount in each.spec.mounts.items():
+            if mount.location == location and not mount.read_only:
+                with _mounted(qualified(each.spec.image)) as files:
+                    if _has_content(files, path):
+                        _copy(files.shown(path), root, location, ownership)
+                        return
+
+
+def _has_content(image: Root, path: str) -> bool:
+    """Not behind a link, which would lead to the machine's own files."""
+    with suppress(OSError, Outside):
+        return bool(image.entries(path))
+    return False
+
+
+def _copy(source: str, root: Root, location: str, ownership: Ownership) -> None:
+    """Beside it first: half a copy would be taken for its content."""
+    (owner, mode), staged = ownership, f"{location}.gitmesh-new"
+    root.remove_tree(staged)
+    root.make_directory(staged, 0o700)
+    copy = f"{staged}/copy"
+    _step("cp", "--archive", source, root.shown(copy))
+    root.make_directory(copy, mode, owner)
+    _step("sync", "--file-system", root.shown(copy))
+    _step("mv", "--no-target-directory", root.shown(copy), root.shown(location))
+    root.remove_directory(staged)
+
+
+def _step(*command: str) -> None:
+    done = run(*command)
+    if done.returncode:
+        why = done.stderr.strip().rpartition(": ")[2]
+        raise RuntimeFailed(f"what its image has there could not be copied: {why}")
+
+
+@contextmanager
+def _mounted(image: str) -> Iterator[Root]:
+    # Mounted and not run: many images have no program that could tell.
+    folder = podman("image", "mount", image).strip()
+    try:
+        with Root(Path(folder)) as files:
+            yield files
+    finally:
+        run("podman", "image", "unmount", image)
+
+
+def _from_files(image: Root, user: str, path: str) -> Ownership:
+    """Of a directory at `path` in a container of `user`. One that starts as root may become anybody: then it
+    is as the image's own folder there, which is what a volume would be."""
+    owner, mode = OF_ROOT
+    with suppress(OSError, Outside):
+        found = image.stat(path)
+        if found is not None and stat.S_ISDIR(found.st_mode):
+            # Images open it to any user that they may be run as; here those would be the machine's users.
+            owner, mode = (found.st_uid, found.st_gid), found.st_mode & 0o775 | 0o700
+    writer = _numbers(image, user or "0")
+    return (writer if writer[0] else owner), mode
+
+
+def _numbers(image: Root, user: str) -> Owner:
+    name, _, group = user.partition(":")
+    uid, gid = _entry(image, "etc/passwd", name)
+    return uid, _entry(image, "etc/group", group)[0] if group else gid
+
+
+def _entry(image: Root, file: str, name: str) -> tuple[int, int]:
+    """The number of a user or a group, which `name` may be itself, and that of a user's group."""
+    with suppress(OSError, Outside):
+        for line in image.read(file).decode(errors="replace").splitlines():
+            match line.split(":"):
+                case [called, _, number, group, *_] if name in (called, number) and number.isdecimal():
+                    return int(number), int(group) if group.isdecimal() else 0
+    if name.isdecimal() or name == "root":
+        return (0 if name == "root" else int(name)), 0
+    raise RuntimeFailed(f"its image has no `{name}` in /{file}: say `owner` and `mode` in the module")

@@ -1,0 +1,109 @@
+"""A directory whose data a person was to bring, and did not, or not to the right place (G8)."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from gitmesh.core.declaration import Declaration, DirectorySpec
+from gitmesh.core.record import Origin
+from gitmesh.host.expected import MARKER, marker_blob
+from tests.host.declared import with_assignment
+from tests.host.test_content import APP, DATA, MINE, NEWER, OTHERS, Machine, as_found
+
+pytestmark = pytest.mark.rule("G8")
+
+
+@pytest.fixture
+def machine(tmp_path: Path) -> Iterator[Machine]:
+    made = Machine(tmp_path)
+    yield made
+    made.root.close()
+
+
+def moved() -> Declaration:
+    place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", moved=True)
+    return with_assignment(NEWER, APP, directories={"data": place})
+
+
+def test_a_node_that_never_saw_it_move_does_not_begin_with_nothing(machine: Machine) -> None:
+    assert "`data` of app_athens is expected: copy or restore it" in machine.pull(moved())
+    assert "start web" not in machine.runtime.take()
+    assert machine.pull(machine.fresh(1)) == ""
+
+
+@pytest.mark.parametrize("node", ["athens", "delphi"])
+def test_nobody_is_told_to_move_files_that_the_new_version_does_not_read(machine: Machine, node: str) -> None:
+    assert machine.pull() == ""
+    (machine.data / "precious").write_text("data")
+    place = DirectorySpec("/srv/app", "1000:1000", "0750", moving=Origin(node, f"/{DATA}"), earlier="17")
+    says = machine.pull(with_assignment(NEWER, APP, directories={"data": place}))
+    assert "of version 17" in says and says.endswith("gitmesh assign app athens --moved data")
+    assert "mv " not in says and "rsync" not in says
+
+
+def test_an_upgrade_that_was_said_too_early_waits_until_the_dump_is_loaded(machine: Machine) -> None:
+    assert machine.pull() == ""
+    (machine.data / "precious").write_text("data")
+    assert machine.pull() == ""
+    place = DirectorySpec("/srv/app", "1000:1000", "0750", earlier="17")
+    said = with_assignment(NEWER, APP, directories={"data": place})
+    says = machine.pull(said)
+    assert "of version 17" in says and "mv " not in says
+    (machine.path / "srv/app/half-loaded").mkdir(parents=True)
+    assert machine.pull(said) == says
+    (machine.path / "srv/app" / MARKER).write_bytes(marker_blob(MINE))
+    assert machine.pull(said) == ""
+
+
+@pytest.mark.parametrize("earlier", [None, "17"])
+def test_what_begins_anew_at_another_place_waits_for_nothing(machine: Machine, earlier: str | None) -> None:
+    assert machine.pull() == ""
+    (machine.data / "precious").write_text("data")
+    assert machine.pull() == ""
+    before = as_found(machine.data)
+    place = DirectorySpec("/srv/app", "1000:1000", "0750", begun=1, earlier=earlier)
+    assert machine.pull(with_assignment(NEWER, APP, directories={"data": place})) == ""
+    assert as_found(machine.data) == before
+
+
+def follow(says: str) -> None:
+    subprocess.run(["sh", "-ec", says.split(", then ")[1]], check=True)
+
+
+@pytest.mark.parametrize("below", ["data", DATA], ids=["rsync without a slash", "tar of the whole path"])
+def test_a_copy_that_lies_too_deep_is_not_started_beside(machine: Machine, below: str) -> None:
+    (machine.data / below / "data").mkdir(parents=True)
+    (machine.data / below / "data/precious").write_text("data")
+    (machine.data / below / MARKER).write_bytes(marker_blob(MINE))
+    says = machine.pull(moved())
+    assert f"in {machine.data / below}" in says
+    follow(says)
+    assert machine.pull(moved()) == "" and (machine.data / "data/precious").exists()
+
+
+@pytest.mark.parametrize("to", [f"{DATA}/new/one", DATA.rpartition("/")[0]], ids=["below", "above"])
+def test_data_moves_to_a_place_below_or_above_its_own(machine: Machine, to: str) -> None:
+    assert machine.pull() == ""
+    (machine.data / "precious").write_text("data")
+    assert machine.pull() == ""
+    place = DirectorySpec(f"/{to}", "1000:1000", "0750")
+    moving = replace(place, moving=Origin("athens", f"/{DATA}"))
+    follow(machine.pull(with_assignment(NEWER, APP, directories={"data": moving})))
+    assert machine.pull(with_assignment(NEWER, APP, directories={"data": place})) == ""
+    assert {each.name for each in (machine.path / to).iterdir()} == {MARKER, "precious"}
+
+
+def test_nobody_is_told_to_copy_into_what_is_anothers(machine: Machine) -> None:
+    machine.data.mkdir(parents=True)
+    (machine.data / "theirs").write_text("data")
+    (machine.data / MARKER).write_bytes(marker_blob(OTHERS))
+    before = as_found(machine.data)
+    place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", moving=Origin("delphi", "/srv/app"))
+    says = machine.pull(with_assignment(NEWER, APP, directories={"data": place}))
+    assert "holds `data` of vaultwarden_athens" in says and "rsync" not in says
+    assert as_found(machine.data) == before

@@ -1,0 +1,341 @@
+"""What somebody else did in a PostgreSQL server, such as a restore or a right, is put right or named."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+
+import pytest
+
+from gitmesh.host.adapters.base import (
+    Amiss,
+    Consumer,
+    Full,
+    Gone,
+    Login,
+    Rejected,
+    login_of,
+)
+from tests.host.benches import PostgresBench, as_admin, consumer, credential, eventually, signed_in
+
+
+@pytest.fixture
+def real(request: pytest.FixtureRequest) -> PostgresBench:
+    return PostgresBench(request)
+
+
+BACKUP = """
+CREATE TABLE members (id serial PRIMARY KEY, name text);
+INSERT INTO members (name) VALUES ('Ada');
+CREATE SCHEMA own;
+CREATE TABLE own."Odd ""one" (n int GENERATED ALWAYS AS IDENTITY);
+CREATE SCHEMA api;
+CREATE FUNCTION api.answer() RETURNS int LANGUAGE sql AS 'SELECT 42';
+CREATE SCHEMA empty;
+CREATE VIEW names AS SELECT name FROM members;
+CREATE MATERIALIZED VIEW copied AS SELECT name FROM members;
+CREATE SEQUENCE tickets;
+CREATE TYPE mood AS ENUM ('fine');
+CREATE DOMAIN port AS int;
+CREATE FUNCTION greet(mood) RETURNS int LANGUAGE sql AS 'SELECT 1';
+CREATE FUNCTION rights() RETURNS name SECURITY DEFINER LANGUAGE sql AS 'SELECT current_user';
+CREATE FUNCTION for_nobody() RETURNS int SECURITY DEFINER LANGUAGE sql AS 'SELECT 1';
+REVOKE ALL ON FUNCTION for_nobody() FROM PUBLIC;
+SELECT lo_from_bytea(4711, 'x');
+CREATE AGGREGATE how_many(*) (SFUNC = int8inc, STYPE = int8, INITCOND = '0');
+CREATE EXTENSION citext VERSION '1.4'
+"""
+
+
+def restored(real: PostgresBench, app: Consumer, owner: str = "postgres") -> None:
+    """The database dropped, created and loaded by a superuser, as most people restore one."""
+    with as_admin(real) as session:
+        session.run(f"DROP DATABASE IF EXISTS {app.as_} WITH (FORCE)")
+        session.run(f"CREATE DATABASE {app.as_} OWNER {owner}")
+    with as_admin(real, app.as_) as session:
+        for statement in BACKUP.split(";\n"):
+            session.run(statement)
+
+
+@pytest.mark.real
+@pytest.mark.rule("D5", "E2")
+@pytest.mark.parametrize("for_itself", [True, False])
+def test_a_database_that_a_superuser_restored_is_the_consumers_again(
+    real: PostgresBench, for_itself: bool
+) -> None:
+    app, other = consumer(), consumer()
+    given = credential(app)
+    for each in (app, other):
+        real.adapter.ensure(real.backend, each, credential(each))
+    with as_admin(real) as session:
+        session.run(f"DROP DATABASE {app.as_}")
+    with pytest.raises(Gone):
+        real.authenticate(app, given)
+    restored(real, app, "postgres" if for_itself else app.as_)
+    with pytest.raises(Amiss):
+        real.adapter.confirm(real.backend, app, given)
+    real.adapter.ensure(real.backend, replace(app, begins=False), given)
+    real.adapter.confirm(real.backend, app, given)
+    with signed_in(real, given.login, given.secret, app.as_) as session:
+        for statement in (
+            "INSERT INTO members (name) VALUES ('Bob')",
+            "ALTER TABLE members ADD COLUMN more int",
+            "CREATE TABLE further (n int)",
+            'DROP TABLE own."Odd ""one"',
+            "CREATE OR REPLACE VIEW names AS SELECT name FROM members",
+            "REFRESH MATERIALIZED VIEW copied",
+            "ALTER TYPE mood ADD VALUE 'better'",
+            "DROP FUNCTION greet",
+            "DROP FUNCTION api.answer",
+            "DROP SCHEMA empty",
+            "DROP AGGREGATE how_many(*)",
+            "SELECT lo_unlink(4711)",
+        ):
+            session.run(statement)
+        assert session.one("SELECT rights()") == app.as_, "nothing it may call runs as a superuser"
+        assert session.one("SELECT extversion FROM pg_extension WHERE extname = 'citext'") != "1.4"
+        kept = "SELECT pg_get_userbyid(proowner) FROM pg_proc WHERE proname = 'for_nobody'"
+        assert session.one(kept) == "postgres", "what it may not call stays a superuser's"
+    with pytest.raises(Rejected), signed_in(real, login_of(other, "a"), given.secret, app.as_):
+        pass
+
+
+@pytest.mark.real
+@pytest.mark.rule("D5", "E2")
+@pytest.mark.parametrize(
+    "made",
+    [
+        "SCHEMA empty",
+        "FUNCTION public.answer() RETURNS int LANGUAGE sql AS 'SELECT 42'",
+        "TYPE mood AS ENUM ()",
+    ],
+)
+def test_what_a_superuser_made_is_given_also_where_it_is_no_table(real: PostgresBench, made: str) -> None:
+    app = consumer()
+    given = credential(app)
+    real.adapter.ensure(real.backend, app, given)
+    with signed_in(real, given.login, given.secret, app.as_) as session:
+        session.run("CREATE TABLE own (n int)")
+    with as_admin(real, app.as_) as session:
+        session.run("CREATE TEMPORARY TABLE passing (n int)")
+        real.adapter.confirm(real.backend, app, given)
+        session.run(f"CREATE {made}")
+    with pytest.raises(Amiss, match="not everything in the database"):
+        real.adapter.confirm(real.backend, app, given)
+    real.adapter.ensure(real.backend, app, given)
+    real.adapter.confirm(real.backend, app, given)
+    with signed_in(real, given.login, given.secret, app.as_) as session:
+        session.run(f"DROP {' '.join(made.split()[:2])}")
+
+
+@pytest.mark.real
+@pytest.mark.rule("E2", "G9")
+@pytest.mark.parametrize("knows_its_version", [True, False])
+def test_indexes_of_another_base_system_are_named_with_what_mends_them(
+    real: PostgresBench, knows_its_version: bool
+) -> None:
+    app = consumer()
+    real.adapter.ensure(real.backend, app, credential(app))
+    with as_admin(real) as session:
+        if session.one("SELECT current_setting('server_version_num')::int < 150000"):
+            assert _remarks_of(real, app) == [], "it records no version, so that none can be wrong"
+            return
+        session.run(f"DROP DATABASE {app.as_}")
+        sorting = "LOCALE_PROVIDER icu ICU_LOCALE 'en' ENCODING 'UTF8' LOCALE 'C.UTF-8'"
+        session.run(f"CREATE DATABASE {app.as_} OWNER {app.as_} TEMPLATE template0 {sorting}")
+        real.adapter.ensure(real.backend, app, credential(app))
+        assert _remarks_of(real, app) == []
+        older = "'1.0'" if knows_its_version else "NULL"
+        session.run(f"UPDATE pg_database SET datcollversion = {older} WHERE datname = :name", name=app.as_)
+    real.adapter.confirm(real.backend, app, credential(app))
+    (remark,) = _remarks_of(real, app)
+    assert ("REFRESH COLLATION VERSION" in remark) is knows_its_version
+    with as_admin(real, app.as_) as session:
+        for statement in remark.partition("In it: ")[2].partition(" (docs/")[0].split("; "):
+            session.run(statement)
+    assert _remarks_of(real, app) == []
+
+
+def _remarks_of(real: PostgresBench, app: Consumer) -> list[str]:
+    found = real.adapter.inventory(real.backend)
+    assert found is not None
+    return [each for each in found.remarks if app.as_ in each]
+
+
+@pytest.mark.real
+@pytest.mark.rule("E2", "G9")
+def test_what_can_not_be_put_right_holds_up_nothing_else(real: PostgresBench) -> None:
+    """Here a trigger of a person's refuses one table, and one extension its update."""
+    app = consumer()
+    given = credential(app)
+    real.adapter.ensure(real.backend, app, given)
+    with as_admin(real, app.as_) as session:
+        for statement in (
+            "CREATE TABLE theirs (n int)",
+            "CREATE TABLE stubborn (n int)",
+            "CREATE EXTENSION citext VERSION '1.4'",
+            "CREATE EXTENSION hstore VERSION '1.4'",
+            "CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN"
+            " IF current_query() ~ 'stubborn|citext' THEN RAISE 'not this one'; END IF; END $$",
+            "CREATE EVENT TRIGGER refuse ON ddl_command_start EXECUTE FUNCTION refuse()",
+        ):
+            session.run(statement)
+    with pytest.raises(Rejected, match="not this one"):
+        real.adapter.ensure(real.backend, app, given)
+    with as_admin(real, app.as_) as session:
+        owners = "SELECT relname FROM pg_class WHERE relowner = CAST(:owner AS regrole) AND relkind = 'r'"
+        assert session.run(owners, owner=app.as_) == [["theirs"]]
+        versions = dict(session.run("SELECT extname, extversion FROM pg_extension"))
+        assert versions["citext"] == "1.4" != versions["hstore"]
+    # Some extensions take an update as the first statement of a session alone.
+    said = [line for line in real.server.log.read_text().splitlines() if "statement: " in line]
+    (updates,) = (line for line in said if 'ALTER EXTENSION "hstore" UPDATE' in line)
+    session_id = re.search(r"\[\d+\]", updates)
+    assert session_id is not None
+    assert next(line for line in said if session_id[0] in line) == updates
+
+
+@pytest.mark.real
+@pytest.mark.rule("G13")
+def test_a_database_that_was_there_before_is_given_whole_by_the_printed_answer(real: PostgresBench) -> None:
+    app = consumer()
+    before = f"{app.as_}_before"
+    with as_admin(real) as session:
+        session.run(f"CREATE ROLE {before}")
+    restored(real, app, before)
+    with as_admin(real, app.as_) as session:
+        session.run(f"ALTER TABLE members OWNER TO {before}")
+    with pytest.raises(Rejected, match=f"was there before, and belongs to {before}") as rejected:
+        real.adapter.ensure(real.backend, app, credential(app))
+    with as_admin(real) as session:
+        session.run(str(rejected.value).rpartition(": ")[2])
+    real.adapter.ensure(real.backend, app, credential(app))
+    real.adapter.confirm(real.backend, app, credential(app))
+    with signed_in(real, login_of(app, "a"), credential(app).secret, app.as_) as session:
+        assert session.one("SELECT name FROM members") == "Ada"
+        session.run("ALTER TABLE members ADD COLUMN more int")
+
+
+@pytest.mark.real
+@pytest.mark.rule("C2")
+@pytest.mark.parametrize(
+    "right",
+    [
+        "ALTER ROLE {0}_a SUPERUSER",
+        "GRANT {1} TO {0}",
+        "GRANT pg_read_all_data TO {0}_a",
+        "CREATE ROLE {0}_dba SUPERUSER ROLE {0}",
+    ],
+)
+def test_a_right_that_nobody_declared_is_named_with_what_takes_it_back(
+    real: PostgresBench, right: str
+) -> None:
+    app, other = consumer(), consumer()
+    new = credential(app, secret="GMCANARYnew")
+    for each in (app, other):
+        real.adapter.ensure(real.backend, each, credential(each))
+    with as_admin(real) as session:
+        session.run(right.format(app.as_, other.as_))
+        with pytest.raises(Amiss) as amiss:
+            real.adapter.confirm(real.backend, app, credential(app))
+        real.adapter.ensure(real.backend, replace(app, begins=False), new)
+        session.run(str(amiss.value).rpartition(": ")[2])
+    real.adapter.confirm(real.backend, app, new)
+
+
+@pytest.mark.real
+@pytest.mark.rule("D5")
+def test_a_purge_takes_what_the_consumer_left_in_other_databases(real: PostgresBench) -> None:
+    app, other = consumer(), consumer()
+    for each in (app, other):
+        real.adapter.ensure(real.backend, each, credential(each))
+    with as_admin(real) as session:
+        session.run(f"GRANT CREATE ON SCHEMA public TO {app.as_}")
+        session.run(f"GRANT CONNECT ON DATABASE {other.as_} TO {app.as_}")
+        with signed_in(real, login_of(app, "a"), credential(app).secret, "postgres") as its:
+            its.run(f"CREATE TABLE public.{app.as_} (n int)")
+            for role in ("RESET ROLE", "SET ROLE NONE"):
+                its.run(role)
+                its.run("SELECT lo_create(0)")
+        real.adapter.purge(real.backend, app)
+        assert session.run("SELECT rolname FROM pg_roles WHERE rolname LIKE :n", n=f"{app.as_}%") == []
+        assert session.one("SELECT to_regclass(:n)", n=f"public.{app.as_}") is None
+
+
+@pytest.mark.real
+@pytest.mark.rule("D2", "G9")
+def test_a_login_is_known_where_its_database_has_no_room(real: PostgresBench) -> None:
+    app = consumer()
+    b = credential(app, "b", "GMCANARYb")
+    real.adapter.ensure(real.backend, app, credential(app))
+    with as_admin(real) as session:
+        session.run(f"ALTER DATABASE {app.as_} CONNECTION LIMIT 1")
+    with signed_in(real, login_of(app, "a"), credential(app).secret, app.as_):
+        real.adapter.ensure(real.backend, app, b)
+        with pytest.raises(Full, match="too many connections for database"):
+            real.adapter.confirm(real.backend, app, b)
+        with pytest.raises(Rejected, match="password") as wrong:
+            real.adapter.confirm(real.backend, app, credential(app, "b", "GMCANARYwrong"))
+        assert not isinstance(wrong.value, Full)
+
+
+@pytest.mark.real
+@pytest.mark.rule("D2", "D5")
+def test_a_retired_login_is_closed_and_its_work_goes_on(real: PostgresBench) -> None:
+    app = consumer()
+    a, b = credential(app), credential(app, "b")
+    for each in (a, b):
+        real.adapter.ensure(real.backend, app, each)
+    with signed_in(real, a.login, a.secret, app.as_) as at_work:
+        at_work.run("BEGIN")
+        at_work.run("CREATE TABLE rows (line text)")
+        real.adapter.retire(real.backend, app, "a", at_once=False)
+        with pytest.raises(Rejected), signed_in(real, a.login, a.secret, app.as_):
+            pass
+        assert Login(app.as_, "a") in real.adapter.inventory(real.backend).lingering
+        at_work.run("INSERT INTO rows VALUES ('kept')")
+        at_work.run("COMMIT")
+    assert real.rows(app, b) == ["kept"]
+    eventually(lambda: _is_done_with(real, app))
+
+
+def _is_done_with(real: PostgresBench, app: Consumer) -> bool:
+    real.adapter.retire(real.backend, app, "a", at_once=False)
+    return Login(app.as_, "a") not in real.adapter.inventory(real.backend).lingering
+
+
+@pytest.mark.real
+@pytest.mark.rule("E2")
+@pytest.mark.parametrize(
+    "taken",
+    [
+        "REVOKE {0} FROM {0}_a",
+        "ALTER ROLE {0}_a VALID UNTIL '2020-01-01'",
+        "REVOKE ALL ON DATABASE {0} FROM {0}",
+    ],
+)
+def test_rights_taken_by_hand_are_given_again(real: PostgresBench, taken: str) -> None:
+    app = consumer()
+    real.adapter.ensure(real.backend, app, credential(app))
+    with as_admin(real) as session:
+        session.run(taken.format(app.as_))
+    with pytest.raises(Rejected):
+        real.adapter.confirm(real.backend, app, credential(app))
+    real.adapter.ensure(real.backend, replace(app, begins=False), credential(app))
+    real.adapter.confirm(real.backend, app, credential(app))
+
+
+@pytest.mark.real
+@pytest.mark.rule("C2")
+def test_an_event_trigger_made_by_hand_stays_the_superusers(real: PostgresBench) -> None:
+    """Its function runs with the rights of whoever changes a table, the administrator's too."""
+    app = consumer()
+    real.adapter.ensure(real.backend, app, credential(app))
+    with as_admin(real, app.as_) as session:
+        session.run("CREATE FUNCTION watch() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'")
+        session.run("CREATE EVENT TRIGGER watch ON ddl_command_end EXECUTE FUNCTION watch()")
+        real.adapter.ensure(real.backend, app, credential(app))
+        assert (
+            session.one("SELECT pg_get_userbyid(proowner) FROM pg_proc WHERE proname = 'watch'") == "postgres"
+        )
+    real.adapter.confirm(real.backend, app, credential(app))

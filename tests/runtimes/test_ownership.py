@@ -1,0 +1,88 @@
+"""A directory that says neither owner nor mode has those that its image needs (A13)."""
+
+import io
+import os
+import stat
+import tarfile
+
+import pytest
+
+from gitmesh.assets import asset
+from gitmesh.cli.opened import open_mesh
+from gitmesh.core import codec
+from gitmesh.core.compose import compose
+from gitmesh.core.declaration import AssignmentSpec, DirectorySpec, MountSpec
+from gitmesh.host.fill import Values
+from gitmesh.repo.edit import drop
+from tests.runtimes.benches import IMAGE, PodmanBench
+from tests.runtimes.everything import box, declaration
+from tests.runtimes.image import image_root
+
+pytestmark = pytest.mark.rule("A13")
+CASES = {
+    "named": (None, "/data", (1000, 1000, 0o755)),
+    "numbered": ("1234:app", "/cluster", (1234, 1000, 0o775)),
+    "root": ("root", "/cluster", (999, 998, 0o775)),
+    "plain": ("0", "/data", (0, 0, 0o755)),
+    "disk": (None, "/data", (1000, 1000, 0o755)),
+    "full": (None, "/data", (0, 5, 0o711)),
+    "nobody": ("unknown", "/data", None),
+}
+"""The container's user, where it mounts its directory, and the owner and mode that this gets."""
+
+
+def image_of_app(bench):
+    """An image that starts as `app`, with a folder that is another's, as PostgreSQL's has."""
+    files = io.BytesIO(image_root())
+    with tarfile.open(fileobj=files, mode="a") as tar:
+        folder = tarfile.TarInfo("cluster")
+        folder.type, folder.uid, folder.gid, folder.mode = tarfile.DIRTYPE, 999, 998, 0o1777
+        tar.addfile(folder)
+    bench.booted.run("podman", "import", "--change=USER app", "-", f"{IMAGE}8", given=files.getvalue())
+    return f"{IMAGE}8@" + bench.machine("podman", "image", "inspect", "-f{{.Digest}}", f"{IMAGE}8").strip()
+
+
+def whose(path):
+    return (
+        (path.stat().st_uid, path.stat().st_gid, stat.S_IMODE(path.stat().st_mode)) if path.exists() else None
+    )
+
+
+@pytest.mark.real
+def test_a_new_directory_is_as_its_image_needs_it_and_one_in_use_stays(request):
+    bench = PodmanBench(request, "podman")
+    image, srv = image_of_app(bench), bench.root / "srv"
+    (srv / "disk/lost+found").mkdir(parents=True)
+    (srv / "full/content").mkdir(parents=True)
+    os.chown(srv / "full", 0, 5)
+    (srv / "full").chmod(0o711)
+    directories = {name: DirectorySpec(f"/srv/{name}") for name in CASES}
+    containers = {
+        name: box(image, user=user, mounts={path: MountSpec(f"/srv/{name}")})
+        for name, (user, path, _) in CASES.items()
+    }
+    declared = declaration({"app@athens": AssignmentSpec("app_athens", directories, containers)})
+
+    done = bench.apply(declared, Values())["app@athens"]
+    assert {name: whose(srv / name) for name in CASES} == {name: each[2] for name, each in CASES.items()}
+    assert "has no `unknown` in /etc/passwd" in done.failed["/srv/nobody"]
+    assert set(done.started) == CASES.keys() - {"nobody"}
+    bench.inside("app@athens", "named", "chmod", "700", "/data")
+    assert bench.apply(declared, Values())["app@athens"].drifted == ()
+    assert whose(srv / "named") == (1000, 1000, 0o700)
+
+
+def test_it_is_published_only_for_nodes_that_can_read_it():
+    module = f"""\
+module: app
+requires: {{data: {{host: directory}}}}
+containers: {{app: {{image: 'a/b:1@sha256:{"0" * 64}', mounts: {{/data: data}}}}}}
+"""
+    files = {"modules/app/module.yaml": module.encode(), "assignments/athens/app.yaml": b""}
+    opened = open_mesh(asset("mesh-repo-template")).with_files(files)
+    resolution, refusals = opened.resolve()
+    assert refusals == ()
+    directory = compose(resolution)["athens"].assignments["app@athens"].directories["data"]
+    assert codec.encode(directory).keys() == {"location"}
+    _, refusals = opened.with_files({"mesh.yaml": drop(opened.files["mesh.yaml"], ["gitmesh"])}).resolve()
+    assert [(each.code.value, each.subject) for each in refusals] == [("release-needed", "app.data")]

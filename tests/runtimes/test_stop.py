@@ -1,0 +1,27 @@
+"""A pull may meet a container that systemd is just starting, as after a boot."""
+
+import sys
+
+import pytest
+
+from tests.lab.lab import lab
+
+STOP = """
+import subprocess
+from gitmesh.host.runtimes.programs import stop_container
+start = "systemd-run --no-block --unit=slow --service-type=forking sh -c".split()
+subprocess.run([*start, "echo >/run/begun; sleep 2; touch /run/whole; sleep 600 &"], check=True)
+open("/run/begun").read()
+stop_container("slow.service")
+"""
+
+
+@pytest.mark.real
+def test_a_start_that_is_under_way_is_not_cut_off(tmp_path):
+    with lab(tmp_path / "lab", {"athens": 11}, public="athens") as booted:
+        athens = booted["athens"]
+        athens.run("mkfifo", "/run/begun")
+        athens.run(sys.executable, "-c", STOP)
+        assert (
+            athens.shell("ls /run/whole; systemctl is-active slow", check=False) == "/run/whole\ninactive\n"
+        )
