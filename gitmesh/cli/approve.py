@@ -6,8 +6,7 @@ import contextlib
 import json
 import sys
 import time
-from collections.abc import Iterator
-from dataclasses import replace
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,18 +17,21 @@ from gitmesh.cli.options import credentials_option, format_option, repo_option, 
 
 if TYPE_CHECKING:
     from gitmesh.core.model import Json
-    from gitmesh.deploy.approve import Operator, Proposed
-    from gitmesh.deploy.changes import Change
+    from gitmesh.deploy.agenda import Proposed
+    from gitmesh.deploy.approve import Operator
     from gitmesh.deploy.pending import Pending
     from gitmesh.deploy.reports import Heard
     from gitmesh.deploy.standing import Origin
     from gitmesh.trust.keys import Signer
+    from gitmesh.trust.people import People
     from gitmesh.trust.sshsig import VerifyingKey
 
 _PAUSE = 5
 """Seconds between two looks while nodes are waited for."""
 _PATIENCE = 15
 """Minutes that a person who was asked waits, unless told otherwise: time for a deploy and some pulls."""
+_LISTED = 5
+"""So many commits of an approval that waits are listed."""
 
 
 @click.command(epilog="Example: gitmesh approve --key ~/.ssh/id_ed25519 --wait 5")
@@ -37,12 +39,16 @@ _PATIENCE = 15
 @click.option("--origin", help="The mesh repo; else the clone's remote `origin`.")
 @click.option(
     "--key",
-    required=True,
     type=click.Path(path_type=Path, dir_okay=False),
-    help="Your key: an OpenSSH private key, or its .pub where an agent or a token holds it.",
+    help="Your key: an OpenSSH private key, or its .pub where an agent or a token holds it. Without one "
+    "nothing is signed, and what waits is shown.",
 )
 @click.option("--renew", is_flag=True, help="Sign what stands once more, for another term; main is not read.")
-@click.option("--anew", is_flag=True, help="Begin anew, in the place of an approval that waits.")
+@click.option(
+    "--anew",
+    is_flag=True,
+    help="Sign what main says now, or with --renew what stands, in the place of all that waits.",
+)
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @click.option(
     "--wait",
@@ -56,7 +62,7 @@ _PATIENCE = 15
 def approve(
     repo: Path | None,
     origin: str | None,
-    key: Path,
+    key: Path | None,
     renew: bool,
     anew: bool,
     yes: bool,
@@ -65,28 +71,35 @@ def approve(
     restored: bool,
     form: str,
 ) -> None:
-    """Resolve main on this machine, see what it will do, and sign it.
+    """Show what waits for operators to approve it; with your key, see what it will do, and sign it.
 
-    Where others have to sign too, each runs the same: what is signed so far waits on origin, and only what
-    resolves to the same digests is signed again. The controller publishes it once enough have signed.
+    Where others have to sign too, each runs the same, whenever it suits them: main may go on meanwhile. Only
+    what resolves to the same digests on each machine is signed again, and the controller publishes it once
+    enough have signed. What main says since is the next approval, and is asked for at the same time.
 
-    Exit code 0: signed, 3: main does not resolve, or what waits is not to be signed, 1: it could not be read
-    or written, or with --wait a node did not report it in time.
+    Exit code 0: signed, or shown; 3: main does not resolve, or what waits is not to be signed, 1: it could
+    not be read or written, or with --wait a node did not report it in time.
     """
     from gitmesh.cli.clone import seen_from
     from gitmesh.deploy.approve import Operator
 
-    if form == "json" and not yes:
+    if form == "json" and not yes and key is not None:
         raise Misused("a program can't be asked", "gitmesh approve --yes --format json")
-    signer = _signer(key)
+    signer = None if key is None else _signer(key)
     seen = seen_from(repo, origin, credentials, int(time.time()), restored)
-    operator = Operator(seen, signer, renew, anew)
-    signed, stands = _approve(operator, yes, form)
+    if signer is None:
+        _show(seen, form)
+        return
+    signed, stands = _approve(Operator(seen, signer, renew, anew), yes, form)
     if form != "json":
-        for line in _said(signed, stands):  # before the wait, which may be interrupted: it is signed
+        for line in _said(
+            signed, stands, _people(seen)
+        ):  # before the wait, which may be interrupted: it is signed
             click.echo(line)
+        _show_root(seen)
     minutes = waits(wait, attended=not yes and sys.stdout.isatty())
-    heard = None if minutes is None or not signed.complete else _wait(seen, signed, minutes)
+    complete = [each for each in signed if each.complete]
+    heard = None if minutes is None or not complete else _wait(seen, complete[-1], minutes)
     if form == "json":
         click.echo(json.dumps(_as_json(signed, heard)))
     elif heard is not None:
@@ -114,26 +127,54 @@ def _signer(key: Path) -> Signer:
         raise Misused(f"{key} is not there", "gitmesh approve --key FILE") from None
 
 
-def _approve(operator: Operator, yes: bool, form: str) -> tuple[Pending, bool]:
-    """What is signed so far, this operator's signature with it, and whether it stood before. Raises Failure;
-    ends for a refused main."""
+def _approve(operator: Operator, yes: bool, form: str) -> tuple[tuple[Pending, ...], bool]:
+    """What waits now, this operator's signature with it, and whether it stood before. Raises Failure; ends
+    for a refused main."""
+    from gitmesh.cli.proposed import shown
+    from gitmesh.deploy.approve import Stands
+
+    def agreed(proposed: Proposed) -> bool:
+        if form != "json":
+            click.echo(shown(proposed), nl=False)
+        return yes or _agrees(proposed.approval.seq)
+
+    with _told(operator.origin.url, form):
+        try:
+            signed = operator.approve(agreed)
+        except Stands as nothing:
+            return (nothing.standing,), True
+    if not signed:
+        raise Failure("nothing was signed")
+    return signed, False
+
+
+def _agrees(seq: int) -> bool:
+    """Ask; the answer may come through a pipe. Raises Misused where none comes."""
+    try:
+        return click.confirm(f"Sign approval {seq}?", err=True)
+    except click.Abort as ended:
+        if sys.stdin.isatty() or not isinstance(ended.__context__, EOFError):
+            raise
+        click.echo(err=True)
+        raise Misused(
+            f"approval {seq} is not signed: there is no terminal to ask at. Run it in one (ssh -t), "
+            "or sign unasked with --yes"
+        ) from None
+
+
+@contextlib.contextmanager
+def _told(url: str, form: str) -> Iterator[None]:
+    """What keeps an approval from being signed or read, as a Failure; ends for a refused main."""
     from gitmesh.cli.controller import does_not_count
-    from gitmesh.deploy.approve import NotToBeSigned, Stands, Unresolved
+    from gitmesh.deploy.agenda import NotToBeSigned, Unresolved
     from gitmesh.repo.transport import Rejected, RepoError
     from gitmesh.report import json as as_json
     from gitmesh.report import terminal
     from gitmesh.trust import refused
     from gitmesh.trust.keys import KeyRefused
 
-    def agreed(proposed: Proposed) -> bool:
-        if form != "json":
-            click.echo(_shown(proposed), nl=False)
-        return yes or click.confirm(f"Sign approval {proposed.approval.seq}?", err=True)
-
     try:
-        signed = operator.approve(agreed)
-    except Stands as nothing:
-        return nothing.standing, True
+        yield
     except Unresolved as wrong:
         if form == "json":
             click.echo(as_json.dump(as_json.refused(wrong.refusals, wrong.files, None, "origin's")))
@@ -147,122 +188,151 @@ def _approve(operator: Operator, yes: bool, form: str) -> tuple[Pending, bool]:
     except Rejected:
         raise Failure("others signed first, each time it was tried", "gitmesh approve --key FILE") from None
     except refused.Refused as wrong:
-        raise does_not_count(wrong, operator.origin.url, "gitmesh approve --restored --key FILE") from None
+        raise does_not_count(wrong, url, "gitmesh approve --restored --key FILE") from None
     except KeyRefused as wrong:
         raise Failure(wrong.message, wrong.fix) from None
     except RepoError as wrong:
         raise Failure(wrong.message, wrong.command) from None
-    if signed is None:
-        raise Failure("nothing was signed")
-    return signed, False
 
 
-# --- what is shown before --------------------------------------------------------------------------------
+# --- what waits ------------------------------------------------------------------------------------------
 
 
-def _shown(proposed: Proposed) -> str:
-    """What gives power first, then the plan."""
-    from gitmesh.report.safe import safe
+def _show(seen: Origin, form: str) -> None:
+    """What waits, for whom and since when."""
+    from gitmesh.deploy.agenda import Looking
 
-    approval, head = proposed.approval, proposed.stands.head
-    lines = [f"commit {approval.source.commit} of main, upon {_upon(proposed)}"]
-    for change in _changes(proposed):
-        lines.append(change.title)
-        lines += [f"  + {safe(each)}" for each in change.joins]
-        lines += [f"  - {safe(each)}" for each in change.goes]
-    if len(lines) == 1:
-        lines.append("no capability, image, recipient, path or key changes")
-    if proposed.resolution is None:
-        return "\n".join([*lines, "what stands is approved for another term"]) + "\n"
-    planned = _planned(proposed)
-    if planned is None and head is not None:
-        lines.append(
-            f"no plan: commit {head.approval.source.commit[:12]}, which runs, is not on main any more"
-        )
-    return "\n".join(lines) + "\n" + (planned or "")
-
-
-def _upon(proposed: Proposed) -> str:
-    head = proposed.stands.head
-    if head is None:
-        return "nothing: it is the first deploy"
-    return f"deploy {head.deploy.seq} of commit {head.approval.source.commit[:12]}"
+    with _told(seen.url, form):
+        found = Looking(seen).look()
+        if found.refused is not None and not found.all:
+            raise found.refused
+    if form == "json":
+        click.echo(json.dumps({"v": 1, "waits": [_waiting_json(each) for each in found.all]}))
+        return
+    if found.overtaken:
+        click.echo(f"{found.overtaken}: it counts as if nobody had signed it")
+    root = _show_root(seen)
+    if not found.all:
+        if not root:
+            click.echo("nothing waits: what main says is approved")
+        return
+    people = _people(seen)
+    for each in found.all:
+        for line in _waiting(each, people):
+            click.echo(line)
+    click.echo("  try: gitmesh approve --key FILE")
 
 
-def _changes(proposed: Proposed) -> tuple[Change, ...]:
-    from gitmesh.deploy.changes import changes
-
-    return changes(proposed.before, proposed.files)
-
-
-def _planned(proposed: Proposed) -> str | None:
-    """The plan, over nothing for a first deploy; None where what runs can't be read."""
-    from gitmesh.core.plan_mesh import plan_mesh
-    from gitmesh.core.resolve import resolve
-    from gitmesh.repo.load import load
-    from gitmesh.repo.transport import RepoError
+def _show_root(seen: Origin) -> bool:
+    """Say that a root waits on main, which no approval signs; whether one does."""
+    from gitmesh.deploy.standing import waiting_root
     from gitmesh.repo.tree import open_tree
-    from gitmesh.report.plan import as_text
 
-    stands, head = proposed.stands, proposed.stands.head
-    assert proposed.resolution is not None
-    if head is None:
-        mesh, over = replace(stands.mesh, assignments={}), "nothing"
-    else:
-        over = f"the approved one of deploy {head.deploy.seq}"
-        try:
-            mesh, _ = load(open_tree(stands.cache, head.approval.source.commit).files)
-        except RepoError:
-            return None
-    was = resolve(mesh, stands.record)
-    if was.refusals:
-        return None
-    return as_text(plan_mesh(was, proposed.resolution), over)
+    waits = waiting_root(open_tree(seen.cache, "refs/heads/main").files)
+    if waits:
+        click.echo(f"{waits}\n  try: git pull && gitmesh trust sign --key FILE")
+    return bool(waits)
+
+
+def _waiting(each: Proposed, people: People) -> Iterator[str]:
+    from gitmesh.cli.proposed import since
+    from gitmesh.report.safe import safe
+    from gitmesh.report.status import in_utc
+
+    found = since(each)
+    signed = told_of(() if each.waits is None else each.waits.signers, people)
+    waits_for = (
+        f"{each.wanting} more of {told_of(each.missing, people)}" if each.wanting else "the controller"
+    )
+    by = f"signed by {signed}, and waits for {waits_for}" if signed else f"waits for {waits_for}"
+    first = in_utc(min([each.approval.issued, *(commit.when for commit in found)]))
+    yield f"approval {each.approval.seq} of commit {each.approval.source.commit[:12]}, since {first}: {by}"
+    yield from (f"  {one.id[:12]} {safe(one.author)}: {safe(one.subject)}" for one in found[:_LISTED])
+    if len(found) > _LISTED:
+        yield f"  and {len(found) - _LISTED} more"
+
+
+def _waiting_json(each: Proposed) -> dict[str, Json]:
+    from gitmesh.cli.proposed import since
+
+    return {
+        "approval": each.approval.seq,
+        "commit": each.approval.source.commit,
+        "commits": [one.id for one in since(each)],
+        "since": min([each.approval.issued, *(one.when for one in since(each))]),
+        "signed": names(() if each.waits is None else each.waits.signers),
+        "wanting": each.wanting,
+        "may-sign": names(each.missing),
+    }
 
 
 # --- what is said after ----------------------------------------------------------------------------------
 
 
-def _said(signed: Pending, stands: bool) -> Iterator[str]:
+def _said(signed: tuple[Pending, ...], stands: bool, people: People) -> Iterator[str]:
     from gitmesh.report.status import in_utc
 
-    number, needed = signed.approval.seq, signed.root.roles.approver.threshold
-    by = ", ".join(names(signed.signers))
-    yield f"approval {number} is signed by {len(signed.signers)} of {needed}: {by}"
-    if stands:
-        yield "it stands, so that there is nothing to sign: --renew signs it for another term"
-    elif signed.complete:
-        yield f"it is valid until {in_utc(signed.approval.expires)}; the controller publishes it when it runs"
-    else:
-        yield f"{signed.wanting} more of these have to sign it, with gitmesh approve --key FILE:"
-        yield from (f"  {name}" for name in names(signed.missing))
+    for each in signed:
+        number, count = each.approval.seq, f"{len(each.signers)} of {each.role.threshold}"
+        yield f"approval {number} is signed by {count}: {told_of(each.signers, people)}"
+        if stands:
+            yield "it stands, so that there is nothing to sign: --renew signs it for another term"
+        elif each.complete:
+            until = in_utc(each.approval.expires)
+            yield f"it is valid until {until}; the controller publishes it when it runs"
+        else:
+            yield f"{each.wanting} more of these have to sign it, with gitmesh approve --key FILE:"
+            yield from (f"  {people.told(name)}" for name in _public(each.missing))
 
 
-def names(keys: tuple[VerifyingKey, ...]) -> list[str]:
-    """Keys as people compare them."""
+def names(keys: Iterable[VerifyingKey]) -> list[str]:
+    """Keys as programs compare them."""
+    from gitmesh.trust.people import spoken
+
+    return [spoken(each) for each in _public(keys)]
+
+
+def told_of(keys: Iterable[VerifyingKey], people: People) -> str:
+    """Keys as people compare them, and whose they are."""
+    return ", ".join(map(people.told, _public(keys)))
+
+
+def _public(keys: Iterable[VerifyingKey]) -> list[str]:
+    """Keys as a root spells them."""
     from gitmesh.trust.keys import Algorithm, PublicKey
-    from gitmesh.trust.sshsig import SshKey
 
     return [
-        each.fingerprint if isinstance(each, SshKey) else str(PublicKey(Algorithm.ED25519, each))
-        for each in keys
+        str(PublicKey(Algorithm.ED25519, each)) if isinstance(each, bytes) else str(each) for each in keys
     ]
 
 
-def _as_json(signed: Pending, heard: Heard | None) -> dict[str, Json]:
-    said: dict[str, Json] = {
-        "v": 1,
-        "approval": signed.approval.seq,
-        "sha256": signed.digest,
-        "commit": signed.approval.source.commit,
-        "expires": signed.approval.expires,
-        "signed": names(signed.signers),
-        "wanting": signed.wanting,
-        "may-sign": names(signed.missing),
-    }
+def _people(seen: Origin) -> People:
+    """Whose key is whose, as main says that was fetched last."""
+    from gitmesh.repo.tree import open_tree
+    from gitmesh.trust.people import People
+
+    return People.read(open_tree(seen.cache, "refs/heads/main").files)
+
+
+def _as_json(signed: tuple[Pending, ...], heard: Heard | None) -> dict[str, Json]:
+    """The newest approval, and the ones before it that still wait."""
+    said: dict[str, Json] = {"v": 1, **_pending_json(signed[-1])}
+    said["before"] = [_pending_json(each) for each in signed[:-1]]
     if heard is not None:
         said |= {"deploy": heard.seq, "missing": dict(heard.missing)}
     return said
+
+
+def _pending_json(each: Pending) -> dict[str, Json]:
+    return {
+        "approval": each.approval.seq,
+        "sha256": each.digest,
+        "commit": each.approval.source.commit,
+        "expires": each.approval.expires,
+        "signed": names(each.signers),
+        "wanting": each.wanting,
+        "may-sign": names(each.missing),
+    }
 
 
 # --- nodes -----------------------------------------------------------------------------------------------

@@ -37,9 +37,10 @@ def still_waiting(
     except Refused as refused:
         wrong.append(f"vault: {refused.message}")
     fields: dict[str, Mapping[str, object]] = {}
-    for node, blob in sorted(answers.items()):
+    # What a node answered that is asked no more lies there still, and nobody reads it.
+    for node in sorted(answers.keys() & of.answers_from.keys()):
         try:
-            said = _answers(of, head, node, blob)
+            said = _answers(of, head, node, answers[node])
         except Refused as refused:
             wrong.append(f"{node}: {refused.message}")
             continue
@@ -77,9 +78,7 @@ def index_of(of: Slice, head: Head, sealed: Mapping[str, bytes]) -> VaultIndex |
 
 
 def _answers(of: Slice, head: Head, node: str, blob: bytes) -> Answers:
-    source = of.answers_from.get(node)
-    if source is None:
-        raise Refused(Why.NOT_IN_MESH, "nothing approved asks it anything")
+    source = of.answers_from[node]
     said, _ = read_signed(Answers, blob, head.trusted.root.mesh, [raw_sign(source.sign)])
     if (said.node, said.for_, said.epoch) != (node, of.node, source.epoch):
         raise Refused(Why.EPOCH, "its answers are another node's, or of another epoch")

@@ -73,13 +73,13 @@ def audit(
 
 
 def _said(found: Audited) -> Iterator[str]:
-    from gitmesh.cli.approve import names
+    from gitmesh.cli.approve import told_of
     from gitmesh.report.safe import safe
 
     head = found.head
     source = head.approval.source.commit
     yield f"deploy {head.deploy.seq}: approval {head.approval.seq} of commit {source}"
-    yield f"signed by {', '.join(names(found.signers))} (root {head.trusted.root.version})"
+    yield f"signed by {told_of(found.signers, found.people)} (root {head.trusted.root.version})"
     if found.own_record:
         yield "the deploy before it is not kept, so that it was resolved with its own record"
     if not found.differs:

@@ -10,7 +10,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from gitmesh.cli.draft import known_module, known_node
-from gitmesh.cli.main import Failure, Misused, nearest
+from gitmesh.cli.main import Failure, Misused, missing, nearest
 from gitmesh.cli.opened import open_mesh
 from gitmesh.cli.options import repo_option
 from gitmesh.core.json_schema import contract_schema
@@ -18,6 +18,7 @@ from gitmesh.core.model import Json, Mesh
 from gitmesh.fsops import Root
 from gitmesh.repo import editor
 from gitmesh.repo import schema as schemas
+from gitmesh.repo.tree import would_commit
 
 
 def _whats(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[CompletionItem]:
@@ -79,7 +80,7 @@ def _contract(mesh: Mesh, name: str) -> Mapping[str, Json]:
         return contract_schema(mesh.contracts[name])
     if f"contracts/{name}" in mesh.broken:
         raise Failure(f"contract `{name}` is refused itself", "gitmesh check")
-    raise Misused(f"no contract is called `{name}`{nearest(name, list(mesh.contracts))}")
+    raise missing(f"no contract is called `{name}`{nearest(name, list(mesh.contracts))}", mesh.broken)
 
 
 def _assignment(mesh: Mesh, id_: str) -> Mapping[str, Json]:
@@ -93,6 +94,7 @@ def _write(repo: Path | None) -> None:
     """Write what has changed, and remove the schemas of modules that are no more."""
     opened = open_mesh(repo)
     made = editor.editor_schemas(opened.mesh)
+    made += editor.file_schemas(opened.mesh, opened.record, opened.files)
     with Root(opened.folder) as root:
         for each in made:
             root.write(each.path, each.blob)
@@ -100,10 +102,14 @@ def _write(repo: Path | None) -> None:
             root.remove(path)
         click.echo(f"wrote {len(made)} schemas to {editor.FOLDER}/")
         _settle(root, made)
+    if would_commit(opened.folder, editor.SETTINGS):
+        click.echo(f"{editor.SETTINGS} names every module, so branches conflict in it; keep it out of git:")
+        untrack = f"git rm --cached --ignore-unmatch {editor.SETTINGS}"
+        click.echo(f"  {untrack} && echo /{editor.SETTINGS} >> .gitignore")
 
 
 def _written(root: Root) -> set[str]:
-    folders = [editor.FOLDER, f"{editor.FOLDER}/assignment", f"{editor.FOLDER}/values"]
+    folders = [editor.FOLDER, *(f"{editor.FOLDER}/{each}" for each in ("assignment", "values", "file"))]
     names = {f"{folder}/{name}" for folder in folders for name in root.entries(folder)}
     return {each for each in names if each.endswith(".json")}
 

@@ -5,21 +5,22 @@ from __future__ import annotations
 import re
 import sys
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
 import click
 
-from gitmesh.cli.main import Failure, Misused, colourful, nearest
+from gitmesh.cli.main import Failure, Misused, Refused, colourful, nearest
 from gitmesh.cli.options import formats, repo_option
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from gitmesh.catalogue.lint import Counted
-    from gitmesh.catalogue.ratchet import Ratchet
+    from gitmesh.catalogue.lint import Findings
     from gitmesh.catalogue.vendor import Fetched, Pin
     from gitmesh.cli.opened import Opened
+    from gitmesh.core.plan_mesh import MeshPlan
     from gitmesh.core.refusal import Refusal
     from gitmesh.report.vendored import Vendored
 
@@ -39,77 +40,44 @@ def catalogue() -> None:
 @click.argument("folder", required=False, type=click.Path(path_type=Path, exists=True, file_okay=False))
 @click.option("--staged", is_flag=True, help="What `git commit` would take, as a pre-commit hook asks.")
 @click.option("--retired", is_flag=True, help="Only list retired forms, in definitions that need not load.")
-@click.option("--update-ratchet", is_flag=True, help="Lower what catalogue-ratchet.yaml allows.")
+@click.option("--update-ratchet", is_flag=True, hidden=True, expose_value=False, help="Has no effect.")
 @formats("text", "json", "github")
-def lint(folder: Path | None, staged: bool, retired: bool, update_ratchet: bool, form: str) -> None:
+def lint(folder: Path | None, staged: bool, retired: bool, form: str) -> None:
     """Hold every definition in FOLDER against the rules, assigned or not.
 
     FOLDER is a mesh repo, or one that holds nothing but modules and contracts; the current one, if none is
     said. Names and paths written out are refused unless listed with a reason; what is listed, and what takes
-    a secret in an env-file, is counted. More than catalogue-ratchet.yaml allows is refused. Exit code 0:
-    clean, 3: refused.
+    a secret in an env-file, is counted. What looks wrong and may work is a warning. Exit code 0: clean,
+    with or without warnings, 3: refused.
     """
     from gitmesh.catalogue.lint import DEFINITIONS, Findings, lint
-    from gitmesh.catalogue.ratchet import Ratchet, counts_of, grown
     from gitmesh.catalogue.retired import retired_uses
     from gitmesh.repo.tree import open_staged, open_tree
 
-    if staged and update_ratchet:
-        raise Misused("--staged only reads, so that --update-ratchet can't be given as well")
     top = folder or Path()
     tree = open_staged(top) if staged else open_tree(top)
     named = (*tree.files, *(each.at.file for each in tree.refusals))
     if not any(each.startswith(DEFINITIONS) for each in named):
         raise Misused(f"{top} has no modules/ and no contracts/", "gitmesh catalogue lint FOLDER")
-    kinds = ("retired",) if retired else ("exceptions", "env-files")
-    found = Findings((), retired_uses(tree.files), whole=True) if retired else lint(tree.files, tree.refusals)
-    ratchet = Ratchet.of(tree.files)
-    counts = counts_of(found.counted, kinds)
-    if update_ratchet and found.whole and not ratchet.refusals:
-        ratchet = _lower(top, ratchet, counts)
-    refusals = [*ratchet.refusals, *found.refusals]
-    if found.whole and not ratchet.refusals:
-        refusals += grown(ratchet, found.counted, kinds)
-    click.echo(_said(form, refusals, found.counted, ratchet, counts, tree.files), nl=False)
-    if refusals:
+    if retired:
+        found = Findings((), retired_uses(tree.files), kinds=("retired",))
+    else:
+        found = lint(tree.files, tree.refusals)
+    click.echo(_said(form, found, tree.files), nl=False)
+    if found.refusals:
         sys.exit(3)
 
 
-def _lower(top: Path, ratchet: Ratchet, counts: Mapping[str, int]) -> Ratchet:
-    """The ratchet with the counts that went down, written."""
-    from gitmesh.catalogue.ratchet import FILE, Ratchet
-    from gitmesh.fsops import Root
-    from gitmesh.repo.edit import Uneditable
-
-    try:
-        blob = ratchet.lowered(counts)
-    except Uneditable as error:
-        raise Failure(f"{FILE}: {error}") from error
-    if blob != ratchet.blob:
-        with Root(top) as root:
-            root.write(FILE, blob)
-    return Ratchet.of({FILE: blob})
-
-
-def _said(
-    form: str,
-    refusals: Sequence[Refusal],
-    counted: Sequence[Counted],
-    ratchet: Ratchet,
-    counts: Mapping[str, int],
-    files: Mapping[str, bytes],
-) -> str:
+def _said(form: str, found: Findings, files: Mapping[str, bytes]) -> str:
     from gitmesh.report import github, linted
 
     match form:
         case "json":
-            return linted.as_json(refusals, counted, ratchet.allowed, counts, files)
+            return linted.as_json(found, files)
         case "github":
-            return github.render(refusals, files)
+            return github.render(found.refusals, files) + github.render(found.warnings, files, "warning")
         case _:
-            return linted.as_text(
-                refusals, counted, ratchet.allowed, counts, files, colour=colourful(sys.stdout)
-            )
+            return linted.as_text(found, files, colour=colourful(sys.stdout))
 
 
 @catalogue.command(epilog="Example: gitmesh catalogue vendor shop https://git.example.org/shop.git@v1.4")
@@ -148,7 +116,8 @@ def update(
 ) -> None:
     """Move the vendored catalogue NAME to another COMMIT; without NAME, the only one there is.
 
-    The difference is shown, and a terminal is asked. Exit code 3: what the remote holds is refused.
+    The difference and its plan are shown, and a terminal is asked. What modules/MODULE/module.override.yaml
+    changes of a vendored module stays. Exit code 3: what the remote holds is refused.
     """
     with _told_as(form):
         opened, pins = _opened(repo)
@@ -162,6 +131,55 @@ def update(
             raise Misused("--pinned is a commit itself, so that --commit can't be given as well")
         was = pins[name]
         _take(opened, name, was, was.remote, was.commit if pinned else commit, yes, form)
+
+
+@catalogue.command(epilog="Example: gitmesh catalogue remove shop")
+@click.argument("name")
+@formats("text", "json")
+@repo_option
+def remove(name: str, form: str, repo: Path | None) -> None:
+    """Remove the vendored catalogue NAME and its pin.
+
+    Exit code 3: the mesh still uses something of it, which is named, and nothing is removed.
+    """
+    from gitmesh.catalogue.vendor import standing
+    from gitmesh.cli.written import editing, finish
+    from gitmesh.repo.edit import drop
+    from gitmesh.repo.load_catalogue import FILE
+
+    with _told_as(form):
+        opened, pins = _opened(repo)
+        if name not in pins:
+            raise Misused(f"no catalogue is called `{name}`{nearest(name, list(pins))}")
+        changes: dict[str, bytes | None] = {
+            f"catalogue/{name}/{path}": None for path in standing(opened.files, name)
+        }
+        with editing(FILE):
+            changes[FILE] = drop(opened.files[FILE], [name]) if len(pins) > 1 else None
+        if refusals := _outcome(opened, opened.with_files(changes), ())[0]:
+            users = "".join(f"\n  {each.at.file}: {each.message}" for each in refusals)
+            raise Refused(
+                f"`{name}` is still used; without it:{users}\nnothing was removed; change these first"
+            )
+        finish(opened, changes, [], form)
+
+
+def _outcome(before: Opened, after: Opened, own: tuple[str, ...]) -> tuple[list[Refusal], MeshPlan | None]:
+    """What is refused since a change, or under the paths `own`; and its plan, where both sides resolve."""
+    from gitmesh.core.plan_mesh import plan_mesh
+    from gitmesh.core.refusal import CANNOT_RUN
+
+    was, earlier = before.resolve()
+    known = {(each.code, each.subject) for each in earlier}
+    refusals = after.resolve()[1]
+    if refusals or {each.code for each in earlier} - CANNOT_RUN:
+        return [
+            each
+            for each in refusals
+            if (each.code, each.subject) not in known or each.at.file.startswith(own)
+        ], None
+    now, refusals = replace(after, record=was.record).resolve()
+    return [], None if refusals else plan_mesh(was, now)
 
 
 def _told_as(form: str) -> AbstractContextManager[None]:
@@ -205,12 +223,15 @@ def _take(
     if fetched.refusals:
         _refuse(fetched, form)
     changed, moved = _moved(opened, name, was, remote, fetched)
+    after = opened.with_files(changed)
+    refusals, planned = _outcome(opened, after, (f"catalogue/{name}/", FILE))
+    moved = replace(moved, planned=planned, record=opened.where)
     if changed:
         if form == "text":
-            _show(moved)
+            _show(moved, refusals)
         _agree(name, yes, form)
         write(opened, changed)
-    _tell(opened.with_files(changed), moved, len(changed), form)
+    _tell(after, moved, refusals, len(changed), form)
 
 
 def _moved(
@@ -251,10 +272,17 @@ def _refuse(fetched: Fetched, form: str) -> NoReturn:
     sys.exit(3)
 
 
-def _show(moved: Vendored) -> None:
+def _show(moved: Vendored, refusals: Sequence[Refusal]) -> None:
+    from gitmesh.report.safe import safe
     from gitmesh.report.vendored import as_text
 
     click.echo(as_text(moved), nl=False)
+    if moved.planned is None:
+        click.echo(
+            f"no plan, since the mesh is refused {'with it:' if refusals else 'already: gitmesh check'}"
+        )
+    for each in refusals:
+        click.echo(safe(f"  {each.at.file}: {each.message}"))
 
 
 def _agree(name: str, yes: bool, form: str) -> None:
@@ -266,13 +294,10 @@ def _agree(name: str, yes: bool, form: str) -> None:
     click.confirm(f"Write this to catalogue/{name}?", abort=True)
 
 
-def _tell(after: Opened, moved: Vendored, written: int, form: str) -> None:
+def _tell(after: Opened, moved: Vendored, refusals: Sequence[Refusal], written: int, form: str) -> None:
     """What was written, and what of it a check refuses now."""
-    from gitmesh.repo.load_catalogue import FILE
     from gitmesh.report import terminal, vendored
 
-    mine = (f"catalogue/{moved.name}/", FILE)
-    refusals = [each for each in after.resolve()[1] if each.at.file.startswith(mine)]
     match form:
         case "json":
             click.echo(vendored.as_json(moved, refusals, after.files), nl=False)

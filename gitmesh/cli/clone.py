@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import subprocess
+from collections.abc import Collection
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+import click
 
 from gitmesh.cli.main import Failure
 from gitmesh.cli.working import waits_for
@@ -19,6 +23,22 @@ if TYPE_CHECKING:
 def origin_of(folder: Path) -> str | None:
     """The clone's own `origin`, which is how this person reaches the mesh repo."""
     return _git(folder, "remote", "get-url", "origin")
+
+
+def uncommitted(folder: Path, *paths: str) -> bool:
+    """Whether a file at or below one of `paths` is new or changed."""
+    return _git(folder, "--no-optional-locks", "status", "--porcelain", "-unormal", "--", *paths) is not None
+
+
+def stage_with_rotations(folder: Path, written: Collection[str], form: str) -> None:
+    """Stage all that was `written` where requests for new values wait to be committed, and say so. They
+    belong in one commit: without the requests old values work on, and the requests alone give the new values
+    to whoever was to be put out. Where git can't stage them, status says so."""
+    if not uncommitted(folder, "rotations.yaml", "rotations.d"):
+        return
+    if _git(folder, "update-index", "--verbose", "--add", "--remove", "--", *written) and form == "text":
+        click.echo("what was written is staged, since it belongs in one commit: git diff --staged")
+        click.echo("to take back all that is not committed: git stash")
 
 
 def access_from(folder: Path, credentials: Path | None) -> Access:
@@ -76,6 +96,73 @@ def roots_in(opened: Opened, *, keep: bool = True) -> tuple[TrustedRoot, ...]:
     except Refused as wrong:
         raise Failure(f"trust/: {wrong.message}", "gitmesh check") from None
     return chain
+
+
+def removed_roots(folder: Path) -> list[TrustedRoot]:
+    """The roots that a clone had before they were removed for a new beginning, as far as they can be read."""
+    from gitmesh.trust.refused import Refused
+    from gitmesh.trust.root import open_root
+
+    removal = _git(folder, "rev-list", "-1", "HEAD", "--", "trust/1.root.json")
+    if removal is None:
+        return []
+    commit = "HEAD" if _git(folder, "cat-file", "-t", "HEAD:trust/1.root.json") else f"{removal}^"
+    roots: list[TrustedRoot] = []
+    with suppress(Refused):
+        while text := _git(folder, "cat-file", "blob", f"{commit}:trust/{len(roots) + 1}.root.json"):
+            roots.append(open_root(text.encode()))
+    return roots
+
+
+def check_not_behind(opened: Opened, version: int) -> None:
+    """Raise Failure where origin had a newer root than the clone's `version`: a second one under its number
+    would count nowhere."""
+    path = f"trust/{version + 1}.root.json"
+    if _origin_had(opened, version + 1):
+        raise Failure(
+            f"this clone lacks {path}, which origin had. A root is undone by the next one alone; if a commit "
+            f"took it away, bring it back: git checkout $(git rev-list -1 HEAD -- {path})^ -- {path}",
+            "git pull",
+        )
+
+
+def root_doubts(opened: Opened, version: int) -> list[str]:
+    """Why nodes may go by another root than the clone's newest, `version`. Origin is not asked."""
+    removal = _git(opened.folder, "rev-list", "-1", "HEAD", "--", f"trust/{version + 1}.root.json")
+    if _origin_had(opened, version + 1) or (removal and _has_root(opened, f"{removal}^", version + 1)):
+        return [
+            f"this clone lacks root {version + 1}. If that was deployed, nodes go by it, and no revert "
+            "undoes it: git pull && gitmesh status"
+        ]
+    if _deployed(opened, 1) and not _deployed(opened, version):
+        return [
+            f"root {version} is not deployed, as last fetched, and counts only once it is: gitmesh status"
+        ]
+    return []
+
+
+def _origin_had(opened: Opened, version: int) -> bool:
+    from gitmesh.trust.anchor import Anchor
+
+    own = _own(opened.folder)
+    if own is None:
+        return False
+    return Anchor(own / "origin.roots.json").count() >= version or _deployed(opened, version)
+
+
+def _deployed(opened: Opened, version: int) -> bool:
+    """Whether the deploy branch, as last fetched, has that root."""
+    return _has_root(opened, f"refs/remotes/origin/{opened.mesh.branch}", version)
+
+
+def _has_root(opened: Opened, commit: str, version: int) -> bool:
+    """Whether `commit` has that root, and the mesh has not begun anew since."""
+    first = "trust/1.root.json"
+    if _git(opened.folder, "cat-file", "-t", f"{commit}:trust/{version}.root.json") is None:
+        return False
+    return (
+        _git(opened.folder, "cat-file", "blob", f"{commit}:{first}") == opened.files[first].decode().strip()
+    )
 
 
 def _own(folder: Path) -> Path | None:

@@ -15,6 +15,7 @@ import click
 from gitmesh.cli.main import Failure, Misused, colourful
 from gitmesh.cli.node import root_option
 from gitmesh.cli.options import credentials_option, format_option, restored_option
+from gitmesh.cli.told import told_as
 from gitmesh.cli.working import waits_for
 
 if TYPE_CHECKING:
@@ -79,33 +80,34 @@ def deploy(
     from gitmesh.trust.keys import KeyRefused, SigningKey, read_key
     from gitmesh.trust.refused import Refused
 
-    key = key or root / CONTROLLER_KEY
-    try:
-        url = read_installed(root).origin if origin is None else origin
-        signing = read_key(key, SigningKey)
-    except NotInstalled as wrong:
-        raise Failure(f"no --origin, and {wrong}", "gitmesh deploy --origin URL --key FILE") from None
-    except KeyRefused as wrong:
-        raise Failure(wrong.message, wrong.fix) from None
-    except FileNotFoundError:
-        raise Failure(
-            f"{key} is not there: genesis made the controller's key on the node that holds `mesh-vault`",
-            "gitmesh deploy --key FILE",
-        ) from None
-    if not url:
-        raise Misused("--origin is empty", "gitmesh deploy --origin URL")
-    cache = cache or root / "var/lib/gitmesh/controller.git"
-    try:
-        access = access_from(Path(), credentials)
-        now = int(time.time())
-        controller = Controller(cache, url, signing, now, access, restored, waits_for, may_be_set_yet)
-        done = _deployed(controller, 60 * (wait or 0))
-    except Rejected:
-        raise Failure("others deployed first, each time it was tried", "gitmesh deploy") from None
-    except Refused as wrong:
-        raise does_not_count(wrong, url, "gitmesh deploy --restored") from None
-    except RepoError as wrong:
-        raise Failure(wrong.message, wrong.command) from None
+    with told_as(form):
+        key = key or root / CONTROLLER_KEY
+        try:
+            url = read_installed(root).origin if origin is None else origin
+            signing = read_key(key, SigningKey)
+        except NotInstalled as wrong:
+            raise Failure(f"no --origin, and {wrong}", "gitmesh deploy --origin URL --key FILE") from None
+        except KeyRefused as wrong:
+            raise Failure(wrong.message, wrong.fix) from None
+        except FileNotFoundError:
+            raise Failure(
+                f"{key} is not there: genesis made the controller's key on the node that holds `mesh-vault`",
+                "gitmesh deploy --key FILE",
+            ) from None
+        if not url:
+            raise Misused("--origin is empty", "gitmesh deploy --origin URL")
+        cache = cache or root / "var/lib/gitmesh/controller.git"
+        try:
+            access = access_from(Path(), credentials)
+            now = int(time.time())
+            controller = Controller(cache, url, signing, now, access, restored, waits_for, may_be_set_yet)
+            done = _deployed(controller, 60 * (wait or 0))
+        except Rejected:
+            raise Failure("others deployed first, each time it was tried", "gitmesh deploy") from None
+        except Refused as wrong:
+            raise does_not_count(wrong, url, "gitmesh deploy --restored") from None
+        except RepoError as wrong:
+            raise Failure(wrong.message, wrong.command) from None
     if form == "json":
         said = {
             "v": 1,
@@ -162,12 +164,12 @@ def _deployed(controller: Controller, most: float) -> Deployed:
 def does_not_count(wrong: Untrusted, url: str, restored: str) -> Failure:
     """What stands on the origin `url` as a failure; the command `restored` goes on from an older state."""
     from gitmesh.repo.transport import without_credentials
-    from gitmesh.trust.refused import Why
+    from gitmesh.trust.refused import RESTORED, Why
 
     if wrong.why in (Why.ROLLBACK, Why.EQUIVOCATION):
         return Failure(
             f"{without_credentials(url)} shows another state than was seen here before: {wrong}; "
-            "if it was restored from a backup, and only then",
+            f"if it was restored from a backup, and only then ({RESTORED})",
             restored,
         )
     return Failure(f"what stands on {without_credentials(url)} is not this mesh's: {wrong}")
@@ -176,7 +178,11 @@ def does_not_count(wrong: Untrusted, url: str, restored: str) -> Failure:
 def _operators(done: Deployed, now: int) -> Iterator[str]:
     """What operators have to do, where they approve."""
     from gitmesh.deploy.pending import expires_soon
+    from gitmesh.deploy.standing import waiting_root
 
+    if waits := waiting_root(done.files):
+        yield waits
+        yield "  try: gitmesh trust sign --key FILE"
     if done.held is not None:
         yield f"{'refused: ' if done.held.refused else ''}{done.held.message}"
         yield f"  try: {done.held.command}"

@@ -172,7 +172,7 @@ class Story:
         _say(3, "The change is merged, and the controller deploys it:")
         _git(self.mesh, "add", "-A")
         _git(self.mesh, "commit", "-q", "-m", "gitea on athens")
-        _git(self.mesh, "push", "-q", "origin", "main")
+        _git(self.mesh, "push", "-q", "-u", "origin", "main")
         self._deploy()
 
     def pull(self) -> None:

@@ -27,7 +27,8 @@ def doctor(root: Path, form: str) -> None:
         from gitmesh.host.doctor import Patient, Verdict, as_json, as_text, examine
     except ImportError as broken:
         raise Failure(
-            f"gitmesh itself is broken here: {broken}", "pip install --force-reinstall gitmesh"
+            f"gitmesh itself is broken here: {broken}",
+            f"in a clone of gitmesh: {sys.executable} -m pip install --force-reinstall .",
         ) from None
     from gitmesh.report.safe import safe
 

@@ -6,15 +6,19 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
-from gitmesh.cli.main import Failure, Misused, nearest
+from gitmesh.cli.main import Failure, Misused, missing, nearest
 from gitmesh.cli.opened import Opened
+from gitmesh.cli.written import editing
 from gitmesh.core.assignment_schema import is_handed, value_schemas
 from gitmesh.core.contract import check_value
 from gitmesh.core.grants import possible_grants
 from gitmesh.core.model import Assignment, Json, Kind, Mesh, Module, Requirement, Schema
 from gitmesh.repo.document import read
-from gitmesh.repo.edit import Uneditable, drop, put
+from gitmesh.repo.edit import drop, put, put_apart
 from gitmesh.repo.load_assignments import PLACED
+
+_APART = ("pins", "values")
+"""What `pin` and `set` edit, often on two branches at once."""
 
 
 @dataclass
@@ -37,12 +41,28 @@ class Draft:
         if path not in opened.files and standing is not None and standing.spread is not None:
             draft.spread = standing.at.file
             for key, value in _said(standing).items():
-                draft.put([key], value)
+                if key in _APART:
+                    for name, each in value.items():
+                        draft.put([key, name], each)
+                else:
+                    draft.put([key], value)
         return draft
 
     def put(self, keys: Sequence[str], value: Json) -> None:
         """Set the value at `keys`. Raises Failure where the file can't be edited by program."""
-        self._edit(keys, lambda blob: put(blob, keys, value))
+        if len(keys) == 2 and keys[0] in _APART:
+            self._edit(keys, lambda blob: put_apart(blob, keys[0], keys[1], value, self._follower(keys[0])))
+        else:
+            self._edit(keys, lambda blob: put(blob, keys, value))
+
+    def _follower(self, section: str) -> str | None:
+        """The key that a new section goes before, so that it touches no line of the other one: pins come
+        first, and values last unless pins do."""
+        said, _ = read(self.path, self.blob)
+        keys = list(said) if isinstance(said, dict) else []
+        if section == "pins":
+            return next(iter(keys), None)
+        return "pins" if keys[-1:] == ["pins"] else None
 
     def drop(self, keys: Sequence[str]) -> None:
         """Remove what stands at `keys`. Raises Failure as `put` does."""
@@ -51,12 +71,10 @@ class Draft:
     def _edit(self, keys: Sequence[str], edit: Callable[[bytes], bytes]) -> None:
         """Edit the file, and take out what it says at `keys` by an earlier name of the requirement."""
         earlier = self._earlier(keys)
-        try:
+        with editing(self.path):
             self.blob = edit(self.blob)
             if earlier is not None:
                 self.blob = drop(self.blob, earlier)
-        except Uneditable as error:
-            raise Failure(f"{self.path}: {error}", "gitmesh check") from error
 
     def _earlier(self, keys: Sequence[str]) -> Sequence[str] | None:
         module = self.opened.mesh.modules.get(PurePosixPath(self.path).stem)
@@ -66,25 +84,34 @@ class Draft:
             return None
         return [*keys[:-1], f"{requirement.was}{dot}{ask}"]
 
+    def says(self, section: str, key: str) -> bool:
+        """Whether `key` stands in the map at `section`, be it one that the module does not have any more."""
+        value, _ = read(self.path, self.blob)
+        held = value.get(section) if isinstance(value, dict) else None
+        return isinstance(held, dict) and key in held
+
     def add(self, key: str, item: str) -> None:
         """Put `item` into the list at `key`, if it is not there."""
         value, _ = read(self.path, self.blob)
-        held = value.get(key, []) if isinstance(value, dict) else []
+        held = value.get(key) if isinstance(value, dict) else None
+        held = held if isinstance(held, list) else []
         if item not in held:
             self.put([key], [*held, item])
 
     def drop_spent(self, id_: str, requirement: str) -> None:
         """Take out what counted once and speaks of an earlier move, since the data of `requirement` moves."""
-        kept = self.opened.record.of(id_)
-        if kept.moved:
-            self.drop(["moved"])
-        if requirement in kept.fresh:
-            said = self.opened.mesh.assignments[id_].fresh
+        kept, standing = self.opened.record.of(id_), self.opened.mesh.assignments[id_]
+        spent = {"moved": kept.has_moved(requirement), "fresh": requirement in kept.fresh}
+        for word, said in (("moved", standing.moved), ("fresh", standing.fresh)):
             rest = [] if isinstance(said, bool) else [each for each in said if each != requirement]
-            if rest:
-                self.put(["fresh"], rest)
-            else:
-                self.drop(["fresh"])
+            if spent[word] and rest:
+                self.put([word], rest)
+            elif spent[word]:
+                self.drop([word])
+        # Without its word it would wait once more for what was copied long ago.
+        now = self.after().mesh.assignments.get(id_, standing) if standing.from_ else standing
+        for name in now.awaited.keys() - standing.awaited.keys():
+            self.drop(["from", name])
 
     def after(self) -> Opened:
         """The mesh with this file as it will be."""
@@ -111,13 +138,13 @@ def known_module(mesh: Mesh, name: str) -> Module:
         return mesh.modules[name]
     if f"modules/{name}" in mesh.broken:
         raise Failure(f"module `{name}` is refused itself", "gitmesh check")
-    raise Misused(f"no module is called `{name}`{nearest(name, list(mesh.modules))}")
+    raise missing(f"no module is called `{name}`{nearest(name, list(mesh.modules))}", mesh.broken)
 
 
 def known_node(mesh: Mesh, name: str) -> None:
     """Raise Misused where no node is called `name`."""
     if name not in mesh.nodes and f"nodes/{name}" not in mesh.broken:
-        raise Misused(f"no node is called `{name}`{nearest(name, list(mesh.nodes))}")
+        raise missing(f"no node is called `{name}`{nearest(name, list(mesh.nodes))}", mesh.broken)
 
 
 def known_assignment(mesh: Mesh, id_: str) -> Assignment:
@@ -169,13 +196,13 @@ def check_provider(mesh: Mesh, contract: str, provider: str) -> None:
         return
     what = "does not provide" if provider in mesh.assignments else "is no assignment that provides"
     hint = nearest(provider, able) or (f"; there is {_list(able)}" if able else "; nobody does")
-    raise Misused(f"`{provider}` {what} `{contract}`{hint}")
+    raise missing(f"`{provider}` {what} `{contract}`{hint}", mesh.broken)
 
 
 def check_seat(mesh: Mesh, module: Module, seat: str) -> None:
     """Raise Misused where `module` can't hold `seat` (A15)."""
     if seat not in mesh.seats:
-        raise Misused(f"`{seat}` is no seat of this mesh{nearest(seat, list(mesh.seats))}")
+        raise missing(f"`{seat}` is no seat of this mesh{nearest(seat, list(mesh.seats))}", mesh.broken)
     if seat not in module.seats:
         can = f"it can hold {_list(module.seats)}" if module.seats else "it can hold none"
         raise Misused(f"`{module.name}` does not declare the seat `{seat}`; {can}")
@@ -228,6 +255,10 @@ def typed_value(mesh: Mesh, module: Module, key: str, text: str) -> Json:
             f"`{key}` is a secret, and none is written here: what this takes is the name under which one was "
             f"handed over, and there is {_list(sorted(mesh.handed)) or 'none'}",
             f"gitmesh hand {module.name}@NODE.{key}",
+        )
+    if text == "VALUE":
+        raise Misused(
+            f"VALUE stands for the value of `{key}`: write that in its place, or \"'VALUE'\" for the word"
         )
     text_wanted = schema.get("type") == "string"
     value, refusals = read("VALUE", f"- {text}\n".encode())

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Collection
 from dataclasses import replace
 from pathlib import Path
 
 import click
 
-from gitmesh.cli.main import Failure, Misused, nearest
+from gitmesh.cli.main import Failure, Misused, missing, nearest
 from gitmesh.cli.opened import open_mesh
-from gitmesh.core.explained import Explained, explained
+from gitmesh.core.explained import Explained, asked, explained
 from gitmesh.core.model import Mesh
+from gitmesh.core.refusal import Refusal
 from gitmesh.report import explained as face
 
 
@@ -21,11 +23,12 @@ def explain_answer(subject: str, repo: Path | None, form: str) -> None:
     Raises `Misused` for a name that is not there, `Failure` where the module itself is refused.
     """
     opened = open_mesh(repo)
-    assignment, requirement, field = _named(opened.mesh, subject)
     resolution, refusals = opened.resolve()
+    assignment, requirement, field = _named(opened.mesh, subject, refusals)
     found = explained(resolution, opened.record, assignment, requirement)
-    if field is not None:
-        found = (_only(found[0], field),)
+    if requirement is not None and field is not None:
+        parts = (*found[0].parts, *asked(resolution, assignment, requirement))
+        found = (_only(replace(found[0], parts=parts), field, refusals),)
     ids = {assignment, *(each.id for each in found)}
     about = [each for each in refusals if each.subject in ids]
     if form == "json":
@@ -34,13 +37,14 @@ def explain_answer(subject: str, repo: Path | None, form: str) -> None:
         click.echo(face.as_text(found, about, opened.where), nl=False)
 
 
-def _named(mesh: Mesh, subject: str) -> tuple[str, str | None, str | None]:
+def _named(mesh: Mesh, subject: str, refusals: Collection[Refusal]) -> tuple[str, str | None, str | None]:
     """The assignment, requirement and field that `subject` names; the last two may be left out."""
     assignment, _, rest = subject.partition(".")
     requirement, _, field = rest.partition(".")
     held = mesh.assignments.get(assignment)
     if held is None:
-        raise Misused(f"no assignment is called `{assignment}`{nearest(assignment, list(mesh.assignments))}")
+        said = f"no assignment is called `{assignment}`{nearest(assignment, list(mesh.assignments))}"
+        raise missing(said, refusals)
     module = mesh.modules.get(held.module)
     if module is None:
         raise Failure(f"the module `{held.module}` can't be read", "gitmesh check")
@@ -52,11 +56,11 @@ def _named(mesh: Mesh, subject: str) -> tuple[str, str | None, str | None]:
     return assignment, requirement or None, field or None
 
 
-def _only(row: Explained, field: str) -> Explained:
+def _only(row: Explained, field: str, refusals: Collection[Refusal]) -> Explained:
     """The same with one field. Raises `Misused` for another."""
     names = [each.name for each in row.parts]
     if field not in names:
         said = nearest(field, names) if names else "; it is not answered"
-        raise Misused(f"`{row.id}` has no field `{field}`{said}", f"gitmesh explain {row.id}")
+        raise missing(f"`{row.id}` has no field `{field}`{said}", refusals, f"gitmesh explain {row.id}")
     parts = tuple(each for each in row.parts if each.name == field)
     return replace(row, parts=parts)

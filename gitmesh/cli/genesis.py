@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from gitmesh import fsops
-from gitmesh.cli.main import Failure, Misused, nearest
+from gitmesh.cli.clone import removed_roots
+from gitmesh.cli.key_file import key_text
+from gitmesh.cli.main import Failure, Misused, missing, nearest
 from gitmesh.cli.next_root import signer_of
 from gitmesh.cli.opened import Opened
 from gitmesh.core.model import Keys, Mesh
 from gitmesh.core.seats import hold
-from gitmesh.host.home import ETC
+from gitmesh.host.home import ETC, StateDamaged
 from gitmesh.host.installed import NODE_FILE, NotInstalled, read_installed
+from gitmesh.host.state import State
 from gitmesh.repo.edit import drop, put, render
 from gitmesh.repo.transport import without_credentials
 from gitmesh.trust.documents import DeployerRole, Role, Roles, VaultRole
@@ -27,7 +30,11 @@ from gitmesh.trust.secret import Secret
 from gitmesh.trust.sops_rules import RULES, sops_rules
 from gitmesh.trust.sshsig import SshKey
 from gitmesh.trust.succession import NEXT, Pending, propose, with_signature
+from gitmesh.trust.weighed import taken_out
+from gitmesh.vault.backup import is_recovered
+from gitmesh.vault.orders import location
 from gitmesh.vault.run import KEYS
+from gitmesh.vault.store import STATE
 
 ROOT_FILE = "trust/1.root.json"
 CONTROLLER_KEY = f"{ETC}/controller/deploy.key"
@@ -54,19 +61,27 @@ class Operators:
 @dataclass(frozen=True, slots=True)
 class Begun:
     """What genesis made: the vault's node, each file with what it is, the root's sha256, the files that were
-    there already and are used, and how many signatures the root still lacks."""
+    there already and are used, how many signatures the root still lacks, and whether the mesh begins anew
+    without the secrets that it had."""
 
     node: str
     files: dict[str, str]
     sha256: str
     kept: frozenset[str] = frozenset()
     lacks: int = 0
+    without_store: bool = False
 
 
 def begin(
-    opened: Opened, root: Path, root_key: Path | None, now: int, operators: Operators | None = None
+    opened: Opened,
+    root: Path,
+    root_key: Path | None,
+    now: int,
+    operators: Operators | None = None,
+    named: Mapping[str, bytes] | None = None,
 ) -> Begun:
-    """Make the mesh's keys below `root` and its first root in the clone. Raises Failure.
+    """Make the mesh's keys below `root` and its first root in the clone; `named` are the files that say whose
+    keys it names. Raises Failure.
 
     The root's keys are the `operators`', or else the one in `root_key`, or one that is made. It is written
     last, so that a genesis that was interrupted is run again: it takes up the keys that are there and writes
@@ -74,8 +89,11 @@ def begin(
     """
     _refuse_again(opened.folder)
     node = _vault_node(opened.mesh)
+    _refuse_elsewhere(root, node)
     signer = None if root_key is None else signer_of(root_key)
-    making = _Making(root)
+    earlier = [each.root for each in removed_roots(opened.folder)]
+    without_store = bool(earlier) and not _has_store(root)
+    making = _Making(root, taken_out(earlier))
     sign, seal = making.key(f"{KEYS}/sign", SigningKey), making.key(f"{KEYS}/seal", SealingKey)
     age, recovery = making.key(f"{KEYS}/age", AgeKey), making.key(RECOVERY_KEY, AgeKey)
     controller = making.key(CONTROLLER_KEY, SigningKey)
@@ -97,13 +115,27 @@ def begin(
     if making.token(opened, node):
         files[str(root / TOKEN_FILE)] = f"the one-time token that {node} enrols with"
     fsops.make_directory(opened.folder / "trust", 0o755)
+    for path, blob in (named or {}).items():
+        fsops.write(opened.folder / path, blob, 0o644)
+        files[str(opened.folder / path)] = "whose key it is"
     fsops.write(opened.folder / waits.path, waits.blob, 0o644)
     files[str(opened.folder / waits.path)] = "the mesh's first root"
     if waits.path != NEXT:
         fsops.write(opened.folder / RULES, sops_rules(waits.root), 0o644)
         files[str(opened.folder / RULES)] = "to whom plain sops encrypts what is handed over"
     digest = read_unverified(waits.blob, Kind.ROOT).digest
-    return Begun(node, files, digest, frozenset(making.kept), sum(each.count for each in waits.lacks))
+    lacks = sum(each.count for each in waits.lacks)
+    return Begun(node, files, digest, frozenset(making.kept), lacks, without_store)
+
+
+def _has_store(root: Path) -> bool:
+    """Whether a vault's store is found below `root`, in use or brought back."""
+    try:
+        with fsops.Root(root) as folder:
+            place = location(root, State(folder).accepted() or {})
+    except (FileNotFoundError, StateDamaged):
+        place = None
+    return is_recovered(root) or (place is not None and (place / STATE).exists())
 
 
 def _refuse_again(folder: Path) -> None:
@@ -114,6 +146,16 @@ def _refuse_again(folder: Path) -> None:
         raise Failure(
             f"{folder / NEXT} waits to be signed: this mesh has begun", "gitmesh trust sign --key FILE"
         )
+
+
+def _refuse_elsewhere(root: Path, vault: str) -> None:
+    """Raise Failure on another node than the `vault`: the root would name keys that the vault lacks."""
+    try:
+        here = read_installed(root).node
+    except NotInstalled:
+        return
+    if here != vault:
+        raise Failure(f"this machine is {here}, and genesis names the vault's keys: run it on {vault}")
 
 
 def _signed_root(mesh: str, now: int, roles: Roles, recovery: str, signer: Signer | None) -> Pending:
@@ -128,20 +170,28 @@ def _signed_root(mesh: str, now: int, roles: Roles, recovery: str, signer: Signe
 
 
 class _Making:
-    """The keys that genesis makes or takes up below `root`; `kept` are the files of the latter."""
+    """The keys that genesis makes or takes up below `root`; `kept` are the files of the latter. It takes up
+    none of those that are `out`, each since the root of that version."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, out: Mapping[str, int]) -> None:
         self._root = root
+        self._out = out
         self.kept: set[str] = set()
 
     def key(self, path: str, kind: type[Key]) -> Key:
-        """The key in the file, made where there is none."""
+        """The key in the file, made where there is none. Raises Failure."""
         held = _there(self._root / path, kind)
         if held is not None:
+            if version := self._out.get(held.public_text):
+                raise Failure(
+                    f"{self._root / path} holds a key that root {version} took out, and whoever has a copy "
+                    "would be trusted again: move it aside, and genesis makes another",
+                    f"mv {_quoted(self._root / path)} {_quoted(self._root / f'{path}.old')}",
+                )
             self.kept.add(str(self._root / path))
             return held
         made = kind.generate()
-        _make_private((self._root / path).parent)
+        make_private((self._root / path).parent)
         write_key(self._root / path, made)
         return made
 
@@ -209,7 +259,7 @@ def install(node: str, root: Path, origin: str, mailbox: str, root_sha256: str) 
     if path.exists() and path.read_bytes() != blob:
         raise Failure(f"{path} is there already and says {_otherwise(root, said)}", f"cat {_quoted(path)}")
     keys = root / ETC / "keys"
-    _make_private(keys)
+    make_private(keys)
     sign = _own(keys / "sign", SigningKey)
     seal = _own(keys / "seal", SealingKey)
     fsops.write(path, blob, 0o600)  # a URL in it may hold a password
@@ -247,7 +297,7 @@ def known_node(opened: Opened, node: str) -> Path:
         path = f"nodes/{node}.yaml"
         if path in opened.files:
             raise Failure(f"{path} is refused itself", "gitmesh check")
-        raise Misused(f"{opened.folder} has no node `{node}`{nearest(node, list(nodes))}")
+        raise missing(f"{opened.folder} has no node `{node}`{nearest(node, list(nodes))}", opened.refused)
     return opened.folder / "nodes" / f"{node}.yaml"
 
 
@@ -281,21 +331,19 @@ def operator_keys(paths: Sequence[Path], threshold: int | None) -> Operators:
     keys: list[str] = []
     for path in paths:
         try:
-            key = str(SshKey.parse(path.read_text("utf-8")))
+            key = str(SshKey.parse(key_text(path)))
             if key in keys:
                 raise Misused(f"{path}: this key was named already, and one key signs once")
             keys.append(key)
         except KeyRefused as wrong:
             raise Misused(f"{path}: {wrong.message}", wrong.fix) from None
-        except UnicodeDecodeError:
-            raise Misused(f"{path}: no OpenSSH public key") from None
     needed = len(keys) if threshold is None else threshold
     if not 1 <= needed <= len(keys):
         raise Misused(f"{needed} of {len(keys)} operators can never sign")
     return Operators(tuple(keys), needed)
 
 
-def _make_private(folder: Path) -> None:
+def make_private(folder: Path) -> None:
     """A folder of keys, closed to others; those above it are made as they usually are."""
     for each in reversed([folder, *folder.parents]):
         if not each.exists():

@@ -10,8 +10,9 @@ from pathlib import Path
 import click
 
 from gitmesh.cli.complete import assignments
-from gitmesh.cli.main import Failure, Misused, colourful, nearest
+from gitmesh.cli.main import Failure, colourful, missing, nearest
 from gitmesh.cli.options import formats, repo_option
+from gitmesh.cli.told import told_as
 
 
 @click.command(epilog="Example: gitmesh graph gitea@athens --format dot > gitea.dot")
@@ -27,13 +28,18 @@ def graph(assignment: str | None, repo: Path | None, form: str) -> None:
     from gitmesh.cli.opened import open_mesh
     from gitmesh.report import graph as drawn
     from gitmesh.report import terminal
+    from gitmesh.report.json import refused
 
-    opened = open_mesh(repo)
-    known = opened.mesh.assignments
-    if assignment is not None and assignment not in known:
-        raise Misused(f"no assignment is called `{assignment}`{nearest(assignment, list(known))}")
-    resolution, refusals = opened.resolve()
+    with told_as(form):
+        opened = open_mesh(repo)
+        known = opened.mesh.assignments
+        resolution, refusals = opened.resolve()
+        if assignment is not None and assignment not in known:
+            said = f"no assignment is called `{assignment}`{nearest(assignment, list(known))}"
+            raise missing(said, refusals)
     if refusals:
+        if form == "json":
+            click.echo(json.dumps(refused(refusals, opened.files, opened.commit, opened.where)))
         click.echo(terminal.render(refusals, opened.files, colour=colourful(sys.stderr)), nl=False, err=True)
         sys.exit(3)
     shown = drawn.graph(resolution, assignment)

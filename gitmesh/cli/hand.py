@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from gitmesh.cli import complete
-from gitmesh.cli.main import Failure, Misused, Refused, nearest
+from gitmesh.cli.main import Failure, Misused, Refused, missing, nearest
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.told import told_as
 from gitmesh.core.refusal import Code
@@ -62,6 +62,7 @@ def hand(
         root = root_of(opened).root
         value = _value(name, file, stdin, keep)
         _check(name, value, readers)
+        _check_formats(opened, value, readers)
         path = f"handed/{name}.yaml"
         changes = {path: _sealed(name, value, root), **_rules(opened, root)}
         _check_places(opened.with_files(changes), value, readers)
@@ -86,7 +87,8 @@ def _readers(opened: Opened, name: str, new: bool) -> Mapping[str, Asked]:
     """The secrets that read what is handed under this name, by id. Raises Misused where there are none."""
     from gitmesh.repo.grammar import Fault, Shape, judge
 
-    secrets = opened.resolve()[0].secrets
+    resolution, refused = opened.resolve()
+    secrets = resolution.secrets
     found = {id_: each for id_, each in sorted(secrets.items()) if each.handed == name}
     asked = {each.handed for each in secrets.values() if each.handed is not None}
     asked |= {each.credential for each in opened.mesh.registries.values() if each.credential is not None}
@@ -99,8 +101,9 @@ def _readers(opened: Opened, name: str, new: bool) -> Mapping[str, Asked]:
         raise Misused(f"{name} is made by the vault: nobody hands it over")
     if not new:
         names = ", ".join(sorted(asked)) or "nothing that an operator hands over"
-        raise Misused(
+        raise missing(
             f"nothing asks for `{name}`{nearest(name, sorted(asked))}; asked for: {names}",
+            refused,
             f"gitmesh hand --new {name}" if re.fullmatch(r"[a-z0-9@.-]+", name) else None,
         )
     wrong = judge(f"handed/{name}.yaml", Shape.FILE) if "/" not in name else None
@@ -175,6 +178,17 @@ def _check(name: str, value: Secret, readers: Mapping[str, Asked]) -> None:
         ends = value.reveal().endswith(b"\n") and schema.get("lines") != "many"
         command = f"gitmesh hand {name} --strip-newline" if ends else None
         raise Refused(f"{id_}: {wrong}{'; it ends in a newline' if ends else ''}", command)
+
+
+def _check_formats(opened: Opened, value: Secret, readers: Mapping[str, Asked]) -> None:
+    """Refuse a value that an env-file or an INI file can't hold: its node would hold back every change."""
+    from gitmesh.core.unwritable import unwritable
+
+    resolution, _ = opened.resolve()
+    for id_ in readers:
+        wrong = unwritable(resolution, id_, value.reveal().decode("utf-8", "replace"))
+        if wrong is not None:
+            raise Refused(f"{id_}: {wrong}; change the module, or hand over another value")
 
 
 def _check_places(after: Opened, value: Secret, readers: Mapping[str, Asked]) -> None:

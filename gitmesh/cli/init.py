@@ -19,7 +19,7 @@ NAME = r"[a-z](?:[a-z0-9-]{0,61}[a-z0-9])?"
 _A_NAME = "a name: a-z, 0-9 and - inside, at most 63 characters"
 REQUIREMENTS = ".github/requirements.txt"
 _PARTS = ("contracts", "modules", ".vscode")
-_FILES = (".gitattributes", ".gitignore", ".pre-commit-config.yaml", "catalogue-ratchet.yaml")
+_FILES = (".gitattributes", ".gitignore", ".pre-commit-config.yaml")
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,6 +185,7 @@ def _on_a_terminal() -> bool:
 def mesh_files(answers: Answers) -> dict[str, bytes]:
     """The files of the new mesh by path: the shipped definitions, and what was answered."""
     from gitmesh.assets import asset
+    from gitmesh.trust.people import with_names
 
     template = asset("mesh-repo-template")
     parts = [*_PARTS, *([".github"] if answers.forge == "github" else [])]
@@ -199,6 +200,7 @@ def mesh_files(answers: Answers) -> dict[str, bytes]:
     if answers.forge == "bare":
         # At a forge the workflow is the controller: the key that deploys stands in CI's environment.
         files[f"assignments/{answers.node}/gitmesh-controller.yaml"] = b"holds: [mesh-controller]\n"
+    files |= with_names(files, answers.operators)
     # Last, since a folder without it is no mesh repo yet.
     files["mesh.yaml"] = _mesh(answers).encode()
     return files
@@ -265,6 +267,7 @@ A mesh of machines, described in this repository and run by gitmesh.
 | `contracts/<contract>.yaml` | what a consumer may ask of a provider, and what it may read |
 | `assignments/<node>/<module>.yaml` | this module on that node, and what only you can say of it |
 | `trust/<N>.root.json` | who may sign what |
+| `trust/<name>.pub` | whose keys these are |
 
 Nothing here holds a secret in the clear. {gate} {who}
 

@@ -10,7 +10,7 @@ import gc
 import importlib
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import IO, Any, NoReturn
 
@@ -31,6 +31,8 @@ COMMANDS = {
         "choose": "gitmesh.cli.operator_edit:choose",
         "set": "gitmesh.cli.operator_edit:set_value",
         "place": "gitmesh.cli.operator_move:place",
+        "import": "gitmesh.cli.importing:import_",
+        "image": "gitmesh.cli.image:image",
         "hand": "gitmesh.cli.hand:hand",
         "reveal": "gitmesh.cli.reveal:reveal",
         "rotate": "gitmesh.cli.rotate:rotate",
@@ -129,6 +131,14 @@ def nearest(word: str, known: Sequence[str]) -> str:
 
     found = get_close_matches(word, known, 1, 0.6)
     return f"; did you mean `{found[0]}`?" if found else ""
+
+
+def missing(said: str, refused: Collection[object], command: str | None = None) -> Misused:
+    """That something is not there, as `said`. Where files or requirements of the mesh are `refused`, it may
+    hang on them, and the first thing to do is to mend these."""
+    if not refused:
+        return Misused(said, command)
+    return Misused(f"{said}; the mesh is refused now, and that may be why", "gitmesh check")
 
 
 class Commands(click.Group):

@@ -6,23 +6,25 @@ import json
 import sys
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import click
 
-from gitmesh.cli.clone import roots_in
-from gitmesh.cli.draft import known_node
+from gitmesh.cli.clone import check_not_behind, roots_in, stage_with_rotations
 from gitmesh.cli.main import Failure, Misused
 from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.told import told_as
-from gitmesh.cli.written import write
+from gitmesh.cli.written import Changes, write
+from gitmesh.core.refusal import Code
 from gitmesh.trust.documents import Root, payload_of
 from gitmesh.trust.keys import KeyRefused, Signer
+from gitmesh.trust.people import NOBODY, People, with_names
 from gitmesh.trust.refused import Refused
-from gitmesh.trust.root import TrustedRoot
+from gitmesh.trust.root import LIFETIME, TrustedRoot
 from gitmesh.trust.sops_rules import RULES, sops_rules
 from gitmesh.trust.ssh_sign import any_signer
+from gitmesh.trust.sshsig import raw_of, verifying_key
 from gitmesh.trust.succession import (
     NEXT,
     Pending,
@@ -30,21 +32,31 @@ from gitmesh.trust.succession import (
     follow,
     pending,
     propose,
-    spoken,
+    signers,
     vault_told,
     with_signature,
 )
+from gitmesh.trust.weighed import let_back_in, weighed
 
+key_option = click.option(
+    "--key",
+    "keys",
+    multiple=True,
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="Sign with this root key: an OpenSSH key, or genesis's root.key. Again for another one.",
+)
+yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
 WARNED = 365 * 86400
 """From so many seconds before a root expires it is said."""
 
 
 @dataclass(frozen=True, slots=True)
 class Standing:
-    """The roots of a clone, from the first on, and the one that waits to be signed."""
+    """The roots of a clone, from the first on, the one that waits to be signed, and whose keys they name."""
 
     chain: tuple[TrustedRoot, ...]
     waits: Pending | None
+    people: People = NOBODY
 
     @property
     def newest(self) -> TrustedRoot | None:
@@ -58,67 +70,163 @@ def change(
     yes: bool,
     form: str,
     edit: Callable[[Root], Root],
-    node: str | None = None,
     *,
+    added: Sequence[Path] = (),
     renews: bool = False,
 ) -> None:
-    """Make the root that follows the newest as `edit` says, sign it with `keys`, and write it."""
+    """Make the root that follows the newest as `edit` says, sign it with `keys`, and write it; and whose
+    keys those in the files `added` are."""
     with told_as(form):
         opened = open_mesh(repo)
-        standing = standing_in(opened)
-        if standing.newest is None:
-            raise Failure(f"{opened.folder} has no root yet", "gitmesh genesis")
-        if standing.waits is not None:
-            raise Failure(
-                f"root {standing.waits.root.version} waits in {NEXT}: sign it, or remove it first",
-                "gitmesh trust sign --key FILE",
-            )
-        if node is not None:
-            known_node(opened.mesh, node)
-        root = edit(follow(standing.newest, int(time.time())))
-        if not renews and not differences(standing.newest.root, root):
-            _say_unchanged(form)
-            return
-        try:
-            waits = propose(standing.newest, root)
-        except Refused as wrong:
-            raise Misused(wrong.message.removeprefix("root: ")) from None
-        finish(opened, standing, waits, keys, yes, form)
+        beside = with_names(opened.files, added)
+        change_in(opened, keys, yes, form, edit, beside=beside, renews=renews)
+
+
+def change_in(
+    opened: Opened,
+    keys: Sequence[Path],
+    yes: bool,
+    form: str,
+    edit: Callable[[Root], Root],
+    *,
+    beside: Changes | None = None,
+    left: Sequence[str] = (),
+    renews: bool = False,
+) -> None:
+    """The same in an opened mesh, with what is written `beside` the root. `left` is what a person still has
+    to do elsewhere.
+
+    Where a root waits to be signed already, that one is changed: the two are signed at once. Raises Failure.
+    """
+    standing = standing_in(opened)
+    newest, waits = standing.newest, standing.waits
+    if newest is None:
+        sign = "gitmesh genesis" if waits is None else "gitmesh trust sign --key FILE"
+        raise Failure(f"{opened.folder} has no root yet", sign)
+    check_not_behind(opened, newest.root.version)
+    now = int(time.time())
+    before = newest.root if waits is None else waits.root
+    if waits is None:
+        root = edit(follow(newest, now))
+    elif renews and before.expires > now + WARNED:
+        root = before  # it lives for long enough itself
+    else:
+        root = edit(replace(before, issued=now, expires=now + LIFETIME))
+    if root == before or not (renews or differences(before, root)):
+        if waits is not None and keys:
+            finish(opened, standing, waits, keys, yes, form, beside, left)
+        else:
+            _say_unchanged(opened, standing, form, beside)
+        return
+    if renews and _ends_sooner(root, newest.root):
+        raise Failure(
+            f"root {root.version} would end on {_day(root.expires)}, sooner than the one it renews "
+            f"({_day(newest.root.expires)}); nothing was written: this machine's clock says {_day(now)}",
+            "sudo timedatectl set-ntp true",
+        )
+    try:
+        proposed = propose(newest, root)
+    except Refused as wrong:
+        raise Misused(wrong.message.removeprefix("root: ")) from None
+    finish(opened, standing, proposed, keys, yes, form, beside, left)
 
 
 def finish(
-    opened: Opened, standing: Standing, waits: Pending, keys: Sequence[Path], yes: bool, form: str
+    opened: Opened,
+    standing: Standing,
+    waits: Pending,
+    keys: Sequence[Path],
+    yes: bool,
+    form: str,
+    beside: Changes | None = None,
+    left: Sequence[str] = (),
 ) -> None:
-    """Show what is signed, sign it, and write it where it belongs."""
+    """Show what is signed, sign it, and write it where it belongs, with what stands `beside` it. `left` is
+    what a person still has to do elsewhere."""
+    files = dict(beside or {})
+    standing = replace(standing, people=People.read({**opened.files, **_there(files)}))
+    void = _void(standing, waits)
     if form == "text":
         _show_change(standing, waits)
-    signers = [signer_of(each) for each in keys]
-    if signers and not yes and form == "text" and sys.stdin.isatty():
-        click.confirm(f"sign root {waits.root.version} with {len(signers)} key(s)?", abort=True)
+        if void:
+            click.echo("signed before it was changed, so that they have to sign again:")
+            _show_keys(void, standing.people)
+    signing = [signer_of(each) for each in keys]
+    if signing and standing.waits is not None and waits.blob == standing.waits.blob and not files:
+        did = {raw_of(verifying_key(each)) for each in signers(standing.newest, waits)}
+        if all(raw_of(verifying_key(each.public_text)) in did for each in signing):
+            _say_signed(waits, standing.people, form)
+            return
+    asks = bool(signing) and not yes and form == "text"
+    if asks and sys.stdin.isatty():
+        click.confirm(f"sign root {waits.root.version} with {len(signing)} key(s)?", abort=True)
     try:
-        for each in signers:
-            waits = with_signature(standing.newest, waits, each)
+        for each in signing:
+            waits = with_signature(standing.newest, waits, each, standing.people)
     except Refused:
         raise Failure(
-            f"{spoken(each.public_text)} is no root key of this mesh; nothing was written",
+            f"{standing.people.told(each.public_text)} is no root key of this mesh; nothing was written",
             "gitmesh trust show",
         ) from None
     except KeyRefused as wrong:
         raise Failure(wrong.message, wrong.fix) from None
-    gone = {NEXT: None} if waits.path != NEXT and NEXT in opened.files else {}
-    rules = {RULES: sops_rules(waits.root)}
-    if waits.path == NEXT or opened.files.get(RULES) == rules[RULES]:
-        rules = {}
-    write(opened, {waits.path: waits.blob, **rules, **gone})
+    if waits.path != NEXT:
+        files |= {RULES: sops_rules(waits.root)} | ({NEXT: None} if NEXT in opened.files else {})
+    files = {path: blob for path, blob in files.items() if opened.files.get(path) != blob}
+    write(opened, {waits.path: waits.blob, **files})
     if form == "json":
-        click.echo(json.dumps({"v": 1, "wrote": waits.path, "lacks": _lacks_json(waits)}))
-        return
-    click.echo(f"wrote {' and '.join([waits.path, *rules])}")
-    if not waits.lacks:
+        said = {
+            "v": 1,
+            "wrote": waits.path,
+            "lacks": _lacks_json(waits),
+            "void": list(void),
+            "left": list(left),
+        }
+        click.echo(json.dumps(said))
+    else:
+        _say_written(waits, standing.people, files, left, unasked=asks and not sys.stdin.isatty())
+    stage_with_rotations(opened.folder, [waits.path, *files], form)
+
+
+def _say_written(
+    waits: Pending, people: People, files: Changes, left: Sequence[str], *, unasked: bool
+) -> None:
+    if unasked:
+        # Scripts sign so, and the signature stays in the clone until it is pushed.
+        click.echo("signed without asking, since there is no terminal: read the above before you commit it")
+    click.echo(f"wrote {' and '.join([waits.path, *_there(files)])}")
+    if waits.lacks:
+        show_lacking(waits, people)
+        click.echo("next: commit it; then each of them: gitmesh trust sign --key FILE")
+    else:
         click.echo("it is signed by enough. next: commit it, and let a deploy publish it")
+    for step in left:
+        click.echo(f"left to do: {step}")
+
+
+def _ends_sooner(root: Root, before: Root) -> bool:
+    """Whether it does by more than a day, which no wrong time zone explains."""
+    return root.expires < before.expires - 86400
+
+
+def _say_signed(waits: Pending, people: People, form: str) -> None:
+    """Each of these keys has signed it before."""
+    if form == "json":
+        click.echo(json.dumps({"v": 1, "wrote": None, "lacks": _lacks_json(waits), "void": [], "left": []}))
         return
-    show_lacking(waits)
-    click.echo("next: commit it; then each of them: gitmesh trust sign --key FILE")
+    click.echo(f"root {waits.root.version} was signed with that before; nothing was written")
+    show_lacking(waits, people)
+
+
+def _void(standing: Standing, proposed: Pending) -> tuple[str, ...]:
+    """Whose signatures are void, since the root that waited is another now."""
+    if standing.newest is None or standing.waits is None or standing.waits.root == proposed.root:
+        return ()
+    return signers(standing.newest, standing.waits)
+
+
+def _there(files: Changes) -> dict[str, bytes]:
+    return {path: blob for path, blob in files.items() if blob is not None}
 
 
 def signer_of(path: Path) -> Signer:
@@ -133,26 +241,40 @@ def signer_of(path: Path) -> Signer:
 
 def standing_in(opened: Opened, *, keep: bool = True) -> Standing:
     """What stands in a clone; `keep`: remember its first root. Raises Failure where it is not whole."""
+    for each in opened.refused:
+        if each.code is Code.FILE_CONFLICT and each.subject.startswith("trust/"):
+            raise Failure(f"{each.subject}: {each.message}; {each.answers[0].text}", each.answers[0].command)
     chain = roots_in(opened, keep=keep)
     newest = chain[-1] if chain else None
     try:
         blob = opened.files.get(NEXT)
-        return Standing(chain, None if blob is None else pending(newest, blob))
+        people = People.read(opened.files)
+        return Standing(chain, None if blob is None else pending(newest, blob, people), people)
     except Refused as wrong:
         raise Failure(f"trust/: {wrong.message}", "gitmesh check") from None
 
 
-def _say_unchanged(form: str) -> None:
+def _say_unchanged(opened: Opened, standing: Standing, form: str, beside: Changes | None) -> None:
+    """The root stays what it is; what stands beside it is written where it is new."""
+    new = {path: blob for path, blob in (beside or {}).items() if opened.files.get(path) != blob}
+    if new:
+        write(opened, new)
+        stage_with_rotations(opened.folder, new, form)
     if form == "json":
-        click.echo(json.dumps({"v": 1, "wrote": None, "lacks": []}))
-    else:
-        click.echo("the root says so already; nothing was written")
+        click.echo(json.dumps({"v": 1, "wrote": next(iter(new), None), "lacks": []}))
+        return
+    waits = standing.waits
+    which = "the root" if waits is None else f"root {waits.root.version}, which waits to be signed,"
+    wrote = f"wrote {' and '.join(new)}" if new else "nothing was written"
+    click.echo(f"{which} says so already; {wrote}")
+    if waits is not None:
+        click.echo("next: gitmesh trust sign --key FILE")
 
 
 # --- what is shown -------------------------------------------------------------------------------------
 
 
-def show_root(root: Root) -> None:
+def show_root(root: Root, people: People) -> None:
     """Who may sign what."""
     roles = root.roles
     click.echo(f"root {root.version}, until {_day(root.expires)}")
@@ -162,40 +284,57 @@ def show_root(root: Root) -> None:
     for name, role in (("root", roles.root), ("approver", roles.approver)):
         said = f" ({who})" if name == "approver" else ""
         click.echo(f"  {name}: {role.threshold} of {len(role.keys)}{said}")
-        for key in role.keys:
-            click.echo(f"    {spoken(key)}")
+        _show_keys(role.keys, people)
     click.echo(f"  deployer: {', '.join(roles.deployer.keys)}")
     click.echo(f"  vault: {vault_told(roles.vault)}")
-    click.echo(f"  recovery: {', '.join(root.recovery.age)}")
+    click.echo(f"  recovery: {', '.join(map(people.told, root.recovery.age))}")
     click.echo(f"  gitmesh: {root.min_client} or later")
+    _show_weighed(weighed(root, people))
 
 
 def _show_change(standing: Standing, waits: Pending) -> None:
+    people = standing.people
     if standing.newest is None:
-        show_root(waits.root)
+        show_root(waits.root, people)
         return
+    before = standing.newest.root
     click.echo(f"root {waits.root.version} will say, until {_day(waits.root.expires)}:")
-    changes = differences(standing.newest.root, waits.root)
+    changes = differences(before, waits.root, people)
     for name, (was, will_be) in changes.items():
         click.echo(f"  {name}\n    was      {was}\n    will be  {will_be}")
     if not changes:
         click.echo("  the same")
+    if _ends_sooner(waits.root, before):
+        made = f"it was made by a clock that said {_day(waits.root.issued)}"
+        _show_weighed([f"it ends sooner than root {before.version} ({_day(before.expires)}): {made}"])
+    _show_weighed(list(let_back_in([each.root for each in standing.chain], waits.root, people)))
+    known = weighed(before, people)
+    _show_weighed([each for each in weighed(waits.root, people) if each not in known])
 
 
-def show_lacking(waits: Pending) -> None:
+def _show_weighed(sentences: Sequence[str]) -> None:
+    for each in sentences:
+        click.echo(f"  beware: {each}")
+
+
+def show_lacking(waits: Pending, people: People) -> None:
     """Whose signatures it lacks."""
     for lack in waits.lacks:
         click.echo(f"  {lack.count} more of root {lack.version}'s keys:")
-        for key in lack.keys:
-            click.echo(f"    {spoken(key)}")
+        _show_keys(lack.keys, people)
+
+
+def _show_keys(keys: Sequence[str], people: People) -> None:
+    for key in keys:
+        click.echo(f"    {people.told(key)}")
 
 
 def _day(seconds: int) -> str:
     return time.strftime("%Y-%m-%d", time.gmtime(seconds))
 
 
-def as_json(standing: Standing) -> dict[str, object]:
-    """The same for programs."""
+def as_json(standing: Standing, doubts: Sequence[str]) -> dict[str, object]:
+    """The same for programs, with the `doubts` whether nodes go by that root."""
     newest, waits = standing.newest, standing.waits
     following = None if waits is None else {"version": waits.root.version, "lacks": _lacks_json(waits)}
     return {
@@ -203,6 +342,8 @@ def as_json(standing: Standing) -> dict[str, object]:
         "first_sha256": standing.chain[0].digest if standing.chain else None,
         "root": None if newest is None else payload_of(newest.root),
         "next": following,
+        "people": {name: list(keys) for name, keys in standing.people.keys.items()},
+        "beware": [] if newest is None else [*doubts, *weighed(newest.root, standing.people)],
     }
 
 

@@ -16,6 +16,7 @@ from gitmesh import __version__
 from gitmesh.cli.main import Failure, Misused
 from gitmesh.cli.options import formats, repo_option
 from gitmesh.cli.pull_told import FORMS, STALE, measure, tell
+from gitmesh.cli.told import told_as
 from gitmesh.cli.working import waits_for
 
 if TYPE_CHECKING:
@@ -71,6 +72,7 @@ def genesis(
     """
     from gitmesh.cli.genesis import begin, operator_keys, root_digest
     from gitmesh.cli.opened import open_mesh
+    from gitmesh.trust.people import with_names
 
     opened = open_mesh(repo)
     if show:
@@ -80,8 +82,10 @@ def genesis(
     if by_operators is not bool(operators) or (threshold is not None and not operators):
         raise Misused("operators approve with --operator KEY.pub for each, and a merge without any")
     who = operator_keys(operators, threshold) if by_operators else None
+    public = [] if root_key is None else [root_key, root_key.with_name(f"{root_key.name}.pub")]
+    named = with_names(opened.files, [*operators, *filter(Path.is_file, public)])
     try:
-        begun = begin(opened, root, root_key, int(time.time()), who)
+        begun = begin(opened, root, root_key, int(time.time()), who, named)
     except PermissionError as wrong:
         raise not_root(wrong, "gitmesh genesis") from None
     _tell_begun(opened.folder, root, begun, made_root=who is None and root_key is None)
@@ -101,10 +105,21 @@ def _tell_begun(folder: Path, root: Path, begun: Begun, made_root: bool) -> None
     click.echo(f"the first root's sha256, which each node is enrolled with:\n  {begun.sha256}")
     away = "the root's key and the recovery key" if made_root else "the recovery key"
     click.echo(f"Take {away} off this machine now. Then commit what is new in the mesh repo.")
+    also = ", and nobody can change who is trusted" if made_root else ""
+    click.echo(f"BEWARE: if this machine is lost while no copy is elsewhere, every secret is lost{also}.")
+    if begun.without_store:
+        click.echo(
+            "BEWARE: the vault's store is not on this machine, so every secret will be made anew, also keys "
+            "that data is encrypted with. To keep them, before you push:\n"
+            "  if the vault runs on another machine, begin anew there instead\n"
+            "  or, with the old recovery key and a fresh clone: "
+            "sudo gitmesh vault recover --key FILE --repo CLONE"
+        )
     if begun.lacks:
         click.echo(f"The root lacks {begun.lacks} signatures: gitmesh trust sign --key ~/.ssh/id_ed25519")
     if str(root / TOKEN_FILE) in begun.files:
-        token = ("--token-file", str(root / TOKEN_FILE))
+        here = () if root == Path("/") else ("--root", str(root))
+        token = (*here, "--token-file", str(root / TOKEN_FILE))
         click.echo(
             f"next, here: {enrol_line(open_mesh(folder), begun.node, begun.sha256, token)}\n"
             f"then, in a clone: gitmesh node accept {begun.node}"
@@ -141,7 +156,7 @@ def pull(root: Path, retry: bool, ending: tuple[str, ...], form: str) -> None:
     try:
         pulled = pull_once(root, retry, ending)
     except (Refused, RepoError) as wrong:
-        _end(root, Refusing(str(wrong)), form, now)
+        _end(root, Refusing(str(wrong), other_root(root, wrong)), form, now)
     except Failure as wrong:
         _end(root, wrong, form, now)
     code = tell(root, pulled, form, now)
@@ -171,9 +186,22 @@ class Refusing(Failure):
     exit_code = STALE
     word = "refused"
 
-    def __init__(self, why: str) -> None:
-        super().__init__(f"{why}; nothing was accepted before, so nothing runs")
+    def __init__(self, why: str, command: str | None = None) -> None:
+        super().__init__(f"{why}; nothing was accepted before, so nothing runs", command)
         self.why = why
+
+
+def other_root(root: Path, wrong: Exception) -> str | None:
+    """What tells a machine another first root, where origin has not the one that it was told."""
+    import shlex
+
+    from gitmesh.host.installed import NODE_FILE
+    from gitmesh.trust.refused import Refused, Why
+
+    if not isinstance(wrong, Refused) or wrong.why is not Why.DIGEST or not wrong.message.startswith("root:"):
+        return None
+    file = shlex.quote(str(root / NODE_FILE))
+    return f"sudo sed -i \"s/^root_sha256: .*/root_sha256: 'HEX'/\" {file}"
 
 
 def _end(root: Path, failure: Failure, form: str, now: int) -> NoReturn:
@@ -189,8 +217,13 @@ def _end(root: Path, failure: Failure, form: str, now: int) -> NoReturn:
         said = {"v": 1, "changed": False, "summary": f"refused: {why}", "deploy": 0, "stale": why}
         click.echo(json.dumps(said))
     else:
-        raise failure
+        with told_as(form):
+            raise failure
     sys.exit(failure.exit_code)
+
+
+def _now() -> int:
+    return int(time.time())
 
 
 def pull_once(root: Path, retry: bool = False, ending: Collection[str] = ()) -> Pulled:
@@ -208,7 +241,7 @@ def pull_once(root: Path, retry: bool = False, ending: Collection[str] = ()) -> 
     try:
         while True:
             with suppress(Busy):
-                return pull_node(read_installed(root), int(time.time()), retry, ending)
+                return pull_node(read_installed(root), _now(), retry, ending, _now)
             with in_turn(root / HOME, waits_for):
                 pass
     except NotInstalled as wrong:

@@ -3,26 +3,32 @@
 from __future__ import annotations
 
 import json
+import shlex
 import sys
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import click
 
 from gitmesh.cli import complete
+from gitmesh.cli.adopt_draft import drafted_module, how_to_draft
+from gitmesh.cli.adopt_server import servers, source_of, stopped
 from gitmesh.cli.draft import Draft, known_module, known_node, typed_value
 from gitmesh.cli.main import Failure, Misused, nearest
 from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.options import repo_option
 from gitmesh.cli.written import finish
+from gitmesh.composefile.again import KEPT
 from gitmesh.core.adopt import Adoption, adopt
 from gitmesh.core.adopted import changes
 from gitmesh.core.compose import compose
 from gitmesh.core.declaration import AssignmentSpec
 from gitmesh.core.inspected import Inspected, NotInspected, inspected
-from gitmesh.core.model import Json
+from gitmesh.core.model import Json, Mesh, Source
 from gitmesh.core.recognize import Unrecognized, recognize
+from gitmesh.core.release import V0_2, reads
 from gitmesh.core.resolve import Resolution
+from gitmesh.report.safe import safe
 
 
 @click.command(
@@ -37,7 +43,11 @@ from gitmesh.core.resolve import Resolution
     help="What `podman inspect` or `docker inspect` printed there: a file, or `-`. Else it is asked here.",
 )
 @click.option(
-    "--match", "said", multiple=True, metavar="CONTAINER=MODULE", help="Say which module a container is."
+    "--match",
+    "said",
+    multiple=True,
+    metavar="CONTAINER=MODULE",
+    help="Say which module a container is. One that is not there is drafted.",
 )
 @repo_option
 def adopt_node(name: str, source: Path | None, said: tuple[str, ...], repo: Path | None) -> None:
@@ -52,23 +62,28 @@ def adopt_node(name: str, source: Path | None, said: tuple[str, ...], repo: Path
     if name not in opened.mesh.nodes:
         raise Failure(f"nodes/{name}.yaml is refused itself", "gitmesh check")
     running = _running(source)
-    found = recognize(opened.mesh, running, _matches(opened, said, running))
-    node = opened.mesh.nodes[name]
-    adoptions = [
-        adopt(opened.mesh, node, opened.mesh.modules[each], there) for each, there in found.modules.items()
-    ]
+    matches = _matches(said, running)
+    before, modules = opened, _new_modules(opened, matches, running)
+    opened = opened.with_files(modules)
+    if any(each not in opened.mesh.modules for each in matches.values()):
+        finish(before, modules, [], "text")
+        raise Failure("what was drafted is refused: mend it, and run this again", "gitmesh check")
+    adoptions, rest = _adoptions(opened, name, running, matches)
     adopted = [each for each in adoptions if not each.against]
     drafts = {f"{each.module}@{name}": _draft(opened, name, each) for each in adopted}
+    placed, _ = opened.with_files({draft.path: draft.blob for draft in drafts.values()}).resolve()
+    for each in adopted:
+        _put_sources(drafts[f"{each.module}@{name}"], placed, name, each, adopted, running)
     files = {draft.path: draft.blob for draft in drafts.values()}
     resolution, refused = opened.with_files(files).resolve()
     used = _say_apart(resolution, name, adopted)
     declared = None if refused else compose(resolution)[name].assignments
     for each in adoptions:
         _tell(name, each, declared)
-    _tell_rest(found.rest)
+    _tell_rest(opened.mesh, rest, running)
     if not drafts:
         raise Failure(f"nothing that runs on {name} could be taken up")
-    finish(opened, files, list(drafts), "text", _next(name, adopted, used))
+    finish(before, modules | files, list(drafts), "text", list(_next(resolution.mesh, name, adopted, used)))
 
 
 # --- what runs -----------------------------------------------------------------------------------------
@@ -94,7 +109,7 @@ def _running(source: Path | None) -> tuple[Inspected, ...]:
         raise Misused(f"{source}: {why}") from None
 
 
-def _matches(opened: Opened, said: Iterable[str], running: Iterable[Inspected]) -> dict[str, str]:
+def _matches(said: Iterable[str], running: Iterable[Inspected]) -> dict[str, str]:
     names, matches = [each.name for each in running], {}
     for each in said:
         container, equals, module = each.partition("=")
@@ -102,8 +117,46 @@ def _matches(opened: Opened, said: Iterable[str], running: Iterable[Inspected]) 
             raise Misused("--match takes CONTAINER=MODULE")
         if container not in names:
             raise Misused(f"no container that runs is called `{container}`{nearest(container, names)}")
-        matches[container] = known_module(opened.mesh, module).name
+        matches[container] = module
     return matches
+
+
+def _new_modules(
+    opened: Opened, matches: Mapping[str, str], running: Sequence[Inspected]
+) -> dict[str, bytes]:
+    """The files of the modules that `matches` names and that are not there. Raises Failure."""
+    files = {}
+    for name in sorted(set(matches.values()) - opened.mesh.modules.keys()):
+        its = [each for each in running if matches.get(each.name) == name]
+        # Where the mesh has modules for all of them, the name is more likely misspelt than new.
+        if f"modules/{name}" in opened.mesh.broken or not recognize(opened.mesh, its, {}).rest:
+            known_module(opened.mesh, name)
+        files[f"modules/{name}/module.yaml"] = drafted_module(opened.mesh, name, its)
+    return files
+
+
+def _adoptions(
+    opened: Opened, node: str, running: Sequence[Inspected], matches: Mapping[str, str]
+) -> tuple[list[Adoption], list[Unrecognized]]:
+    """What is taken up, and the rest. A server that an import made a requirement of is neither: the mesh has
+    its own, which must not be put on this one's directory."""
+    mesh = opened.mesh
+    copied = {
+        (module, name): server
+        for module, there in recognize(mesh, running, matches).modules.items()
+        if _is_imported(opened, module)
+        for name, server in servers(mesh, mesh.modules[module], there.values(), running)
+        if server.name not in matches
+    }
+    found = recognize(mesh, (each for each in running if each not in copied.values()), matches)
+    return [
+        adopt(mesh, mesh.nodes[node], mesh.modules[each], there, [name for of, name in copied if of == each])
+        for each, there in found.modules.items()
+    ], found.rest
+
+
+def _is_imported(opened: Opened, module: str) -> bool:
+    return f"modules/{module}/{KEPT}" in opened.files
 
 
 # --- what is written -----------------------------------------------------------------------------------
@@ -145,14 +198,53 @@ def _standing(assignment: object, keys: Sequence[str]) -> Json:
     return getattr(assignment, keys[0]).get(keys[1])
 
 
+def _put_sources(
+    draft: Draft,
+    resolution: Resolution,
+    node: str,
+    adoption: Adoption,
+    adopted: Sequence[Adoption],
+    running: Sequence[Inspected],
+) -> None:
+    """Let the assignment wait for each database whose server does not become its provider."""
+    mesh, there = resolution.mesh, adoption.there.values()
+    if not reads(resolution.formats, V0_2) and not _is_imported(draft.opened, adoption.module):
+        return  # no node could wait, and `_say_apart` tells what to do
+    module = mesh.modules[adoption.module]
+    for name, server in servers(mesh, module, there, running):
+        answered = resolution.answers.get((f"{module.name}@{node}", name))
+        becomes = [f"{each.module}@{node}" for each in adopted if server in each.there.values()]
+        if becomes and (answered is None or answered.by in becomes):
+            draft.drop(["from", name])
+        elif not draft.says("from", name):
+            stop = [each.name for each in there] if becomes else stopped(there, server, running)
+            said = {"node": node, **source_of(mesh, module, adoption.there, name, server), "stop": stop}
+            for key, value in said.items():
+                draft.put(["from", name, key], value)
+
+
+def _awaited(mesh: Mesh, id_: str) -> Mapping[str, Source]:
+    return mesh.assignments[id_].awaited if id_ in mesh.assignments else {}
+
+
 def _say_apart(resolution: Resolution, node: str, adopted: Sequence[Adoption]) -> set[str]:
     """Where a database is to be another server's than the one that has it, say that its data has to follow.
     Answers the modules that others of those adopted use."""
     answers, ids = resolution.answers, {f"{each.module}@{node}": each for each in adopted}
     for id_, adoption in ids.items():
+        awaited = _awaited(resolution.mesh, id_)
+        adoption.notes += [
+            f"its `{name}` is a copy of `{each.database}` of {each.container}: "
+            "it does not start before that is made"
+            for name, each in awaited.items()
+        ]
+        units = (each.labels.get("PODMAN_SYSTEMD_UNIT") for each in adoption.there.values() if awaited)
+        adoption.notes += [
+            f"systemd would start it again: end {each} before the copy" for each in units if each
+        ]
         for requirement, called in adoption.made.items():
             answered = answers.get((id_, requirement))
-            if answered is not None and answered.by not in ids:
+            if answered is not None and answered.by not in ids and requirement not in awaited:
                 adoption.first.append(
                     f"its `{requirement}` will be that of {answered.by}: copy `{called}` there, "
                     "or take up the server that has it"
@@ -188,22 +280,39 @@ def _tell(node: str, adoption: Adoption, declared: Mapping[str, AssignmentSpec] 
         click.echo("  nothing changes")
 
 
-def _tell_rest(rest: Iterable[Unrecognized]) -> None:
+def _tell_rest(mesh: Mesh, rest: Iterable[Unrecognized], running: Sequence[Inspected]) -> None:
     for each in rest:
         name = each.container.name
         click.echo(f"left alone: {name} ({each.container.engine}): {each.why}")
         for module in each.modules or ("MODULE",):
             click.echo(f"  if it is one: --match {name}={module}")
+        if not each.modules:
+            click.echo(f"  to draft a module of it: {how_to_draft(mesh, each.container, running)}")
+            if files := each.container.labels.get("com.docker.compose.project.config_files"):
+                named = shlex.join(files.split(","))
+                click.echo(
+                    safe(f"  or, with a route and the mesh's database: gitmesh import compose {named}")
+                )
 
 
-def _next(node: str, adopted: Iterable[Adoption], used: Collection[str]) -> list[str]:
+def _next(mesh: Mesh, node: str, adopted: Iterable[Adoption], used: Collection[str]) -> Iterator[str]:
     """What happens then. What others use is ended last."""
     from gitmesh.host.runtimes.strangers import taking_over
 
     in_turn = sorted(adopted, key=lambda each: each.module in used)
-    there = [there for each in in_turn for there in each.there.values()]
-    return [
-        f"once this is deployed, {node} pulls the images and waits: what runs goes on, and nothing is moved",
-        f"then, when it suits you, on {node}: {taking_over(there)}",
-        "that makes each container anew, once, on the data where it lies (docs/adopting.md)",
-    ]
+    copied = [each.module for each in in_turn if _awaited(mesh, f"{each.module}@{node}")]
+    there = [there for each in in_turn if each.module not in copied for there in each.there.values()]
+    if any(one.engine == "docker" for each in in_turn for one in each.there.values()):
+        yield f"Docker's firewall may keep everybody from the mesh's ports; on {node}: sudo gitmesh doctor"
+    if there:
+        yield (
+            f"once this is deployed, {node} pulls the images and waits: "
+            "what runs goes on, and nothing is moved"
+        )
+        yield f"then, when it suits you, on {node}: {taking_over(there)}"
+        yield "that makes each container anew, once, on the data where it lies (docs/adopting.md)"
+    for module in copied:
+        yield (
+            f"once {module}@{node} is deployed, `gitmesh status` has the one command that stops what ran "
+            "before and copies its database (docs/compose.md)"
+        )

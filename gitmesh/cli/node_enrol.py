@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from gitmesh.cli.main import Failure, Misused
-from gitmesh.cli.node import not_root, pull_once, root_option
+from gitmesh.cli.node import not_root, other_root, pull_once, root_option
 from gitmesh.cli.pull_told import as_text
 
 if TYPE_CHECKING:
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from gitmesh.trust.enrolment import Token
 
 NAME = r"[a-z](?:[a-z0-9-]{0,61}[a-z0-9])?"
+_FRESH = "refs/gitmesh/fresh"
 _STDIN = 4096
 """As many bytes of standard input are read as a token."""
 
@@ -131,6 +132,8 @@ def enrol(
     if given.node != node:
         raise Misused(f"this token is the node `{given.node}`'s, and not `{node}`'s")
     try:
+        if not printed:
+            _check_root(asked)
         keys = _make_keys(asked, epoch, account)
         if printed:
             _print(asked, mesh, given, keys)
@@ -145,13 +148,14 @@ def enrol(
 
 
 def _without_token(asked: Asked, repo: Path | None) -> None:
-    from gitmesh.cli.genesis import install, known_node, publish_keys, unclaimed
+    from gitmesh.cli.genesis import install, known_node, publish_keys, root_digest, unclaimed
     from gitmesh.cli.opened import open_mesh
 
     path = None
     if repo is not None:
         opened = open_mesh(repo)
         path = known_node(opened, asked.node)
+        _same_root(asked, root_digest(opened.folder))
         unclaimed(opened, asked.node, asked.root)
     try:
         keys = install(asked.node, asked.root, asked.origin, asked.mailbox, asked.root_sha256)
@@ -163,6 +167,16 @@ def _without_token(asked: Asked, repo: Path | None) -> None:
         return
     publish_keys(path, keys)
     click.echo(f"{path}: {line}\nnext: commit it, and let a deploy approve it")
+
+
+def _same_root(asked: Asked, first: str) -> None:
+    """Raise Misused where the machine is told another first root than the mesh has."""
+    if first != asked.root_sha256:
+        raise Misused(
+            "--root-sha256 is not that of the mesh's first root, and nothing was made yet: enrol again with "
+            "what this says in a clone that you trust",
+            "gitmesh genesis --show",
+        )
 
 
 # --- with a token --------------------------------------------------------------------------------------
@@ -195,6 +209,30 @@ def _token(text: str | None, file: Path | None) -> Token:
         raise Misused(wrong.message, "gitmesh node add NODE") from None
     except fsops.Exposed:
         raise Failure(f"{file}: a token that others may read", f"chmod 600 {file}") from None
+
+
+def _check_root(asked: Asked) -> None:
+    """Hold what the machine is told against origin, before there is anything to take back. Where origin can't
+    be read yet, as over ssh before a node is accepted, the first pull that reads it does the same."""
+    import tempfile
+
+    from gitmesh.host.installed import Installed
+    from gitmesh.repo.objects import Malformed, read_files
+    from gitmesh.repo.transport import Limits, RepoError, fetch, init_bare
+    from gitmesh.trust.keys import KeyRefused
+    from gitmesh.trust.refused import Refused
+    from gitmesh.trust.root import open_root
+
+    access = Installed(asked.root, asked.node, asked.origin, asked.mailbox, asked.root_sha256).access
+    with tempfile.TemporaryDirectory(prefix="gitmesh-enrol-") as folder:
+        cache = Path(folder) / "git"
+        try:
+            init_bare(cache)
+            refs = fetch(cache, asked.origin, [_FRESH], Limits(seconds=20), access(), newest=True)
+            first = open_root(read_files(cache, refs[_FRESH])["trust/1.root.json"]).digest
+        except (RepoError, Malformed, Refused, KeyRefused, KeyError):
+            return
+    _same_root(asked, first)
 
 
 def _make_keys(asked: Asked, epoch: int, account: bool) -> Keys:
@@ -341,23 +379,15 @@ def hand_in(root: Path, blob: bytes, keys: Keys) -> None:
 def _first_pull(root: Path) -> None:
     """One pull; that nothing is approved for this machine yet is how it begins. Raises Failure where origin
     has another mesh than the machine was told: waiting mends that never."""
-    import shlex
-
-    from gitmesh.host.installed import NODE_FILE
     from gitmesh.repo.transport import RepoError
     from gitmesh.report.safe import safe
-    from gitmesh.trust.refused import Refused, Why
+    from gitmesh.trust.refused import Refused
 
     try:
         pulled = pull_once(root)
     except (Refused, RepoError) as wrong:
-        if isinstance(wrong, Refused) and wrong.why is Why.DIGEST and wrong.message.startswith("root: "):
-            raise Failure(
-                "the first root on origin is not the one of --root-sha256: compare that with "
-                "`gitmesh genesis --show` in a clone. If it was mistyped, remove what says it here, and "
-                "enrol again",
-                f"rm {shlex.quote(str(root / NODE_FILE))}",
-            ) from None
+        if command := other_root(root, wrong):
+            raise Failure(str(wrong), command) from None
         click.echo(safe(f"waiting for approval: {wrong}"))
     else:
         click.echo(as_text(pulled))

@@ -10,11 +10,19 @@ import click
 
 from gitmesh.cli import complete
 from gitmesh.cli.draft import known_node
+from gitmesh.cli.genesis import root_digest
 from gitmesh.cli.main import Failure, Misused, Refused
 from gitmesh.cli.node_adopt import adopt_node
 from gitmesh.cli.node_rename import rename_node
 from gitmesh.cli.node_state import pause, replace, resume, revoke
-from gitmesh.cli.node_token import NodeFile, check_name, give_token, spelled, token_file_option
+from gitmesh.cli.node_token import (
+    NodeFile,
+    check_name,
+    enrol_line,
+    give_token,
+    spelled,
+    token_file_option,
+)
 from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.options import credentials_option, repo_option
 from gitmesh.cli.written import write
@@ -114,6 +122,7 @@ def accept(
     from gitmesh.trust.enrolment import fingerprint as spoken
     from gitmesh.trust.enrolment import next_epoch, open_enrolment
     from gitmesh.trust.refused import Refused as NotCounted
+    from gitmesh.trust.refused import Why
 
     opened = open_mesh(repo)
     known_node(opened.mesh, name)
@@ -123,7 +132,18 @@ def accept(
     try:
         keys = open_enrolment(blob, opened.mesh.id, name, vouching, next_epoch(standing.keys))
     except NotCounted as wrong:
-        raise Refused(f"the enrolment of {name} does not count: {wrong.message}") from None
+        message = f"the enrolment of {name} does not count: {wrong.message}"
+        if wrong.why is not Why.EPOCH:
+            raise Refused(message) from None
+        again = enrol_line(opened, name, root_digest(opened.folder))
+        raise Refused(f"{message}. On the machine, with the same token", f"sudo {again}") from None
+    old = standing.keys
+    if standing.state == "revoked" and old is not None and (old.sign == keys.sign or old.seal == keys.seal):
+        raise Refused(
+            f"{name} enrolled with the keys that were revoked or replaced, and whoever has a copy would get "
+            "its secrets. Remove them on the machine, then enrol again with the same token",
+            "sudo rm -r /etc/gitmesh/keys",
+        )
     shown = spoken(opened.mesh.id, name, keys)
     click.echo(f"{name} shows this fingerprint:\n  {shown}")
     _compare(name, shown, fingerprint, asks=document != Path("-"))

@@ -14,7 +14,8 @@ from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.renamed import Changes, names_by, under_new_names
 from gitmesh.cli.told import told_as
-from gitmesh.cli.written import finish
+from gitmesh.cli.written import editing, finish
+from gitmesh.core.record import Record
 from gitmesh.repo.edit import put
 
 
@@ -37,9 +38,10 @@ def rename_node(old: str, new: str, repo: Path | None, form: str) -> None:
         dropped = list(opened.mesh.allow_drop)
         if old in dropped:
             blob = changes.get("mesh.yaml") or opened.files["mesh.yaml"]
-            changes["mesh.yaml"] = put(
-                blob, ["allow", "drop"], [new if each == old else each for each in dropped]
-            )
+            with editing("mesh.yaml"):
+                changes["mesh.yaml"] = put(
+                    blob, ["allow", "drop"], [new if each == old else each for each in dropped]
+                )
         finish(opened, changes, list(names.values()), form, _notes(opened, old, new))
 
 
@@ -58,10 +60,18 @@ def _node_file(opened: Opened, old: str, new: str) -> Changes:
         known_node(opened.mesh, old)
     file = NodeFile(new, opened.files.get(before) or opened.files[path])
     standing = opened.mesh.nodes.get(old) or opened.mesh.nodes.get(new)
-    deployed = any(id_.partition("@")[2] == old for id_ in opened.record.assignments)
-    was = old if deployed or standing is None else standing.was or old
+    was = old if old in _recorded_nodes(opened.record) or standing is None else standing.was or old
     file = file.drop("was") if was == new else file.put({"was": was})
     return {before: None, path: file.blob} if before in opened.files else {path: file.blob}
+
+
+def _recorded_nodes(record: Record) -> set[str]:
+    """The names under which anything is kept: a machine that runs nothing may have orphaned data."""
+    orphans = (*record.orphans.values(), *record.purging.values())
+    assignments = (*record.assignments, *(each.assignment for each in orphans))
+    return (
+        {id_.partition("@")[2] for id_ in assignments} | {each.node for each in orphans} | set(record.renamed)
+    )
 
 
 def _notes(opened: Opened, old: str, new: str) -> list[str]:

@@ -5,30 +5,29 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
 from pathlib import Path
 
 import click
 
 from gitmesh.cli import complete
+from gitmesh.cli.clone import stage_with_rotations
 from gitmesh.cli.draft import known_node
 from gitmesh.cli.main import Failure, Misused, Refused
 from gitmesh.cli.node import not_root, root_option
 from gitmesh.cli.node_token import NodeFile, give_token, token_file_option
 from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.received import Received, asked_anew, received_by_node, told
 from gitmesh.cli.told import told_as
 from gitmesh.cli.written import finish
-from gitmesh.core.compose import compose
 from gitmesh.core.model import Node
 from gitmesh.fsops import Root
 from gitmesh.host.home import StateDamaged
 from gitmesh.host.installed import NotInstalled, read_installed
 from gitmesh.host.paused import pause_here, resume_here
-from gitmesh.repo.edit import Uneditable, put
 from gitmesh.repo.load_nodes import moment
 
-ROTATIONS = "rotations.yaml"
+REVOKE = "gitmesh node revoke"
 
 
 def _standing(opened: Opened, name: str) -> tuple[Node, NodeFile]:
@@ -116,44 +115,6 @@ def resume(name: str | None, root: Path, repo: Path | None, form: str) -> None:
 # --- the end -------------------------------------------------------------------------------------------
 
 
-@dataclass
-class Received:
-    """Every secret that a node received, by what has to happen to it now."""
-
-    made: list[str] = field(default_factory=list)
-    handed: list[str] = field(default_factory=list)
-    issued: list[str] = field(default_factory=list)
-    kept: list[str] = field(default_factory=list)
-    """made, and taken by its software once only: a person changes it there"""
-
-
-def received_by(opened: Opened, name: str) -> Received:
-    """What the node `name` received, as this commit resolves; hashes go with what they are hashes of. The
-    vault's node had every secret of the mesh. Raises Refused where the commit does not resolve."""
-    resolution, refused = opened.resolve()
-    if refused:
-        # Written all the same, it would look done, and the list of secrets would be short.
-        raise Refused(
-            f"this commit does not resolve, so that no deploy would take `{name}` out: mend it first, "
-            "or take back what broke it",
-            "gitmesh check",
-        )
-    vault = resolution.holders.get("mesh-vault", "").partition("@")[2]
-    found = Received()
-    for id_ in sorted(resolution.secrets if name == vault else compose(resolution)[name].secrets):
-        secret = resolution.secrets[id_]
-        secret = resolution.secrets[secret.of] if secret.of is not None else secret
-        if secret.handed is not None:
-            kind, entry = found.handed, secret.handed
-        elif secret.kind == "issued":
-            kind, entry = found.issued, secret.id
-        else:
-            kind, entry = (found.kept if secret.rotation == "never" else found.made), secret.id
-        if entry not in kind:
-            kind.append(entry)
-    return found
-
-
 @click.command(epilog="Example: gitmesh node revoke athens")
 @click.argument("name", shell_complete=complete.nodes)
 @repo_option
@@ -161,44 +122,26 @@ def received_by(opened: Opened, name: str) -> Received:
 def revoke(name: str, repo: Path | None, form: str) -> None:
     """Take the stolen node NAME out of the mesh: nothing is sealed to its keys, nobody believes them.
 
-    Every secret that it received is named, all of the mesh where it is the vault's: new values are asked for
-    in rotations.yaml where the vault makes them; the rest is a person's to change. Nothing waits for the
-    machine that is gone.
+    Every secret that it ever received is named, wherever that is used by now, and all of the mesh where it
+    was the vault's: new values are asked for in rotations.d/ where the vault makes them; the rest is a
+    person's to change. Nothing waits for the machine that is gone.
     """
     with told_as(form):
         opened = open_mesh(repo)
         node, file = _standing(opened, name)
-        received = received_by(opened, name)
-        changes: dict[str, bytes | None] = {}
-        file = file.put({"state": "revoked"}).drop("enrol")
-        changes[file.path] = file.blob
-        # Revoked once, its secrets were asked for then: doing it again asks for nothing more.
-        if node.state != "revoked" and received.made:
-            changes[ROTATIONS] = _asked(opened, received)
+        received = received_by_node(opened, name)
+        if node.state != "revoked":  # a token that was given out since is the next machine's
+            file = file.put({"state": "revoked"}).drop("enrol")
+        changes = {file.path: file.blob, **asked_anew(opened, received)}
         finish(opened, changes, [], form, list(_told(opened, name, received)))
-
-
-def _asked(opened: Opened, received: Received) -> bytes:
-    """rotations.yaml with one generation more of each made secret."""
-    blob = opened.files.get(ROTATIONS, b"")
-    try:
-        for id_ in received.made:
-            blob = put(blob, [id_], opened.mesh.rotations.get(id_, 0) + 1)
-    except Uneditable as wrong:
-        raise Failure(f"{ROTATIONS}: {wrong}", "gitmesh check") from None
-    return blob
+        stage_with_rotations(opened.folder, changes, form)
 
 
 def _told(opened: Opened, name: str, received: Received) -> Iterator[str]:
     """What is left for a person."""
-    if received.made:
-        yield f"new values are asked for: {', '.join(received.made)}"
-    for each in received.handed:
-        yield f"hand over another value: {each}: gitmesh hand {each}"
-    for each in received.issued:
-        yield f"have its backend issue another: {each}"
-    for each in received.kept:
-        yield f"change it in the software by hand, which takes it once only: {each}"
+    yield from told(received)
+    if received.unknown:
+        yield f"once that is mended, it asks for the rest: {REVOKE} {name}"
     for seat, holder in sorted(opened.resolve()[0].holders.items()):
         if holder.partition("@")[2] == name and seat in ("mesh-vault", "mesh-controller", "mesh-git"):
             yield f"it holds {seat}: its keys there are lost as well: gitmesh explain seat-break-glass"
@@ -223,3 +166,6 @@ def replace(name: str, token_file: Path | None, repo: Path | None) -> None:
         raise Failure(f"`{name}` has no keys yet that could be replaced", f"gitmesh node add {name}")
     # Its epoch stands in `keys`, which stay for that until the new ones come: revoked, they count for nobody.
     give_token(opened, file.put({"state": "revoked"}), token_file)
+    if node.state != "revoked":
+        said = "if somebody may have the old machine, ask for new secrets before you accept the new one:"
+        click.echo(f"{said} {REVOKE} {name}", err=token_file is None)

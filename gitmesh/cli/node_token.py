@@ -13,9 +13,9 @@ from gitmesh import fsops
 from gitmesh.cli.genesis import root_digest
 from gitmesh.cli.main import Failure, Misused, Refused
 from gitmesh.cli.opened import Opened
-from gitmesh.cli.written import write
+from gitmesh.cli.written import editing, write
 from gitmesh.core.model import Json, Keys
-from gitmesh.repo.edit import Uneditable, drop, put
+from gitmesh.repo.edit import drop, put
 from gitmesh.trust.enrolment import Token, next_epoch
 
 token_file_option = click.option(
@@ -40,21 +40,17 @@ class NodeFile:
     def put(self, said: Mapping[str, Json]) -> NodeFile:
         """With these keys. Raises Failure where it can't be edited by program."""
         blob = self.blob
-        try:
+        with editing(self.path):
             for key, value in said.items():
                 blob = put(blob, [key], value)
-        except Uneditable as wrong:
-            raise Failure(f"{self.path}: {wrong}", "gitmesh check") from None
         return NodeFile(self.name, blob)
 
     def drop(self, *keys: str) -> NodeFile:
         """Without these keys. Raises Failure as `put` does."""
         blob = self.blob
-        try:
+        with editing(self.path):
             for key in keys:
                 blob = drop(blob, [key])
-        except Uneditable as wrong:
-            raise Failure(f"{self.path}: {wrong}", "gitmesh check") from None
         return NodeFile(self.name, blob)
 
     def check(self, opened: Opened) -> Opened:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
+
+import click
 
 from gitmesh.cli.main import Failure
 from gitmesh.core.model import Mesh
@@ -12,9 +15,10 @@ from gitmesh.core.record import Record
 from gitmesh.core.refusal import Refusal, ordered
 from gitmesh.core.resolve import Resolution, resolve
 from gitmesh.repo.cache import Cache
+from gitmesh.repo.foreign import one_sided
 from gitmesh.repo.load import load
 from gitmesh.repo.record import last_record
-from gitmesh.repo.tree import open_staged, open_tree
+from gitmesh.repo.tree import open_staged, open_tree, unmerged
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,9 +55,11 @@ def open_mesh(repo: Path | None, revision: str | None = None, *, staged: bool = 
     folder = _top(repo, revision)
     tree = open_staged(folder) if staged else open_tree(folder, revision)
     cache = Cache.of(folder)
-    mesh, refused = load(tree.files, cache)
+    mesh, refused = load(tree.files, cache, tree.refusals)
     cache.keep()
     record, where = last_record(folder, mesh.branch, mesh.id)
+    if revision is None and not staged:
+        refused = [*refused, *map(one_sided, unmerged(folder))]
     return Opened(folder, tree.files, tree.commit, mesh, (*tree.refusals, *refused), record, where)
 
 
@@ -65,5 +71,20 @@ def _top(repo: Path | None, revision: str | None) -> Path:
             return folder
     if revision is not None:
         return folders[0]
+    for folder in folders:
+        for other in sorted(folder.glob("[Mm]esh.y*ml")):
+            if other.name != "mesh.yaml":
+                mend = shlex.join(("mv", str(other), str(folder / "mesh.yaml")))
+                raise Failure(f"{other} is read only as mesh.yaml", mend)
     above = " or above it" if repo is None else ""
-    raise Failure(f"no mesh.yaml in {folders[0].resolve()}{above}", "gitmesh check --repo FOLDER")
+    raise Failure(f"no mesh.yaml in {folders[0].resolve()}{above}", f"{_typed()} --repo FOLDER")
+
+
+def _typed() -> str:
+    """The command at hand, with `…` for its arguments; `check` where it takes no --repo."""
+    ctx = click.get_current_context(silent=True)
+    if ctx is None or "repo" not in ctx.params:
+        return "gitmesh check"
+    names = ctx.command_path.removeprefix(ctx.find_root().command_path)
+    arguments = (each for each in ctx.command.params if isinstance(each, click.Argument))
+    return f"gitmesh{names}{' …' if any(ctx.params[str(each.name)] for each in arguments) else ''}"

@@ -11,10 +11,10 @@ import click
 
 from gitmesh import explain as pages
 from gitmesh.cli.complete import explained
-from gitmesh.cli.main import Misused, cli, colourful, nearest
+from gitmesh.cli.main import Failure, Misused, cli, colourful, nearest
 from gitmesh.cli.options import format_option, formats, repo_option
 from gitmesh.cli.told import told_as
-from gitmesh.core.refusal import Code, Refusal
+from gitmesh.core.refusal import Code, Refusal, ordered
 from gitmesh.report import page
 
 if TYPE_CHECKING:
@@ -47,12 +47,43 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
             "--staged is no commit, so that --revision can't be given as well", "gitmesh check --staged"
         )
     with told_as(form):
-        opened = open_mesh(repo, revision, staged=staged)
+        own = open_mesh(repo, revision, staged=staged)
+        opened = _merged(own) if revision is None else own
     resolution, refusals = opened.resolve()
     if refusals:
+        from gitmesh.cli.answers import for_branch, with_history
+
+        refusals = tuple(for_branch(each, opened.files, own.files) for each in with_history(opened, refusals))
         click.echo(_refused(opened, refusals, form), nl=False)
         sys.exit(3)
     click.echo(_resolved(opened, resolution, form), nl=False)
+    if form in ("text", "github"):
+        _warn(opened)
+
+
+def _warn(opened: Opened) -> None:
+    """What the mesh's own modules that run write out, and may well not work: no gate runs the lint."""
+    from gitmesh.catalogue.literals import Given, literal_warnings
+
+    mesh = opened.mesh
+    given, assigned = Given.of(mesh), {each.module for each in mesh.assignments.values()}
+    own = (mesh.modules[name] for name in assigned if mesh.modules[name].at.file.startswith("modules/"))
+    if warnings := ordered([each for module in own for each in literal_warnings(module, given)]):
+        from gitmesh.report.terminal import render_warnings
+
+        click.echo(render_warnings(warnings, opened.files, colour=colourful(sys.stderr)), nl=False, err=True)
+
+
+def _merged(opened: Opened) -> Opened:
+    """As it would be merged. Where git has to do that, a branch that resolves may still take commits."""
+    from gitmesh.cli.behind import as_merged
+
+    try:
+        return as_merged(opened)
+    except Failure:
+        if opened.resolve()[1]:
+            raise
+        return opened
 
 
 def _refused(opened: Opened, refusals: tuple[Refusal, ...], form: str) -> str:
@@ -113,16 +144,22 @@ def explain(code: str | None, repo: Path | None, form: str) -> None:
     Of a code: what it means and what the ways out are; without one, list them all. Of a requirement: who
     answers, by which rule, who else could have, and what is recorded. A secret is never shown.
     """
-    if code is None:
-        _list(form)
-        return
-    if "@" in code:
-        from gitmesh.cli.explained import explain_answer
+    with told_as(form):
+        if code is None:
+            _list(form)
+        elif "@" in code:
+            from gitmesh.cli.explained import explain_answer
 
-        explain_answer(code.strip(), repo, form)
-        return
+            explain_answer(code.strip(), repo, form)
+        else:
+            _explain_code(code, form)
+
+
+def _explain_code(code: str, form: str) -> None:
     code = code.strip().removeprefix("refused[").removesuffix("]").lower().replace("_", "-")
     known = [each.value for each in Code]
+    if "." in code.strip("."):
+        raise Misused(f"`{code}` is no code, and names no assignment", f"gitmesh explain MODULE@NODE.{code}")
     if code not in known:
         words = [each for each in known if code and code in each.split("-")]
         hint = nearest(code, known) or (

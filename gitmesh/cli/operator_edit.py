@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 from typing import NoReturn
 
 import click
 
+from gitmesh.catalogue.image_facts import image_warnings
 from gitmesh.cli import complete
-from gitmesh.cli.acts import acts_follow
+from gitmesh.cli.acts import acts_follow, with_entries
 from gitmesh.cli.draft import (
     Draft,
     check_grant,
@@ -26,17 +28,24 @@ from gitmesh.cli.draft import (
     typed_place,
     typed_value,
 )
-from gitmesh.cli.main import Failure, Misused, Refused, nearest
+from gitmesh.cli.main import Failure, Misused, Refused, missing, nearest
 from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.told import told_as
-from gitmesh.cli.written import finish
+from gitmesh.cli.written import finish, is_of_module
+from gitmesh.core.answer import usual_place
 from gitmesh.core.assignment_schema import value_schemas
 from gitmesh.core.choose import FOR_MESH
+from gitmesh.core.identity import mint
 from gitmesh.core.model import Mesh, Module
-from gitmesh.core.refusal import Code, Refusal
+from gitmesh.core.orphans import left_by, says_again
+from gitmesh.core.public_names import default_names
+from gitmesh.core.refusal import Code, Refusal, ordered
+from gitmesh.core.release import V0_2, raise_first, reads
 from gitmesh.core.settled import lasts, with_content
+from gitmesh.core.unique import normalised
 from gitmesh.repo.document import read
+from gitmesh.report.terminal import render
 
 
 @click.command(epilog="Example: gitmesh assign gitea athens --use smtp --set web.name=git.example.org")
@@ -51,7 +60,7 @@ from gitmesh.repo.document import read
 @click.option(
     "--fresh", multiple=True, metavar="REQUIREMENT", help="Let its directory or database begin anew."
 )
-@click.option("--moved", is_flag=True, help="Its data is where it is to be now.")
+@click.option("--moved", multiple=True, metavar="REQUIREMENT", help="Its data is where it is to be now.")
 @repo_option
 @format_option
 def assign(
@@ -64,7 +73,7 @@ def assign(
     seats: tuple[str, ...],
     grants: tuple[str, ...],
     fresh: tuple[str, ...],
-    moved: bool,
+    moved: tuple[str, ...],
     repo: Path | None,
     form: str,
 ) -> None:
@@ -73,13 +82,16 @@ def assign(
     Where several providers could answer a requirement, or a value is missing, a terminal is asked; without
     a terminal an open choice is refused (exit code 3) with the options that would answer. Who answers is
     written as a pin, also where there was nothing to choose, so that another provider, added later, asks
-    nobody again.
+    nobody again. Its public name is MODULE.DOMAIN unless you say one; `gitmesh set` changes that later.
     """
     with told_as(form):
         opened = open_mesh(repo)
+        _check_loads(opened, module)
         definition = known_module(opened.mesh, module)
         known_node(opened.mesh, node)
         draft = Draft.of(opened, module, node)
+        if not (draft.blob or fresh):
+            _go_on(draft, definition, node, uses)
         for use in uses:
             _check_optional(definition, use)
             draft.add("uses", use)
@@ -89,40 +101,112 @@ def assign(
         for grant in grants:
             check_grant(definition, grant)
             draft.add("grants", grant)
-        for name in fresh:
-            _begin_anew(draft, definition, name)
-        if moved:
-            draft.put(["moved"], {"data": True})
+        again = [note for name in fresh for note in _begin_anew(draft, definition, name)]
+        for name in moved:
+            _check_has_content(draft, definition, name)
+            draft.add("moved", name)
         _put_pairs(draft, opened.mesh, definition, pins, values)
+        _check_names_stay(opened, definition, f"{module}@{node}", values)
         for each in places:
             name, where = _pair(each, "--place", "REQUIREMENT=PATH|NUMBER")
             draft.put(["place", name], typed_place(definition, name, where))
         asked = interactive() and form == "text"
+        named = name_routes(draft, f"{module}@{node}")
         _choose_all(draft, f"{module}@{node}", asked)
         if asked:
             _ask_values(draft, definition, f"{module}@{node}")
-        _pin_all(draft, f"{module}@{node}")
-        _finish(draft, f"{module}@{node}", form)
+        pin_all(draft, f"{module}@{node}")
+        if fresh:
+            _check_counted(draft, f"{module}@{node}", fresh)
+        warnings = [f"warning: {each.message}: gitmesh catalogue lint" for each in image_warnings(definition)]
+        _finish(draft, f"{module}@{node}", form, [*again, *named, *warnings])
+        if again and form == "text" and draft.blob == opened.files.get(draft.path):
+            click.echo("\n".join(again))
 
 
-def _begin_anew(draft: Draft, module: Module, name: str) -> None:
-    """Say that the data of a requirement begins anew, which counts once (G8)."""
+def _check_loads(opened: Opened, module: str) -> None:
+    """Raise Failure with what the module's own files are refused for, where that leaves no module."""
+    own = [each for each in opened.refused if is_of_module(each, module)]
+    if own and module not in opened.mesh.modules:
+        said = render(ordered(own), opened.files, colour=False, held="nothing is assigned")
+        raise Failure(f"module `{module}` is refused itself:\n\n{said.rstrip()}", "gitmesh check")
+
+
+def _check_names_stay(opened: Opened, module: Module, id_: str, values: Sequence[str]) -> None:
+    """Refuse another public name for what is assigned already: whoever asks that of `assign` most often
+    wants a second one, and would rename the first. A default that was never deployed is nobody's yet."""
+    mesh = opened.mesh
+    if id_ not in mesh.assignments:
+        return
+    defaults = {} if id_ in opened.record.assignments else default_names(mesh, mesh.assignments[id_])
+    has = {key: value for key, value in mesh.assignments[id_].values.items() if value != defaults.get(key)}
+    for key, _, text in (each.partition("=") for each in values):
+        name, _, ask = key.partition(".")
+        contract = mesh.contracts.get(module.requires[name].contract)
+        if contract is None or ask not in contract.unique or key not in has:
+            continue
+        if normalised(has[key]) != normalised(typed_value(mesh, module, key, text)):
+            raise Refused(
+                f"{id_} is there already, as `{has[key]}`, and a module is at most once on a node; nothing "
+                "was written. Assign a second one to another node, or rename this one",
+                shlex.join(("gitmesh", "set", id_, key, text)),
+            )
+
+
+def _go_on(draft: Draft, module: Module, node: str, uses: Collection[str]) -> None:
+    """Let an assignment that comes back have what it had (G8)."""
+    has = {name: each for name, each in module.requires.items() if name in uses or not each.optional}
+    left = left_by(draft.opened.record.orphans, f"{module.name}@{node}")
+    usual = [usual_place(draft.opened.mesh.nodes[node], module.name, each) for each in has.values()]
+    kept = {name: each for name, each in left.items() if name in has}
+    for key, value in says_again(module, kept, mint(module.name, node), usual).items():
+        draft.put([key], value)
+
+
+def _check_has_content(draft: Draft, module: Module, name: str) -> None:
+    """Raise Misused where a requirement has no data of its own."""
     able = with_content(module, draft.opened.mesh.contracts)
     known_requirement(module, name)
     if name not in able:
         raise Misused(f"`{name}` has no data of its own; `{module.name}` has {', '.join(able) or 'none'}")
+
+
+def _begin_anew(draft: Draft, module: Module, name: str) -> list[str]:
+    """Say that the data of a requirement begins anew, which counts once (G8): what a deploy has counted is
+    taken out first. Answers what is left to do then."""
+    _check_has_content(draft, module, name)
     id_ = f"{module.name}@{draft.path.split('/')[1]}"
     standing = draft.opened.mesh.assignments.get(id_)
     if name in draft.opened.record.of(id_).fresh:
-        raise Failure(
-            f"`fresh` says so of `{name}` since an earlier deploy, and counts once: take it out of "
-            f"{draft.path}, deploy that, then say it again"
-        )
+        draft.drop_spent(id_, name)
+        command = f"gitmesh assign {module.name} {id_.partition('@')[2]} --fresh {name}"
+        return [
+            f"`fresh` of `{name}` had counted, and is taken out: deploy that, then say it again: {command}"
+        ]
     if standing is None or not standing.begins_anew(name):
         draft.add("fresh", name)
     elif standing.fresh is True and lasts(module.requires[name]) and draft.opened.record.of(id_).as_:
         # `true` speaks of its beginning, and of no secret since.
         draft.put(["fresh"], [name])
+    else:
+        return [
+            f"`fresh` of `{name}` counts with the next deploy; was that before, git fetch and say it again"
+        ]
+    return []
+
+
+def _check_counted(draft: Draft, id_: str, fresh: Sequence[str]) -> None:
+    """Refuse to say that data begins anew where it is, in formats that can't count it: no node would hear."""
+    resolution, _ = draft.after().resolve()
+    if reads(resolution.formats, V0_2):
+        return
+    kept, now = draft.opened.record.of(id_), resolution.record.of(id_)
+    for name in fresh:
+        had = kept.places.get(name) or kept.providers.get(name)
+        if had is not None and had == (now.places.get(name) or now.providers.get(name)):
+            first = raise_first(draft.opened.mesh.gitmesh, "say this anew")
+            message = f"no node would hear that `{name}` of {id_} begins anew: first {first.text}"
+            raise Failure(message, first.command)
 
 
 def _check_optional(module: Module, name: str) -> None:
@@ -167,6 +251,17 @@ def _open_values(refusals: Iterable[Refusal], id_: str) -> list[str]:
     return [each.subject.removeprefix(f"{id_}.") for each in refusals if each.code is Code.VALUE_MISSING]
 
 
+def name_routes(draft: Draft, id_: str) -> list[str]:
+    """Write `NAME.DOMAIN` for each route that lacks a name; answers what a person is told of that."""
+    mesh = draft.after().mesh
+    assignment, notes = mesh.assignments.get(id_), []
+    for key, name in (default_names(mesh, assignment) if assignment else {}).items():
+        if not draft.says("values", key):
+            draft.put(["values", key], name)
+            notes.append(f"people reach it as {name}; for another name: gitmesh set {id_} {key} NAME")
+    return notes
+
+
 def _ask_values(draft: Draft, module: Module, id_: str) -> None:
     """Ask for each value that is missing; an empty answer leaves it, to be said as still to answer (B5)."""
     after = draft.after()
@@ -184,7 +279,7 @@ def _ask_values(draft: Draft, module: Module, id_: str) -> None:
                 wrong.show()
 
 
-def _pin_all(draft: Draft, id_: str) -> None:
+def pin_all(draft: Draft, id_: str) -> None:
     """Write who answers each requirement as a pin (B4), but where a named seat or the mesh's `choose` says
     it: those are said once, for everybody, and a pin would take this assignment out of them."""
     resolution, _ = draft.after().resolve()
@@ -271,35 +366,49 @@ def _consumers(opened: Opened, id_: str) -> list[tuple[str, str]]:
 @click.command(epilog="Example: gitmesh pin gitea@athens database postgres@sparta")
 @click.argument("assignment", shell_complete=complete.assignments)
 @click.argument("requirement", shell_complete=complete.pinnable)
-@click.argument("provider", shell_complete=complete.providers)
+@click.argument("provider", required=False, shell_complete=complete.providers)
+@click.option("--unset", is_flag=True, help="Take the pin away.")
 @click.option("--also", multiple=True, metavar="ASSIGNMENT.REQUIREMENT", help="Pin this one to it as well.")
 @repo_option
 @format_option
 def pin(
-    assignment: str, requirement: str, provider: str, also: tuple[str, ...], repo: Path | None, form: str
+    assignment: str,
+    requirement: str,
+    provider: str | None,
+    unset: bool,
+    also: tuple[str, ...],
+    repo: Path | None,
+    form: str,
 ) -> None:
-    """Choose who answers a REQUIREMENT of an ASSIGNMENT.
+    """Choose who answers a REQUIREMENT of an ASSIGNMENT, or take that away with --unset.
 
     ASSIGNMENT and PROVIDER are called module@node. With --also several are pinned to it at once; all of them
     are written, or none.
     """
     with told_as(form):
+        if unset is (provider is not None):
+            raise Misused("give a PROVIDER or --unset, one of them")
         opened = open_mesh(repo)
         drafts: dict[str, Draft] = {}
         for id_, name in [(assignment, requirement), *map(_of_assignment, also)]:
             standing = known_assignment(opened.mesh, id_)
-            check_pin(opened.mesh, known_module(opened.mesh, standing.module), name, provider)
-            draft = drafts.get(id_) or Draft.of(opened, standing.module, standing.node)
+            module = known_module(opened.mesh, standing.module)
+            draft = drafts[id_] = drafts.get(id_) or Draft.of(opened, standing.module, standing.node)
+            if provider is None:
+                if not draft.says("pins", name):
+                    known_requirement(module, name)
+                draft.drop(["pins", name])
+                continue
+            check_pin(opened.mesh, module, name, provider)
             draft.put(["pins", name], provider)
             if opened.record.of(id_).providers.get(name, provider) != provider:
                 draft.drop_spent(id_, name)
-            drafts[id_] = draft
         notes = [note for id_, draft in drafts.items() for note in _notes(draft, id_)]
         changes = {draft.path: draft.blob for draft in drafts.values()}
         finish(opened, changes, list(drafts), form, notes)
 
 
-def _notes(draft: Draft, id_: str | None) -> list[str]:
+def _notes(draft: Draft, id_: str) -> list[str]:
     if draft.spread is None:
         return []
     return [f"it takes the place of {draft.spread} for {id_}, and begins with what that said"]
@@ -354,7 +463,8 @@ def set_value(
 
     def edit(draft: Draft, mesh: Mesh, module: Module) -> None:
         if value is None:
-            check_key(mesh, module, key)
+            if not draft.says("values", key):
+                check_key(mesh, module, key)
             draft.drop(["values", key])
         else:
             draft.put(["values", key], typed_value(mesh, module, key, value))
@@ -371,7 +481,7 @@ def _set_shared(
     definition = known_module(mesh, module)
     labels = sorted({each for node in mesh.nodes.values() for each in node.labels})
     if label is not None and label not in labels:
-        raise Misused(f"no node has the label `{label}`{nearest(label, labels)}")
+        raise missing(f"no node has the label `{label}`{nearest(label, labels)}", mesh.broken)
     if "." in key:
         raise Misused(f"`{key}` is each assignment's own to say", f"gitmesh set {module}@NODE {key} VALUE")
     path = f"values/{module}.yaml"
@@ -407,20 +517,20 @@ def choose(contract: str, provider: str, repo: Path | None, form: str) -> None:
     """Choose who answers a CONTRACT for the whole mesh.
 
     PROVIDER is called module@node and counts where the rules leave a choice: pins, and a provider on the
-    consumer's own node, come first. It is written to mesh.yaml.
+    consumer's own node, come first. It is written to choose.d/.
     """
     with told_as(form):
         opened = open_mesh(repo)
         mesh = opened.mesh
         if contract not in mesh.contracts:
-            raise Misused(f"no contract is called `{contract}`{nearest(contract, list(mesh.contracts))}")
+            said = f"no contract is called `{contract}`{nearest(contract, list(mesh.contracts))}"
+            raise missing(said, mesh.broken)
         check_provider(mesh, contract, provider)
         if "mesh.yaml" not in opened.files:
             raise Failure("mesh.yaml is refused itself", "gitmesh check")
-        draft = Draft(opened, "mesh.yaml", opened.files["mesh.yaml"])
-        draft.put(["choose", contract], provider)
-        _finish(draft, None, form)
+        finish(opened, with_entries(opened, "choose", {(contract,): provider}), [], form)
 
 
-def _finish(draft: Draft, id_: str | None, form: str) -> None:
-    finish(draft.opened, {draft.path: draft.blob}, [id_] if id_ else [], form, _notes(draft, id_))
+def _finish(draft: Draft, id_: str, form: str, notes: Sequence[str] = ()) -> None:
+    said = [*_notes(draft, id_), *notes]
+    finish(draft.opened, {draft.path: draft.blob}, [id_], form, said)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import click
@@ -11,10 +12,10 @@ from gitmesh.cli.draft import Draft, known_assignment, known_module, known_node,
 from gitmesh.cli.main import Failure, Misused, nearest
 from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.options import format_option, repo_option
-from gitmesh.cli.renamed import names_by, under_new_names
+from gitmesh.cli.renamed import Changes, names_by, under_new_names
 from gitmesh.cli.told import told_as
-from gitmesh.cli.written import finish
-from gitmesh.core.model import Kind
+from gitmesh.cli.written import editing, finish
+from gitmesh.core.model import Json, Kind
 from gitmesh.repo.document import read
 from gitmesh.repo.edit import put
 
@@ -39,9 +40,10 @@ def place(
         opened = open_mesh(repo)
         standing = known_assignment(opened.mesh, assignment)
         module = known_module(opened.mesh, standing.module)
-        placeable(module, requirement)
         draft = Draft.of(opened, standing.module, standing.node)
         if where is None:
+            if not draft.says("place", requirement):
+                placeable(module, requirement)
             draft.drop(["place", requirement])
         else:
             draft.put(["place", requirement], typed_place(module, requirement, where))
@@ -71,7 +73,7 @@ def move(assignment: str, to: str, repo: Path | None, form: str) -> None:
         new = to if "@" in to else f"{assignment.partition('@')[0]}@{to}"
         _check_move(opened, assignment, new)
         changes = under_new_names(opened, {assignment: new})
-        finish(opened, changes, [new], form, _to_do(opened, assignment, new))
+        finish(opened, changes, [new], form, _to_do(opened, opened.with_files(changes), assignment, new))
 
 
 def _check_move(opened: Opened, old: str, new: str) -> None:
@@ -96,25 +98,40 @@ def _check_move(opened: Opened, old: str, new: str) -> None:
 
 
 def _rename_module(opened: Opened, old: str, new: str, form: str) -> None:
-    """Let everything that was said of a module be said of it under its new name."""
+    """Let everything that was said of a module be said of it under its new name, by itself too."""
+    there, changes = f"modules/{new}/module.yaml", Changes()
+    if _module_of(opened, there) == old:
+        with editing(there):
+            changes[there] = put(opened.files[there], ["module"], new)
+    before, opened = opened, opened.with_files(changes)
     mesh = opened.mesh
     if new not in mesh.modules:
-        there = f"modules/{new}/module.yaml"
+        if old not in mesh.modules and (old in mesh.nodes or new in mesh.nodes):
+            raise Misused(
+                f"`{old}` is no module; a node is renamed otherwise", f"gitmesh node rename {old} {new}"
+            )
         fix = (
             f"gitmesh check, for {there}" if there in opened.files else f"git mv modules/{old} modules/{new}"
         )
         raise Misused(f"no module is called `{new}` yet: its folder and its `module:` come first", fix)
     names = names_by(opened, lambda id_: _renamed(id_, old, new))
-    changes = under_new_names(opened, names)
+    changes |= under_new_names(opened, names)
     for path, blob in opened.files.items():
-        if path.startswith("spreads/") and (read(path, blob)[0] or {}).get("module") == old:
-            changes[path] = put(changes.get(path) or blob, ["module"], new)
+        if path.startswith("spreads/") and _module_of(opened, path) == old:
+            with editing(path):
+                changes[path] = put(changes.get(path) or blob, ["module"], new)
     values = f"values/{old}.yaml"
     if values in opened.files:
         changes |= {values: None, f"values/{new}.yaml": opened.files[values]}
     if not changes:
         raise Misused(f"nothing speaks of a module `{old}`{nearest(old, list(mesh.modules))}")
-    finish(opened, changes, list(names.values()), form, ["its identities, databases and directories stay"])
+    finish(before, changes, list(names.values()), form, ["its identities, databases and directories stay"])
+
+
+def _module_of(opened: Opened, path: str) -> Json:
+    """What a file says at `module`; None where it says nothing, or can't be read."""
+    value, _ = read(path, opened.files.get(path, b""))
+    return value.get("module") if isinstance(value, dict) else None
 
 
 def _renamed(id_: str, old: str, new: str) -> str:
@@ -122,8 +139,34 @@ def _renamed(id_: str, old: str, new: str) -> str:
     return f"{new}@{node}" if module == old else id_
 
 
-def _to_do(opened: Opened, old: str, new: str) -> list[str]:
-    """What is left for a person: the data that no commit moves."""
+def _to_bring(after: Opened, old: str, new: str, directories: list[str]) -> Iterator[str]:
+    """Where its directories are by the record, which knows of moves that were never made, and what to do."""
+    kept = after.resolve()[0].record.of(new)
+    known = any(each.as_ == kept.as_ for each in after.record.assignments.values())
+    by_node: dict[str, list[str]] = {}
+    for name in directories:
+        if name in kept.moving:
+            by_node.setdefault(kept.moving[name].node, []).append(name)
+        elif not known:
+            by_node.setdefault(old.partition("@")[2], []).append(name)
+    for node, names in by_node.items():
+        listed, known_node = ", ".join(names), after.mesh.nodes.get(node)
+        if known_node is not None and known_node.state == "revoked":
+            yield f"its directories were on {node}, which is revoked: {listed}; restore them from a backup,"
+        else:
+            ran = "" if known else ", if it ran there"
+            yield f"its directories are on {node}{ran}: {listed}; copy them while it is stopped,"
+    away = [name for names in by_node.values() for name in names]
+    if away:
+        done = f"gitmesh assign {new.replace('@', ' ')}" + "".join(f" --moved {name}" for name in away)
+        yield f"then say so: {done}; until then it waits there"
+    here = [name for name in directories if name not in away]
+    if here:
+        yield f"there already: {', '.join(here)}"
+
+
+def _to_do(opened: Opened, after: Opened, old: str, new: str) -> list[str]:
+    """What is left for a person: the data that no commit moves, as it is `after` the edit."""
     notes = ["it keeps its identity there, so that its databases and logins stay"]
     node, there = old.partition("@")[2], new.partition("@")[2]
     module = opened.mesh.modules.get(new.partition("@")[0])
@@ -131,13 +174,20 @@ def _to_do(opened: Opened, old: str, new: str) -> list[str]:
     if node == there or module is None:
         return notes
     requires = module.requires.values()
-    directories = [each.name for each in requires if each.kind is Kind.HOST and each.contract == "directory"]
-    if directories:
-        done = f"gitmesh assign {module.name} {there} --moved"
+    made = [each.provisioner for each in module.provides.values() if each.provisioner is not None]
+    stores = {each.at for each in made if each.adapter == "vault"}
+    directories = [
+        each.name
+        for each in requires
+        if each.kind is Kind.HOST and each.contract == "directory" and each.name not in stores
+    ]
+    if stores:
         notes.append(
-            f"its directories stay on {node}: {', '.join(directories)}; copy them while it is stopped,"
+            "its store comes from its backup, once a root of this same commit names the vault there:"
         )
-        notes.append(f"then say so: {done}; until then it waits there")
+        notes.append("gitmesh explain seat-break-glass")
+    if directories:
+        notes += _to_bring(after, old, new, directories)
     if standing.place:
         notes.append(f"see whether its placements are right for the new node: {', '.join(standing.place)}")
     return notes

@@ -14,13 +14,15 @@ import click
 from gitmesh.cli.complete import revisions
 from gitmesh.cli.main import Failure, Misused, colourful
 from gitmesh.cli.options import formats, repo_option
-from gitmesh.core.refusal import Refusal
+from gitmesh.core.refusal import CANNOT_RUN, Refusal
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from gitmesh.cli.opened import Opened
     from gitmesh.core.plan_mesh import MeshPlan
+
+_NOT_FETCHED = "; origin could not be fetched, so part of this plan may run already: git fetch"
 
 
 class _Refused(Exception):
@@ -43,9 +45,9 @@ def plan(
 ) -> None:
     """Say what every node will do once HEAD is deployed over BASE.
 
-    BASE is what the nodes run: the commit that origin's deploy branch names as last fetched, else
-    origin/main. HEAD is the files as they lie there. It needs no key and no secret. Exit code 0: planned,
-    3: one of the two is refused, 1: one could not be read.
+    BASE is what the nodes run: the commit that origin's deploy branch names, fetched if possible, else
+    origin/main; in a mesh that was never pushed, its last commit. HEAD is the files as they lie there. It
+    needs no key and no secret. Exit code 0: planned, 3: one of the two is refused, 1: one could not be read.
     """
     from gitmesh.cli.working import working
     from gitmesh.repo.transport import RepoError
@@ -83,18 +85,25 @@ def _planned(
     repo: Path | None, base: str | None, head: str | None, say: Callable[[str], None]
 ) -> tuple[Opened, Opened, MeshPlan]:
     """Both sides, and what lies between them. Raises `_Refused`, Failure and RepoError."""
+    from gitmesh.cli.behind import as_merged
     from gitmesh.cli.opened import open_mesh
     from gitmesh.core.plan_mesh import plan_mesh
-    from gitmesh.repo.approved import approved_commit
+    from gitmesh.repo.approved import approved_commit, newest_main
 
     say("reading head")
     new = open_mesh(repo, head)
-    base = base or approved_commit(new.folder, new.mesh.branch) or "origin/main"
+    if base is None:
+        say("fetching origin")
+        new = _fetched(new)
+    if base is None and head is None:
+        new = as_merged(new)
+    deployed = None if base else approved_commit(new.folder, new.mesh.branch)
+    base = base or deployed or ("origin/main" if head else newest_main(new.folder))
     say("reading base")
-    old = open_mesh(repo, base)
+    old = replace(open_mesh(repo, base), where=new.where)
     say("resolving base")
     was, refusals = old.resolve()
-    if refusals:
+    if {each.code for each in refusals} - CANNOT_RUN:
         raise _Refused("base", old, refusals)
     # What base is given would stand when head comes: else head could be given the same port anew.
     new = replace(new, record=was.record)
@@ -104,6 +113,21 @@ def _planned(
         raise _Refused("head", new, refusals)
     say("comparing")
     return old, new, plan_mesh(was, now)
+
+
+def _fetched(opened: Opened) -> Opened:
+    """With the record that origin has now: a clone does not hear of the deploy that follows its push."""
+    from gitmesh.cli.clone import origin_of
+    from gitmesh.repo.approved import fetch_deployed
+    from gitmesh.repo.record import last_record
+
+    folder, mesh = opened.folder, opened.mesh
+    if opened.refused or not (folder / ".git").exists() or origin_of(folder) is None:
+        return opened
+    if not fetch_deployed(folder, mesh.branch):
+        return replace(opened, where=opened.where + _NOT_FETCHED)
+    record, where = last_record(folder, mesh.branch, mesh.id)
+    return replace(opened, record=record, where=where)
 
 
 def _refused(refused: _Refused, form: str) -> str:

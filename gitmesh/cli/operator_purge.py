@@ -6,7 +6,8 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.main import Failure, Misused, Refused
+from gitmesh.cli.acts import with_entries
+from gitmesh.cli.main import Misused, Refused
 from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.operator_edit import interactive
 from gitmesh.cli.options import format_option, repo_option
@@ -14,9 +15,6 @@ from gitmesh.cli.told import told_as
 from gitmesh.cli.written import finish
 from gitmesh.core.orphans import said
 from gitmesh.core.record import Orphan
-from gitmesh.repo.edit import Uneditable, put
-
-PURGES = "purges.yaml"
 
 
 @click.command(epilog="Example: gitmesh purge o3")
@@ -28,50 +26,84 @@ PURGES = "purges.yaml"
 def purge(orphans: tuple[str, ...], done: bool, yes: bool, repo: Path | None, form: str) -> None:
     """Remove orphaned data for good, by its ID; without one list what is orphaned.
 
-    A directory goes from its node with everything in it, a database from its provider. It is a line in
-    purges.yaml, and happens with the next deploy.
+    A directory goes from its node with everything in it, a database from its provider. It is a file in
+    purges.d/, and happens with the next deploy.
     """
     with told_as(form):
         opened = open_mesh(repo)
-        known = dict(opened.resolve()[0].record.orphans)
+        lines = list(opened.mesh.purges)
+        if done and not orphans:
+            raise _nameless(lines)
+        known, coming, refused = _orphans(opened)
         if not orphans:
             if form != "text":
                 raise Misused("say the ID of what to purge", "gitmesh status --format json")
-            _list(known)
+            _list(known, coming, refused)
+            if not known:
+                click.echo(f"this goes by {opened.where}; for the newest: git fetch")
             return
-        lines = list(opened.mesh.purges)
-        if done:
-            lines = [each for each in lines if each not in orphans]
-        else:
-            _check(known, orphans, lines)
+        if not done:
+            _check(known, orphans, lines, refused)
             new = [each for each in dict.fromkeys(orphans) if each not in lines]
             if new and interactive() and form == "text" and not yes:
                 listed = "".join(f"\n  {each}: {_said(known[each])}" for each in new)
                 click.confirm(f"This is gone for good once it is deployed:{listed}\nGo on?", abort=True)
-            lines += new
-        finish(opened, {PURGES: _written(opened, lines)}, [], form)
+        changes = with_entries(opened, "purges", {(each,): None if done else True for each in orphans})
+        finish(opened, changes or {"purges.yaml": opened.files.get("purges.yaml")}, [], form)
 
 
-def _check(known: dict[str, Orphan], orphans: tuple[str, ...], lines: list[str]) -> None:
+def _nameless(lines: list[str]) -> Misused:
+    """What is missing where `--done` names nothing, with the ids that are to be purged."""
+    if not lines:
+        return Misused("no purge is asked for, so that no line is to be taken out", "gitmesh purge")
+    return Misused(
+        f"say the ID of what `gitmesh status` calls purged; the mesh names {', '.join(lines)}",
+        f"gitmesh purge {lines[0]} --done",
+    )
+
+
+def _orphans(opened: Opened) -> tuple[dict[str, Orphan], list[Orphan], bool]:
+    """By its id what is orphaned, what will be once this is deployed, and whether the mesh is refused.
+
+    What will be has no id before: another commit, deployed first, might give the same one to other data.
+    Where the mesh does not resolve, nobody can tell what will be, nor what an assignment takes up again.
+    """
+    given = {**opened.record.purging, **opened.record.orphans}
+    resolution, refused = opened.resolve()
+    if refused:
+        free = {id_: each for id_, each in given.items() if id_ not in opened.mesh.purges}
+        return {id_: each for id_, each in free.items() if not _assigned(opened, each)}, [], True
+    left = resolution.record.orphans
+    known = {id_: each for id_, each in left.items() if id_ in given}
+    return known, [each for id_, each in left.items() if id_ not in given], False
+
+
+def _assigned(opened: Opened, orphan: Orphan) -> bool:
+    """Whether what had this data is assigned, readable or not."""
+    module, _, node = orphan.assignment.partition("@")
+    return orphan.assignment in opened.mesh.assignments or f"assignments/{node}/{module}.yaml" in opened.files
+
+
+def _check(known: dict[str, Orphan], orphans: tuple[str, ...], lines: list[str], refused: bool) -> None:
     unknown = [each for each in orphans if each not in known and each not in lines]
     if unknown:
-        raise Refused(f"nothing orphaned has the id {', '.join(unknown)}", "gitmesh purge")
+        why = "; the mesh is refused now, and that may be why" if refused else ""
+        command = "gitmesh check" if refused else "git fetch && gitmesh purge"
+        raise Refused(f"nothing orphaned has the id {', '.join(unknown)}{why}", command)
 
 
-def _list(known: dict[str, Orphan]) -> None:
+def _list(known: dict[str, Orphan], coming: list[Orphan], refused: bool) -> None:
     for id_, each in sorted(known.items(), key=lambda item: (len(item[0]), item[0])):
         click.echo(f"{id_}  {_said(each)}")
     if not known:
         click.echo("nothing is orphaned")
+    if coming:
+        click.echo("once this is deployed, and fetched, also:")
+    for each in coming:
+        click.echo(f"    {_said(each)}")
+    if refused:
+        click.echo("the mesh is refused now, so that there may be more: gitmesh check")
 
 
 def _said(orphan: Orphan) -> str:
     return f"{said(orphan)}, was {orphan.assignment}'s {orphan.requirement}"
-
-
-def _written(opened: Opened, lines: list[str]) -> bytes | None:
-    """The file with these lines; None where none is left."""
-    try:
-        return put(opened.files.get(PURGES, b""), [], lines) if lines else None
-    except Uneditable as wrong:
-        raise Failure(f"{PURGES}: {wrong}", "gitmesh check") from None

@@ -6,7 +6,7 @@ import json
 import sys
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
@@ -17,11 +17,13 @@ from gitmesh.cli.main import Failure
 from gitmesh.cli.options import credentials_option, format_option, repo_option
 
 if TYPE_CHECKING:
+    from gitmesh.cli.opened import Opened
     from gitmesh.core.model import Node
     from gitmesh.core.record import Record
     from gitmesh.repo.git import Access
+    from gitmesh.report.expiry import Expiry
     from gitmesh.report.status import MeshStatus, NodeStatus, Running
-    from gitmesh.trust.documents import Report, Slice
+    from gitmesh.trust.documents import Report, Root, Slice
     from gitmesh.trust.verify import Head
 
 Files = Mapping[str, bytes]
@@ -61,9 +63,27 @@ def status(repo: Path | None, memory: Path | None, credentials: Path | None, for
         stale = f"stale: {wrong}; the nodes keep running what they accepted"
         _fail(Stale(stale, "gitmesh deploy"), form, repo, memory)
     _notify(repo, found, memory)
+    if found.stale:
+        failure = _stale(found)
+        if form == "json":
+            click.echo(json.dumps(as_json(found) | _error(failure)))
+            sys.exit(failure.exit_code)
+        click.echo(render(found), nl=False)
+        raise failure
     click.echo(json.dumps(as_json(found)) if form == "json" else render(found), nl=form == "json")
     if found.failed:
         sys.exit(1)
+
+
+def _stale(found: MeshStatus) -> Stale:
+    """What has expired and who renews it, or the clock by which it only seems so."""
+    from gitmesh.report.expiry import expired
+
+    expiry = expired(found.expiries, found.now)
+    command = expiry.command if expiry else None
+    if not found.clock:
+        return Stale(found.stale, command)
+    return Stale(f"{found.stale}; {found.clock}; if it is right: {command}", "sudo timedatectl set-ntp true")
 
 
 class Stale(Failure):
@@ -94,9 +114,12 @@ def _fail(failure: Failure, form: str, repo: Path | None, memory: Path | None) -
     _notify(repo, failure, memory)
     if form != "json":
         raise failure
-    error = {"message": failure.message, "command": failure.command}
-    click.echo(json.dumps({"v": 1, "error": error}))
+    click.echo(json.dumps({"v": 1} | _error(failure)))
     sys.exit(failure.exit_code)
+
+
+def _error(failure: Failure) -> dict[str, dict[str, str | None]]:
+    return {"error": {"message": failure.message, "command": failure.command}}
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,31 +168,124 @@ class Fetched:
 
 def look(repo: Path | None, credentials: Path | None = None) -> MeshStatus:
     """The mesh of a clone as it stands now. Raises Failure, `Refused` and `RepoError`."""
-    from gitmesh.cli.clone import access_from, origin_of
+    from gitmesh.cli.clone import access_from, origin_of, uncommitted
     from gitmesh.cli.opened import open_mesh
-    from gitmesh.deploy.standing import newest_root
+    from gitmesh.deploy.standing import as_it_counted, newest_root, standing_root
     from gitmesh.report.reported import told_by_providers
-    from gitmesh.report.status import MeshStatus
+    from gitmesh.report.status import REVOKED, MeshStatus
     from gitmesh.trust.counters import Counters
-    from gitmesh.trust.verify import Bundle, verify_head
+    from gitmesh.trust.succession import NEXT
+    from gitmesh.trust.verify import Bundle
 
     opened = open_mesh(repo)
     mesh = opened.mesh
     if not mesh.id:
         raise Failure("mesh.yaml is refused itself, so it says neither origin nor mailbox", "gitmesh check")
-    trusted = newest_root(opened.files)
+    newest = newest_root(opened.files)
     origin = origin_of(opened.folder) or mesh.origin
     mailbox = origin if mesh.mailbox == mesh.origin else mesh.mailbox
     fetched = _fetch(origin, mailbox, mesh.branch, access_from(opened.folder, credentials))
     now = int(time.time())
+    trusted = standing_root(fetched.branch, opened.files, newest)
     counters = Counters(root_version=trusted.root.version)
-    head = verify_head(Bundle.from_files(fetched.branch), trusted, counters, now)
+    head = as_it_counted(Bundle.from_files(fetched.branch), trusted, counters, now)
     names = sorted({*mesh.nodes, *fetched.nodes()})
     nodes = told_by_providers([_node(name, mesh.nodes.get(name), fetched, head, now) for name in names])
-    commit, warning = head.approval.source.commit, _warning(head, now)
+    newer = newest.root if newest.root.version > head.trusted.root.version else None
+    waits = _unpublished(opened.folder, opened.files, credentials, head, newer)
+    if mesh.rotations and uncommitted(opened.folder, "rotations.yaml", "rotations.d"):
+        waits.append(
+            "this clone asks for new secrets in files that are not committed: git add -A, commit and push"
+        )
+    if NEXT in opened.files and uncommitted(opened.folder, NEXT):
+        waits.append(f"{NEXT} is not committed, so that nobody else can sign it: git add -A, commit and push")
+    revoked = [each.node for each in nodes if each.note == REVOKED]
+    if revoked or newest.root.version < head.trusted.root.version:
+        waits += _not_put_out(opened, credentials, revoked, now)
     return MeshStatus(
-        mesh.name, head.deploy.seq, commit, nodes, warning, _rotations(fetched, head, nodes, now)
+        mesh.name,
+        head.deploy.seq,
+        head.approval.source.commit,
+        nodes,
+        list(_expiries(head, newer or head.trusted.root)),
+        _rotations(fetched, head, nodes, now),
+        now,
+        "; ".join(filter(None, waits)),
+        head.counters.newest,
     )
+
+
+def _unsigned(files: Files) -> str:
+    """The change of who is trusted that waits to be signed; empty where none does."""
+    from gitmesh.deploy.standing import waiting_root
+
+    waits = waiting_root(files)
+    return f"{waits}: gitmesh trust sign --key FILE" if waits else ""
+
+
+def _unpublished(
+    folder: Path, files: Files, credentials: Path | None, head: Head, newer: Root | None
+) -> list[str]:
+    """What main says that no deploy has published, and whom it waits for. The clone, with its `files` and its
+    `newer` root, may be behind main or ahead of it."""
+    from gitmesh.cli.clone import seen_from
+    from gitmesh.deploy.agenda import Looking, NotToBeSigned
+    from gitmesh.repo.transport import RepoError
+    from gitmesh.trust.refused import Refused
+
+    if newer is None and head.trusted.root.roles.merges:
+        return [_unsigned(files)]
+    root = "" if newer is None else f"root {newer.version} is on main, and no deploy has published it"
+    try:
+        seen = seen_from(folder, None, credentials, int(time.time()), restored=False)
+        with seen.in_turn():
+            main = seen.look(readers=False)
+        files = main.tree.files
+        if newer is not None and newer.version > main.trusted.root.version:
+            return [f"root {newer.version} is in this clone and not on main: git add -A, commit and push"]
+        settled = main.trusted.root.roles.merges or main.commit == head.approval.source.commit
+        agenda = None if settled else Looking(seen).look()
+        waits = () if agenda is None else agenda.all
+        if agenda is not None and not waits and isinstance(agenda.refused, NotToBeSigned):
+            return [_unsigned(files), root, f"{agenda.refused.message}: {agenda.refused.command}"]
+    except (Failure, NotToBeSigned, Refused, RepoError):
+        waits = ()  # `gitmesh approve` says what is wrong
+    said = [f"approval {each.approval.seq} waits for {each.wanting} more to sign it" for each in waits]
+    return [_unsigned(files), f"{', '.join(said)}: gitmesh approve" if said else root]
+
+
+def _not_put_out(opened: Opened, credentials: Path | None, revoked: Sequence[str], now: int) -> list[str]:
+    """Where main takes back a root or a revoke, or leaves `revoked` nodes secrets that work. The clone can't
+    tell: it may hold the very file that was not committed."""
+    from gitmesh.cli.clone import seen_from
+    from gitmesh.cli.received import received_by_node
+    from gitmesh.core.refusal import Code
+    from gitmesh.deploy.awaited import awaited_by
+    from gitmesh.repo.transport import RepoError
+    from gitmesh.trust.refused import Refused
+
+    try:
+        seen = seen_from(opened.folder, None, credentials, now, restored=False)
+        with seen.in_turn():
+            main = seen.look(readers=False)
+            awaited = None if main.refused else awaited_by(main)
+        for each in main.refused:
+            if each.code is Code.ROOT_BAD:
+                ways = [answer.text for answer in each.answers[:1]]
+                return [f"main is not deployed, and nodes keep their root: {each.message}", *ways]
+        if awaited is not None and awaited.refused:
+            return [f"main is not deployed: {awaited.message}"]
+        there = replace(
+            opened, files=main.tree.files, mesh=main.mesh, refused=main.refused, record=main.record
+        )
+        return [
+            f"main asks for no new values of what {name} received ({', '.join(kept)}): if somebody may have "
+            f"that machine, commit every file that this writes: gitmesh node revoke {name}"
+            for name, node in main.mesh.nodes.items()
+            if name in revoked and node.state == "revoked" and (kept := received_by_node(there, name).made)
+        ]
+    except (Failure, Refused, RepoError, OSError):
+        return []  # the nodes' reports are shown all the same, also in a clone that can't be written
 
 
 def _rotations(fetched: Fetched, head: Head, nodes: Sequence[NodeStatus], now: int) -> tuple[Running, ...]:
@@ -190,19 +306,29 @@ def _rotations(fetched: Fetched, head: Head, nodes: Sequence[NodeStatus], now: i
             continue  # said under its node
         if index is not None:
             indexes[node.node] = index.secrets
-    return tuple(running(indexes, roles, nodes, now))
+    record = fetched.record(head)
+    return tuple(
+        replace(each, leaves=record.of(of).leaving.get(name, ""))
+        for each in running(indexes, roles, nodes, now)
+        for of, _, name in [each.secret.partition(".")]
+    )
 
 
-def _warning(head: Head, now: int) -> str:
-    """That what operators approved expires soon; the controller renews what a merge approves."""
-    from gitmesh.deploy.pending import expires_soon
+def _expiries(head: Head, newest: Root) -> Iterator[Expiry]:
+    """What people have to renew, with main's `newest` root, and what the controller should have renewed."""
     from gitmesh.deploy.run import merge_approves
+    from gitmesh.report.expiry import Expiry, shorter
 
-    root = head.trusted.root
-    if any(merge_approves(root, each) for each in root.roles.deployer.keys):
-        return ""
-    soon = expires_soon(head.approval.expires, now)
-    return f"{soon}: gitmesh approve --renew --key FILE" if soon else ""
+    life = newest.expires - newest.issued
+    yield Expiry(f"root {newest.version}", newest.expires, "gitmesh trust renew --key FILE", shorter(life))
+    approval, deploy = head.approval, head.deploy
+    if not any(merge_approves(newest, each) for each in newest.roles.deployer.keys):
+        name, renew = f"approval {approval.seq}", "gitmesh approve --renew --key FILE"
+        yield Expiry(name, approval.expires, renew, shorter(approval.expires - approval.issued))
+    # It is renewed daily: by half its time the controller has not come for days.
+    life = deploy.expires - deploy.issued
+    stages = (life // 2, life // 7)
+    yield Expiry(f"deploy {deploy.seq}", deploy.expires, "gitmesh deploy", stages, renewed=deploy.issued)
 
 
 def _fetch(origin: str, mailbox: str, branch: str, access: Access) -> Fetched:
@@ -236,6 +362,7 @@ def _read(cache: Path, commit: str) -> Files:
 
 def _node(name: str, known: Node | None, fetched: Fetched, head: Head, now: int) -> NodeStatus:
     from gitmesh.report.status import UNKNOWN, NodeStatus
+    from gitmesh.trust.documents import State
     from gitmesh.trust.refused import Refused
     from gitmesh.trust.verify import verify_report
 
@@ -244,15 +371,33 @@ def _node(name: str, known: Node | None, fetched: Fetched, head: Head, now: int)
         enrolled = known is not None and known.keys is not None
         return NodeStatus(name, note="not deployed yet" if enrolled else "has not enrolled")
     waits, wrong, assignments = _expected(name, slice_, fetched, head)
+    if slice_.state is State.REVOKED:
+        return _revoked(name, assignments, known is not None and known.enrol is not None)
     unknown = NodeStatus(name, assignments=dict.fromkeys(assignments, UNKNOWN), why=waits, notes=wrong)
     blob = fetched.mail.get(f"report/{name}", {}).get("report.json")
     if not blob:
-        return replace(unknown, note="has not reported yet")
+        note = "has not reported yet"
+        if known is not None and known.was is not None:
+            note += f" under this name, which its machine has to be told: sudo gitmesh enrol {name} --renamed"
+        return replace(unknown, note=note)
     try:
         report, _ = verify_report(blob, slice_, head.trusted.root.mesh)
     except Refused as refused:
         return replace(unknown, note=f"its report does not count: {refused.message}")
     return _reported(report, slice_, head, unknown, fetched.record(head), now)
+
+
+def _revoked(name: str, assignments: Sequence[str], replaced: bool) -> NodeStatus:
+    """A node whose word counts no more, whatever it reported last. `replaced`: another machine may enrol."""
+    from gitmesh.report.status import FAILED, REVOKED, NodeStatus
+
+    def way(id_: str) -> str:
+        if replaced:
+            return f"runs nowhere until another machine has enrolled as {name}"
+        return f"runs nowhere: gitmesh move {id_} NODE, or gitmesh node replace {name}"
+
+    states = dict.fromkeys(assignments, FAILED)
+    return NodeStatus(name, note=REVOKED, assignments=states, why={id_: [way(id_)] for id_ in assignments})
 
 
 def _expected(
@@ -305,9 +450,14 @@ def _reported(
 
 def _alarm(report: Report, head: Head) -> str:
     """What a node saw that this clone was not shown (S10), or what it was shown and refused."""
+    from gitmesh.trust.refused import RESTORED, Why
+
     seen, shown = report.deploy_seq, head.deploy.seq
     if seen == shown and report.deploy_sha256 != head.deploy_sha256:
         return f"it took another deploy {seen} than the one shown here: somebody shows two worlds"
     if seen > shown:
-        return f"it took deploy {seen}, and origin shows only {shown}: somebody shows an old one"
-    return f"it keeps running deploy {seen} and takes nothing new: {report.stale}" if report.stale else ""
+        return f"it took deploy {seen}, and origin shows only {shown}: see {RESTORED}"
+    if not report.stale:
+        return ""
+    page = f": {RESTORED}" if f"({Why.ROLLBACK})" in report.stale else ""
+    return f"it keeps running deploy {seen} and takes nothing new: {report.stale}{page}"

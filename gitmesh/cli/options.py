@@ -25,7 +25,7 @@ credentials_option = click.option(
 restored_option = click.option(
     "--restored",
     is_flag=True,
-    help="Origin was restored from a backup: go on from what stands there, under newer numbers.",
+    help="Origin was restored from a backup: bring back what it lacks, or go on under newer numbers.",
 )
 
 

@@ -14,6 +14,7 @@ from gitmesh.host.home import StateDamaged
 from gitmesh.host.metrics import metrics_file, write_metrics
 from gitmesh.host.settings import read_settings
 from gitmesh.report.safe import safe
+from gitmesh.trust.refused import RESTORED, Why
 
 if TYPE_CHECKING:
     from gitmesh.host.pulled import Pulled
@@ -100,6 +101,8 @@ def as_json(pulled: Pulled) -> str:
 def as_text(pulled: Pulled) -> str:
     """The pull as a person reads it."""
     lines = [f"{pulled.node}: {_heading(pulled)}"]
+    if f"({Why.ROLLBACK})" in pulled.stale:
+        lines.append(f"  see {RESTORED}")
     lines += [f"  new: {each}" for each in pulled.new]
     lines += [f"  waiting: {each.assignment} on {each.on} for {each.requirement}" for each in pulled.waiting]
     lines += [f"  failed: {each.subject}: {each.message}" for each in pulled.failed]

@@ -7,15 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from gitmesh.cli.acts import acts_follow
+from gitmesh.cli.acts import acts_follow, with_entries
 from gitmesh.cli.draft import Draft, is_pinnable
-from gitmesh.cli.main import Failure
 from gitmesh.cli.opened import Opened
+from gitmesh.cli.written import editing
 from gitmesh.core.answer import usual_place
 from gitmesh.core.assignment_schema import is_handed
 from gitmesh.core.identity import identity_of
 from gitmesh.core.model import Json
-from gitmesh.repo.edit import Uneditable, drop, put
+from gitmesh.repo.edit import drop, put
 
 Changes = dict[str, bytes | None]
 
@@ -39,9 +39,8 @@ def under_new_names(
         if _has_to_say(opened, old, new):
             edited.assignment(old, new)
     edited.pins(names)
-    for contract, chosen in opened.mesh.choose.items():
-        if chosen in names:
-            edited.put("mesh.yaml", ["choose", contract], names[chosen])
+    chosen = opened.mesh.choose.items()
+    edited.changes |= with_entries(opened, "choose", {(key,): names[by] for key, by in chosen if by in names})
     return {**edited.changes, **acts_follow(opened, names, nodes or {})}
 
 
@@ -62,10 +61,8 @@ class _Edited:
     def put(self, path: str, keys: list[str], value: Json) -> None:
         """Set the value at `keys`. Raises Failure where the file can't be edited by program."""
         blob = self.changes.get(path, self.opened.files.get(path))
-        try:
+        with editing(path):
             self.changes[path] = put(blob or b"", keys, value)
-        except Uneditable as error:
-            raise Failure(f"{path}: {error}", "gitmesh check") from error
 
     def assignment(self, old: str, new: str) -> None:
         """Let the file of an assignment be that of the new one, which keeps its identity and says so (B14).
@@ -75,9 +72,12 @@ class _Edited:
         before = Draft.of(self.opened, *(old if old in mesh.assignments else new).split("@"))
         if before.path != path and before.path in self.opened.files:
             self.changes[before.path] = None
-        # What was said of the move before this one is no longer so.
-        self.changes[path] = drop(before.blob, ["moved"])
         standing = mesh.assignments.get(old) or mesh.assignments[new]
+        # What was said of the move before this one is no longer so.
+        for name in standing.from_.keys() - standing.awaited.keys():
+            before.drop(["from", name])
+        with editing(before.path):
+            self.changes[path] = drop(before.blob, ["moved"])
         self.put(path, ["as"], kept.as_ or identity_of(standing, None))
         module = mesh.modules.get(new.partition("@")[0]) or mesh.modules.get(standing.module)
         for name, requirement in module.requires.items() if module is not None else ():

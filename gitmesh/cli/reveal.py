@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from gitmesh.cli import complete
-from gitmesh.cli.main import Failure, Misused, nearest
+from gitmesh.cli.main import Failure, Misused, missing, nearest
 from gitmesh.cli.options import credentials_option, format_option, repo_option
 from gitmesh.cli.told import told_as
 
@@ -19,16 +19,15 @@ if TYPE_CHECKING:
     from gitmesh.cli.opened import Opened
     from gitmesh.repo.git import Access
     from gitmesh.trust.documents import Root
+    from gitmesh.trust.people import People
     from gitmesh.trust.revealed import Revealed
     from gitmesh.trust.secret import Secret
-
-FILE = "reveals.yaml"
 
 
 @click.command(epilog="Example: gitmesh reveal gitea@athens.admin --to ~/.ssh/id_ed25519.pub")
 @click.argument("name", shell_complete=complete.secrets)
 @click.option(
-    "--to", metavar="KEY", help="An approver's ssh-ed25519 key (its file or line), or a recovery key."
+    "--to", metavar="KEY", help="An approver's ssh-ed25519 key or a recovery key: its file or line."
 )
 @click.option("--done", is_flag=True, help="It was read: take the line out again.")
 @click.option(
@@ -89,60 +88,65 @@ def reveal(
 
 
 def _ask(opened: Opened, name: str, to: str | None, form: str) -> None:
+    from gitmesh.cli.acts import with_entries
     from gitmesh.cli.clone import root_of
     from gitmesh.cli.written import finish
-    from gitmesh.repo.edit import Uneditable, put
+    from gitmesh.trust.people import People
 
-    secrets = opened.resolve()[0].secrets
+    resolution, refused = opened.resolve()
+    secrets = resolution.secrets
     if name not in secrets:
-        raise Misused(f"no secret is called `{name}`{nearest(name, sorted(secrets))}")
-    key = _key(root_of(opened).root, to)
-    try:
-        blob = put(opened.files.get(FILE, b""), [name], key)
-    except Uneditable as wrong:
-        raise Failure(f"{FILE}: {wrong}", "gitmesh check") from None
+        raise missing(f"no secret is called `{name}`{nearest(name, sorted(secrets))}", refused)
+    key = _key(root_of(opened).root, People.read(opened.files), to)
     notes = (
         f"once this is deployed and the vault has run: gitmesh reveal {name} --open --key FILE",
         f"and once it was read: gitmesh reveal {name} --done",
     )
-    finish(opened, {FILE: blob}, [name], form, notes)
+    finish(opened, with_entries(opened, "reveals", {(name,): key}), [name], form, notes)
 
 
 def _take_out(opened: Opened, name: str, form: str) -> None:
+    from gitmesh.cli.acts import with_entries
     from gitmesh.cli.written import finish
-    from gitmesh.repo.edit import Uneditable, drop
 
     reveals = opened.mesh.reveals
     if name not in reveals:
-        raise Misused(f"{FILE} does not say `{name}`{nearest(name, sorted(reveals))}")
-    try:
-        blob = drop(opened.files[FILE], [name]) if len(reveals) > 1 else None
-    except Uneditable as wrong:
-        raise Failure(f"{FILE}: {wrong}", "gitmesh check") from None
-    finish(opened, {FILE: blob}, [name], form)
+        raise Misused(f"nobody asks to be shown `{name}`{nearest(name, sorted(reveals))}")
+    finish(opened, with_entries(opened, "reveals", {(name,): None}), [name], form)
 
 
-def _key(root: Root, to: str | None) -> str:
+def _key(root: Root, people: People, to: str | None) -> str:
     """The public key that `to` names, which the root has. Raises Misused with those that it may be."""
     from gitmesh.trust.revealed import may_read
 
     able = may_read(root)
+    these = ", ".join(map(people.whole, able))
     if to is None and len(able) == 1:
         return able[0]
     if to is None:
-        raise Misused(f"say to whom it is revealed: --to one of {', '.join(able)}")
+        raise Misused(f"say to whom it is revealed: --to one of {these}")
     try:
         text = Path(to).read_text("utf-8") if Path(to).is_file() else to
     except UnicodeDecodeError:
         raise Misused(f"{to}: no public key") from None
-    line = " ".join(text.split()[:2])
+    if to.startswith("AGE-SECRET-KEY-"):
+        raise Misused("--to: this is a private key; name its file, or its public half")
+    line = _public(text)
     if line in able:
         return line
     if line.startswith("sk-ssh-"):
-        raise Misused(f"a token's key only signs: --to one of {', '.join(able)}")
-    raise Misused(
-        f"{to}: the mesh's root has no such key: --to one of {', '.join(able)}", "gitmesh trust show"
-    )
+        raise Misused(f"a token's key only signs: --to one of {these}")
+    raise Misused(f"{to}: the mesh's root has no such key: --to one of {these}", "gitmesh trust show")
+
+
+def _public(text: str) -> str:
+    """The public key in a line or a file; of a recovery key there is only the private one's file."""
+    from gitmesh.trust.keys import AgeKey, KeyRefused
+
+    try:
+        return AgeKey.from_file(text).public_text
+    except KeyRefused:
+        return " ".join(text.split()[:2])
 
 
 # --- opening -------------------------------------------------------------------------------------------

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from gitmesh.cli import complete
-from gitmesh.cli.main import Failure, Misused, nearest
+from gitmesh.cli.main import Failure, Misused, missing, nearest
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.told import told_as
 
@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from gitmesh.cli.opened import Opened
     from gitmesh.core.answer import Secret
     from gitmesh.core.model import Json
-
-FILE = "rotations.yaml"
+    from gitmesh.core.refusal import Refusal
+    from gitmesh.repo.drop_ins import Keys
 
 
 @click.command(epilog="Example: gitmesh rotate gitea@athens.database")
@@ -44,7 +44,7 @@ def rotate(
 ) -> None:
     """Ask the vault for a new value of each SECRET (as gitea@athens.database), without a moment's outage.
 
-    It is a generation in rotations.yaml, a commit like any other. Once that is deployed, the provider sets a
+    It is a generation in rotations.d/, a commit like any other. Once that is deployed, the provider sets a
     second login, every reader moves to it and signs in, and then the old one goes; `gitmesh status` says whom
     that waits on. One that is asked for while another runs comes after it.
     """
@@ -54,34 +54,34 @@ def rotate(
         if abandon and emergency:
             raise Misused("--abandon and --emergency are two things")
         opened = open_mesh(repo)
-        secrets = opened.resolve()[0].secrets
-        mesh, chosen = opened.mesh, _chosen(secrets, names, all_of)
+        resolution, refused = opened.resolve()
+        secrets = resolution.secrets
+        mesh, chosen = opened.mesh, _chosen(secrets, names, all_of, refused)
         if abandon:
-            lines = list(dict.fromkeys((*mesh.abandon, *chosen)))
             note = f"the next one is asked for as before, and ends this: gitmesh rotate {chosen[0]}"
-            _finish(opened, {"abandon": lines}, chosen, form, note)
+            _finish(opened, {("abandon", each): True for each in chosen}, chosen, form, note)
             return
         _check(secrets, chosen)
         silent = _silent(repo, chosen) if emergency else {}
         if silent and not yes:
             _confirm(silent, form)
-        said: dict[str, Json] = {each: mesh.rotations.get(each, 0) + 1 for each in chosen}
-        said["abandon"] = [each for each in mesh.abandon if each not in chosen]
-        said["cut-off"] = {
-            **{each: list(nodes) for each, nodes in mesh.cut_off.items() if each not in chosen},
-            **({each: silent.get(each, []) for each in chosen} if emergency else {}),
-        }
+        said: dict[Keys, Json] = {(each,): mesh.rotations.get(each, 0) + 1 for each in chosen}
+        said |= {("abandon", each): None for each in chosen}
+        said |= {("cut-off", each): silent.get(each, []) if emergency else None for each in chosen}
         _finish(opened, said, chosen, form, "once it is deployed, see whom it waits on: gitmesh status")
 
 
-def _chosen(secrets: Mapping[str, Secret], names: tuple[str, ...], all_of: str | None) -> list[str]:
+def _chosen(
+    secrets: Mapping[str, Secret], names: tuple[str, ...], all_of: str | None, refused: Collection[Refusal]
+) -> list[str]:
     for name in names:
         if name not in secrets:
-            raise Misused(f"no secret is called `{name}`{nearest(name, sorted(secrets))}")
+            raise missing(f"no secret is called `{name}`{nearest(name, sorted(secrets))}", refused)
     given = [each.id for each in secrets.values() if each.applier == all_of and each.rotation != "never"]
     if all_of is not None and not given:
         givers = sorted({each.applier for each in secrets.values() if each.applier is not None})
-        raise Misused(f"`{all_of}` gives no login that can be rotated{nearest(all_of, givers)}")
+        said = f"`{all_of}` gives no login that can be rotated{nearest(all_of, givers)}"
+        raise missing(said, refused)
     chosen = list(dict.fromkeys((*names, *(sorted(given) if all_of is not None else ()))))
     if not chosen:
         raise Misused("say which secret, or whose: --all-of postgres@sparta", "gitmesh rotate --help")
@@ -125,15 +125,8 @@ def _confirm(silent: Mapping[str, list[str]], form: str) -> None:
     click.confirm(f"{said}\nGo on?", abort=True)
 
 
-def _finish(opened: Opened, said: Mapping[str, Json], chosen: list[str], form: str, note: str) -> None:
-    """Write each key of rotations.yaml as it is `said`; one that says nothing goes."""
+def _finish(opened: Opened, said: Mapping[Keys, Json], chosen: list[str], form: str, note: str) -> None:
+    from gitmesh.cli.acts import with_entries
     from gitmesh.cli.written import finish
-    from gitmesh.repo.edit import Uneditable, drop, put
 
-    blob = opened.files.get(FILE, b"")
-    try:
-        for key, value in said.items():
-            blob = put(blob, [key], value) if value else drop(blob, [key])
-    except Uneditable as wrong:
-        raise Failure(f"{FILE}: {wrong}", "gitmesh check") from None
-    finish(opened, {FILE: blob}, chosen, form, [note])
+    finish(opened, with_entries(opened, "rotations", said), chosen, form, [note])

@@ -10,13 +10,28 @@ from pathlib import Path
 import click
 
 from gitmesh.cli import complete
+from gitmesh.cli.clone import root_doubts
+from gitmesh.cli.draft import known_node
+from gitmesh.cli.genesis import make_private
 from gitmesh.cli.main import Failure, Misused
-from gitmesh.cli.next_root import as_json, change, finish, show_lacking, show_root, standing_in
-from gitmesh.cli.opened import open_mesh
+from gitmesh.cli.next_root import (
+    as_json,
+    change,
+    change_in,
+    finish,
+    key_option,
+    show_lacking,
+    show_root,
+    standing_in,
+    yes_option,
+)
+from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.received import asked_anew, if_stolen, received_by_old_vault, told
 from gitmesh.cli.told import told_as
+from gitmesh.cli.trust_people import join, leave, public_in
 from gitmesh.trust import shape
-from gitmesh.trust.documents import Role, Root, VaultRole
+from gitmesh.trust.documents import Role, Roles, Root, VaultRole
 from gitmesh.trust.fields import Release
 from gitmesh.trust.keys import (
     KeyRefused,
@@ -27,22 +42,15 @@ from gitmesh.trust.keys import (
     read_key,
     write_key,
 )
+from gitmesh.trust.people import is_persons, spoken
 from gitmesh.trust.refused import Refused
 from gitmesh.trust.root import check_root
-from gitmesh.trust.sshsig import SshKey
-from gitmesh.trust.succession import spoken
 
 _LONGEST = 64 << 10
 """So much of what a vault said of its keys is read, in characters."""
+_NAMED = 5
+"""So many handed values are named."""
 
-key_option = click.option(
-    "--key",
-    "keys",
-    multiple=True,
-    type=click.Path(path_type=Path, dir_okay=False),
-    help="Sign with this root key: an OpenSSH key, or genesis's root.key. Again for another one.",
-)
-yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
 KEY_FILE = click.Path(path_type=Path, dir_okay=False, exists=True)
 
 
@@ -57,25 +65,33 @@ def trust() -> None:
     """
 
 
+trust.add_command(join)
+trust.add_command(leave)
+
+
 @trust.command(epilog="Example: gitmesh trust show --format json")
 @repo_option
 @format_option
 def show(repo: Path | None, form: str) -> None:
     """Show who may sign what, until when, and which root waits to be signed by whom."""
     with told_as(form):
-        standing = standing_in(open_mesh(repo), keep=False)
+        opened = open_mesh(repo)
+        standing = standing_in(opened, keep=False)
+        doubts = root_doubts(opened, len(standing.chain)) if standing.chain else []
         if form == "json":
-            click.echo(json.dumps(as_json(standing)))
+            click.echo(json.dumps(as_json(standing, doubts)))
             return
+        for each in doubts:
+            click.echo(f"warning: {each}")
         if standing.newest is None:
             following = "gitmesh genesis" if standing.waits is None else "gitmesh trust sign --key FILE"
             click.echo(f"this mesh has no root yet; next: {following}")
         else:
-            show_root(standing.newest.root)
+            show_root(standing.newest.root, standing.people)
             click.echo(f"  first root's sha256: {standing.chain[0].digest}")
         if standing.waits is not None:
             click.echo(f"root {standing.waits.root.version} waits to be signed:")
-            show_lacking(standing.waits)
+            show_lacking(standing.waits, standing.people)
 
 
 @trust.command(
@@ -85,6 +101,11 @@ def show(repo: Path | None, form: str) -> None:
 @click.option("--remove", "removed", multiple=True, metavar="KEY", help="A key's file, line or fingerprint.")
 @click.option("--threshold", type=click.IntRange(1), help="How many of them have to sign.")
 @click.option("--merge", is_flag=True, help="Let a merge approve again: the controller's key does.")
+@click.option(
+    "--roots-stay",
+    is_flag=True,
+    help="Leave the root's keys as they are, also where one alone can undo this.",
+)
 @key_option
 @yes_option
 @repo_option
@@ -94,6 +115,7 @@ def approvers(
     removed: tuple[str, ...],
     threshold: int | None,
     merge: bool,
+    roots_stay: bool,
     keys: tuple[Path, ...],
     yes: bool,
     repo: Path | None,
@@ -101,7 +123,10 @@ def approvers(
 ) -> None:
     """Let operators approve, k of n, or change who does.
 
-    Where the controller's key approved until now, it no longer does: only the operators that you add.
+    Where the controller's key approved until now, it no longer does: only the operators that you add, or else
+    the people who have a root key. Where more than one has to approve and one root key could undo that, the
+    operators' keys take its place, with the same threshold. Nor does a root key that is no person's stay:
+    whoever has it could sign twice.
     """
 
     def edit(root: Root) -> Root:
@@ -109,18 +134,21 @@ def approvers(
         if merge:
             return replace(root, roles=replace(roles, approver=Role(roles.deployer.keys, 1)))
         # A merge that still approved beside the operators would make their signatures worth nothing.
-        kept = () if roles.merges else roles.approver.keys
+        kept = roles.approver.keys
+        if roles.merges:
+            kept = () if added else tuple(each for each in roles.root.keys if is_persons(each))
         role = _changed(kept, added, removed, threshold or roles.approver.threshold, "approvers")
         if set(role.keys) & set(roles.deployer.keys):
             raise Misused(
                 "the controller's key signs without anybody's asking, and is no operator's",
                 "gitmesh trust approvers --merge",
             )
-        return replace(root, roles=replace(roles, approver=role))
+        signs = roles.root if roots_stay else _no_one_alone(roles, role)
+        return replace(root, roles=replace(roles, approver=role, root=signs))
 
-    if merge and (added or removed or threshold):
+    if merge and (added or removed or threshold or roots_stay):
         raise Misused("--merge stands alone: then the controller's key approves")
-    change(repo, keys, yes, form, edit)
+    change(repo, keys, yes, form, edit, added=added)
 
 
 @trust.command(epilog="Example: gitmesh trust roots --add carol.pub --threshold 2 --key root.key")
@@ -147,7 +175,7 @@ def roots(
         role = _changed(before.keys, added, removed, threshold or before.threshold, "roots")
         return replace(root, roles=replace(root.roles, root=role))
 
-    change(repo, keys, yes, form, edit)
+    change(repo, keys, yes, form, edit, added=added)
 
 
 @trust.command(epilog="Example: gitmesh trust deployer --set ed25519:… --key root.key")
@@ -164,7 +192,8 @@ def deployer(public: str, keys: tuple[Path, ...], yes: bool, repo: Path | None, 
     try:
         raw_sign(public)
     except KeyRefused as wrong:
-        raise Misused(f"--set: {wrong.message}") from None
+        message = f"--set: {wrong.message}; `gitmesh trust key` prints the controller's, or makes it"
+        raise Misused(message, "sudo gitmesh trust key /etc/gitmesh/controller/deploy.key") from None
 
     def edit(root: Root) -> Root:
         roles = root.roles
@@ -181,16 +210,20 @@ def deployer(public: str, keys: tuple[Path, ...], yes: bool, repo: Path | None, 
 @format_option
 def make_key(file: Path, form: str) -> None:
     """Make a controller's key, or a root's, in the new FILE on the machine where it is used, and print its
-    public half. Run again, it makes no other."""
+    public half. Where FILE is there it makes none, says so, and prints the half of the key that it holds."""
     with told_as(form):
+        there = file.exists()
         try:
-            found = read_key(file, SigningKey) if file.exists() else SigningKey.generate()
-            if not file.exists():
+            found = read_key(file, SigningKey) if there else SigningKey.generate()
+            if not there:
+                make_private(file.absolute().parent)
                 write_key(file, found)
         except KeyRefused as wrong:
             raise Failure(wrong.message, wrong.fix) from None
-        said = json.dumps({"v": 1, "key": found.public_text}) if form == "json" else found.public_text
-        click.echo(said)
+        if there and form == "text":
+            click.echo(f"{file} is there already: no key was made, and this is the one it holds", err=True)
+        said = json.dumps({"v": 1, "key": found.public_text, "made": not there})
+        click.echo(said if form == "json" else found.public_text)
 
 
 @trust.command(epilog="Example: gitmesh trust vault --node sparta --public vault.json --key root.key")
@@ -207,13 +240,21 @@ def make_key(file: Path, form: str) -> None:
 @repo_option
 @format_option
 def vault(node: str, said: Path, keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str) -> None:
-    """Let another vault take the place of one that is lost, stolen or moved: it begins a new epoch."""
+    """Let another vault take the place of one that is lost, stolen or moved: it begins a new epoch.
+
+    New values that were asked for since the old one's node was revoked are asked for once more.
+    """
 
     def edit(root: Root) -> Root:
         epoch = root.roles.vault.epoch + 1
         return replace(root, roles=replace(root.roles, vault=_vault_role(said, node, epoch)))
 
-    change(repo, keys, yes, form, edit, node)
+    with told_as(form):
+        opened = open_mesh(repo)
+        known_node(opened.mesh, node)
+        received = received_by_old_vault(opened)
+        left = [*told(received), *_to_hand_anew(opened)]
+        change_in(opened, keys, yes, form, edit, beside=asked_anew(opened, received), left=left)
 
 
 @trust.command(epilog="Example: gitmesh trust recovery --add age1… --remove age1… --key root.key")
@@ -231,7 +272,10 @@ def recovery(
     repo: Path | None,
     form: str,
 ) -> None:
-    """Change who can read the vault's store beside the vault."""
+    """Change who can read the vault's store beside the vault.
+
+    Where one is removed, the command that gives all that it could read another value is printed.
+    """
     for each in added:
         if not is_age_recipient(each):
             raise Misused("--add takes an age recipient, age1…", "age-keygen -y FILE")
@@ -246,7 +290,10 @@ def recovery(
             raise Misused("no recovery key would be left, and a lost vault would be lost for good")
         return replace(root, recovery=replace(root.recovery, age=after))
 
-    change(repo, keys, yes, form, edit)
+    with told_as(form):
+        opened = open_mesh(repo)
+        left = if_stolen(opened, removed) if removed else []
+        change_in(opened, keys, yes, form, edit, left=left)
 
 
 @trust.command(epilog="Example: gitmesh trust client 0.2.0 --key root.key")
@@ -299,11 +346,22 @@ def sign(keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str) -> Non
         opened = open_mesh(repo)
         standing = standing_in(opened)
         if standing.waits is None:
-            raise Failure("no root waits to be signed", "gitmesh trust show")
+            raise Failure("no root waits to be signed in this clone", "git pull && gitmesh trust show")
         finish(opened, standing, standing.waits, keys, yes, form)
 
 
 # --- roles ---------------------------------------------------------------------------------------------
+
+
+def _no_one_alone(roles: Roles, approver: Role) -> Role:
+    """Who signs roots once more than one has to approve, so that nobody undoes that alone."""
+    root = roles.root
+    if approver.threshold > root.threshold == 1:
+        return approver
+    if approver.threshold == 1 or roles.approver.threshold > 1:
+        return root
+    theirs = tuple(key for key in root.keys if is_persons(key))
+    return replace(root, keys=theirs) if len(theirs) >= root.threshold else approver
 
 
 def _changed(
@@ -313,36 +371,36 @@ def _changed(
     keys = list(before)
     for each in removed:
         keys.remove(_named(keys, each, command))
-    keys += [key for path in added if (key := _public(path)) not in keys]
+    keys += [key for path in added if (key := public_in(path)) not in keys]
     if len(keys) < threshold:
+        # Fewer who have to sign would be another mesh than was asked for.
         raise Misused(
-            f"{threshold} of {len(keys)} keys can never sign",
-            f"gitmesh trust {command} --threshold {len(keys) or 1} …",
+            f"{threshold} of {len(keys)} keys can never sign: let more people join first",
+            "gitmesh trust join NAME FILE",
         )
     return Role(tuple(keys), threshold)
 
 
-def _public(path: Path) -> str:
-    """The public key in a file: a person's, or what `gitmesh trust key` printed. Raises Misused."""
-    try:
-        text = path.read_text("utf-8").strip()
-        if text.startswith("ed25519:"):
-            raw_sign(text)
-            return text
-        return str(SshKey.parse(text))
-    except KeyRefused as wrong:
-        raise Misused(f"{path}: {wrong.message}", wrong.fix) from None
-    except (OSError, UnicodeDecodeError):
-        raise Misused(f"{path}: no OpenSSH public key", f"cat {path}") from None
-
-
 def _named(keys: Sequence[str], said: str, command: str) -> str:
     """The key of a role that `said` names: by itself, its fingerprint or its file. Raises Misused."""
-    line = _public(Path(said)) if Path(said).is_file() else " ".join(said.split()[:2])
+    line = public_in(Path(said)) if Path(said).is_file() else " ".join(said.split()[:2])
     for key in keys:
         if line in (key, spoken(key)):
             return key
     raise Misused(f"{said}: the {command} have no such key", "gitmesh trust show")
+
+
+def _to_hand_anew(opened: Opened) -> tuple[str, ...]:
+    """What the vault before this one alone can open: of it the new one has what was taken until then."""
+    names = sorted(opened.mesh.handed)
+    if not names:
+        return ()
+    which = names[0] if len(names) == 1 else "NAME"
+    of = f" ({', '.join(names[:_NAMED])}{' …' * (len(names) > _NAMED)})" if len(names) > 1 else ""
+    return (
+        "the new vault has what was handed over as far as the old one took it; what something else comes to "
+        f"read, hand over anew once this is deployed: gitmesh hand {which}{of}",
+    )
 
 
 def _vault_role(said: Path, node: str, epoch: int) -> VaultRole:

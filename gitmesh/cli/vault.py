@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -12,9 +12,11 @@ import click
 from gitmesh.cli.main import Failure, Misused
 from gitmesh.cli.node import root_option
 from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.told import told_as
 
 if TYPE_CHECKING:
     from gitmesh.host.installed import Installed
+    from gitmesh.trust.documents import Root
     from gitmesh.trust.root import TrustedRoot
     from gitmesh.vault.state import VaultState
     from gitmesh.vault.status import Standing
@@ -64,11 +66,12 @@ def keys(root: Path, form: str) -> None:
 @root_option
 @format_option
 def recover(key_file: Path, mailbox: str | None, repo: Path | None, root: Path, form: str) -> None:
-    """Bring the vault's store back from the mailbox, on a machine that has none.
+    """Bring the vault's store back from the mailbox, on a machine that has none or an older one.
 
     Every file is opened with the recovery key and encrypted to the keys of this machine's vault, which are
-    made where they are missing. The next pull takes it up, once a root names them. Which vault made the
-    backup is checked against the roots of the mesh: those of --repo, else those that an enrolled node finds.
+    made where they are missing. The next pull takes it up, once a root names them, and says where it keeps
+    the store that was there before; a newer one stays. Which vault made the backup is checked against the
+    roots of the mesh: those of --repo, else those that an enrolled node finds.
     """
     import time
 
@@ -93,6 +96,8 @@ def recover(key_file: Path, mailbox: str | None, repo: Path | None, root: Path, 
                 "gitmesh trust show",
             )
         files = _saved(root, url)
+        _keep_newer(root, files, trusted.root.mesh, vault_signers(roots, trusted))
+        _say_whose(root, trusted.root)
         made = make_keys(root)
         recipients = (made.age, *trusted.root.recovery.age)
         signers = vault_signers(roots, trusted)
@@ -128,6 +133,7 @@ def recover(key_file: Path, mailbox: str | None, repo: Path | None, root: Path, 
     click.echo("next: let the root name this vault, deploy that, and pull here:")
     click.echo(f"  sign: {made.sign}\n  seal: {made.seal}\n  age: {made.age}")
     click.echo("  gitmesh explain seat-break-glass")
+    click.echo(f"until then every secret of the mesh lies here; if this is to be no vault: {_removes(root)}")
 
 
 @vault.command(epilog="Example: gitmesh vault status --format json")
@@ -144,14 +150,17 @@ def status(root: Path, form: str) -> None:
     from gitmesh.host.home import StateDamaged
     from gitmesh.vault.sops import Unreadable
 
-    try:
-        found, state = _standings(root)
-    except StateDamaged as wrong:
-        raise Failure(f"{wrong}; {wrong.way_out}") from None
-    except Unreadable as wrong:
-        raise Failure(str(wrong)) from None
-    except OSError as wrong:
-        raise Failure(f"{wrong.filename or root}: {wrong.strerror}", "sudo gitmesh vault status") from None
+    with told_as(form):
+        try:
+            found, state = _standings(root)
+        except StateDamaged as wrong:
+            raise Failure(f"{wrong}; {wrong.way_out}") from None
+        except Unreadable as wrong:
+            raise Failure(str(wrong)) from None
+        except OSError as wrong:
+            raise Failure(
+                f"{wrong.filename or root}: {wrong.strerror}", "sudo gitmesh vault status"
+            ) from None
     if form == "json":
         backup = {"seq": state.backup.seq, "saved": state.backup.issued}
         said = {"v": 1, "backup": backup, "secrets": [_as_json(each) for each in found]}
@@ -198,18 +207,15 @@ def _as_json(each: Standing) -> dict[str, object]:
 
 
 def _standings(root: Path) -> tuple[tuple[Standing, ...], VaultState]:
-    from gitmesh import fsops
-    from gitmesh.host.state import State
     from gitmesh.trust.documents import read_slice
     from gitmesh.trust.refused import Refused
-    from gitmesh.vault.orders import location
     from gitmesh.vault.state import VaultState
     from gitmesh.vault.status import standings
     from gitmesh.vault.store import Store
 
-    with fsops.Root(root) as folder:
-        files = State(folder).accepted() or {}
-    place = location(root, files)
+    if not root.is_dir():
+        raise Failure(f"{root} is no folder", "give --root the folder that stands for the node's `/`")
+    place, files = _place(root)
     if place is None:
         raise Failure("no vault runs on this node: what is approved for it gives it no store", "gitmesh pull")
     try:
@@ -219,6 +225,72 @@ def _standings(root: Path) -> tuple[tuple[Standing, ...], VaultState]:
     kept = Store(place, Path(), ()).read_state()
     state = VaultState.from_json(kept) if kept else VaultState()
     return standings(mine.secrets, state), state
+
+
+def _place(root: Path) -> tuple[Path | None, Mapping[str, bytes]]:
+    """Where this node's vault has its store, None where none runs here, and what is approved for the node."""
+    from gitmesh import fsops
+    from gitmesh.host.state import State
+    from gitmesh.vault.orders import location
+
+    if not root.is_dir():
+        return None, {}
+    with fsops.Root(root) as folder:
+        files = State(folder).accepted() or {}
+    return location(root, files), files
+
+
+def _keep_newer(root: Path, files: Mapping[str, bytes], mesh: str, signers: Collection[bytes]) -> None:
+    """Refuse to bring back an older store than the one that this node's vault has. Raises Failure, `Refused`,
+    `Unreadable` and OSError."""
+    import time
+
+    from gitmesh.host.home import StateDamaged
+    from gitmesh.vault.backup import number_of, open_backup
+    from gitmesh.vault.store import Store
+
+    backup = open_backup(files, mesh, signers)
+    try:
+        place, _ = _place(root)
+    except StateDamaged:
+        return  # the pull mends that, and looks again
+    mine = None if place is None else number_of(Store(place, Path(), ()))
+    if mine is None or mine.seq <= backup.seq:
+        return
+    here, there = (
+        f"{each.seq} of {time.strftime('%Y-%m-%d %H:%M UTC', time.gmtime(each.issued))}"
+        for each in (mine, backup)
+    )
+    raise Failure(
+        f"the store in {place} stays: it is newer, saved last as backup {here}, and the mailbox has backup "
+        f"{there}. The next pull saves it there again",
+        "sudo gitmesh pull",
+    )
+
+
+def _say_whose(root: Path, trusted: Root) -> None:
+    """Say it, before anything is written, where this node is not the one that the vault runs on."""
+    from gitmesh.host.installed import NotInstalled, read_installed
+
+    try:
+        node = read_installed(root).node
+    except NotInstalled:
+        return
+    named = trusted.roles.vault.node
+    if node != named:
+        message = (
+            f"{node} is no vault: root {trusted.version} names {named}. Every secret of the mesh comes here"
+        )
+        click.echo(f"{message}; to take them away again: {_removes(root)}", err=True)
+
+
+def _removes(root: Path) -> str:
+    """The command that removes a store that was brought back."""
+    import shlex
+
+    from gitmesh.vault.backup import RECOVERED
+
+    return f"sudo rm -r {shlex.quote(str(root / RECOVERED))}"
 
 
 # --- where a backup comes from -------------------------------------------------------------------------

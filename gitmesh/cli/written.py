@@ -6,15 +6,19 @@ import signal
 import stat
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from dataclasses import replace
 
 import click
 
-from gitmesh.cli.main import Overtaken, colourful
+from gitmesh.cli.main import Failure, Overtaken, colourful
 from gitmesh.cli.opened import Opened
 from gitmesh.cli.working import waits_for
+from gitmesh.core.record import EMPTY
 from gitmesh.core.refusal import Refusal
 from gitmesh.fsops import Root, in_turn
+from gitmesh.repo.edit import Uneditable
+from gitmesh.repo.load_renamed import said_once
 from gitmesh.repo.tree import open_tree
 from gitmesh.report import json as as_json
 from gitmesh.report.edited import edited
@@ -31,17 +35,22 @@ def finish(
     form: str,
     notes: Sequence[str] = (),
 ) -> None:
-    """Write `changes`, say so, and say what the assignments `about` are still refused for.
+    """Write `changes`, say so, and say what the assignments `about` and their modules are still
+    refused for, and what else is refused since this edit.
 
     `notes` are what a person should know besides. Raises OSError.
     """
+    changes = {path: blob and _said_once(opened, path, blob) for path, blob in changes.items()}
     said = [(path, _action(opened, path, blob)) for path, blob in changes.items()]
     real = {path: changes[path] for path, action in said if action != "unchanged"}
     after = opened.with_files(real) if real else opened
     write(opened, real)
-    rest = [each for each in after.resolve()[1] if _is_about(each, set(changes), about)]
+    rest = _left(opened, after, set(changes), about)
+    anyway = replace(after, record=EMPTY).resolve()[1] if rest else ()
+    if any(each not in anyway for each in rest):
+        notes = [*notes, f"what is refused goes by {opened.where}; for the newest: git fetch"]
     if form == "json":
-        click.echo(as_json.dump(edited(said, rest, after.files)))
+        click.echo(as_json.dump(edited(said, rest, after.files, notes if real else ())))
         return
     for path, action in said:
         click.echo(_line(path, action))
@@ -52,7 +61,28 @@ def finish(
     if rest:
         click.echo("\nstill to answer:\n")
         click.echo(render(rest, after.files, colour=colourful(sys.stdout)))
-    click.echo("next: git diff, gitmesh check")
+    click.echo(next_step(said))
+
+
+def next_step(actions: Sequence[tuple[str, str]]) -> str:
+    """The last line after an edit. `git diff` and `git commit -a` pass over a new file until it is added."""
+    added = any(action == "added" for _, action in actions)
+    return f"next: {'git add -A, git diff --staged' if added else 'git diff'}, gitmesh check"
+
+
+@contextmanager
+def editing(path: str) -> Iterator[None]:
+    """Raise Failure where the file `path` can't be edited by program: it is refused itself, or written in a
+    way that leaves no place."""
+    try:
+        yield
+    except Uneditable as wrong:
+        raise Failure(f"{path}: {wrong}", "gitmesh check") from wrong
+
+
+def _said_once(opened: Opened, path: str, blob: bytes) -> bytes:
+    with editing(path):
+        return said_once(path, blob, opened.mesh.modules)
 
 
 def _action(opened: Opened, path: str, blob: bytes | None) -> str:
@@ -73,20 +103,33 @@ def _line(path: str, action: str) -> str:
 def write(opened: Opened, changes: Changes) -> None:
     """Write the files that stay, then remove those that go: at no moment is less said than before.
 
-    Ctrl-C waits for the few files to be there, so that an edit is whole or was never begun. Raises OSError,
-    and `Overtaken` where somebody else has changed one of them since it was read.
+    An edit is whole or not there: Ctrl-C waits for the few files, and an error puts them back. Raises
+    OSError, and `Overtaken` where somebody else has changed one of them since it was read.
     """
     with in_turn(opened.folder, waits_for), _uninterrupted(), Root(opened.folder) as root:
         _check_same(opened, root, changes)
-        for path, blob in changes.items():
-            if blob is not None:
-                found = root.stat(path)
-                root.write(path, blob, 0o644 if found is None else stat.S_IMODE(found.st_mode))
-        for path, blob in changes.items():
-            if blob is None:
-                root.remove(path)
-                if "/" in path:
-                    root.remove_directory(path.rpartition("/")[0])
+        done: list[str] = []
+        try:
+            for path in sorted(changes, key=lambda each: changes[each] is None):
+                _put(root, path, changes[path])
+                done.append(path)
+        except OSError:
+            for path in reversed(done):
+                with suppress(OSError):  # the first error is the one to tell
+                    _put(root, path, opened.files.get(path))
+            raise
+
+
+def _put(root: Root, path: str, blob: bytes | None) -> None:
+    if blob is not None:
+        found = root.stat(path)
+        root.write(path, blob, 0o644 if found is None else stat.S_IMODE(found.st_mode))
+        return
+    root.remove(path)
+    folder = path.rpartition("/")[0]
+    with suppress(OSError):  # an empty folder says nothing
+        while folder and root.remove_directory(folder):
+            folder = folder.rpartition("/")[0]
 
 
 def _check_same(opened: Opened, root: Root, changes: Changes) -> None:
@@ -116,6 +159,21 @@ def _uninterrupted() -> Iterator[None]:
             signal.raise_signal(number)
 
 
+def _left(before: Opened, after: Opened, paths: set[str], about: Sequence[str]) -> list[Refusal]:
+    """What is refused after an edit, without what was before it and concerns others."""
+    refusals = after.resolve()[1]
+    others = {each for each in refusals if not _is_about(each, paths, about)}
+    known = {(each.code, each.subject) for each in before.resolve()[1]} if others else set()
+    return [each for each in refusals if each not in others or (each.code, each.subject) not in known]
+
+
 def _is_about(refusal: Refusal, paths: set[str], about: Sequence[str]) -> bool:
-    subject = refusal.subject
-    return refusal.at.file in paths or any(subject == id_ or subject.startswith(f"{id_}.") for id_ in about)
+    return refusal.at.file in paths or any(
+        f"{refusal.subject}.".startswith(f"{id_}.") or is_of_module(refusal, id_.partition("@")[0])
+        for id_ in about
+    )
+
+
+def is_of_module(refusal: Refusal, module: str) -> bool:
+    """Whether it stands in the module's folder, which may be a vendored one."""
+    return f"/modules/{module}/" in f"/{refusal.at.file}/"

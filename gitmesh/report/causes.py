@@ -17,7 +17,8 @@ from gitmesh.report.status import FAILED, FAILED_NOTE, MeshStatus, NodeStatus, i
 
 SILENT = 3 * 3600
 """Seconds without a report: a node says something at least once an hour."""
-PACE = Pace(again=86400, over=600)
+_EXPIRES = "expires: "
+PACE = Pace(again=86400, over=600, once=_EXPIRES)
 _MOST = 30
 """So many lines of one message; the others are counted."""
 _LONGEST = 300
@@ -28,8 +29,8 @@ _CALL = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
 class Seen:
     """What stands that somebody has to look into, by a key that stays the same while it does.
 
-    Each key begins with its node's name. Of what begins with one of `unknown` nothing is known now: what
-    was told of it stands.
+    Each key begins with its node's name, or with a word and a colon. Of what begins with one of `unknown`
+    nothing is known now: what was told of it stands.
     """
 
     causes: Mapping[str, str]
@@ -44,7 +45,13 @@ def unreadable(why: str) -> Seen:
 def seen_in(status: MeshStatus, revoked: Container[str] = ()) -> Seen:
     """The causes in a status; a revoked node owes nobody a report."""
     nodes = [node for node in status.nodes if node.node not in revoked]
-    found = {"approval": status.warning} if status.warning else {}
+    found = {
+        f"{_EXPIRES}{each.what}, {stage // 86400} days": str(each)
+        for each in status.expiries
+        for stage in each.reached(status.now)
+    }
+    if status.stale:
+        found["expired: "] = status.stale
     for node in nodes:
         found |= {f"{node.node} {key}": f"{node.node}: {text}" for key, text in _of_node(node)}
     return Seen(found, tuple(f"{node.node} " for node in nodes if node.note))
@@ -74,6 +81,7 @@ def message(mesh: str, news: News) -> dict[str, Json]:
         *(f"still, since {in_utc(each.since)}: {each.text}" for each in news.again.values()),
         *(f"over: {each.text}" for each in news.over.values()),
     ]
+    lines = list(dict.fromkeys(lines))  # all that is told of one thing that expires says the same
     more = [f"and {len(lines) - _MOST} more: gitmesh status"] if len(lines) > _MOST else []
     text = "\n".join([f"{mesh}:", *map(_quiet, lines[:_MOST]), *more])
     return {

@@ -16,12 +16,15 @@ ACTIONS = ("added", "changed", "removed", "unchanged")
 
 
 def edited(
-    changes: Sequence[tuple[str, str]], refusals: Sequence[Refusal], files: Mapping[str, bytes]
+    changes: Sequence[tuple[str, str]],
+    refusals: Sequence[Refusal],
+    files: Mapping[str, bytes],
+    notes: Sequence[str] = (),
 ) -> dict[str, Json]:
     """The files that were written, each with what became of it, and what a check says now.
 
-    `files` are the bytes after the edit, which `refusals` speak of. Raises `ValueError` for an action
-    that is none of `ACTIONS`.
+    `files` are the bytes after the edit, which `refusals` speak of; `notes` say what is left to do. Raises
+    `ValueError` for an action that is none of `ACTIONS`.
     """
     for _, action in changes:
         if action not in ACTIONS:
@@ -31,4 +34,5 @@ def edited(
         "changes": [{"file": path, "action": action} for path, action in changes],
         "result": "refused" if refusals else "resolved",
         "refusals": refused(refusals, files)["refusals"],
+        "notes": list(notes),
     }

@@ -10,30 +10,34 @@ from gitmesh.report.safe import safe
 
 MOST = 10
 """How many annotations of one level the runner keeps of a step; what comes after is dropped silently."""
+_THE_REST = {
+    "error": "refusals, which the job's summary and `gitmesh check` show",
+    "warning": "warnings, which `gitmesh catalogue lint` shows",
+}
 
 
-def render(refusals: Iterable[Refusal], files: Mapping[str, bytes]) -> str:
-    """An `::error` line for each refusal, in order; `files` are the bytes that were checked.
+def render(refusals: Iterable[Refusal], files: Mapping[str, bytes], level: str = "error") -> str:
+    """An `::error` or `::warning` line for each refusal, in order; `files` are the bytes that were checked.
 
     Where there are more than the runner keeps, the tenth says how many are not among them.
     """
     found = located(refusals, files)
     kept = found if len(found) <= MOST else found[: MOST - 1]
-    lines = [_line(each) for each in kept]
+    lines = [_line(each, level) for each in kept]
     if len(found) > len(kept):
-        left = f"{len(found) - len(kept)} more refusals, which the job's summary and `gitmesh check` show"
-        lines.append(f"::error title=gitmesh::{escape_message(left)}")
+        left = f"{len(found) - len(kept)} more {_THE_REST[level]}"
+        lines.append(f"::{level} title=gitmesh::{escape_message(left)}")
     return "".join(f"{line}\n" for line in lines)
 
 
-def _line(found: Located) -> str:
+def _line(found: Located, level: str) -> str:
     refusal = found.refusal
     properties = {"title": refusal.code.value}
     if found.place is not None:
         properties = {"file": found.place.file, **_columns(found), **properties}
     head = ",".join(f"{name}={escape_property(value)}" for name, value in properties.items())
     text = "\n".join(_text(refusal))
-    return f"::error {head}::{escape_message(text)}"
+    return f"::{level} {head}::{escape_message(text)}"
 
 
 def _columns(found: Located) -> dict[str, str]:

@@ -22,7 +22,7 @@ def refused(
 ) -> dict[str, Json]:
     """What a commit (None: a working tree) is refused for; `files` are the bytes that were checked,
     `record` says what it was resolved with, where it was."""
-    found = [_refusal(each) for each in located(refusals, files)]
+    found = [_refusal(each, files) for each in located(refusals, files)]
     result: dict[str, Json] = {"v": 1, "result": "refused", "commit": commit, "refusals": found}
     return result if record is None else {**result, "record": record}
 
@@ -55,7 +55,9 @@ def dump(value: Mapping[str, Json]) -> str:
     return json.dumps(value, ensure_ascii=True, separators=(", ", ": "))
 
 
-def _refusal(found: Located) -> dict[str, Json]:
+def _refusal(found: Located, files: Mapping[str, bytes]) -> dict[str, Json]:
+    from gitmesh.report.answers import for_programs  # the slow reader, which only a mistake needs
+
     refusal = found.refusal
     return {
         "code": refusal.code.value,
@@ -65,7 +67,7 @@ def _refusal(found: Located) -> dict[str, Json]:
         "at": None if found.place is None else _at(found.place),
         "label": refusal.label,
         "related": [{"at": _at(each), "label": each.label} for each in found.related],
-        "answers": [{"text": each.text, "command": each.command} for each in refusal.answers],
+        "answers": [for_programs(each, refusal.at, files) for each in refusal.answers],
     }
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from gitmesh.core.model import Json
@@ -10,7 +10,7 @@ from gitmesh.core.refusal import At, Refusal
 from gitmesh.repo.document import locate
 from gitmesh.report import json
 from gitmesh.report.safe import safe
-from gitmesh.report.terminal import render
+from gitmesh.report.terminal import render, render_warnings
 
 
 class Counted(Protocol):
@@ -28,45 +28,37 @@ class Counted(Protocol):
     def at(self) -> At: ...
 
 
-def as_text(
-    refusals: Sequence[Refusal],
-    counted: Sequence[Counted],
-    allowed: Mapping[str, int],
-    counts: Mapping[str, int],
-    files: Mapping[str, bytes],
-    *,
-    colour: bool,
-) -> str:
-    """Everything counted at its place, the refusals, and a line for each kind."""
-    lines = [*(_line(each, files) for each in counted), *_counts(allowed, counts)]
-    listed = "".join(f"{line}\n" for line in lines)
-    if not refusals:
+class Findings(Protocol):
+    """What a lint says (`catalogue.lint`)."""
+
+    @property
+    def refusals(self) -> Sequence[Refusal]: ...
+    @property
+    def warnings(self) -> Sequence[Refusal]: ...
+    @property
+    def counted(self) -> Sequence[Counted]: ...
+    @property
+    def counts(self) -> Mapping[str, int]: ...
+
+
+def as_text(found: Findings, files: Mapping[str, bytes], *, colour: bool) -> str:
+    """Everything counted at its place, a line for each kind, the warnings and the refusals."""
+    lines = [_line(each, files) for each in found.counted]
+    lines += [f"{kind}: {count}" for kind, count in found.counts.items()]
+    listed = "".join(f"{line}\n" for line in lines) + render_warnings(found.warnings, files, colour=colour)
+    if not found.refusals:
         return f"{listed}clean\n"
-    return f"{listed}\n{render(refusals, files, colour=colour, held='the catalogue is not clean')}"
+    return f"{listed}\n{render(found.refusals, files, colour=colour, held='the catalogue is not clean')}"
 
 
-def _counts(allowed: Mapping[str, int], counts: Mapping[str, int]) -> Iterator[str]:
-    for kind, count in counts.items():
-        limit = allowed.get(kind, 0)
-        yield f"{kind}: {count} of {limit} allowed"
-        if count < limit:
-            retired = " --retired" if kind == "retired" else ""
-            yield f"  the ratchet can be lowered: gitmesh catalogue lint{retired} --update-ratchet"
-
-
-def as_json(
-    refusals: Sequence[Refusal],
-    counted: Sequence[Counted],
-    allowed: Mapping[str, int],
-    counts: Mapping[str, int],
-    files: Mapping[str, bytes],
-) -> str:
+def as_json(found: Findings, files: Mapping[str, bytes]) -> str:
     """The same as one line of JSON."""
     result: dict[str, Json] = {
         "v": 1,
-        "result": "refused" if refusals else "clean",
-        "refusals": json.refused(refusals, files)["refusals"],
-        "counts": {kind: {"count": count, "allowed": allowed.get(kind)} for kind, count in counts.items()},
+        "result": "refused" if found.refusals else "clean",
+        "refusals": json.refused(found.refusals, files)["refusals"],
+        "warnings": json.refused(found.warnings, files)["refusals"],
+        "counts": {kind: {"count": count, "allowed": None} for kind, count in found.counts.items()},
         "counted": [
             {
                 "kind": each.kind,
@@ -75,7 +67,7 @@ def as_json(
                 "reason": each.reason,
                 "at": _at(each.at, files),
             }
-            for each in counted
+            for each in found.counted
         ],
     }
     return json.dump(result) + "\n"

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from io import StringIO
 
 from gitmesh.core.model import Json
 from gitmesh.core.plan_mesh import MeshPlan, SecretPlan
-from gitmesh.core.steps import Step
+from gitmesh.core.plan_review import Changed
+from gitmesh.core.steps import Step, Verb
+from gitmesh.report.markdown import code
 from gitmesh.report.safe import safe
 
 LONGEST = 60_000
 """Characters of a comment: GitHub takes 65,536."""
+_MOST_ABOVE = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +34,8 @@ def outline(plan: MeshPlan) -> tuple[Branch, ...]:
     found += _section("every node", (Branch(_step(each)) for each in plan.everywhere))
     found += _section("secrets", (Branch(_secret(each)) for each in plan.secrets))
     found += _section("data", (Branch(_step(each)) for each in plan.kept))
+    found += _section("values", (Branch(_changed(each)) for each in plan.values))
+    found += _section("held back until it has worked on the first nodes", map(Branch, plan.held))
     found += _section("because of", _causes(plan))
     found += _section("moved", (Branch(f"{old} to {new}") for old, new in plan.moved.items()))
     found += _section("dropped from the record", (Branch(each) for each in plan.dropped))
@@ -53,6 +58,10 @@ def _planned(plan: MeshPlan, node: str) -> Iterator[Branch]:
 def _step(step: Step) -> str:
     why = f" ({', '.join(step.why)})" if step.why else ""
     return f"{step.verb.value} {step.subject}{why}"
+
+
+def _changed(value: Changed) -> str:
+    return f"{value.subject}: {value.old} to {value.new}{' (another MAJOR version)' if value.major else ''}"
 
 
 def _secret(secret: SecretPlan) -> str:
@@ -119,9 +128,9 @@ def as_tree(plan: MeshPlan, record: str, width: int) -> str:
 
 
 _STYLES = {
-    "green": ("make-", "start ", "begin-", "open-", "ensure-", "add-", "learn-", "take-"),
+    "green": ("make-", "start ", "begin-", "open-", "ensure-", "serve ", "add-", "learn-", "take-"),
     "yellow": ("recreate ", "reload ", "change-", "move-", "rotate-", "upgrade-", "wait "),
-    "red": ("drop-", "purge-", "stop ", "close-", "retire-", "forget-"),
+    "red": ("drop-", "purge-", "stop", "close-", "retire-", "forget-"),
     "cyan": ("keep-", "pull-", "leave-"),
 }
 
@@ -138,7 +147,26 @@ def as_markdown(plan: MeshPlan, record: str) -> str:
         kept = text[: text.rindex("\n", 0, LONGEST) + 1]
         kept += f"and {text.count(chr(10)) - kept.count(chr(10))} lines more: run gitmesh plan\n"
     fence = "`" * max(3, max(map(len, re.findall("`+", kept)), default=0) + 1)
-    return f"**gitmesh plan:** {heading(plan)}\n\n{fence}text\n{kept}{fence}\n"
+    lines = list(_weighty(plan))
+    lines[_MOST_ABOVE:] = [f"and {len(lines) - _MOST_ABOVE} more"] if lines[_MOST_ABOVE:] else []
+    above = "".join(f"- {each}\n" for each in lines) + ("\n" if lines else "")
+    return f"**gitmesh plan:** {heading(plan)}\n\n{above}{fence}text\n{kept}{fence}\n"
+
+
+def _weighty(plan: MeshPlan) -> Iterator[str]:
+    """What a reviewer must not miss in a long plan, whose end may be cut off. What is new is always empty."""
+    new = {each.assignment for planned in plan.nodes.values() for each in planned if each.change == "new"}
+    new -= set(plan.moved.values())
+    for step in plan.kept:
+        if step.verb is Verb.BEGIN_EMPTY and step.subject.partition(".")[0] not in new:
+            yield f"begins EMPTY: {_short(_step(step).partition(' ')[2])}"
+        elif step.verb is Verb.PURGE_DATA:
+            yield f"PURGED for good: {_short(step.subject)}"
+    yield from (f"another MAJOR version: {_short(each.subject)}" for each in plan.values if each.major)
+
+
+def _short(text: str) -> str:
+    return code(text[:200])
 
 
 def heading(plan: MeshPlan) -> str:
@@ -198,6 +226,8 @@ def as_json(plan: MeshPlan, base: str | None, head: str | None, record: str) -> 
         "moved": dict(plan.moved),
         "dropped": list(plan.dropped),
         "tentative": list(plan.tentative),
+        "values": [asdict(each) for each in plan.values],
+        "held": list(plan.held),
     }
 
 

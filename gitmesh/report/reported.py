@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
-from gitmesh.core.orphans import said
+from gitmesh.core.orphans import holds_any, said
 from gitmesh.core.record import Record
 from gitmesh.report.status import (
     APPLIED,
@@ -21,7 +21,7 @@ from gitmesh.report.status import (
     NodeStatus,
     in_utc,
 )
-from gitmesh.trust.documents import Pause, Report, Slice, State, Way
+from gitmesh.trust.documents import Pause, Report, Slice, State, Way, said_purged
 
 SILENT = 3 * 3600
 """A node reports at least each hour: after so many seconds without a word nothing is known of it."""
@@ -51,15 +51,19 @@ def read_report(
 ) -> Reported:
     """What `report` says at `now` of these assignments of its node, whose `approved` slice stands."""
     runs = report.applied is not None and report.applied.sha256 == approved.declaration_sha256
-    found = Reported(
-        dict.fromkeys(assignments, APPLIED if runs else BEHIND), remarks=list(report.remarks or ())
-    )
+    # A node can't know which file asks for a purge.
+    purged = {
+        said_purged(id_): f"{id_} is purged: take it out: gitmesh purge {id_} --done"
+        for id_ in record.purging
+    }
+    remarks = [purged.get(each, each) for each in report.remarks or ()]
+    found = Reported(dict.fromkeys(assignments, APPLIED if runs else BEHIND), remarks=remarks)
     if report.issued > now + _APART:
         said_ = f"it reported at {in_utc(report.issued)} by its clock, which is wrong, or the one here is"
         found.remarks.append(said_)
     _read_stands(report, found)
     _read_waits(report, found)
-    _read_failed(report, found)
+    _read_failed(report, record.holders.get("mesh-vault", ""), found)
     _read_left(report, record, found)
     pause = pause_of(report.paused, approved, now)
     if pause is not None:
@@ -108,10 +112,12 @@ def said_wait(assignment: str, on: str, requirement: str) -> str:
     return f"on {on} for {requirement.removeprefix(f'{assignment}.')}"
 
 
-def _read_failed(report: Report, found: Reported) -> None:
+def _read_failed(report: Report, vault: str, found: Reported) -> None:
+    """What failed, under whose it is: that the vault did not run is said of the assignment `vault`."""
     back = {each.assignment for each in report.stands or () if each.way is Way.ROLLED_BACK}
     for failed in report.failed:
-        subject = failed.subject if failed.subject in found.states else failed.subject.partition(".")[0]
+        subject = vault if failed.subject == "vault" else failed.subject
+        subject = subject if subject in found.states else failed.subject.partition(".")[0]
         if subject in found.states:
             state = ROLLED_BACK if subject in back else FAILED
             before = found.why.get(subject, []) if found.states[subject] == state else []
@@ -156,4 +162,10 @@ def _read_left(report: Report, record: Record, found: Reported) -> None:
         for id_, each in orphans.items()
     ]
     listed = {each.where for each in orphans.values()}
-    found.remarks += [f"kept, and nobody's: {each}" for each in report.orphans if each not in listed]
+    kept = (each for id_, each in record.assignments.items() if id_.partition("@")[2] == report.node)
+    in_use = [where for each in kept for where in each.places.values()]
+    found.remarks += [
+        f"kept, and nobody's: {each}"
+        for each in report.orphans
+        if each not in listed and not holds_any(each, in_use)
+    ]

@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 
 from gitmesh.core.model import Json
 from gitmesh.core.rotation import ASKED, Phase
+from gitmesh.report.expiry import DAY, Expiry, expired, soon
 from gitmesh.report.safe import safe
 
 APPLIED = "applied"
@@ -28,6 +29,8 @@ Stale: newer documents do not count on its node, or that has been silent for too
 an older declaration. Unknown: it has not reported yet."""
 
 
+REVOKED = "revoked"
+"""The note of a node that is: what it had runs nowhere."""
 FAILED_NOTE = ": failed: "
 """Between whom a node's note is of, where that is none of its own assignments, and what failed."""
 _LAST = 253402300799
@@ -63,13 +66,15 @@ class NodeStatus:
 @dataclass(frozen=True, slots=True)
 class Running:
     """A rotation of a secret: its phase `since` when in seconds, and the nodes it may wait on, each with why
-    that takes time, empty where nothing is known of it; and whether one of them is `silent`."""
+    that takes time, empty where nothing is known of it; and whether one of them is `silent`. `leaves` is the
+    provider that it comes from, where its consumer moves to another: giving up brings nobody back."""
 
     secret: str
     phase: Phase
     since: int
     waits_on: Mapping[str, str]
     silent: bool = False
+    leaves: str = ""
 
     def __str__(self) -> str:
         since = f" since {in_utc(self.since)}" if self.since else ""
@@ -81,6 +86,8 @@ class Running:
         """What a person can do who does not want to wait, each with its command."""
         without = f"go on without machines that are silent: gitmesh rotate {self.secret} --emergency"
         abandoned = f"give it up: gitmesh rotate {self.secret} --abandon"
+        if self.leaves:
+            abandoned = f"stay with {self.leaves}: gitmesh pin {self.secret.replace('.', ' ')} {self.leaves}"
         return [
             *([without] if self.silent else []),
             *([abandoned] if self.phase in (Phase.ENSURE, Phase.MOVE) else []),
@@ -89,31 +96,74 @@ class Running:
 
 @dataclass(frozen=True, slots=True)
 class MeshStatus:
-    """The mesh as its nodes report it; `seq` is the deploy that stands on origin, `warning` what operators
-    have to do before something expires, `rotations` those that run."""
+    """The mesh as its nodes report it `now`, in seconds; `seq` is the deploy that stands on origin,
+    `expiries` what people have to renew, `rotations` those that run, and `unpublished`
+    what main has and no deploy. `signed` is when the newest deploy, approval or root was, in seconds.
+    """
 
     mesh: str
     seq: int
     commit: str
     nodes: Sequence[NodeStatus]
-    warning: str = ""
+    expiries: Sequence[Expiry] = ()
     rotations: Sequence[Running] = ()
+    now: int = 0
+    unpublished: str = ""
+    signed: int = 0
+
+    @property
+    def warning(self) -> str:
+        """What operators have to do before something expires."""
+        clock = "" if self.stale else self.clock
+        said = [*map(str, soon(self.expiries, self.now)), clock, self.unpublished]
+        return "; ".join(each for each in said if each)
+
+    @property
+    def clock(self) -> str:
+        """Why this machine's clock may be wrong: it is before what was signed, or long after all that was
+        signed by anybody, and something has expired by it."""
+        heard = max([self.signed, *(self.now - each.age for each in self.nodes if each.age is not None)])
+        says = f"this machine's clock says {in_utc(self.now)}"
+        if self.now < self.signed - DAY:
+            return f"{says}, and the mesh signed something on {in_utc(self.signed)}: set the clock"
+        if self.signed and self.stale and self.now > heard + DAY:
+            return f"{says}, and nobody has signed anything since {in_utc(heard)}: if that is wrong, set it"
+        return ""
+
+    @property
+    def stale(self) -> str:
+        """What has expired, so that no node takes anything new; empty where nothing has."""
+        found = expired(self.expiries, self.now)
+        return f"stale: {found.what} has expired; the nodes keep running what they accepted" if found else ""
 
     @property
     def settled(self) -> bool:
-        """Whether every node runs this deploy, with nothing waiting and nothing failed."""
+        """Whether every node runs this deploy, with nothing waiting and nothing failed. One that is revoked
+        is to run nothing."""
         return all(
             node.seq == self.seq
             and not node.note
             and not node.alarm
             and set(node.assignments.values()) <= {APPLIED}
             for node in self.nodes
+            if node.note != REVOKED or node.assignments
         )
 
     @property
     def failed(self) -> bool:
-        """Whether something failed, or someone has to look into an alarm."""
-        return any(node.alarm or {FAILED, ROLLED_BACK} & {*node.assignments.values()} for node in self.nodes)
+        """Whether an assignment or a node itself failed, or someone has to look into an alarm."""
+        return any(
+            node.alarm
+            or {FAILED, ROLLED_BACK} & {*node.assignments.values()}
+            # What is said of another node's assignment may only be on its way there.
+            or any(failed and "@" not in of for of, failed, _ in _notes(node))
+            for node in self.nodes
+        )
+
+
+def _notes(node: NodeStatus) -> Iterator[tuple[str, str, str]]:
+    """Whom each note is of, and what failed; the second is empty where nothing did."""
+    yield from (note.partition(FAILED_NOTE) for note in node.notes)
 
 
 def by_assignment(

@@ -29,6 +29,12 @@ def render(
     return "\n\n".join([*blocks, summary(found, held)]) + "\n"
 
 
+def render_warnings(warnings: Iterable[Refusal], files: Mapping[str, bytes], *, colour: bool) -> str:
+    """The same of what holds nothing up: each after an empty line, and no count."""
+    blocks = ("\n".join(_block(each, colour, "warning", "yellow")) for each in located(warnings, files))
+    return "".join(f"\n{each}\n" for each in blocks)
+
+
 def summary(found: tuple[Located, ...], held: str = DEPLOYS) -> str:
     """How many refusals in how many files."""
     files = {each.place.file for each in found if each.place is not None}
@@ -41,9 +47,9 @@ def _count(number: int, noun: str) -> str:
     return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
 
 
-def _block(found: Located, colour: bool) -> Iterator[str]:
+def _block(found: Located, colour: bool, word: str = "refused", tone: str = "red") -> Iterator[str]:
     refusal = found.refusal
-    head = _paint(f"refused[{refusal.code.value}]", colour, fg="red", bold=True)
+    head = _paint(f"{word}[{refusal.code.value}]", colour, fg=tone, bold=True)
     yield f"{head}: {_paint(f'{safe(refusal.subject)}: {safe(refusal.message)}', colour, bold=True)}"
     places = [each for each in (found.place, *found.related) if each is not None]
     numbers = [each.line.number for each in places if each.line is not None]

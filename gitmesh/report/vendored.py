@@ -7,8 +7,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from gitmesh.core.model import Json
+from gitmesh.core.plan_mesh import MeshPlan
 from gitmesh.core.refusal import Refusal
-from gitmesh.report import json, markdown
+from gitmesh.report import json, markdown, plan
 from gitmesh.report.safe import safe
 
 
@@ -25,6 +26,9 @@ class Vendored:
     """Each path of the mesh repo that differs, and what becomes of it."""
     diff: Sequence[str]
     left: int
+    planned: MeshPlan | None = None
+    """What this move alone does to the nodes; None where the mesh is refused before or after it."""
+    record: str = ""
 
 
 def heading(moved: Vendored) -> str:
@@ -34,8 +38,9 @@ def heading(moved: Vendored) -> str:
 
 
 def as_text(moved: Vendored) -> str:
-    """The diff, and from where to where."""
-    return "\n".join((*map(safe, moved.diff), *_left(moved), safe(heading(moved)))) + "\n"
+    """The diff, from where to where, and the plan."""
+    planned = "" if moved.planned is None else f"\n{plan.as_text(moved.planned, moved.record)}"
+    return "\n".join((*map(safe, moved.diff), *_left(moved), safe(heading(moved)))) + "\n" + planned
 
 
 def as_markdown(moved: Vendored, refusals: Sequence[Refusal], files: Mapping[str, bytes]) -> str:
@@ -52,7 +57,8 @@ def as_markdown(moved: Vendored, refusals: Sequence[Refusal], files: Mapping[str
         "",
     ]
     refused = markdown.render(refusals, files) if refusals else ""
-    return "\n".join(lines) + refused
+    planned = "" if moved.planned is None else f"\n{plan.as_markdown(moved.planned, moved.record)}"
+    return "\n".join(lines) + planned + refused
 
 
 def _left(moved: Vendored) -> list[str]:
@@ -72,6 +78,7 @@ def as_json(moved: Vendored, refusals: Sequence[Refusal], files: Mapping[str, by
         "changes": [{"file": path, "action": action} for path, action in moved.changes],
         "diff": list(moved.diff),
         "left": moved.left,
+        "plan": None if moved.planned is None else plan.as_json(moved.planned, None, None, moved.record),
         "refusals": json.refused(refusals, files)["refusals"],
     }
     return json.dump(result) + "\n"

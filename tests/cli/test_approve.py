@@ -49,7 +49,7 @@ def hand_over(mesh: Begun) -> None:
     ada, bob = key(mesh.folder, "ada"), key(mesh.folder, "bob")
     done = gitmesh(
         "trust", "approvers", "--add", f"{ada}.pub", "--add", f"{bob}.pub", "--threshold", "2",
-        "--key", mesh.root("delphi") / ROOT_KEY, "--yes", "--repo", mesh.mesh,
+        "--key", mesh.root("delphi") / ROOT_KEY, "--key", ada, "--key", bob, "--yes", "--repo", mesh.mesh,
     )  # fmt: skip
     assert done.exit_code == 0, done.output
     mesh.push()
@@ -64,18 +64,22 @@ def approve(mesh: Begun, name: str, *options: str) -> Result:
 @pytest.mark.rule("F1", "F3")
 def test_two_operators_approve_and_the_controller_publishes(mesh: Begun) -> None:
     done = mesh.deploy()
-    assert done.exit_code == 3
-    assert (
-        "refused: the approvers of root 2 have not signed approval 1, so that nothing is renewed"
-        in done.output
-    )
+    assert done.exit_code == 0 and "waits for operators to approve it" in done.output
     done = approve(mesh, "ada", "--yes")
     assert done.exit_code == 0, done.output
-    assert "no capability, image, recipient, path or key changes" in done.output
+    assert "root 2 takes the place of root 1\n  root\n    was      1 of 1: ed25519:" in done.output
+    assert "\n  approver\n    was      1 of 1: ed25519:" in done.output
+    assert (
+        "no user, command, file, port, mount, grant, image, recipient, key or setting changes" in done.output
+    )
     ada, bob = fingerprint(mesh.folder / "ada"), fingerprint(mesh.folder / "bob")
-    assert f"approval 2 is signed by 1 of 2: {ada}\n1 more of these have to sign it" in done.output
-    assert done.output.endswith(f"\n  {bob}\n")
-    assert mesh.deploy().exit_code == 3
+    assert f"approval 2 is signed by 1 of 2: {ada} (ada)\n1 more of these have to sign it" in done.output
+    assert done.output.endswith(f"\n  {bob} (bob)\n")
+    shown = gitmesh("approve", "--repo", mesh.mesh)
+    assert f"signed by {ada} (ada), and waits for 1 more of {bob} (bob)\n" in shown.output
+    waits = json.loads(gitmesh("approve", "--repo", mesh.mesh, "--format", "json").output)["waits"]
+    assert [(each["approval"], each["wanting"], each["may-sign"]) for each in waits] == [(2, 1, [bob])]
+    assert "waits for 1 more to sign it" in mesh.deploy().output
     done = approve(mesh, "bob", "--yes", "--format", "json")
     assert done.exit_code == 0, done.output
     said = json.loads(done.output)
@@ -115,6 +119,8 @@ def test_what_gives_power_stands_before_the_plan_and_a_no_signs_nothing(mesh: Be
     assert lines.index("images") < lines.index("recipients") < lines.index("delphi")
     assert "Sign approval 3? [y/N]" in asked.output and asked.output.endswith("error: nothing was signed\n")
     held = git(mesh.folder / "origin.git", "for-each-ref", "refs/gitmesh/approval")
+    unasked = approve(mesh, "ada")
+    assert unasked.exit_code == 2 and "no terminal" in unasked.output and "--yes" in unasked.output
     asked = CliRunner().invoke(
         cli, ["approve", "--repo", str(mesh.mesh), "--key", str(mesh.folder / "ada")], input="y\n"
     )
@@ -157,7 +163,13 @@ def test_an_approval_that_expires_soon_is_told_by_deploy_and_status(
     monkeypatch.setattr("time.time", lambda: later)
     told = "the approval expires in 10 days"
     assert mesh.deploy().output.endswith(f"{told}\n  try: gitmesh approve --renew --key FILE\n")
-    assert f"\nwarning: {told}: gitmesh approve --renew --key FILE\n" in mesh.status().output
+    warned = mesh.status().output.splitlines()[1]
+    assert warned.startswith("warning: approval 2 expires on 20")
+    assert warned.endswith(": gitmesh approve --renew --key FILE")
+    later += 10 * 86400 - 3600
+    assert "the approval expires within a day" in mesh.deploy().output
+    later += 86400
+    assert "the approval has expired" in mesh.deploy().output
     approve(mesh, "ada", "--yes", "--renew")
     approve(mesh, "bob", "--yes", "--renew")
     assert told not in mesh.deploy().output
@@ -175,16 +187,18 @@ def test_a_main_that_does_not_resolve_is_refused_with_its_refusals(mesh: Begun) 
 
 
 @pytest.mark.rule("S35")
-def test_row_35_the_second_is_told_that_main_has_moved(mesh: Begun) -> None:
+def test_the_second_signs_what_the_first_did_and_what_main_says_since(mesh: Begun) -> None:
     approve(mesh, "ada", "--yes")
-    mesh.push()
-    (mesh.mesh / "README.md").write_text("# another\n")
+    assert "\nwarning: approval 2 waits for 1 more to sign it: gitmesh approve\n" in mesh.status().output
+    said = mesh.mesh / "assignments/athens/gitea.yaml"
+    said.write_text(said.read_text().replace("git.example.org", "code.example.org"))
     mesh.push()
     done = approve(mesh, "bob", "--yes")
-    assert done.exit_code == 3
-    assert done.output.startswith("refused: approval 2, which waits on origin, is of commit ")
-    assert done.output.endswith("  try: gitmesh approve --anew --key FILE\n")
-    assert approve(mesh, "bob", "--yes", "--anew").exit_code == 0
+    assert done.exit_code == 0, done.output
+    assert (
+        "upon approval 2, which waits" in done.output and "\nall of it: git fetch && git diff " in done.output
+    )
+    assert "approval 2 is signed by 2 of 2" in done.output and "approval 3 is signed by 1 of 2" in done.output
 
 
 def test_what_can_go_wrong_is_said(mesh: Begun) -> None:

@@ -26,7 +26,7 @@ def test_a_deploy_is_made_again(mesh: Begun) -> None:
     assert done.exit_code == 0, done.output
     first, by, last = done.output.splitlines()
     assert first == f"deploy 1: approval 1 of commit {commit}"
-    assert by.startswith("signed by ed25519:") and by.endswith(" (root 1)")
+    assert by.startswith("signed by ed25519:") and by.endswith(" (the controller) (root 1)")
     assert last == "every file is what its commit resolves to"
     said = json.loads(gitmesh("audit", "1", "--repo", mesh.mesh, "--format", "json").output)
     assert (said["matches"], said["deploy"], said["differs"], said["record"]) == (True, 1, [], "before")

@@ -382,7 +382,8 @@ def test_other_commands_name_what_is_not_there(
         "genesis": ["--root", str(tmp_path / "node")],
     }[command]
     done = gitmesh(capsys, command, *arguments, "--repo", tmp_path)
-    error(done, f"no mesh.yaml in {tmp_path}", "gitmesh check --repo FOLDER")
+    typed = command if command in ("status", "genesis") else f"{command} …"
+    error(done, f"no mesh.yaml in {tmp_path}", f"gitmesh {typed} --repo FOLDER")
     assert list(tmp_path.iterdir()) == []
 
 
@@ -395,3 +396,31 @@ def test_the_program_itself_ends_like_that(tmp_path: Path) -> None:
     )  # fmt: skip
     assert (done.returncode, done.stderr) == (3, "")
     assert "refused[" in done.stdout
+
+
+LOOKUPS = [
+    ("rotate", "gitea@athens.key"),
+    ("rotate", "--all-of", "postgres@sparta"),
+    ("reveal", "gitea@athens.key"),
+    ("hand", "gitea@athens.relay"),
+    ("explain", "forge@athens.database"),
+    ("graph", "forge@athens"),
+    ("schema", "contract", "mail"),
+    ("assign", "forge", "athens"),
+    ("assign", "postgres", "corinth"),
+    ("choose", "mail", "postgres@sparta"),
+]
+
+
+@pytest.mark.rule("B10")
+@pytest.mark.parametrize("command", LOOKUPS, ids=" ".join)
+def test_what_is_not_found_in_a_refused_mesh_may_hang_on_that(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], command: tuple[str, ...]
+) -> None:
+    make(tmp_path)
+    (tmp_path / "modules/gitea/module.yaml").write_text("module: [\n")
+    done = gitmesh(capsys, *command, "--repo", tmp_path)
+    assert (done.code, done.output) == (2, "")
+    first, *rest = done.errors.splitlines()
+    assert first.endswith("; the mesh is refused now, and that may be why")
+    assert rest == ["  try: gitmesh check"]

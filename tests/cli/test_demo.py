@@ -19,6 +19,7 @@ from gitmesh.cli.demo import Story
 from gitmesh.cli.demo_postgres import PostgresFailed, PostgresServer, find_postgres
 from gitmesh.cli.main import cli
 from tests.real import require
+from tests.world import git
 
 STEPS = [f"[{number}] " for number in range(1, 7)]
 SECRETS = "run/gitmesh/secrets"
@@ -60,6 +61,7 @@ def test_without_postgresql_it_shows_everything_up_to_the_login(
     assert "Logged in" not in done.output
     assert done.output.count("gitea@athens  waiting on postgres@sparta for database") == 2
     assert "deploy 1 stands; nothing is new" in done.output
+    git(tmp_path / "hellas/mesh", "push")
 
 
 @pytest.mark.parametrize("wrong", [PostgresFailed("no room"), OSError("no such program")])

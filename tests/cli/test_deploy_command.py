@@ -204,8 +204,11 @@ def test_row_01_an_older_origin_is_named_with_the_way_out_after_a_restore(mesh: 
     )
     assert done.output.endswith("\n  try: gitmesh deploy --restored\n")
     done = mesh.deploy("--restored")
-    assert (done.exit_code, done.output) == (0, "deploy 1003: the same for every node\n")
-    assert mesh.deploy().output == "deploy 1003 stands; nothing is new\n"
+    assert done.exit_code == 1 and "main lacks commit " in done.output
+    git(mesh.mesh, "push", "-q", "origin", "main")
+    done = mesh.deploy("--restored")
+    assert (done.exit_code, done.output) == (0, "deploy 2: for athens, delphi\n")
+    assert mesh.deploy().output == "deploy 2 stands; nothing is new\n"
 
 
 @pytest.mark.rule("S53")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import resource
 import shutil
 import subprocess
 import sys
@@ -248,7 +249,7 @@ def test_assign_says_what_is_left_to_answer(mesh: Path) -> None:
     assert "wrote assignments/delphi/gitea.yaml\n" in done.output
     assert "refused[value-missing]: gitea@delphi.web.name" in done.output
     assert "ambiguous-provider" not in done.output, "gitea@athens's own affair is not shown"
-    assert done.output.endswith("next: git diff, gitmesh check\n")
+    assert done.output.endswith("next: git add -A, git diff --staged, gitmesh check\n")
 
 
 def test_an_assignment_of_a_spread_takes_along_what_the_spread_said(mesh: Path) -> None:
@@ -435,3 +436,22 @@ def test_what_others_change_again_and_again_is_left(
         == f"error: {GITEA} is changed by others again and again; nothing was written\n"
     )
     assert "postgres@sparta" not in (mesh / GITEA).read_text()
+
+
+def test_an_edit_that_the_disk_takes_half_of_is_put_back(mesh: Path) -> None:
+    make(mesh, {GITEA: "pins: {web: caddy@delphi}\n" + "# long\n" * 1000})
+    before = files(mesh)
+    done = subprocess.run(
+        [sys.executable, "-B", "-m", "gitmesh", "move", "caddy@delphi", "sparta"],
+        preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (4096, 4096)),
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 1 and GITEA in done.stderr
+    assert files(mesh) == before
+
+
+def test_a_place_that_is_no_whole_path_is_answered(mesh: Path) -> None:
+    make(mesh, {GITEA: "place: {data: x}\n"})
+    assert "answer: write the whole path, such as `/srv/gitea`" in gitmesh("check").output

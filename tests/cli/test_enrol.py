@@ -103,6 +103,12 @@ def test_a_hostile_name_is_refused_and_not_repeated(mesh: Begun, node: str) -> N
     assert not root.exists()
 
 
+def test_another_first_root_than_the_clones_is_refused_before_a_key_is_made(mesh: Begun) -> None:
+    done = mesh.enrol("athens", "--repo", mesh.mesh, "--root-sha256", "1" * 64)  # the last one counts
+    assert done.exit_code == 2 and done.output.endswith("  try: gitmesh genesis --show\n")
+    assert not mesh.root("athens").exists()
+
+
 def test_another_origin_or_root_is_not_written_over(mesh: Begun) -> None:
     mesh.enrol("athens")
     held = contents(mesh.root("athens"))

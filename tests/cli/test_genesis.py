@@ -54,9 +54,9 @@ def test_the_vaults_node_enrols_with_the_token_that_genesis_made(before: Begun) 
     root, token = before.root("delphi"), before.root("delphi") / TOKEN
     line = next(each for each in done.output.splitlines() if each.startswith("next, here: gitmesh enrol"))
     words = shlex.split(line.partition("gitmesh ")[2])
-    assert words[-2:] == ["--token-file", str(token)]
+    assert words[-4:] == ["--root", str(root), "--token-file", str(token)]
     before.push()
-    enrolled = gitmesh(*words, "--root", root, "--no-pull")
+    enrolled = gitmesh(*words, "--no-pull")
     assert enrolled.exit_code == 0, enrolled.output
     shown = re.search(r"(?:[a-z]{5}-){4}[a-z]{5}", enrolled.output)
     assert shown is not None
@@ -132,6 +132,7 @@ def test_a_root_key_that_is_there_is_taken_and_none_is_made(before: Begun) -> No
     assert not (before.root("delphi") / "etc/gitmesh/root.key").exists()
     assert open_root((before.mesh / ROOT).read_bytes()).root.roles.root.keys == (key.public_text,)
     assert "Take the recovery key off this machine now." in done.output
+    assert "while no copy is elsewhere, every secret is lost.\n" in done.output
 
 
 @pytest.mark.rule("S56")

@@ -23,6 +23,7 @@ from gitmesh.trust.keys import AgeKey, write_key
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.handed import open_handed
 from gitmesh.vault.sops import Unreadable
+from tests.cli.small_mesh import make
 from tests.plain_sops import plain_sops
 from tests.vault.vaulted import opened, versions
 from tests.world import DATABASE, DAY, World, objects, spellings
@@ -239,6 +240,11 @@ def test_plain_sops_edits_what_was_handed_over_and_makes_what_the_vault_opens(wo
     assert sops(world, "encrypt", "-i", "handed/relay.yaml").returncode == 0
     assert value(world, "relay") == value(world, "relay", "etc/gitmesh/recovery.age") == VALUE.encode()
     assert load(open_tree(world.mesh, None).files)[1] == []
+    for plain in ("0123456", "12.5", "2027-01-15", "true"):
+        file.write_text(f"id: relay\nvalue: {plain}\n")
+        assert sops(world, "encrypt", "-i", "handed/relay.yaml").returncode == 0
+        (refusal,) = load(open_tree(world.mesh, None).files)[1]
+        assert "it wants quotes" in refusal.message
 
 
 @pytest.mark.rule("C4", "C9")
@@ -376,3 +382,33 @@ def test_ctrl_c_leaves_nothing(world: World) -> None:
 def test_standard_input_of_a_terminal_would_show_it(world: World) -> None:
     code, shown = at_a_terminal(world, TOKEN, "--stdin", typed=[])
     assert code == 2 and "would show what you type" in shown
+
+
+RELAY = """\
+module: relay
+requires: {key: {module: secret, source: operator, form: text}}
+provides: {relayed: {serves: {key: '${key:value}'}}}
+"""
+
+
+@pytest.mark.rule("C4")
+def test_a_value_that_a_file_of_its_readers_cannot_hold_is_refused(world: World) -> None:
+    """Also while another one is missing, and where a consumer reads what its provider was handed."""
+    contract = "contract: relayed\nfields: {key: {type: string, secret: true}}\n"
+    make(
+        world.mesh,
+        {},
+        contracts__relayed=contract,
+        modules__relay__module=RELAY,
+        assignments__sparta__relay="",
+    )
+    gitea = "modules/gitea/module.yaml"
+    world.edit(gitea, ["requires", "internal", "form"], "text")
+    world.edit(gitea, ["requires", "relay"], {"module": "relayed"})
+    world.edit(gitea, ["containers", "gitea", "env-file"], {"reason": "r", "env": {"A": "${internal:value}"}})
+    world.edit(gitea, ["containers", "gitea", "files", "/a.ini"], {"ini": {"s": {"b": "${relay:key}"}}})
+    for name, end in ((TOKEN, "$"), (TOKEN, "'"), (TOKEN, "\\"), ("relay@sparta.key", " #")):
+        done = hand(world, name, said=VALUE + end)
+        assert done.exit_code == 3 and gitea in done.output and "GMCANARY" not in done.output
+    assert not (world.mesh / "handed").exists()
+    assert hand(world, "relay@sparta.key", said=f"{VALUE}$").exit_code == 0

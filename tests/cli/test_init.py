@@ -108,6 +108,7 @@ def test_on_a_terminal_it_asks_which_operators_approve_and_again_for_what_does_n
         assert told in done.output
     assert "GMCANARY" not in done.output
     assert f"--approve operators --operator {ada} --operator {bob} --threshold 2" in done.output
+    assert sorted(each.name for each in (tmp_path / "hellas/trust").iterdir()) == ["ada.pub", "bob.pub"]
     private.unlink()
 
 

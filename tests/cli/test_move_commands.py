@@ -240,6 +240,30 @@ def test_every_edit_is_told_as_json(
     assert said["result"] == result
 
 
+@pytest.mark.parametrize(
+    ("arguments", "left"),
+    [
+        (("move", "gitea@athens", "sparta"), "gitmesh assign gitea sparta --moved files"),
+        (("unassign", "gitea", "athens"), "the data of gitea@athens stays on athens"),
+        (("node", "rename", "athens", "corinth"), "sudo gitmesh enrol corinth --renamed"),
+    ],
+)
+def test_what_is_left_to_do_is_told_as_json_too(mesh: Path, arguments: tuple[str, ...], left: str) -> None:
+    module = mesh / "modules/gitea/module.yaml"
+    files = "requires:\n  files: {host: directory, owner: '1:1', mode: '0700'}\n"
+    module.write_text(module.read_text().replace("requires:\n", files))
+    whole = {path: path.read_bytes() for path in mesh.rglob("*") if path.is_file()}
+    notes = json.loads(gitmesh(*arguments, "--format", "json").output)["notes"]
+    for path, blob in whole.items():
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(blob)
+    for path in {*mesh.rglob("*.yaml")} - whole.keys():
+        path.unlink()
+    text = gitmesh(*arguments).output
+    assert left in text and any(left in each for each in notes)
+    assert [line[2:] for line in text.splitlines() if line.startswith("  ")] == notes
+
+
 def test_a_failure_is_told_as_json_too(mesh: Path) -> None:
     done = gitmesh("pin", "gitea@athens", "databse", "postgres@sparta", "--format", "json")
     assert done.exit_code == 2
@@ -285,6 +309,46 @@ def test_files_that_were_moved_by_hand_are_mended_by_the_command_that_the_refusa
     assert gitmesh("check").exit_code == 0
 
 
+@pytest.mark.rule("G8", "G14")
+def test_a_move_says_where_its_directories_are_by_the_record(mesh: Path) -> None:
+    module = mesh / "modules/gitea/module.yaml"
+    files = "requires:\n  files: {host: directory, owner: '1:1', mode: '0700'}\n"
+    module.write_text(module.read_text().replace("requires:\n", files))
+    assert gitmesh("move", "gitea@athens", "sparta").exit_code == 0
+    at: dict[str, Any] = {"as": "gitea_athens", "places": {"files": "/var/lib/mesh/gitea/files"}}
+
+    def moved(to: str, **record: object) -> str:
+        recorded(mesh, **record)
+        done = gitmesh("move", "gitea@sparta", to)
+        assert done.exit_code == 0, done.output
+        assert gitmesh("move", f"gitea@{to}", "sparta").exit_code == 0
+        return done.output
+
+    waits = {**at, "moving": {"files": {"node": "athens", "location": at["places"]["files"]}}}
+    assert "are on sparta: files; copy them" in moved("delphi", gitea_sparta=at)
+    assert "are on athens: files; copy them" in moved("delphi", gitea_sparta=waits)
+    # Nobody copied anything: what sparta has is empty, and would take the place of the only copy.
+    for back in (moved("athens", gitea_sparta=waits), moved("athens", gitea_athens=at)):
+        assert "there already: files\n" in back and "copy" not in back and "--moved" not in back
+    node = mesh / "nodes/athens.yaml"
+    node.write_text(node.read_text() + "state: revoked\n")
+    stolen = moved("delphi", gitea_sparta=waits)
+    assert "were on athens, which is revoked: files; restore them from a backup,\n" in stolen
+
+
+@pytest.mark.rule("G8")
+def test_an_edit_that_is_refused_by_the_record_says_which_that_is(mesh: Path) -> None:
+    made = {"database": {"contract": "postgres-database", "as": "gitea_athens"}}
+    has = {"as": "gitea_athens", "resources": made, "providers": {"database": "postgres@sparta"}}
+    recorded(mesh, gitea_athens=has)
+    make(mesh, SECOND)
+    refused = gitmesh("pin", "gitea@athens", "database", "postgres@delphi").output
+    assert "refused[move-unsaid]" in refused and ", as last fetched; for the newest: git fetch\n" in refused
+    (mesh / GITEA).write_text("pins: {database: postgres@sparta}\n")
+    refused = gitmesh("set", "gitea@athens", "workers", "3").output
+    assert "still to answer" in refused and "git fetch" not in refused, "no record would change that"
+
+
 @pytest.mark.rule("G8")
 def test_what_is_said_of_a_module_follows_its_new_name(mesh: Path) -> None:
     make(
@@ -314,6 +378,41 @@ def test_what_is_said_of_a_module_follows_its_new_name(mesh: Path) -> None:
 
 
 @pytest.mark.rule("G8")
+def test_a_module_whose_folder_alone_was_renamed_is_one_mistake_with_one_command(mesh: Path) -> None:
+    recorded(mesh, gitea_athens={"as": "gitea_athens"})
+    (mesh / "modules/gitea").rename(mesh / "modules/forge")
+    refused = gitmesh("check")
+    assert "\n1 refusal in 1 file" in refused.output, refused.output
+    assert "it is called otherwise now, everywhere: gitmesh move gitea forge\n" in refused.output
+    assert gitmesh("move", "gitea", "forge").exit_code == 0
+    assert "module: forge\n" in (mesh / "modules/forge/module.yaml").read_text()
+    assert "as: gitea_athens" in (mesh / "assignments/athens/forge.yaml").read_text()
+    assert gitmesh("check").exit_code == 0
+
+
+@pytest.mark.rule("G8")
+def test_what_was_assigned_to_the_old_name_meanwhile_goes_along(mesh: Path) -> None:
+    """One person renames a node, another assigns something to it, and git merges both."""
+    assert gitmesh("node", "rename", "athens", "corinth").exit_code == 0
+    make(mesh, {"assignments/athens/postgres.yaml": "uses: []\n"})
+    refused = gitmesh("check")
+    assert "it is called `corinth` now: gitmesh node rename athens corinth\n" in refused.output
+    assert gitmesh("node", "rename", "athens", "corinth").exit_code == 0
+    assert (mesh / "assignments/corinth/postgres.yaml").exists()
+    assert "no node `athens`" not in gitmesh("check").output
+
+
+@pytest.mark.rule("B14")
+def test_of_two_with_one_identity_the_copy_is_named(mesh: Path) -> None:
+    recorded(mesh, gitea_sparta={"as": "gitea_sparta"})
+    make(mesh, {MOVED: "values: {web.name: b.example.org}\n"})
+    (mesh / GITEA).write_text("as: gitea_sparta\nvalues: {web.name: c.example.org}\n")
+    refused = gitmesh("check").output
+    assert "refused[identity-held]: gitea@athens: its identity" in refused
+    assert "gitmesh unassign gitea athens\n" in refused
+
+
+@pytest.mark.rule("G8")
 def test_directories_stay_where_they_are_when_their_module_is_renamed(mesh: Path) -> None:
     recorded(
         mesh, postgres_sparta={"as": "postgres_sparta", "places": {"data": "/var/lib/mesh/postgres/data"}}
@@ -330,19 +429,42 @@ def test_directories_stay_where_they_are_when_their_module_is_renamed(mesh: Path
 
 @pytest.mark.rule("G8")
 def test_an_assignment_says_that_its_data_moved_or_begins_anew(mesh: Path) -> None:
-    assert gitmesh("assign", "gitea", "athens", "--moved", "--fresh", "database").exit_code == 0
+    source = "from: {database: {node: athens, engine: docker, container: db, database: a, user: a}}\n"
+    (mesh / GITEA).write_text((mesh / GITEA).read_text() + source + "moved: {data: true}\n")
+    assert gitmesh("assign", "gitea", "athens", "--moved", "database", "--fresh", "database").exit_code == 0
     said = read(GITEA, (mesh / GITEA).read_bytes())[0]
-    assert (said["moved"], said["fresh"]) == ({"data": True}, ["database"])
-    done = gitmesh("assign", "gitea", "athens", "--fresh", "http")
-    assert done.exit_code == 2 and "`http` has no data of its own" in done.output
+    assert (said["moved"], said["fresh"]) == (["database"], ["database"])
+    for word in ("--fresh", "--moved"):
+        done = gitmesh("assign", "gitea", "athens", word, "http")
+        assert done.exit_code == 2 and "`http` has no data of its own" in done.output
     recorded(mesh, gitea_athens={"as": "gitea_athens", "moved": True, "fresh": ["database"],
                                  "providers": {"database": "postgres@sparta"}})  # fmt: skip
-    done = gitmesh("assign", "gitea", "athens", "--fresh", "database")
-    assert done.exit_code == 1 and "counts once" in done.output
     make(mesh, SECOND)
     assert gitmesh("pin", "gitea@athens", "database", "postgres@delphi").exit_code == 0
     said = read(GITEA, (mesh / GITEA).read_bytes())[0]
-    assert "moved" not in said and "fresh" not in said, "they spoke of an earlier move"
+    assert not said.keys() & {"moved", "fresh", "from"}, "they spoke of an earlier move"
+
+
+@pytest.mark.rule("G8")
+def test_what_began_anew_and_is_lost_again_begins_anew_by_the_same_command(mesh: Path) -> None:
+    def deploys(**more: object) -> None:
+        kept = {"as": "gitea_athens", "providers": {"database": "postgres@sparta"}, **more}
+        commit(mesh)
+        formats = {"gitmesh": "0.2.0", "formats": "0.2.0", "assignments": {"gitea@athens": kept}}
+        deployed(mesh, {"v": 1, "mesh": "7f0c2b9e41d84a6fb3a1c05d9e2f6a10", **formats})
+
+    (mesh / "mesh.yaml").write_text(FILES["mesh.yaml"] + "gitmesh: '0.2.0'\n")
+    command = ("assign", "gitea", "athens", "--fresh", "database")
+    assert gitmesh(*command).exit_code == 0
+    done = gitmesh(*command)
+    assert "was that before, git fetch" in done.output, "this clone can't know every deploy"
+    deploys(fresh=["database"], begun={"database": 1})
+    done = gitmesh(*command)
+    assert (done.exit_code, f"then say it again: gitmesh {' '.join(command)}" in done.output) == (0, True)
+    assert "fresh" not in read(GITEA, (mesh / GITEA).read_bytes())[0]
+    deploys(begun={"database": 1})
+    assert gitmesh(*command).exit_code == 0
+    assert read(GITEA, (mesh / GITEA).read_bytes())[0]["fresh"] == ["database"]
 
 
 def test_an_edit_takes_out_what_was_said_by_an_earlier_name(mesh: Path) -> None:
@@ -360,7 +482,41 @@ def test_an_edit_takes_out_what_was_said_by_an_earlier_name(mesh: Path) -> None:
     assert read(GITEA, (mesh / GITEA).read_bytes())[0]["pins"] == {"db": "postgres@delphi"}
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        "move gitea@athens sparta",
+        "move gitea forge",
+        "node rename athens corinth",
+        "assign gitea athens --moved database",
+        "pin gitea@athens database postgres@sparta",
+        "set gitea@athens web.name b.example.org",
+        "place gitea@athens http 8080",
+    ],
+)
+def test_a_file_whose_merge_is_unfinished_is_named_and_left_alone(mesh: Path, command: str) -> None:
+    if command == "move gitea forge":
+        (mesh / "modules/gitea").rename(mesh / "modules/forge")
+        module = mesh / "modules/forge/module.yaml"
+        module.write_text(module.read_text().replace("module: gitea\n", "module: forge\n"))
+    (mesh / GITEA).write_text("<<<<<<< HEAD\n" + (mesh / GITEA).read_text() + ">>>>>>> theirs\n")
+    before = files(mesh)
+    done = gitmesh(*command.split())
+    assert (done.exit_code, f"{GITEA}: the file is refused" in done.output) == (1, True), done.output
+    assert files(mesh) == before
+
+
 # --- nodes ---------------------------------------------------------------------------------------------
+
+
+@pytest.mark.rule("G8")
+def test_a_node_whose_file_alone_was_renamed_is_one_mistake_with_one_command(mesh: Path) -> None:
+    (mesh / "nodes/sparta.yaml").rename(mesh / "nodes/corinth.yaml")
+    done = gitmesh("check")
+    command = "node rename sparta corinth"
+    assert f"or its file was renamed: gitmesh {command}" in done.output
+    assert gitmesh(*command.split()).exit_code == 0
+    assert "corinth" not in gitmesh("check").output
 
 
 @pytest.mark.rule("G8")

@@ -101,12 +101,25 @@ def test_a_mistyped_sha256_is_no_wait_for_approval(mesh: Begun) -> None:
     added = add(mesh)
     mesh.push()
     wrong = enrol(mesh, added, "--root-sha256", "1" * 64)  # the last one counts
-    file = mesh.root("thebes") / "etc/gitmesh/node.yaml"
-    assert wrong.exit_code == 1 and "waiting" not in wrong.output, wrong.output
-    assert "gitmesh genesis --show" in wrong.output and wrong.output.endswith(f"  try: rm {file}\n")
-    assert not (mesh.root("thebes") / UNITS / TIMER).exists(), "nothing begins to pull"
-    file.unlink()
+    assert wrong.exit_code == 2 and wrong.output.endswith("  try: gitmesh genesis --show\n"), wrong.output
+    assert not mesh.root("thebes").exists(), "nothing was made, nor begins to pull"
     assert enrol(mesh, added).exit_code == 0
+
+
+@pytest.mark.rule("C7", "F1")
+def test_a_mistyped_sha256_is_found_by_the_first_pull_that_can(mesh: Begun) -> None:
+    added = add(mesh)
+    mesh.push()
+    origin = mesh.folder / "origin.git"
+    origin.rename(mesh.folder / "away")
+    enrolled = enrol(mesh, added, "--root-sha256", "1" * 64)
+    assert enrolled.exit_code == 0, enrolled.output
+    (mesh.folder / "away").rename(origin)
+    wrong = mesh.pull("thebes")
+    assert wrong.exit_code == 75 and "`gitmesh genesis --show` in a clone says which is right" in wrong.output
+    command = wrong.output.rpartition("  try: sudo ")[2].replace("HEX", mesh.sha256())
+    subprocess.run(command, shell=True, check=True)
+    assert "the first one on origin" not in mesh.pull("thebes").output
 
 
 @pytest.mark.rule("C7")

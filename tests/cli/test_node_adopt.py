@@ -130,7 +130,11 @@ def test_a_module_that_looks_elsewhere_for_the_data_is_not_taken_up(mesh: Path) 
         "its data is in another folder of the container than /var/lib/postgresql/data/pgdata" in done.output
     )
     assert written(mesh).keys() == {"gitea"}
-    assert "its `database` will be that of postgres@sparta: copy `gitea` there" in done.output
+    assert "its `database` is a copy of `gitea` of forge-db-1: it does not start before" in done.output
+
+    shutil.copy(asset("mesh-repo-template") / "modules/postgres/module.yaml", module)
+    adopt(mesh)
+    assert not open_mesh(mesh).mesh.assignments["gitea@athens"].awaited, "its server is taken up after all"
 
 
 @pytest.mark.rule("E6", "G13")
@@ -148,6 +152,17 @@ def test_a_postgresql_of_another_major_version_is_not_taken_up(mesh: Path, tag: 
 
     (mesh / "assignments/athens/postgres.yaml").write_text("place: {data: /srv/postgres-17}\n")
     assert "postgres@athens takes over forge-db-1" in adopt(mesh, source=source).output, "it was brought over"
+
+
+@pytest.mark.rule("E6", "G13")
+def test_a_base_system_that_sorts_text_otherwise_is_said(mesh: Path) -> None:
+    def change(there: Any) -> None:
+        there["db"]["Config"]["Image"] = "postgres:17-alpine"
+
+    rebuilt = "another base system sorts text otherwise, so that its indexes have to be rebuilt"
+    said = adopt(mesh, source=changed(mesh, change)).output
+    assert f"note: its image goes from 17-alpine to 17.6: {rebuilt}" in said
+    assert rebuilt not in adopt(mesh).output
 
 
 @pytest.mark.rule("E6", "G13")
@@ -256,6 +271,32 @@ def test_the_plan_against_what_runs_is_empty_or_says_what_changes(mesh: Path) ->
         "changes: its command is the module's, and was another",
         "changes: port 8025/tcp of the container is published no more",
         "changes: MP_UI_AUTH is ada:x",
+    ]
+
+
+@pytest.mark.rule("G13", "C10")
+def test_settings_that_a_container_loses_are_said(mesh: Path) -> None:
+    """A file that it reads at its start, and the options that a person gave it."""
+
+    def change(there: Any) -> None:
+        config = {"Type": "bind", "RW": False}
+        there["server"]["Config"]["Image"] = "caddy:2"
+        there["server"]["Mounts"] = [
+            {**config, "Source": "/srv/Caddyfile", "Destination": "/etc/caddy/Caddyfile"}
+        ]
+        there["mail"]["Args"] = ["-c", f"a.key={PASSWORD}", f"--pass={PASSWORD}", f"-p{PASSWORD}"]
+        there["mail"]["Mounts"] = [{**config, "Source": "/srv/my.conf", "Destination": "/etc/my.conf"}]
+
+    (mesh / "modules/mail").mkdir()
+    (mesh / "modules/mail/module.yaml").write_text(MAIL)
+    adopt(mesh, source=changed(mesh, change))
+    gitmesh("set", "caddy@athens", "acme", "ada@example.org", "--repo", mesh)
+    done = adopt(mesh, source=changed(mesh, change))
+    own = "/etc/caddy/Caddyfile is the module's own, and was /srv/Caddyfile: what that says counts no more"
+    assert f"changes: {own}" in told(done, "caddy")
+    assert told(done, "mail")[1:3] == [
+        "changes: it has the options -c a.key, --pass, -p: those that are not its image's own are gone",
+        "changes: the module does not mount /srv/my.conf at /etc/my.conf",
     ]
 
 

@@ -13,8 +13,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from gitmesh.cli.main import cli
-from gitmesh.cli.node_state import received_by
 from gitmesh.cli.opened import open_mesh
+from gitmesh.cli.received import received_by_node
 from gitmesh.repo.document import read
 from gitmesh.trust.documents import read_slice
 from tests.cli.begun import gitmesh
@@ -88,13 +88,13 @@ def test_every_secret_that_it_received_is_asked_for_anew(world: World) -> None:
     opened = open_mesh(world.mesh)
     slices = {name: read_slice(world.deployed()[f"nodes/{name}/slice.json"]) for name in ("athens", "sparta")}
     for name, slice_ in slices.items():
-        received = received_by(opened, name)
+        received = received_by_node(opened, name)
         named = {*received.made, *received.handed, *received.issued, *received.kept}
         assert named == set(slice_.secrets), name
-    received = received_by(opened, "athens")
+    received = received_by_node(opened, "athens")
     assert KEY in received.made
     done = node(world, "revoke", "athens")
-    asked = said_of(world, "rotations.yaml")
+    asked = open_mesh(world.mesh).mesh.rotations
     assert asked == dict.fromkeys(received.made, 1)
     for each in received.made:
         assert each in done.output
@@ -102,15 +102,16 @@ def test_every_secret_that_it_received_is_asked_for_anew(world: World) -> None:
         assert f"takes it once only: {each}" in done.output
     assert gitmesh("check", "--repo", world.mesh).exit_code == 0
     again = node(world, "revoke", "athens")
-    assert (again.exit_code, said_of(world, "rotations.yaml")) == (0, asked), "twice asks for nothing more"
+    assert (again.exit_code, open_mesh(world.mesh).mesh.rotations) == (0, asked), (
+        "twice asks for nothing more"
+    )
 
 
 @pytest.mark.rule("G14", "D1")
 def test_a_generation_that_was_asked_for_before_goes_up(world: World) -> None:
     world.write("rotations.yaml", f"# since the audit\n{KEY}: 4\n")
     node(world, "revoke", "athens")
-    text = (world.mesh / "rotations.yaml").read_text()
-    assert text.startswith(f"# since the audit\n{KEY}: 5\n")
+    assert open_mesh(world.mesh).mesh.rotations[KEY] == 5
 
 
 @pytest.mark.rule("G14")
@@ -123,7 +124,7 @@ def test_who_holds_a_seat_of_the_foundation_is_told_that_its_keys_are_lost(world
 @pytest.mark.rule("G14", "C9")
 def test_with_the_vaults_node_every_secret_of_the_mesh_is_gone(world: World) -> None:
     every = set(read_slice(world.deployed()["nodes/delphi/slice.json"]).secrets)
-    received = received_by(open_mesh(world.mesh), "delphi")
+    received = received_by_node(open_mesh(world.mesh), "delphi")
     assert {*received.made, *received.handed, *received.issued, *received.kept} == every
     assert DATABASE in received.made, "which only athens and sparta were sent"
 
@@ -142,7 +143,7 @@ def test_revoking_for_programs(world: World) -> None:
     done = node(world, "revoke", "athens", "--format", "json")
     told = json.loads(done.output)
     assert (told["v"], told["result"]) == (1, "resolved")
-    assert {each["file"] for each in told["changes"]} == {"nodes/athens.yaml", "rotations.yaml"}
+    assert {each["file"] for each in told["changes"]} >= {"nodes/athens.yaml", f"rotations.d/{KEY}.yaml"}
     done = node(world, "revoke", "athen", "--format", "json")
     assert (done.exit_code, "did you mean `athens`" in done.output) == (2, True)
 
@@ -167,6 +168,27 @@ def replaced(world: World, name: str) -> Path:
     done = node(world, "accept", name, "--fingerprint", shown[0])
     assert done.exit_code == 0, done.output
     return old
+
+
+@pytest.mark.rule("G14", "C7")
+def test_one_that_enrolled_without_its_epoch_is_told_how_to_do_it_again(world: World) -> None:
+    given = node(world, "replace", "athens")
+    shutil.rmtree(world.root("athens"))
+    world.root("athens").mkdir()
+
+    def enrol(line: str) -> str:
+        words = [*line.split("gitmesh ")[1].split(), "--root", str(world.root("athens")), "--no-pull"]
+        done = CliRunner().invoke(cli, words, input=given.stdout)
+        assert done.exit_code == 0, done.output
+        (fingerprint,) = re.findall(r"(?:[a-z]{5}-){4}[a-z]{5}", done.output)
+        return fingerprint
+
+    line = next(each for each in given.stderr.splitlines() if each.startswith("  gitmesh enrol "))
+    refused = node(world, "accept", "athens", "--fingerprint", enrol(line.replace(" --epoch 2", "")))
+    assert refused.exit_code == 3 and "of epoch 1, and 2 comes next" in refused.output
+    again = next(each for each in refused.output.splitlines() if each.startswith("  try: sudo "))
+    done = node(world, "accept", "athens", "--fingerprint", enrol(again))
+    assert done.exit_code == 0, done.output
 
 
 @pytest.mark.rule("G14", "C2")

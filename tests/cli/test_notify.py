@@ -17,8 +17,9 @@ from gitmesh.report.causes import PACE, SILENT
 from gitmesh.trust.documents import Failed
 from tests.cli.begun import gitmesh
 from tests.cli.test_status import Mail
+from tests.deploy.test_root_expires import renew_root
 from tests.host.settled import gone
-from tests.world import DAY, World
+from tests.world import DAY, NODES, World
 
 FULL = Failed("postgres@sparta", "disk full")
 MINUTE = 60
@@ -187,3 +188,57 @@ def test_a_mesh_that_names_nobody(world: World, tmp_path: Path) -> None:
     (world.mesh / "mesh.yaml").write_text("\n".join(line for line in text if "notify" not in line))
     assert "mesh.yaml names nobody to notify" in look(world, code=1)
     assert not (world.folder / "told.json").exists()
+
+
+@pytest.mark.rule("S4", "G10")
+def test_a_controller_that_no_longer_comes_is_told_a_week_before_the_deploy_expires(
+    world: World, webhook: Webhook
+) -> None:
+    look(world)
+    mail, began = Mail(world), world.now
+    reports = {node: mail.report(node) for node in NODES}
+    webhook.heard.clear()
+    told = []
+    for days in (1, 6, 8, 9, 13, 15):
+        world.now = began + days * DAY
+        for node, report in reports.items():
+            mail.send(node, replace(report, issued=world.now))
+        look(world, code=0 if days < 14 else 75)
+        told += [(days, each) for each in webhook.texts() if "deploy 1" in each]
+    assert [days for days, _ in told] == [8, 13, 15]
+    since, until = (time.strftime("%Y-%m-%d", time.gmtime(began + days * DAY)) for days in (0, 14))
+    warned = f"deploy 1, which nobody has renewed since {since}, expires on {until}: gitmesh deploy"
+    assert warned in told[0][1]
+
+
+@pytest.mark.rule("S14", "G10")
+def test_a_roots_expiry_is_told_a_year_a_month_and_a_week_before_and_then_daily(
+    world: World, webhook: Webhook
+) -> None:
+    """Nobody looks at a mesh for five years; whoever signs its root has to hear of it in time."""
+    look(world)
+    root, mail = world.trusted_root(), Mail(world)
+    reports = {node: mail.report(node) for node in NODES}
+    webhook.heard.clear()
+    told = []
+    for days in (400, 364, 363, 100, 29, 28, 8, 6, 5, 1, -1, -2):
+        world.now = root.expires - days * DAY
+        if days > 0:
+            world.deploy()
+        for node, report in reports.items():
+            mail.send(node, replace(report, issued=world.now))
+        look(world)
+        told += [days for each in webhook.texts() if "root 1" in each]
+    assert told == [364, 29, 6, -1, -2]
+    renew_root(world)
+    world.deploy()
+    for node, report in reports.items():
+        mail.send(node, replace(report, issued=world.now))
+    look(world)
+    look(world, PACE.over)
+    (text,) = webhook.texts()
+    assert text.splitlines()[1:] == [
+        "over: stale: root 1 has expired; the nodes keep running what they accepted",
+        f"over: root 1 expires on {time.strftime('%Y-%m-%d', time.gmtime(root.expires))}: "
+        "gitmesh trust renew --key FILE",
+    ]

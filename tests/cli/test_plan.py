@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import shutil
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -29,6 +30,7 @@ from gitmesh.repo.load import load
 from gitmesh.repo.load_catalogue import digest
 from gitmesh.report.plan import as_json, as_markdown, as_text, as_tree
 from tests.cli.small_mesh import FILES, commit, git, make
+from tests.core.test_plan_mesh import BEGUN, GONE, PLACE, planned, resolved
 
 GITEA = "modules/gitea/module.yaml"
 GOLDEN = Path(__file__).parent / "plan"
@@ -300,7 +302,12 @@ def test_base_is_origins_main_before_the_first_deploy(mesh: Path) -> None:
     assert plan(mesh, "--head", "HEAD").output.startswith("nothing changes")
 
 
+def test_a_mesh_that_was_never_pushed_is_planned_over_its_last_commit(mesh: Path) -> None:
+    assert said(mesh, "--format", "json")["base"] == git(mesh, "rev-parse", "HEAD")
+
+
 def test_without_any_base_it_says_how_to_have_one(mesh: Path) -> None:
+    git(mesh, "update-ref", "refs/remotes/origin/topic", "HEAD")
     done = CliRunner().invoke(cli, ["plan", "--repo", str(mesh), "--format", "json"])
     assert done.exit_code == 1
     value = json.loads(done.output)
@@ -356,13 +363,37 @@ def test_a_port_given_in_base_is_given_to_no_other_in_head(mesh: Path) -> None:
     assert "port 31001 of aa@athens.https" in output and "move-port" not in output
 
 
+@pytest.mark.rule("G2")
+def test_values_and_images_are_said_from_what_to_what(mesh: Path) -> None:
+    values = "values: {web.name: code.example.org, workers: 4}\n"
+    make(mesh, {GITEA: FILES[GITEA].replace("1.24.6", "2.0.1")}, assignments__athens__gitea=values)
+    assert (
+        "values\n"
+        "  gitea@athens.web.name: git.example.org to code.example.org\n"
+        "  gitea@athens.workers: 2 to 4\n"
+        "  image of gitea.gitea: docker.io/gitea/gitea:1.24.6 to docker.io/gitea/gitea:2.0.1 "
+        "(another MAJOR version)\n"
+    ) in plan(mesh).output
+
+
+@pytest.mark.rule("G16")
+def test_whom_a_rollout_holds_back_is_said(two: Path) -> None:
+    keys = f"keys: {{sign: 'ed25519:{'A' * 43}=', seal: 'x25519:{'E' * 43}=', epoch: 1}}\n"
+    rollout = "rollout: {first: linux, healthy: 10m}\n"
+    commit(make(two, {}, mesh=FILES["mesh.yaml"] + rollout, nodes__sparta=FILES["nodes/sparta.yaml"] + keys))
+    make(two, {}, assignments__athens__gitea="values: {web.name: code.example.org}\n")
+    assert said(two)["held"] == [], "a value is no change of the module"
+    make(two, {GITEA: FILES[GITEA].replace("1.24.6", "1.24.7")})
+    assert said(two)["held"] == ["gitea@athens"]
+
+
 # --- what is never in it -------------------------------------------------------------------------------
 
 
 @pytest.mark.rule("G2")
 @pytest.mark.rule("C10")
 @pytest.mark.parametrize("form", ["text", "json", "markdown"])
-def test_a_plan_names_keys_and_shows_no_value(mesh: Path, form: str) -> None:
+def test_a_plan_names_keys_and_shows_no_free_text(mesh: Path, form: str) -> None:
     make(mesh, assignments__athens__gitea="values: {web.name: git.example.org, title: GMCANARYtitle}\n")
     done = plan(mesh, "HEAD", "--format", form)
     assert done.exit_code == 0 and "env TITLE" in done.output
@@ -398,3 +429,29 @@ def test_on_a_terminal_it_says_what_it_is_at(
     with working() as say:
         say("reading base")
     assert "reading base" in capsys.readouterr().err
+
+
+@pytest.mark.rule("G2")
+def test_a_comment_begins_with_what_must_not_be_missed_and_shows_a_switch(mesh: Path) -> None:
+    old = FILES[GITEA].replace("URL:", "OPEN: 'no'\n      WORD: hidden-no\n      URL:")
+    commit(make(mesh, {GITEA: old}))
+    new = old.replace("'no'", "'yes'").replace("-no", "-yes").replace("1.24.6", "2.0.1")
+    new = new.replace("requires:", "requires:\n  data: {host: directory, owner: '0:0', mode: '0700'}")
+    make(mesh, {GITEA: new + "    mounts: {/data: data}\n"})
+    above, _, below = plan(mesh, "HEAD", "--format", "markdown").output.partition("```")
+    assert "begins EMPTY" in above and "gitea@athens.data" in above and "MAJOR" in above
+    assert "OPEN of gitea.gitea: no to yes" in below and "hidden" not in below
+
+
+def test_a_route_has_no_data_and_a_database_that_moves_along_is_no_orphan(tmp_path: Path) -> None:
+    mesh = Path(shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh"))
+    commit(mesh)
+    CliRunner().invoke(cli, ["move", "umami@athens", "sparta", "--repo", str(mesh)])
+    (mesh / "assignments/athens/miniflux.yaml").unlink()
+    kept = [line.split()[1:3] for line in plan(mesh).output.splitlines() if line.startswith("    keep-data")]
+    assert kept == [["postgres-database", "miniflux_athens"]]
+
+
+def test_a_reviewer_reads_first_what_is_purged() -> None:
+    purge, _ = planned(resolved(GONE, resolved(BEGUN).record), {**GONE, "purges.yaml": "[o2]"})
+    assert f"PURGED for good: `{PLACE}`" in as_markdown(purge, "").partition("purge-data")[0]

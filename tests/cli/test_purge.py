@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
 
+from gitmesh.repo.document import read
 from tests.cli.begun import gitmesh
+from tests.deploy.test_left_provider import all_are_made_again
 from tests.world import World, git
 
 NOTES = """\
@@ -21,12 +24,18 @@ containers:
 """
 
 
-@pytest.mark.rule("E5", "D5", "G10", "G12")
-def test_from_unassigning_to_the_end_of_the_data(tmp_path: Path) -> None:
-    world = World.begin(tmp_path)
+def with_notes(folder: Path) -> World:
+    """A mesh that runs notes on delphi."""
+    world = World.begin(folder)
     world.write("modules/notes/module.yaml", NOTES % ("a" * 64))
     world.write("assignments/delphi/notes.yaml", "")
     deployed(world)
+    return world
+
+
+@pytest.mark.rule("E5", "D5", "G10", "G12")
+def test_from_unassigning_to_the_end_of_the_data(tmp_path: Path) -> None:
+    world = with_notes(tmp_path)
     folder = world.root("delphi") / "var/lib/mesh/notes"
     for name in ("data", "other"):
         (folder / name / "precious").write_text("data")
@@ -42,13 +51,100 @@ def test_from_unassigning_to_the_end_of_the_data(tmp_path: Path) -> None:
     nothing = gitmesh("purge", "o99", "--repo", world.mesh)
     assert nothing.exit_code == 3 and "o99" in nothing.output
     assert gitmesh("purge", id_, "--yes", "--repo", world.mesh).exit_code == 0
-    assert (world.mesh / "purges.yaml").read_text().strip() in (f"[{id_}]", f"- {id_}")
+    assert (world.mesh / f"purges.d/{id_}.yaml").read_text().strip() in (f"[{id_}]", f"- {id_}")
     deployed(world)
     assert [each.name for each in folder.iterdir()] == ["other"]
     assert (folder / "other/precious").read_text() == "data"
-    assert f"{id_} is purged: take it out" in gitmesh("status", "--repo", world.mesh).output
+    assert (
+        f"{id_} is purged: take it out: gitmesh purge {id_} --done"
+        in gitmesh("status", "--repo", world.mesh).output
+    )
     assert gitmesh("purge", id_, "--done", "--repo", world.mesh).exit_code == 0
-    assert not (world.mesh / "purges.yaml").exists()
+    assert not (world.mesh / "purges.d").exists()
+    deployed(world)
+    assert id_ not in gitmesh("status", "--repo", world.mesh).output
+    assert id_ not in gitmesh("purge", "--repo", world.mesh).output
+    all_are_made_again(world)
+
+
+@pytest.mark.rule("E5", "D5")
+def test_what_a_purge_that_was_taken_back_left_is_still_orphaned(tmp_path: Path) -> None:
+    world = with_notes(tmp_path)
+    assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
+    deployed(world)
+    before = gitmesh("purge", "--repo", world.mesh).output
+    assert gitmesh("purge", "o1", "o2", "--yes", "--repo", world.mesh).exit_code == 0
+    world.commit_push()
+    world.deploy()
+    git(world.mesh, "fetch", "-q", "origin")
+
+    git(world.mesh, "revert", "--no-edit", "HEAD")
+    assert gitmesh("purge", "--repo", world.mesh).output == before, "as soon as nobody purges it"
+    deployed(world)
+    assert gitmesh("purge", "--repo", world.mesh).output == before
+    assert len([*(world.root("delphi") / "var/lib/mesh/notes").iterdir()]) == 2
+
+
+@pytest.mark.rule("D5", "G8")
+def test_one_that_comes_back_has_what_it_had_wherever_that_is(tmp_path: Path) -> None:
+    world, said = World.begin(tmp_path), {"as": "our_notes", "place": {"data": "/srv/notes"}}
+    world.write("modules/notes/module.yaml", NOTES % ("a" * 64))
+    world.write("assignments/delphi/notes.yaml", json.dumps(said))
+    world.commit_push()
+    assert world.deploy().refusals == ()
+    assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
+    world.commit_push()
+    assert world.deploy(world.pass_time(60)).refusals == ()
+    git(world.mesh, "fetch", "-q")
+    assert gitmesh("assign", "notes", "delphi", "--repo", world.mesh).exit_code == 0
+    value, _ = read("", (world.mesh / "assignments/delphi/notes.yaml").read_bytes())
+    assert value == said
+
+
+@pytest.mark.rule("E5", "D5")
+def test_what_no_deploy_has_orphaned_yet_has_no_id(tmp_path: Path) -> None:
+    world = with_notes(tmp_path)
+
+    # Two people take something away: which of them gets o1 is said by the first deploy.
+    assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
+    listed = gitmesh("purge", "--repo", world.mesh).output
+    assert "nothing is orphaned" in listed and "/var/lib/mesh/notes/data on delphi" in listed
+    assert listed.endswith(", as last fetched; for the newest: git fetch\n")
+    assert "o1" not in listed
+    early = gitmesh("purge", "o1", "--yes", "--repo", world.mesh)
+    assert early.exit_code == 3 and not (world.mesh / "purges.d").exists()
+
+    # Data of a mesh that does not resolve is nobody's only by mistake.
+    git(world.mesh, "checkout", "-q", "assignments")
+    git(world.mesh, "mv", "modules/notes", "modules/renamed")
+    listed = gitmesh("purge", "--repo", world.mesh).output
+    assert listed.startswith("nothing is orphaned\nthe mesh is refused now") and "/var/lib" not in listed
+    assert gitmesh("purge", "o1", "--yes", "--repo", world.mesh).exit_code == 3
+
+
+@pytest.mark.rule("E5", "D5")
+@pytest.mark.parametrize("again", ["", "pins: ["])
+def test_data_that_is_taken_up_again_is_never_offered(tmp_path: Path, again: str) -> None:
+    world = with_notes(tmp_path)
+    assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
+    deployed(world)
+    world.write("assignments/delphi/caddy.yaml", "[")
+    assert "/var/lib/mesh/notes/data on delphi" in gitmesh("purge", "--repo", world.mesh).output
+    world.write("assignments/delphi/notes.yaml", again)
+    assert "/var/lib/mesh/notes" not in gitmesh("purge", "--repo", world.mesh).output
+    named = gitmesh("purge", "o1", "--yes", "--repo", world.mesh)
+    assert named.exit_code == 3 and named.output.endswith("  try: gitmesh check\n")
+    assert not (world.mesh / "purges.d").exists()
+
+
+def test_what_is_done_is_said_by_its_id(tmp_path: Path) -> None:
+    world = World.begin(tmp_path)
+    nameless = gitmesh("purge", "--done", "--repo", world.mesh)
+    assert nameless.exit_code == 2 and "no purge is asked for" in nameless.output
+    world.write("purges.yaml", "[o1, o3]")
+    nameless = gitmesh("purge", "--done", "--repo", world.mesh)
+    assert nameless.exit_code == 2 and "`gitmesh status` calls purged" in nameless.output
+    assert nameless.output.endswith("names o1, o3\n  try: gitmesh purge o1 --done\n")
 
 
 def deployed(world: World) -> None:

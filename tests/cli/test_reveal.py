@@ -125,7 +125,7 @@ def test_a_person_asks_in_git_and_alone_opens_what_the_vault_reveals(
     world.pull("delphi")
     assert world.refs(REVEAL) == before
     done = reveal(world, JWT, "--done")
-    assert done.exit_code == 0 and not (world.mesh / "reveals.yaml").exists()
+    assert done.exit_code == 0 and not (world.mesh / "reveals.d").exists()
     assert not [each for each in deployed(world) if "reveal" in each]
     assert world.refs(REVEAL) == {}
 
@@ -189,6 +189,9 @@ def test_row_12_nothing_is_revealed_to_a_key_that_the_root_does_not_name(
     stranger = AgeKey.generate()
     done = reveal(world, JWT, "--to", stranger.public_text)
     assert done.exit_code == 2 and "the mesh's root has no such key" in done.output
+    recovery = world.trusted_root().recovery.age[0]
+    world.write("trust/ada.pub", f"{recovery} ada\n")
+    assert f", {recovery} (ada)" in reveal(world, JWT, "--to", stranger.public_text).output
     world.write("reveals.yaml", f"{JWT}: {stranger.public_text}\n")
     (refusal,) = load(open_tree(world.mesh, None).files)[1]
     assert (refusal.code, refusal.subject) == (Code.KEY_UNKNOWN, JWT)
@@ -244,7 +247,7 @@ def test_what_can_not_be_asked_or_opened_says_why(world: World, people: dict[str
         ("gitea@athens.jwd", "--to", pub(alice)): "did you mean `gitea@athens.jwt`?",
         (JWT,): "say to whom",
         (JWT, "--to", "sk-ssh-ed25519@openssh.com AAAA"): "a token's key only signs",
-        (JWT, "--done"): "does not say",
+        (JWT, "--done"): "nobody asks to be shown",
         (JWT, "--to", "x", "--done"): "three things",
         (JWT, "--key", alice.file): "go with --open",
         (JWT, "--open"): "--key FILE",
@@ -288,3 +291,12 @@ def test_a_terminal_shows_it(world: World, people: dict[str, SshSigner]) -> None
     shown = os.read(ours, 1 << 16).decode()
     os.close(ours)
     assert shown == f"{stored(world)[JWT]}\r\n"
+
+
+def test_the_recovery_key_is_named_by_its_own_file(world: World) -> None:
+    file = world.root("delphi") / RECOVERY_KEY
+    key = read_key(file, AgeKey)
+    assert reveal(world, JWT, "--to", file).exit_code == 0
+    assert (world.mesh / f"reveals.d/{JWT}.yaml").read_text().split()[-1] == key.public_text
+    typed = reveal(world, JWT, "--to", key.identity())
+    assert typed.exit_code == 2 and key.identity() not in typed.output

@@ -18,7 +18,7 @@ from tests.host.settled import copy_of
 from tests.rotation.rotated import Rotated, backend, begun
 from tests.world import DATABASE, World
 
-FILE = "rotations.yaml"
+FILE = f"rotations.d/{DATABASE}.yaml"
 
 
 @pytest.fixture(scope="module")

@@ -10,8 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from gitmesh.assets import asset
-from gitmesh.cli.author import schema
-from gitmesh.cli.main import Failure, Misused
+from gitmesh.cli.main import Failure, Misused, cli
 from gitmesh.repo.editor import FOLDER, SETTINGS
 from gitmesh.repo.schema import KINDS
 from gitmesh.repo.schema import schema as schema_of
@@ -19,14 +18,14 @@ from gitmesh.repo.schema import schema as schema_of
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_each_kind_is_listed_and_printed(kind: str) -> None:
-    listed = CliRunner().invoke(schema, []).output
+    listed = CliRunner().invoke(cli, ["schema"]).output
     assert f"{schema_of(kind)['title']}\n" in listed
     assert kind in [line.split()[0] for line in listed.splitlines()]
-    assert json.loads(CliRunner().invoke(schema, [kind]).output) == schema_of(kind)
+    assert json.loads(CliRunner().invoke(cli, ["schema", kind]).output) == schema_of(kind)
 
 
 def test_a_misspelt_kind_is_answered_with_the_nearest() -> None:
-    result = CliRunner().invoke(schema, ["modul"], standalone_mode=False)
+    result = CliRunner().invoke(cli, ["schema", "modul"], standalone_mode=False)
     assert isinstance(result.exception, Misused)
     assert result.exception.message.endswith("did you mean `module`?")
 
@@ -42,7 +41,7 @@ def mesh(tmp_path: Path) -> Path:
 
 def said(mesh: Path, *arguments: str) -> str:
     """What `gitmesh schema` prints of a mesh."""
-    result = CliRunner().invoke(schema, ["--repo", str(mesh), *arguments], catch_exceptions=False)
+    result = CliRunner().invoke(cli, ["schema", "--repo", str(mesh), *arguments], catch_exceptions=False)
     assert result.exit_code == 0
     return result.output
 
@@ -77,14 +76,16 @@ def test_a_contract_s_asks_and_fields(mesh: Path) -> None:
     ],
 )
 def test_what_is_not_there_is_named(mesh: Path, arguments: tuple[str, ...], message: str) -> None:
-    result = CliRunner().invoke(schema, ["--repo", str(mesh), *arguments], standalone_mode=False)
+    result = CliRunner().invoke(cli, ["schema", "--repo", str(mesh), *arguments], standalone_mode=False)
     assert isinstance(result.exception, Misused)
     assert result.exception.message == message
 
 
 def test_a_refused_contract_is_mended_first(mesh: Path) -> None:
     (mesh / "contracts/route.yaml").write_text("contract: route\n")
-    result = CliRunner().invoke(schema, ["--repo", str(mesh), "contract", "route"], standalone_mode=False)
+    result = CliRunner().invoke(
+        cli, ["schema", "--repo", str(mesh), "contract", "route"], standalone_mode=False
+    )
     assert isinstance(result.exception, Failure)
     assert result.exception.command == "gitmesh check"
 
@@ -93,7 +94,7 @@ def test_write_writes_every_schema_and_takes_away_what_is_no_more(mesh: Path) ->
     stale = mesh / FOLDER / "assignment/gone.json"
     stale.parent.mkdir(parents=True)
     stale.write_text("{}")
-    assert said(mesh, "--write") == f"wrote 33 schemas to {FOLDER}/\n"
+    assert said(mesh, "--write").endswith(f" schemas to {FOLDER}/\nwrote {SETTINGS}\n")
     assert not stale.exists()
     for path, files in json.loads((mesh / SETTINGS).read_bytes())["yaml.schemas"].items():
         assert json.loads((mesh / path).read_bytes())["title"], files

@@ -6,6 +6,7 @@ import json
 import time
 from collections.abc import Mapping
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -13,10 +14,12 @@ import jsonschema
 import pytest
 
 from gitmesh.assets import asset
+from gitmesh.report.expiry import Expiry
 from gitmesh.report.status import MeshStatus, NodeStatus, by_assignment, render
 from gitmesh.trust.documents import Failed, Report, read_signed, signed
 from gitmesh.trust.keys import raw_sign
 from tests.cli.begun import NODES, Begun, gitmesh
+from tests.host.settled import answer
 from tests.world import World, git
 
 DAY = 86_400
@@ -137,7 +140,7 @@ def test_row_10_what_a_report_can_say(world: World) -> None:
     assert (failed["state"], failed["why"]) == ("failed", ["refused"])
 
     mail.send("sparta", replace(report, failed=(Failed("elsewhere", "refused"),)))
-    assert node(status(world), "sparta")["notes"] == ["elsewhere: failed: refused"]
+    assert node(status(world, 1), "sparta")["notes"] == ["elsewhere: failed: refused"]
 
     mail.send("sparta", replace(report, drift=("/etc/a",), orphans=("/srv/b",), remarks=("a", "a")))
     assert node(status(world), "sparta")["notes"] == [
@@ -177,6 +180,13 @@ def mail_of_another(report: Report) -> Report:
     return replace(report, node="athens")
 
 
+@pytest.mark.rule("G10")
+def test_an_answer_that_nobody_takes_any_more_is_no_trouble(world: World) -> None:
+    before = node(status(world), "athens")["notes"]
+    answer(world, {"site": "was asked once"}, 1)
+    assert node(status(world), "athens")["notes"] == before
+
+
 @pytest.mark.rule("F6")
 def test_no_terminal_obeys_what_a_node_says(world: World) -> None:
     mail = Mail(world)
@@ -206,6 +216,31 @@ def test_a_node_that_has_not_pulled_the_newest_is_behind(world: World) -> None:
     assert (athens["deploy"], said["deploy"]) == (1, 2)
     assert athens["assignments"]["miniflux@athens"]["state"] == "behind"
     assert ", still at deploy 1\n" in gitmesh("status", "--repo", world.mesh).output
+
+
+@pytest.mark.rule("G10", "G14")
+def test_what_stands_on_a_revoked_node_runs_nowhere_whatever_it_said_last(world: World) -> None:
+    for said, way in (
+        (
+            {"state": "revoked"},
+            "runs nowhere: gitmesh move gitea@athens NODE, or gitmesh node replace athens",
+        ),
+        ({"enrol": world.trusted_root().roles.vault.sign}, "until another machine has enrolled as athens"),
+    ):
+        for key, value in said.items():
+            world.edit("nodes/athens.yaml", [key], value)
+        world.commit_push()
+        assert not world.deploy(world.pass_time(60)).refusals
+        athens = node(status(world, 1), "athens")
+        assert athens["note"] == "revoked" and athens["deploy"] is None
+        (gitea,) = (each for id_, each in athens["assignments"].items() if id_ == "gitea@athens")
+        assert gitea["state"] == "failed" and way in gitea["why"][0]
+    done = gitmesh("move", "gitea@athens", "delphi", "--repo", world.mesh)
+    assert done.exit_code == 0 and "which is revoked" in done.output
+    world.commit_push()
+    assert not world.deploy(world.pass_time(60)).refusals
+    assert "\nathens: revoked\n" in gitmesh("status", "--repo", world.mesh).output
+    assert node(status(world), "athens")["assignments"] == {}
 
 
 @pytest.mark.rule("G10")
@@ -260,9 +295,33 @@ def test_a_mesh_file_that_is_refused(tmp_path: Path) -> None:
 def test_row_04_what_expired_is_stale_and_no_failure(told: Begun, monkeypatch: pytest.MonkeyPatch) -> None:
     later = time.time() + 20 * DAY
     monkeypatch.setattr("gitmesh.cli.operator_status.time.time", lambda: later)
-    error = failed(told, 75)
-    assert error["message"].startswith("stale: ")
-    assert error["message"].endswith("the nodes keep running what they accepted")
+    error = as_json(told, 75)["error"]
+    stale, clock = error["message"].split("; this machine's clock says ")
+    assert stale == "stale: deploy 1 has expired; the nodes keep running what they accepted"
+    assert "if that is wrong, set it; if it is right: gitmesh deploy" in clock
+    done = told.status()
+    assert "\nathens: has not reported yet\n" in done.output, "the nodes are shown all the same"
+    assert done.output.endswith(f"\nerror: {error['message']}\n  try: sudo timedatectl set-ntp true\n")
+
+
+@pytest.mark.rule("S6")
+@pytest.mark.parametrize(
+    ("days", "said"), [(400, "nobody has signed anything since"), (-400, "set the clock")]
+)
+def test_a_clock_that_is_wrong_is_named(
+    told: Begun, monkeypatch: pytest.MonkeyPatch, days: int, said: str
+) -> None:
+    now = time.time() + days * DAY
+    monkeypatch.setattr("gitmesh.cli.operator_status.time.time", lambda: now)
+    done = told.status()
+    assert f"this machine's clock says {datetime.fromtimestamp(now, UTC):%Y-%m-%d}" in done.output
+    assert said in done.output and "try: gitmesh deploy" not in done.output
+
+
+def test_a_deploy_that_expired_while_nodes_report_is_no_clock() -> None:
+    expiries = [Expiry("deploy 1", 15 * DAY, "gitmesh deploy")]
+    found = MeshStatus("hellas", 1, "c", [NodeStatus("athens", age=60)], expiries, now=20 * DAY, signed=DAY)
+    assert found.stale and not found.clock
 
 
 @pytest.mark.rule("S1")
@@ -307,6 +366,8 @@ def test_everything_that_a_status_can_hold_is_said() -> None:
     )
     assert (mesh.settled, mesh.failed) == (False, True)
     assert MeshStatus("hellas", 4, "0" * 40, [NodeStatus("athens", 4, 1)]).settled
+    gone = NodeStatus("sparta", note="revoked")
+    assert MeshStatus("hellas", 4, "0" * 40, [gone]).settled, "nobody waits for it"
 
 
 def test_remarks_are_sorted_by_assignment_and_said_once() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -55,7 +56,7 @@ def run(begun: Begun, *arguments: str | Path, code: int = 0) -> str:
 def test_from_a_merge_to_two_of_three_and_back(begun: Begun, people: dict[str, SshSigner]) -> None:
     controller = newest(begun).roles.deployer.keys
     added = [part for each in people.values() for part in ("--add", pub(each))]
-    said = run(begun, "approvers", *added, "--threshold", "2", "--key", key(begun))
+    said = run(begun, "approvers", *added, "--threshold", "2", "--roots-stay", "--key", key(begun))
     after = newest(begun)
     assert after.version == 2 and after.roles.approver.threshold == 2
     assert set(after.roles.approver.keys) == {each.public_text for each in people.values()}
@@ -76,8 +77,11 @@ def test_root_keys_of_several_people_sign_one_after_the_other(
     assert f"wrote {NEXT}" in said and alice.public.fingerprint in said
     assert newest(begun).version == 1
     assert "waits to be signed" in run(begun, "show")
-    assert "waits in trust/next.root.json" in run(begun, "renew", "--key", key(begun), code=1)
+    assert "which waits to be signed, says so already" in run(begun, "renew")
     assert "no root key" in run(begun, "sign", "--key", people["carol"].file, code=1)
+    before = (begun.mesh / NEXT).read_bytes()
+    assert "was signed with that before; nothing was written" in run(begun, "sign", "--key", key(begun))
+    assert (begun.mesh / NEXT).read_bytes() == before
     said = run(begun, "sign", "--key", alice.file, "--format", "json")
     assert json.loads(said)["wrote"] == "trust/2.root.json"
     assert not (begun.mesh / NEXT).exists()
@@ -93,10 +97,11 @@ def test_an_operator_who_leaves_is_named_by_file_line_or_fingerprint(
     begun: Begun, people: dict[str, SshSigner]
 ) -> None:
     added = [part for each in people.values() for part in ("--add", pub(each))]
-    run(begun, "approvers", *added, "--threshold", "2", "--key", key(begun))
+    run(begun, "approvers", *added, "--threshold", "2", "--roots-stay", "--key", key(begun))
     said = run(begun, "approvers", "--remove", "SHA256:nobody", "--key", key(begun), code=2)
     assert "no such key" in said
-    run(begun, "approvers", "--remove", people["carol"].public.fingerprint, "--key", key(begun))
+    carol = people["carol"].public.fingerprint
+    run(begun, "approvers", "--remove", carol, "--roots-stay", "--key", key(begun))
     run(begun, "approvers", "--remove", str(pub(people["bob"])), "--threshold", "1", "--key", key(begun))
     assert newest(begun).roles.approver.keys == (people["alice"].public_text,)
     said = run(begun, "approvers", "--remove", people["alice"].public_text, "--key", key(begun), code=2)
@@ -140,7 +145,12 @@ def test_another_controller_vault_or_recovery_key(begun: Begun, tmp_path: Path) 
     keys = {"sign": sign.public_text, "seal": seal.public_text, "age": age.public_text}
     said = tmp_path / "vault.json"
     said.write_text(json.dumps({"v": 1, "keys": keys}))
-    run(begun, "vault", "--node", "sparta", "--public", said, "--key", key(begun))
+    (tmp_path / "password").write_text("GMCANARY-offsite")
+    done = gitmesh("hand", "--new", "offsite", "--file", tmp_path / "password", "--repo", begun.mesh)
+    (tmp_path / "password").unlink()
+    assert done.exit_code == 0, done.output
+    told = run(begun, "vault", "--node", "sparta", "--public", said, "--key", key(begun))
+    assert re.search(r"^left to do: .* once this is deployed: gitmesh hand offsite$", told, re.M), told
     vault = newest(begun).roles.vault
     assert (vault.sign, vault.seal, vault.age) == tuple(keys.values())
     assert (vault.node, vault.epoch) == ("sparta", before.roles.vault.epoch + 1)
@@ -168,7 +178,8 @@ def test_row_65_the_root_says_which_releases_may_trust_the_mesh(
         (["client", "new"], "expected a version such as 1.2.0"),
         (["vault", "--node", "nowhere", "--public", "FILE"], "no node"),
         (["vault", "--node", "sparta", "--public", "FILE"], "not what `gitmesh vault keys"),
-        (["deployer", "--set", "ssh-ed25519 AAAA"], "--set"),
+        (["deployer", "--set", "ssh-ed25519 AAAA"], "try: sudo gitmesh trust key /etc/gitmesh/controller/"),
+        (["approvers", "--threshold", "2"], "try: gitmesh trust join NAME FILE"),
         (["vault", "--node", "sparta", "--public", "BINARY"], "not what `gitmesh vault keys"),
         (["vault", "--node", "sparta", "--public", "DEEP"], "not what `gitmesh vault keys"),
         (["recovery", "--add", "age1nothing"], "age recipient"),
@@ -210,18 +221,20 @@ def test_a_mesh_that_has_not_begun(tmp_path: Path) -> None:
     assert "gitmesh genesis" in run(mesh, "renew", code=1)
     assert "no root yet" in run(mesh, "show")
     said = json.loads(run(mesh, "show", "--format", "json"))
-    assert said == {"v": 1, "first_sha256": None, "root": None, "next": None}
+    assert said == {"v": 1, "first_sha256": None, "root": None, "next": None, "people": {}, "beware": []}
 
 
 @pytest.mark.rule("C3")
 def test_a_key_is_made_once_where_it_is_used(tmp_path: Path) -> None:
-    folder = tmp_path / "keys"
-    folder.mkdir(0o700)
-    first = gitmesh("trust", "key", folder / "deploy.key")
-    assert first.exit_code == 0 and (folder / "deploy.key").stat().st_mode & 0o777 == 0o600
-    assert gitmesh("trust", "key", folder / "deploy.key").output == first.output
-    said = json.loads(gitmesh("trust", "key", folder / "deploy.key", "--format", "json").output)
-    assert said["key"] == first.output.strip()
+    """Whoever replaces a stolen key has to hear that the file still holds that one."""
+    file = tmp_path / "keys/deploy.key"
+    first = gitmesh("trust", "key", file)
+    assert first.exit_code == 0 and first.stderr == ""
+    assert [each.stat().st_mode & 0o777 for each in (file.parent, file)] == [0o700, 0o600]
+    again = gitmesh("trust", "key", file)
+    assert again.stdout == first.stdout and "no key was made" in again.stderr
+    said = json.loads(gitmesh("trust", "key", file, "--format", "json").output)
+    assert (said["key"], said["made"]) == (first.stdout.strip(), False)
 
 
 @pytest.mark.rule("S56")
@@ -232,3 +245,23 @@ def test_a_key_that_others_may_read_is_not_said_to_be_one(tmp_path: Path) -> Non
     (folder / "deploy.key").chmod(0o644)
     exposed = gitmesh("trust", "key", folder / "deploy.key")
     assert exposed.exit_code == 1 and "chmod 600" in exposed.output + exposed.stderr
+
+
+def test_a_clock_that_is_behind_shortens_no_root_unsaid(
+    begun: Begun, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    issued = newest(begun).issued
+    with monkeypatch.context() as clock:
+        clock.setattr("time.time", lambda: issued - 3600)
+        run(begun, "renew", "--key", key(begun))
+        clock.setattr("time.time", lambda: issued - 400 * 86400)
+        assert "this machine's clock" in run(begun, "renew", "--key", key(begun), code=1)
+        assert newest(begun).version == 2
+        run(begun, "recovery", "--add", AgeKey.generate().public_text)
+    assert "beware: it ends sooner than root 2" in run(begun, "sign", "--key", key(begun))
+
+
+def test_who_could_not_be_asked_is_told_so(begun: Begun) -> None:
+    run(begun, "renew")
+    assert "signed without asking" in run(begun, "sign", "--key", key(begun))
+    assert "signed without asking" not in run(begun, "renew", "--key", key(begun), "--yes")

@@ -16,13 +16,14 @@ SCHEMA = jsonschema.Draft202012Validator(json.loads((asset("schemas") / "edited.
 
 @pytest.mark.parametrize("action", ACTIONS)
 def test_an_edit_that_resolves(action: str) -> None:
-    found = edited([("assignments/athens/gitea.yaml", action)], [], {})
+    found = edited([("assignments/athens/gitea.yaml", action)], [], {}, ["copy its directory"])
     SCHEMA.validate(found)
     assert found == {
         "v": 1,
         "changes": [{"file": "assignments/athens/gitea.yaml", "action": action}],
         "result": "resolved",
         "refusals": [],
+        "notes": ["copy its directory"],
     }
 
 

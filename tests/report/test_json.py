@@ -13,6 +13,7 @@ from gitmesh.core.refusal import NOWHERE, Answer, At, Code, Refusal, Related, Sp
 from gitmesh.report import json as as_json
 
 COMMIT = "0123456789abcdef0123456789abcdef01234567"
+PLAIN = {"edits": [], "placeholders": {}, "cost": None}
 
 
 @pytest.fixture(scope="module")
@@ -72,8 +73,12 @@ def test_the_whole_form() -> None:
                     }
                 ],
                 "answers": [
-                    {"text": "pin it", "command": "gitmesh pin gitea@athens database postgres@sparta"},
-                    {"text": "by hand", "command": None},
+                    {
+                        "text": "pin it",
+                        "command": "gitmesh pin gitea@athens database postgres@sparta",
+                        **PLAIN,
+                    },
+                    {"text": "by hand", "command": None, **PLAIN},
                 ],
             }
         ],

@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
-from gitmesh.core.record import EMPTY, Orphan, Record
+from gitmesh.core.record import EMPTY, Orphan, Record, Recorded
+from gitmesh.core.rotation import Phase
 from gitmesh.report.reported import SILENT, Reported, read_report, told_by_providers
-from gitmesh.report.status import NodeStatus
+from gitmesh.report.status import MeshStatus, NodeStatus, Running
 from gitmesh.trust.documents import Applied, Failed, Pause, Report, ReportedWait, Stands, State, Way
 from tests.trust import world
 from tests.trust.world import MESH, NOW
@@ -93,8 +94,45 @@ def test_drift_and_orphans_are_told() -> None:
     ]
 
 
+@pytest.mark.rule("G10", "E5")
+def test_what_an_assignment_has_is_not_nobodys() -> None:
+    """What a node left under another name may be another's, or have another's in it."""
+    has = Recorded("app_old", places={"data": "/srv/app", "films": "/srv/media/films"})
+    record = Record({APP: has, "app@sparta": Recorded("app_sparta", places={"data": "/srv/old"})})
+    report = replace(REPORT, orphans=("/srv/app", "/srv/media", "/srv/old", "/srv/app2"))
+    assert read(report, record=record).remarks == [
+        "kept, and nobody's: /srv/old",
+        "kept, and nobody's: /srv/app2",
+    ]
+
+
 @pytest.mark.rule("G10", "S7")
 def test_a_report_of_a_day_to_come_names_the_clocks() -> None:
     assert read(replace(REPORT, issued=NOW + 60)).remarks == []
     (said,) = read(replace(REPORT, issued=NOW + 400 * 86_400)).remarks
     assert said.startswith("it reported at 20") and said.endswith("which is wrong, or the one here is")
+
+
+@pytest.mark.rule("G10")
+def test_a_vault_that_does_not_run_has_failed() -> None:
+    failed = replace(REPORT, failed=(Failed("vault", "it did not run: its store is gone"),))
+    found = read(failed, record=Record(holders={"mesh-vault": APP}))
+    assert (found.states, found.why) == ({APP: "failed"}, {APP: ["it did not run: its store is gone"]})
+
+
+@pytest.mark.rule("G10")
+@pytest.mark.parametrize(
+    ("subject", "fails"), [("vault", True), ("o3", True), ("gitea@sparta.database", False)]
+)
+def test_what_fails_of_a_node_itself_counts_too(subject: str, fails: bool) -> None:
+    note = read(replace(REPORT, failed=(Failed(subject, "no space"),))).remarks
+    node = NodeStatus("athens", 1, assignments={APP: "applied"}, notes=note)
+    assert MeshStatus("hellas", 1, "0" * 40, [node]).failed is fails
+
+
+@pytest.mark.rule("D3", "G10")
+def test_a_login_at_a_new_provider_is_given_up_by_staying_with_the_old_one() -> None:
+    database = "gitea@athens.database"
+    moves = Running(database, Phase.ENSURE, 0, {}, leaves="postgres@sparta")
+    assert moves.ways == ["stay with postgres@sparta: gitmesh pin gitea@athens database postgres@sparta"]
+    assert replace(moves, leaves="").ways == [f"give it up: gitmesh rotate {database} --abandon"]

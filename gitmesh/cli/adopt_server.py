@@ -1,0 +1,76 @@
+"""The database server that an adopted application has used so far, and how its data is copied from there."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from gitmesh.core.adopt_found import databases
+from gitmesh.core.inspected import Inspected
+from gitmesh.core.learn import learn
+from gitmesh.core.model import Json, Mesh, Module
+from gitmesh.core.recognize import repository
+from gitmesh.images import facts_of
+
+_ROOT = ("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD")
+_PASSWORD = ("MARIADB_PASSWORD", "MYSQL_PASSWORD")
+
+
+def servers(
+    mesh: Mesh, module: Module, there: Collection[Inspected], running: Iterable[Inspected]
+) -> Iterator[tuple[str, Inspected]]:
+    """By requirement, the container that has the database of those `there`, where they name just one."""
+    others = (each for each in running if each not in there and not each.is_of_gitmesh)
+    named = [each for each in others if any(_names(one, each) for one in there)]
+    for name in databases(mesh, module):
+        found = [each for each in named if _contract(each) == module.requires[name].contract]
+        if len(found) == 1:
+            yield name, found[0]
+
+
+def _contract(server: Inspected) -> str | None:
+    facts = facts_of(repository(server.image))
+    return None if facts is None else facts.contract
+
+
+def _names(client: Inspected, server: Inspected) -> bool:
+    """Whether a variable has a name of the server. Its short ones hold in its own compose project alone."""
+    names = {server.name}
+    if client.project == server.project:
+        names |= {server.part, *server.aliases}
+    word = re.compile(rf"(?<![\w.-])(?:{'|'.join(map(re.escape, names))})(?![\w.-]|://)")
+    return any(map(word.search, client.env.values()))
+
+
+def source_of(
+    mesh: Mesh, module: Module, there: Mapping[str, Inspected], name: str, server: Inspected
+) -> dict[str, Json]:
+    """What an assignment's `from` says of the server that has the database of the requirement `name`."""
+    if module.requires[name].contract == "postgres-database":
+        login = {"user": _value(server, "POSTGRES_USER") or "postgres"}
+        made = _value(server, "POSTGRES_DB") or login["user"]
+    else:
+        login, made = _mariadb_login(server), _value(server, "MARIADB_DATABASE", "MYSQL_DATABASE")
+    used = learn(mesh, module, there).get((name, "database"), ())
+    database = next(iter(used)) if len(used) == 1 else made
+    return {"engine": server.engine, "container": server.name, "database": database, **login}
+
+
+def _mariadb_login(server: Inspected) -> dict[str, str]:
+    """Root, unless its password was drawn at the first start and is in no variable."""
+    for user, variables in (("root", _ROOT), (_value(server, "MARIADB_USER", "MYSQL_USER"), _PASSWORD)):
+        for each in (*variables, *(f"{each}_FILE" for each in variables)):
+            if user and server.env.get(each):
+                return {"user": user, "password-in": each}
+    return {"user": "root"}
+
+
+def _value(server: Inspected, *variables: str) -> str:
+    return next(filter(None, map(server.env.get, variables)), "")
+
+
+def stopped(there: Collection[Inspected], server: Inspected, running: Iterable[Inspected]) -> list[str]:
+    """What is stopped for the copy: those `there`, and their server unless anybody else may use it."""
+    is_theirs = server.project and all(each.project == server.project for each in there)
+    shared = any(_names(each, server) for each in running if each not in (*there, server))
+    return [each.name for each in there] + ([server.name] if is_theirs and not shared else [])

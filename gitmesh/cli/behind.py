@@ -1,0 +1,35 @@
+"""A branch that lacks what is deployed is judged as its merge would be.
+
+The record is that of the last deploy. Held against it, such a branch would seem to undo all that others did
+since, and the answers to that would do so for real.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from gitmesh.cli.main import Failure
+from gitmesh.cli.opened import Opened
+from gitmesh.repo.approved import approved_commit
+from gitmesh.repo.log import fork_point
+from gitmesh.repo.tree import open_tree
+
+CATCH_UP = "git rebase --autostash origin/main"
+
+
+def as_merged(opened: Opened) -> Opened:
+    """The files at hand with what was deployed since their branch left main. Raises Failure where both have
+    changed one file, which is git's to merge, and RepoError."""
+    if opened.refused:
+        return opened  # its files are wrong as they are, whatever was deployed
+    deployed = approved_commit(opened.folder, opened.mesh.branch)
+    fork = None if deployed is None else fork_point(opened.folder, deployed)
+    if fork is None:
+        return opened
+    base, theirs = (open_tree(opened.folder, each).files for each in (fork, deployed))
+    news = {path: theirs.get(path) for path in {*base, *theirs} if base.get(path) != theirs.get(path)}
+    both = sorted(path for path, blob in news.items() if opened.files.get(path) not in (base.get(path), blob))
+    if both:
+        raise Failure(f"this branch is behind main, which has changed {', '.join(both)} too", CATCH_UP)
+    where = f"{opened.where}; this branch is behind that, and is judged as merged ({CATCH_UP})"
+    return replace(opened.with_files(news), where=where) if news else opened

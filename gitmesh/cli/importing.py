@@ -1,0 +1,252 @@
+"""`gitmesh import`: what people run already becomes a module (docs/compose.md)."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import click
+
+from gitmesh.cli import complete
+from gitmesh.cli.draft import Draft, known_node
+from gitmesh.cli.main import Failure, Misused
+from gitmesh.cli.opened import Opened, open_mesh
+from gitmesh.cli.operator_edit import name_routes, pin_all
+from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.told import told_as
+from gitmesh.cli.written import next_step, write
+from gitmesh.composefile.account import Account, Entry, Outcome
+from gitmesh.composefile.again import KEPT, Change, again, first
+from gitmesh.composefile.draft import Drafted, draft
+from gitmesh.composefile.load import Project, load, usual_files
+from gitmesh.composefile.scene import image_of
+from gitmesh.composefile.value import Unreadable
+from gitmesh.composefile.words import called
+from gitmesh.core.model import Json, Mesh
+from gitmesh.images.registry import ask, mirrors_of
+from gitmesh.repo.edit import Uneditable
+from gitmesh.report import json as as_json
+from gitmesh.report.edited import edited
+from gitmesh.report.safe import safe
+
+
+@click.group("import", epilog="Example: gitmesh import compose ~/forge/compose.yaml")
+def import_() -> None:
+    """Make a module of what you run already."""
+
+
+@import_.command(epilog="Example: gitmesh import compose ~/forge/compose.yaml --node athens")
+@click.argument("files", nargs=-1, required=True, type=click.Path(path_type=Path), metavar="FILE…")
+@click.option("--name", help="What the module is called; else as the compose project.")
+@click.option("--node", shell_complete=complete.nodes, help="Assign it to this node too.")
+@click.option("--profile", "profiles", multiple=True, help="Take the services of this profile too.")
+@click.option("--dry-run", is_flag=True, help="Show the module, and write nothing.")
+@click.option("--yes", is_flag=True, help="Write what the files say anew into a module that is there.")
+@repo_option
+@format_option
+def compose(
+    files: tuple[Path, ...],
+    name: str | None,
+    node: str | None,
+    profiles: tuple[str, ...],
+    dry_run: bool,
+    yes: bool,
+    repo: Path | None,
+    form: str,
+) -> None:
+    """Write a module for what a compose FILE runs. Several lie over each other; a folder has the usual ones.
+
+    Everything in the files is in one of three lists, with its line: what is taken over, what only you know,
+    and what is left out. While something is left out, the exit code is 1. No password is written or shown.
+
+    Once more, it shows what the files say otherwise, and writes that with --yes; what you edited stays.
+    """
+    with told_as(form):
+        opened = open_mesh(repo)
+        if node is not None:
+            known_node(opened.mesh, node)
+        project = _project(files, profiles)
+        module = called(name or project.name)
+        if name is not None and name != module:
+            raise Misused(f"`{name}` is no name of a module", f"gitmesh import compose … --name {module}")
+        drafted = _drafted(project, module, opened.mesh)
+        changes, said = _changes(opened, module, drafted)
+        if node is not None:
+            changes |= _assigned(opened, module, node, drafted, changes)
+        waits = bool(said) and not yes
+        if not dry_run and not waits:
+            write(opened, {path: blob for path, blob in changes.items() if opened.files.get(path) != blob})
+        shown = _Shown(
+            module=module, node=node, account=drafted.account, said=said, dry_run=dry_run, waits=waits
+        )
+        if form == "json":
+            _tell_program(opened, changes, shown)
+        else:
+            _tell(opened, changes, shown)
+    if waits or drafted.account.of(Outcome.LEFT):
+        sys.exit(1)
+
+
+def _project(files: Sequence[Path], profiles: Iterable[str]) -> Project:
+    found: list[Path] = []
+    for each in files:
+        usual = usual_files(each) if each.is_dir() else (each,)
+        if not usual:
+            raise Misused(f"{each} has no compose file")
+        if not usual[0].is_file():
+            raise Misused(f"{each} is not there")
+        found += usual
+    try:
+        project = load(found, profiles)
+    except Unreadable as wrong:
+        raise Failure(str(wrong)) from None
+    if not project.parts:
+        raise Failure(f"{found[0]}: no service of it is on", "gitmesh import compose … --profile NAME")
+    return project
+
+
+def _drafted(project: Project, module: str, mesh: Mesh) -> Drafted:
+    """The module. Raises Failure where a secret would be written with it."""
+    names = [name for part in project.parts.values() if (name := image_of(part))]
+    images, why = ask([each for each in names if "@" not in each], mirrors_of(mesh))
+    drafted = draft(project, module, mesh, images, why)
+    if drafted.tells_secret:
+        raise Failure("a secret of these files would stand in the module; nothing was written")
+    return drafted
+
+
+def _changes(opened: Opened, module: str, drafted: Drafted) -> tuple[dict[str, bytes | None], list[Change]]:
+    """The module's files as they will be, and what that changes in one that was imported before."""
+    folder = f"modules/{module}/"
+    there = {
+        path.removeprefix(folder): blob for path, blob in opened.files.items() if path.startswith(folder)
+    }
+    if not there:
+        return {f"{folder}{path}": blob for path, blob in first(drafted).items()}, []
+    if KEPT not in there or "module.yaml" not in there:
+        raise Misused(
+            f"there is a module `{module}` that was not imported", "gitmesh import compose … --name NAME"
+        )
+    try:
+        files, said = again(drafted, there)
+    except Uneditable as wrong:
+        raise Failure(f"{folder}module.yaml: {wrong}", "gitmesh check") from None
+    return {f"{folder}{path}": blob for path, blob in files.items()}, said
+
+
+def _assigned(
+    opened: Opened, module: str, node: str, drafted: Drafted, changes: dict[str, bytes | None]
+) -> dict[str, bytes | None]:
+    """The assignment's file. What it says already stays."""
+    draft = Draft.of(opened.with_files(changes), module, node)
+    standing = opened.mesh.assignments.get(f"{module}@{node}")
+    for key, values in drafted.assignment.items():
+        for name, value in values.items():
+            if standing is None or name not in getattr(standing, key):
+                draft.put([key, name], value)
+    name_routes(draft, f"{module}@{node}")
+    pin_all(draft, f"{module}@{node}")
+    return {draft.path: draft.blob}
+
+
+# --- what is said ----------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Shown:
+    """What a person or a program is told of an import. `waits`: for --yes, since the module is there."""
+
+    module: str
+    node: str | None
+    account: Account
+    said: list[Change]
+    dry_run: bool
+    waits: bool
+
+    @property
+    def adopting(self) -> str:
+        """The next step for a project that has data."""
+        node = self.node or "NODE"
+        return (
+            "its own directories are new; to go on with the data of what runs, before you commit: "
+            f"ssh {node} 'docker inspect $(docker ps -q)' | gitmesh node adopt {node} --from -"
+        )
+
+    def command(self, entry: Entry) -> str | None:
+        """The whole command of an entry, which may know an option of `assign` alone."""
+        if entry.command is None or not entry.command.startswith("--"):
+            id_ = f"{self.module}@{self.node or 'NODE'}"
+            return entry.command and entry.command.replace("MODULE@NODE", id_)
+        return f"gitmesh assign {self.module} {self.node or 'NODE'} {entry.command}"
+
+
+def _actions(opened: Opened, changes: dict[str, bytes | None]) -> list[tuple[str, str]]:
+    def action(path: str, blob: bytes | None) -> str:
+        before = opened.files.get(path)
+        if before == blob:
+            return "unchanged"
+        return "removed" if blob is None else "added" if before is None else "changed"
+
+    return [(path, action(path, blob)) for path, blob in changes.items()]
+
+
+def _tell(opened: Opened, changes: dict[str, bytes | None], shown: _Shown) -> None:
+    if shown.dry_run:
+        module = changes[f"modules/{shown.module}/module.yaml"]
+        click.echo((module or b"").decode())
+    for outcome in Outcome:
+        entries = shown.account.of(outcome)
+        click.echo(f"{outcome.value}: {len(entries) or 'nothing'}")
+        for each in entries:
+            about = f"{each.about}: " if each.about else ""
+            click.echo(safe(f"  {each.at}  {about}{each.said}"))
+            if (command := shown.command(each)) is not None:
+                click.echo(safe(f"      {command}"))
+    for change in shown.said:
+        click.echo(safe(f"{change.where}: {change.outcome}"))
+    did = ("would write", "would remove") if shown.dry_run or shown.waits else ("wrote", "removed")
+    actions = [(path, action) for path, action in _actions(opened, changes) if action != "unchanged"]
+    for path, action in actions:
+        click.echo(safe(f"{did[action == 'removed']} {path}"))
+    if shown.waits and not shown.dry_run:
+        click.echo("nothing was written; with --yes it is")
+    elif not actions:
+        click.echo(f"modules/{shown.module} says so already; nothing was written")
+    elif not shown.dry_run:
+        click.echo(next_step(actions))
+        if not shown.said:
+            click.echo(shown.adopting)
+
+
+def _tell_program(opened: Opened, changes: dict[str, bytes | None], shown: _Shown) -> None:
+    """As every editing command, with the three lists."""
+    after = opened.with_files(changes)
+    id_ = f"{shown.module}@{shown.node}"
+    refusals = [
+        each
+        for each in after.resolve()[1]
+        if each.at.file in changes or each.subject == id_ or each.subject.startswith(f"{id_}.")
+    ]
+    unwritten = shown.dry_run or shown.waits
+    actions = [(path, "unchanged") for path in changes] if unwritten else _actions(opened, changes)
+    lists: dict[str, Json] = {
+        outcome.name.lower(): [_entry(shown, each) for each in shown.account.of(outcome)]
+        for outcome in Outcome
+    }
+    differs = [{"where": each.where, "by_hand": each.by_hand} for each in shown.said]
+    notes = [] if unwritten or shown.said else [shown.adopting]
+    click.echo(
+        as_json.dump({**edited(actions, refusals, after.files, notes), "lists": lists, "differs": differs})
+    )
+
+
+def _entry(shown: _Shown, entry: Entry) -> dict[str, Json]:
+    return {
+        "file": entry.at.file,
+        "line": entry.at.line,
+        "about": entry.about,
+        "said": entry.said,
+        "command": shown.command(entry),
+    }

@@ -1,0 +1,27 @@
+"""The file of a public key, as people send it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from gitmesh.cli.main import Misused
+from gitmesh.trust.people import spelled
+
+
+def key_text(path: Path, *, only: bool = False) -> str:
+    """What the file says. That it holds more keys than its first is said, or refused where that is to be the
+    `only` one. Raises Misused."""
+    try:
+        text = path.read_text("utf-8-sig").strip()
+    except OSError as wrong:
+        raise Misused(f"{path}: {wrong.strerror}") from None
+    except UnicodeDecodeError:
+        raise Misused(f"{path}: not UTF-8 text; if it is a public key, save it as UTF-8") from None
+    count = len({key for line in text.splitlines() if (key := spelled(line.strip()))})
+    if count > 1:
+        if only:
+            raise Misused(f"{path} holds {count} keys: give the line of each that is meant, in quotes")
+        click.echo(f"{path} holds {count} keys, and only the first is taken", err=True)
+    return text

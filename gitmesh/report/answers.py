@@ -1,0 +1,153 @@
+"""An answer for a program: its edits as stretches of text, its placeholders, and its cost."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import asdict
+from typing import assert_never
+
+from gitmesh.core.model import Json, Schema
+from gitmesh.core.refusal import Answer, At, Cost, Drop, Edit, Put, Quote, Respell
+from gitmesh.repo.document import locate, read
+from gitmesh.repo.edit import Uneditable, drop, put
+from gitmesh.repo.nodes import span
+
+_PLACEHOLDERS: Mapping[str, Schema] = {
+    "VALUE": {},
+    "NODE": {"type": "string", "pattern": "^[a-z][a-z0-9-]*$"},
+    "NAME": {"type": "string", "pattern": "^[a-z][a-z0-9-]*$"},
+    "NUMBER": {"type": "integer", "minimum": 1, "maximum": 65535},
+    "PATH": {"type": "string", "pattern": "^/.+$"},
+    "REMOTE": {"type": "string", "description": "The URL of a git repository."},
+    "COMMIT": {"type": "string", "pattern": "^([0-9a-f]{40}|[0-9a-f]{64})$"},
+}
+"""With the type that each has at least. No command takes one of them as it stands."""
+
+_COSTS = (
+    (r" --fresh ", Cost.LOSES_DATA),
+    (r" --moved ", Cost.NEEDS_DATA_MOVED),
+    (r"^gitmesh unassign ", Cost.STOPS_SERVICE),
+    (r" --grant |^gitmesh reveal ", Cost.WIDENS_ACCESS),
+    (r" --unset$| --pinned$|^git (rm|checkout) ", Cost.DISCARDS_TEXT),
+)
+"""What a command costs, whichever answer names it."""
+
+_NOT_BY_HAND = ("catalogue/", "handed/", "trust/")
+
+Splice = tuple[int, int, str]
+"""From where to where a text is replaced, and by what."""
+
+
+def for_programs(answer: Answer, at: At, files: Mapping[str, bytes]) -> dict[str, Json]:
+    """An answer to the refusal at `at` of `files`, as `schemas/refusals.json` has it."""
+    try:
+        edits = list(_text_edits(answer, at, files))
+    except Uneditable:
+        edits = []
+    return {
+        "text": answer.text,
+        "command": answer.command,
+        "edits": edits,
+        "placeholders": dict(answer.types) if edits else _placeholders(answer),
+        "cost": _cost(answer),
+    }
+
+
+def _placeholders(answer: Answer) -> dict[str, Schema]:
+    words = re.split("[ @]", answer.command or "")
+    if words[0] != "gitmesh" or "--unset" in words:
+        return {}  # capitals are then those of a file or a key that somebody wrote
+    return {
+        word: {**schema, **answer.types.get(word, {})}
+        for word, schema in _PLACEHOLDERS.items()
+        if word in words
+    }
+
+
+def _cost(answer: Answer) -> Cost | None:
+    of_command = (cost for pattern, cost in _COSTS if re.search(pattern, answer.command or ""))
+    drops = any(isinstance(each, Drop) for each in answer.edits)
+    return answer.cost or next(of_command, Cost.DISCARDS_TEXT if drops else None)
+
+
+def _text_edits(answer: Answer, refused: At, files: Mapping[str, bytes]) -> Iterator[Json]:
+    """Each in the text that those before it leave. Raises Uneditable where one can't be told for sure."""
+    edited: dict[str, bytes] = {}
+    for edit in answer.edits:
+        at = edit.at if isinstance(edit, Put) else refused
+        if at.file not in files or at.file.startswith(_NOT_BY_HAND) or not at.file.endswith(".yaml"):
+            raise Uneditable("it is no file that people edit as YAML")
+        blob = edited.get(at.file, files[at.file])
+        text = blob.decode("utf-8-sig", "replace")
+        for start, end, new in _splices(edit, at, text):
+            yield {"file": at.file, **asdict(span(text, start, end)), "text": new}
+            text = text[:start] + new + text[end:]
+        edited[at.file] = text.encode()
+        if read(at.file, edited[at.file])[1] and not read(at.file, blob)[1]:
+            raise Uneditable("the file could not be read any more, as with a key that stands twice")
+
+
+def _splices(edit: Edit, at: At, text: str) -> list[Splice]:
+    match edit:
+        case Respell():
+            return [_respelt(edit, at, text)]
+        case Quote():
+            # Two insertions, so that the value itself is not repeated: it may be a secret (C10).
+            start, end = _stretch(text, at)
+            return [(end, end, "'"), (start, start, "'")]
+        case Put():
+            return [_difference(text, put(text.encode(), _names(at.keys), edit.value).decode())]
+        case Drop():
+            return [_difference(text, _dropped(text.encode(), at.keys).decode())]
+        case _:
+            assert_never(edit)
+
+
+def _respelt(edit: Respell, at: At, text: str) -> Splice:
+    """A name in the key or else the value at `at`; one that stands there twice is left to a person."""
+    of_reference = ":" in edit.old
+    pattern = re.escape(edit.old) if of_reference else rf"(?<![\w-]){re.escape(edit.old)}(?![\w-])"
+    for place in (at, at.of_value()):
+        found = list(re.compile(rf"(?<!\$){pattern}").finditer(text, *_stretch(text, place)))
+        if len(found) == 1 or (found and of_reference):
+            return *found[0].span(), edit.new
+    raise Uneditable("the name does not stand there once")
+
+
+def _dropped(blob: bytes, keys: tuple[str | int, ...]) -> bytes:
+    if not keys or isinstance(keys[-1], str):
+        return drop(blob, _names(keys))
+    items, above = read("", blob)[0], _names(keys[:-1])
+    for key in above:
+        items = items.get(key) if isinstance(items, dict) else None
+    if not isinstance(items, list):
+        raise Uneditable("no list stands there")
+    rest = [each for index, each in enumerate(items) if index != keys[-1]]
+    return put(blob, above, rest) if rest else drop(blob, above)
+
+
+def _names(keys: tuple[str | int, ...]) -> list[str]:
+    if any(isinstance(each, int) for each in keys):
+        raise Uneditable("it stands inside a list")
+    return list(map(str, keys))
+
+
+def _stretch(text: str, at: At) -> tuple[int, int]:
+    found = locate(text.encode(), at)
+    lines = [0, *(each.end() for each in re.finditer("\n", text))]
+    return lines[found.line - 1] + found.column - 1, lines[found.end_line - 1] + found.end_column - 1
+
+
+def _difference(old: str, new: str) -> Splice:
+    if old == new:
+        raise Uneditable("it would change nothing")
+    head = _alike(old, new)
+    tail = _alike(old[head:][::-1], new[head:][::-1])
+    return head, len(old) - tail, new[head : len(new) - tail]
+
+
+def _alike(one: str, other: str) -> int:
+    """For how many characters both begin alike."""
+    shorter = min(len(one), len(other))
+    return next((index for index in range(shorter) if one[index] != other[index]), shorter)

@@ -1,0 +1,123 @@
+"""`gitmesh node adopt` drafts a module of containers that none covers (E6, G13)."""
+
+import json
+import re
+import shutil
+
+import pytest
+
+from gitmesh.assets import asset
+from gitmesh.cli.opened import open_mesh
+from gitmesh.repo.document import read
+from gitmesh.repo.edit import drop, put
+from tests.cli.begun import contents
+from tests.cli.test_node_adopt import PASSWORD, adopt, written
+from tests.images.served import serving
+
+pytestmark = [pytest.mark.real, pytest.mark.rule("E6", "G13")]
+MATCH = ("--match", "wiki-app-1=wiki", "--match", "wiki-db-1=wiki")
+VOLUME = f"/var/lib/docker/volumes/{'e' * 64}/_data"
+
+
+def container(part, image, env, mounts, ports=None, command=None, **host):
+    labels = {"com.docker.compose.project": "wiki", "com.docker.compose.service": part}
+    return {
+        "Name": f"/wiki-{part}-1",
+        "State": {"Running": True},
+        "Config": {"Image": image, "Env": env, "Cmd": command, "Labels": labels},
+        "HostConfig": host,
+        "Mounts": mounts,
+        "NetworkSettings": {"Ports": ports},
+    }
+
+
+RUNNING = [
+    container(
+        "app",
+        "example/wiki:2",
+        ["WIKI_VERSION=2.1", "TITLE=${ours}", f"DATABASE_URL=postgres://wiki:{PASSWORD}@wiki-db-1:5432/wiki"],
+        [
+            {"Type": "bind", "Source": "/srv/wiki/pages", "Destination": "/pages", "RW": True},
+            {"Type": "bind", "Source": "/srv/wiki/wiki.ini", "Destination": "/etc/wiki.ini", "RW": False},
+        ],
+        {"3000/tcp": [{"HostIp": "0.0.0.0", "HostPort": "8080"}]},
+        ["serve"],
+        Dns=["10.0.0.1"],
+    ),
+    container(
+        "db",
+        "postgres:16",
+        ["PG_MAJOR=16", f"POSTGRES_PASSWORD={PASSWORD}"],
+        [
+            {
+                "Type": "volume",
+                "Name": "e" * 64,
+                "Source": VOLUME,
+                "Destination": "/var/lib/postgresql/data",
+                "RW": True,
+            }
+        ],
+        command=["postgres", "-c", "max_connections=200"],
+    ),
+]
+
+
+@pytest.fixture(scope="module")
+def registry(tmp_path_factory):
+    with serving(tmp_path_factory.mktemp("registry")) as found:
+        found.push("example/wiki:2", Env=["WIKI_VERSION=2.1"], Cmd=["serve"])
+        found.push("library/postgres:16", Env=["PG_MAJOR=16"], Cmd=["postgres"])
+        yield found
+
+
+@pytest.fixture
+def mesh(tmp_path, registry):
+    folder = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
+    shutil.rmtree(folder / "assignments/athens")
+    file = folder / "mesh.yaml"
+    file.write_bytes(put(file.read_bytes(), ["registries", "docker.io", "mirror"], registry.address))
+    return folder
+
+
+@pytest.fixture
+def source(tmp_path):
+    (tmp_path / "running.json").write_text(json.dumps(RUNNING))
+    return tmp_path / "running.json"
+
+
+def test_the_options_that_it_prints_draft_what_runs_with_its_data_where_it_lies(mesh, source):
+    (options,) = re.findall("to draft a module of it: (.*)", adopt(mesh, source=source).output)
+    done = adopt(mesh, *options.split(), source=source)
+    assert done.exit_code == 0, done.output
+    assert "left out: app.dns" in done.output
+    assert "docker exec wiki-db-1 printenv POSTGRES_PASSWORD | gitmesh hand wiki@athens." in done.output
+    places = {"wiki-ini": "/srv/wiki/wiki.ini", "pages": "/srv/wiki/pages", "data": VOLUME}
+    assert written(mesh) == {"wiki": {"place": places}}
+    module = read("", (mesh / "modules/wiki/module.yaml").read_bytes())[0]
+    app, db = module["containers"].values()
+    assert app["env"] == {"TITLE": "$${ours}"} and "command" not in app, "the rest is the image's"
+    assert app["env-file"]["env"]["DATABASE_URL"].endswith(":value}@db:5432/wiki")
+    assert db["command"] == ["postgres", "-c", "max_connections=200"]
+    assert module["requires"]["data"] == module["requires"]["pages"] == {"host": "directory"}
+    assert module["requires"][app["publish"][0]].items() >= {"number": 8080, "reach": "public"}.items()
+    assert [each.code.value for each in open_mesh(mesh).resolve()[1]] == ["handed-missing"]
+    before = contents(mesh)
+    assert not any(PASSWORD.encode() in each for each in before.values())
+    assert adopt(mesh, source=source).exit_code == 0
+    assert contents(mesh) == before
+
+
+def test_a_password_that_the_vault_would_make_for_a_database_that_is_there_is_named(mesh, source):
+    adopt(mesh, *MATCH, source=source)
+    file = mesh / "modules/wiki/module.yaml"
+    file.write_bytes(drop(file.read_bytes(), ["requires", "database-url", "source"]))
+    assert "first: its `database-url` is known to its database" in adopt(mesh, source=source).output
+
+
+def test_nothing_is_drafted_of_a_misspelt_name_or_of_an_image_that_is_in_no_registry(mesh, source):
+    before = contents(mesh)
+    assert "did you mean `postgres`" in adopt(mesh, "--match", "wiki-db-1=postgers", source=source).output
+    assert "no name of a module" in adopt(mesh, "--match", "wiki-app-1=../wiki", source=source).output
+    source.write_text(source.read_text().replace("example/wiki", "built/here"))
+    assert "built/here:2 is not there" in adopt(mesh, *MATCH, source=source).output
+    assert contents(mesh) == before

@@ -1,0 +1,47 @@
+"""The command that `gitmesh node adopt` prints hands over the very key that the application had."""
+
+import json
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from gitmesh.assets import asset
+from tests.cli.test_adopt_draft import container
+from tests.cli.test_node_adopt import adopt
+
+MODULE = """\
+module: wiki
+requires:
+  key: {{module: secret, form: base64, length: 43, takes: never, source: operator}}
+containers:
+  app:
+    image: docker.io/example/wiki:2@sha256:{digest}
+    env: {{{variable}: {{file: '{text}'}}}}
+"""
+
+
+@pytest.mark.parametrize(
+    ("variable", "text", "running"),
+    [
+        ("KEY_FILE", "${key:value}", "KEY_FILE={file}"),
+        ("FILE__KEY", "${key:value}", "KEY=sesame"),
+        ("KEY_FILE", "base64:${key:value}=", "KEY=base64:sesame="),
+    ],
+)
+def test_neither_a_path_nor_padding_is_taken_for_the_key(tmp_path, variable, text, running):
+    mesh = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
+    (mesh / "modules/wiki").mkdir()
+    (mesh / "modules/wiki/module.yaml").write_text(
+        MODULE.format(digest="0" * 64, variable=variable, text=text)
+    )
+    file, source = tmp_path / "key", tmp_path / "running.json"
+    file.write_text("sesame\n")
+    env = running.format(file=file)
+    mount = {"Type": "bind", "Source": "/srv/key", "Destination": str(file), "RW": False}
+    source.write_text(json.dumps([container("app", "example/wiki:2", [env], [mount])]))
+    said = adopt(mesh, source=source).output
+    (command,) = re.findall(r"docker exec wiki-app-1 (.*) \| gitmesh hand", said)
+    assert subprocess.check_output(["env", env, "sh", "-c", command]) == b"sesame\n"
+    assert set(re.findall(r"refused\[(.*?)\]", said)) == {"handed-missing"}

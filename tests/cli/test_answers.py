@@ -1,0 +1,160 @@
+"""What a command says is true and leads somewhere: each answer here is followed as it is printed."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from pathlib import Path
+
+import pytest
+
+from gitmesh.core.model import Json
+from tests.cli.begun import gitmesh
+from tests.cli.small_mesh import FILES, commit, make
+
+GITEA = "assignments/athens/gitea.yaml"
+MODULE = "modules/gitea/module.yaml"
+
+
+@pytest.fixture(autouse=True)
+def mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.chdir(make(tmp_path))
+    return tmp_path
+
+
+def refusal() -> Json:
+    """The one refusal of a check."""
+    (only,) = json.loads(gitmesh("check", "--format", "json").output)["refusals"]
+    return only
+
+
+def follow(command: str) -> None:
+    """Run it, after which the mesh resolves."""
+    done = gitmesh(*shlex.split(command)[1:])
+    assert done.exit_code == 0, done.output
+    assert gitmesh("check").exit_code == 0
+
+
+@pytest.mark.parametrize(
+    ("path", "line"),
+    [
+        (GITEA, "pins: {dropped: postgres@sparta}"),
+        (GITEA, "pins: {http: postgres@sparta}"),
+        (GITEA, "  dropped: 4"),
+        (GITEA, "place: {dropped: /mnt/a}"),
+        (GITEA, "place: {http: /mnt/a}"),
+        (MODULE, "    privileged: true"),
+    ],
+)
+def test_the_command_of_an_answer_mends_it(mesh: Path, path: str, line: str) -> None:
+    make(mesh, {path: f"{FILES[path]}{line}\n"})
+    (command,) = [each["command"] for each in refusal()["answers"] if each["command"]]
+    follow(command.replace("NUMBER", "8080"))
+
+
+def test_a_misspelt_pin_is_not_taken_for_one_that_is_gone() -> None:
+    done = gitmesh("pin", "gitea@athens", "databse", "--unset")
+    assert done.exit_code == 2 and "did you mean `database`?" in done.output
+
+
+def test_assign_does_not_rename_what_is_there(mesh: Path) -> None:
+    done = gitmesh("assign", "gitea", "athens", "--set", "web.name=two.example.org")
+    assert done.exit_code == 3 and (mesh / GITEA).read_text() == FILES[GITEA]
+    follow(done.output.partition("try: ")[2])
+    follow("gitmesh assign gitea athens --set web.name=two.example.org --set workers=3")
+
+
+@pytest.mark.parametrize(
+    ("said", "code"), [("gitea", "field-unread"), ("${db:database}", "reference-unknown")]
+)
+def test_assign_says_what_its_module_is_refused_for(mesh: Path, said: str, code: str) -> None:
+    make(mesh, {MODULE: FILES[MODULE].replace("${database:database}", said)})
+    assert (
+        f"refused[{code}]" in gitmesh("assign", "gitea", "sparta", "--set", "web.name=a.example.org").output
+    )
+
+
+def test_an_edit_says_what_it_does_to_others_and_not_what_was_wrong_with_them(mesh: Path) -> None:
+    make(mesh, {GITEA: ""})
+    said = gitmesh("assign", "postgres", "delphi").output
+    assert "refused[ambiguous-provider]: gitea@athens" in said and "value-missing" not in said
+
+
+def test_move_names_the_command_that_renames_a_node(mesh: Path) -> None:
+    (mesh / "nodes/athens.yaml").rename(mesh / "nodes/corinth.yaml")
+    assert "try: gitmesh node rename athens corinth" in gitmesh("move", "athens", "corinth").output
+
+
+@pytest.mark.rule("B10")
+@pytest.mark.parametrize(
+    ("right", "wrong"),
+    [
+        (MODULE, "modules/gitea/module.yml"),
+        ("modules/postgres", "modules/Postgres"),
+        ("nodes/athens.yaml", "nodes/athens.yml"),
+        ("contracts/route.yaml", "contracts/Route.yaml"),
+        ("assignments/sparta/postgres.yaml", "assignments/sparta/postgres.yml"),
+        ("assignments/delphi/gitmesh-vault.yaml", "assignments/delphi/gitmesh_vault.yaml"),
+    ],
+)
+def test_a_misnamed_file_is_not_missed_besides(mesh: Path, right: str, wrong: str) -> None:
+    (mesh / right).rename(mesh / wrong)
+    assert refusal()["answers"][0]["command"] == f"git mv {wrong} {right}"
+
+
+def test_no_folder_is_moved_into_the_one_that_has_its_name(mesh: Path) -> None:
+    make(mesh, {"modules/Gitea/module.yaml": FILES[MODULE]})
+    (answer,) = refusal()["answers"]
+    assert answer["command"] is None and "modules/gitea is there too" in answer["text"]
+
+
+JOB = "{at: init, like: gitea, command: [migrate], retries: 3}"
+
+
+@pytest.mark.rule("B10")
+@pytest.mark.parametrize(
+    ("path", "text", "said"),
+    [
+        (GITEA, f"```yaml\n{FILES[GITEA]}```\n", "remove the lines that begin with three backticks"),
+        (GITEA, json.dumps({"values": {"web.name": "a.org"}}, indent="\t"), "on 3 lines"),
+        (MODULE, FILES[MODULE] + "    files: {/a: {text: a, mode: 0o640}}\n", "in quotes: '0640'"),
+        (MODULE, FILES[MODULE] + "secrets: {}\n", "under `requires`"),
+        (MODULE, FILES[MODULE] + f"jobs: {{a: {JOB}, b: {JOB}}}\n", "`jobs.a.retries`: unknown key"),
+        ("rotations.yaml", "gitae@athens.key: 2\n", "or did you mean `gitea@athens`?"),
+    ],
+    ids=["fence", "tabs", "mode", "secrets", "jobs", "rotation"],
+)
+def test_one_slip_is_one_refusal_that_names_it(mesh: Path, path: str, text: str, said: str) -> None:
+    make(mesh, {path: text})
+    assert said in json.dumps(refusal())
+
+
+def test_a_rotation_that_is_left_over_is_not_pointed_at_anothers_secret(mesh: Path) -> None:
+    make(mesh, {"rotations.yaml": "wiki@athens.key: 2\n"})
+    assert [each["text"] for each in refusal()["answers"]] == ["remove this entry if the secret is gone"]
+
+
+def test_without_a_mesh_yaml_the_hint_fits_what_is_there_and_what_was_typed(mesh: Path) -> None:
+    (mesh / "mesh.yaml").rename(mesh / "mesh.yml")
+    assert "try: mv mesh.yml mesh.yaml" in gitmesh("check").output
+    assert "1 refusal in 1 file" in gitmesh("check", "--revision", commit(mesh)).output
+    (mesh / "mesh.yml").unlink()
+    assert "try: gitmesh schema … --repo FOLDER" in gitmesh("schema", "contract", "route").output
+
+
+def test_explain_knows_what_an_assignment_asks() -> None:
+    done = gitmesh("explain", "gitea@athens.web.name")
+    assert done.exit_code == 0 and "git.example.org" in done.output
+    assert "try: gitmesh explain MODULE@NODE.web.name" in gitmesh("explain", "web.name").output
+
+
+def test_a_grant_that_a_job_needs_as_well_is_missed_once(mesh: Path) -> None:
+    job = "jobs: {a: {at: init, like: gitea, command: [migrate]}}\n"
+    make(mesh, {MODULE: f"{FILES[MODULE]}    privileged: true\n{job}"})
+    follow(refusal()["answers"][0]["command"])
+
+
+def test_check_warns_of_a_host_that_is_no_container(mesh: Path) -> None:
+    make(mesh, {MODULE: FILES[MODULE].replace("URL:", "CACHE: 'http://gitae:11211'\n      URL:")})
+    done = gitmesh("check")
+    assert done.exit_code == 0 and "did you mean `gitea`?" in done.stderr

@@ -1,0 +1,151 @@
+"""`gitmesh image`, with skopeo and a real registry as the mirror of all others."""
+
+import json
+import re
+import shutil
+
+import jsonschema
+import pytest
+
+from gitmesh.assets import asset
+from gitmesh.images.update import image_lines
+from gitmesh.repo.document import read
+from gitmesh.repo.edit import put
+from tests.catalogue.test_vendor import vendor
+from tests.cli.begun import contents, gitmesh
+from tests.cli.small_mesh import commit, make
+from tests.images.served import serving
+
+pytestmark = pytest.mark.real
+NOTES = "module: notes\r\ncontainers:\r\n  app:\r\n    image: 'example/notes{}'  # ours\r\n"
+
+
+@pytest.fixture
+def registry(tmp_path):
+    with serving(tmp_path) as found:
+        yield found
+
+
+@pytest.fixture
+def mesh(registry, tmp_path, monkeypatch):
+    folder = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
+    mirrors = {host: {"mirror": registry.address} for host in ("docker.io", "ghcr.io")}
+    edit(folder / "mesh.yaml", ["registries"], mirrors)
+    monkeypatch.chdir(folder)
+    return folder
+
+
+def edit(file, keys, value):
+    file.write_bytes(put(file.read_bytes(), keys, value))
+
+
+def notes(mesh, rest):
+    file = mesh / "modules/notes/module.yaml"
+    file.parent.mkdir()
+    file.write_bytes(NOTES.format(rest).encode())
+    (mesh / "assignments/athens/notes.yaml").touch()
+    return file
+
+
+def run(*arguments, code=0):
+    done = gitmesh(*arguments)
+    assert done.exit_code == code, done.output
+    return done.output
+
+
+@pytest.mark.parametrize(("written", "tag"), [(":2.4", "2.4"), ("", "latest"), (":2.4@sha256:…", "2.4")])
+def test_pin_writes_the_digest_that_lacks_and_nothing_else(mesh, registry, written, tag):
+    digest = registry.push(f"example/notes:{tag}")
+    notes(mesh, written)
+    before = contents(mesh)
+    run("image", "pin")
+    assert contents(mesh) == before | {"modules/notes/module.yaml": NOTES.format(f":{tag}@{digest}").encode()}
+    run("check")
+    assert run("image", "pin") == "no image has to change\n"
+
+
+def test_check_names_the_command_that_pins(mesh):
+    notes(mesh, ":2.4")
+    (refusal,) = json.loads(run("check", "--format", "json", code=3))["refusals"]
+    assert [each["command"] for each in refusal["answers"]] == ["gitmesh image pin"]
+
+
+def test_a_digest_is_replaced_only_in_a_module_that_is_named(mesh, registry):
+    old, new = registry.push("example/notes:2.4"), registry.push("example/notes:2.5")
+    file = notes(mesh, f":2.5@{old}")
+    run("image", "pin")
+    assert old in file.read_text()
+    assert "2.5 has another digest now" in run("image", "pin", "notes")
+    assert new in file.read_text()
+
+
+def test_update_stays_within_the_major_version_and_shows_the_plan(mesh, registry):
+    digests = {tag: registry.push(f"library/postgres:{tag}") for tag in ("17.6", "17.10", "18.1")}
+    before = contents(mesh)
+    assert "postgres 17.6 -> 17.10; with --major 18.1" in run("image", "outdated", "postgres")
+    assert contents(mesh) == before
+    assert "recreate postgres" in run("image", "update", "postgres")
+    assert f":17.10@{digests['17.10']}" in (mesh / "modules/postgres/module.yaml").read_text()
+    said = run("image", "update", "postgres", "--major")
+    assert "17.10 -> 18.1" in said and "A new major version of a database" in said
+
+
+def test_the_version_of_data_goes_along(mesh, registry):
+    registry.push("umami-software/umami:postgresql-v2.91.0")
+    run("image", "update", "umami")
+    assert "version: '2.91'" in (mesh / "modules/umami/module.yaml").read_text()
+    run("check")
+
+
+@pytest.mark.parametrize("built", [("amd64",), ("amd64", "s390x")])
+def test_no_image_is_taken_that_a_node_can_not_run(mesh, registry, built):
+    registry.push("example/notes:2.4", built)
+    file = notes(mesh, ":2.4")
+    edit(mesh / "nodes/athens.yaml", ["machine", "arch"], "aarch64")
+    assert "alone, and athens is aarch64" in run("image", "pin", code=1)
+    assert "sha256" not in file.read_text()
+    edit(mesh / "nodes/athens.yaml", ["machine", "arch"], "x86_64")
+    run("image", "pin")
+
+
+def test_a_module_goes_on_whole_or_not_at_all_and_holds_up_no_other(mesh, registry):
+    registry.push("library/postgres:17.10")
+    registry.push("example/notes:2.5")
+    edit(notes(mesh, ":2.4"), ["containers", "worker", "image"], "example/gone:2.4")
+    said = json.loads(run("image", "update", "notes", "postgres", "--format", "json", code=1))
+    jsonschema.validate(said, json.loads((asset("schemas") / "edited.json").read_text()))
+    assert said["changes"] == [{"file": "modules/postgres/module.yaml", "action": "changed"}]
+    assert [each["container"] for each in said["images"] if "error" in each] == ["worker"]
+
+
+def test_what_keeps_it_from_asking_is_named(mesh, monkeypatch):
+    assert "did you mean `gitea`" in run("image", "update", "gittea", code=2)
+    notes(mesh, "' [")
+    assert "modules/notes/module.yaml" in run("image", "pin", code=1)
+    monkeypatch.setattr("gitmesh.images.registry._PROGRAM", "no-skopeo")
+    assert "apt-get install skopeo" in run("image", "pin", "gitea", code=1)
+
+
+def test_the_pattern_for_renovate_finds_every_shipped_image():
+    template = asset("mesh-repo-template")
+    (manager,) = json.loads((template / ".github/renovate.json").read_text())["customManagers"]
+    pattern = manager["matchStrings"][0].replace("(?<", "(?P<")
+    found, named = [], []
+    for file in template.glob("modules/*/module.yaml"):
+        assert re.search(manager["managerFilePatterns"][0].strip("/"), str(file.relative_to(template)))
+        found += re.findall(pattern, file.read_text())
+        named += image_lines("", read("", file.read_bytes())[0])
+    assert found == [(each.repository, each.tag, each.digest) for each in named] != []
+
+
+def test_an_image_in_an_override_is_pinned_and_updated_as_its_module_allows(mesh, registry, tmp_path):
+    digests = {tag: registry.push(f"example/notes:{tag}") for tag in ("2.4.0", "2.4.1", "2.5.0")}
+    theirs = NOTES.format(f":2.4.0@{digests['2.4.0']}") + "    upgrade: {minor: manual}\r\n"
+    commit(make(tmp_path / "shop", {"modules/notes/module.yaml": theirs}))
+    vendor(mesh, tmp_path / "shop")
+    override = "modules/notes/module.override.yaml"
+    make(mesh, {override: "containers: {app: {image: 'example/notes:2.4.0'}}\n"})
+    run("image", "pin")
+    assert digests["2.4.0"] in (mesh / override).read_text()
+    run("image", "update", "notes")
+    assert digests["2.4.1"] in (mesh / override).read_text()

@@ -1,0 +1,278 @@
+"""`gitmesh import compose`: a compose file becomes a module, told in three lists, and once more later."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from pathlib import Path
+
+import jsonschema
+import pytest
+from click.testing import Result
+
+from gitmesh.assets import asset
+from gitmesh.cli.opened import open_mesh
+from gitmesh.repo.edit import put
+from tests.cli.begun import gitmesh
+from tests.cli.test_node_adopt import adopt, changed, written
+from tests.images.served import serving
+
+COMPOSE = """\
+services:
+  web:
+    image: example/forge:2
+    environment:
+      DATABASE_URL: postgres://forge:${PASSWORD}@db:5432/forge
+      SITE_URL: https://git.forge.net
+    ports: ["8080:3000"]
+    volumes: ["data:/data"]
+  db:
+    image: postgres:16
+    environment: {POSTGRES_USER: forge, POSTGRES_PASSWORD: "${PASSWORD}"}
+volumes: {data: }
+"""
+pytestmark = pytest.mark.real
+
+
+@pytest.fixture(scope="module")
+def registry(tmp_path_factory):
+    with serving(tmp_path_factory.mktemp("registry")) as found:
+        for image in ("example/forge:2", "example/forge:3", "library/postgres:16"):
+            found.push(image, User="1000", ExposedPorts={"3000/tcp": {}})
+        yield found
+
+
+@pytest.fixture
+def mesh(tmp_path: Path, registry) -> Path:
+    """The template's mesh, whose images come from the test's own registry."""
+    folder = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
+    file = folder / "mesh.yaml"
+    file.write_bytes(put(file.read_bytes(), ["registries", "docker.io", "mirror"], registry.address))
+    return folder
+
+
+@pytest.fixture
+def forge(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The folder `forge` with a compose file and its password."""
+    folder = tmp_path_factory.mktemp("composefile") / "forge"
+    folder.mkdir()
+    (folder / "compose.yaml").write_text(COMPOSE)
+    (folder / ".env").write_text("PASSWORD=GMCANARY1\n")
+    return folder
+
+
+def imported(mesh: Path, *arguments: str | Path) -> Result:
+    return gitmesh("import", "compose", "--repo", mesh, *arguments)
+
+
+def test_one_command_makes_a_module_that_resolves(mesh: Path, forge: Path) -> None:
+    done = imported(mesh, forge, "--node", "athens")
+    assert done.exit_code == 0, done.output
+    lines = done.output.splitlines()
+    assert [each.split(":")[0] for each in lines if not each.startswith(" ")] == [
+        "taken over", "asks you", "left out", "wrote modules/forge/module.yaml",
+        "wrote modules/forge/imported.yaml", "wrote assignments/athens/forge.yaml", "next",
+        "its own directories are new; to go on with the data of what runs, before you commit",
+    ]  # fmt: skip
+    assert f"  {forge}/compose.yaml:7  web.ports: its route reaches it" in lines
+    module = (mesh / "modules/forge/module.yaml").read_text()
+    assert re.search(r"image: docker.io/example/forge:2@sha256:[0-9a-f]{64}\n", module)
+    assert "user: '1000'\n" in module
+    assert "web.name: git.forge.net" in (mesh / "assignments/athens/forge.yaml").read_text()
+    assert gitmesh("check", "--repo", mesh).exit_code == 0
+
+
+def test_without_an_answer_of_the_registry_the_digest_is_asked_for(mesh: Path, forge: Path) -> None:
+    (forge / "compose.yaml").write_text(COMPOSE.replace("example/forge:2", "example/gone:2"))
+    done = imported(mesh, forge)
+    assert "web.image: its digest: its registry did not answer" in done.output
+    assert "gitmesh image pin" in done.output
+
+
+def test_what_is_left_out_is_named_and_ends_in_1(mesh: Path, forge: Path) -> None:
+    (forge / "compose.yaml").write_text(COMPOSE.replace("    ports:", "    sysctls: {a: 1}\n    ports:"))
+    done = imported(mesh, forge)
+    assert done.exit_code == 1
+    assert (
+        f"left out: 1\n  {forge}/compose.yaml:7  web.sysctls: the machine's settings are its own"
+        in done.output
+    )
+    assert (mesh / "modules/forge/module.yaml").exists()
+
+
+def test_what_a_file_says_is_text_to_a_terminal(mesh: Path, forge: Path) -> None:
+    file = forge / "compose.yaml"
+    file.write_text(file.read_text() + '"x-\\e[2J": {}\n')
+    done = imported(mesh, forge, "--dry-run")
+    assert "x-\\x1b[2J" in done.output and "\x1b" not in done.output
+
+
+def test_a_dry_run_shows_the_module_and_writes_nothing(mesh: Path, forge: Path) -> None:
+    done = imported(mesh, forge, "--dry-run", "--node", "athens")
+    assert done.exit_code == 0
+    assert done.output.startswith("module: forge\n")
+    assert "would write modules/forge/module.yaml" in done.output
+    assert not (mesh / "modules/forge").exists()
+    assert not (mesh / "assignments/athens/forge.yaml").exists()
+
+
+def test_once_more_it_writes_what_is_new_and_keeps_what_a_person_wrote(mesh: Path, forge: Path) -> None:
+    imported(mesh, forge)
+    file = mesh / "modules/forge/module.yaml"
+    edited = file.read_text().replace(
+        "health: {tcp: http, within: 5m}", "health: {tcp: http, within: 9m}  # slow"
+    )
+    edited = edited.replace("listens: 3000", "listens: 3001")
+    file.write_text(edited)
+    again = imported(mesh, forge)
+    assert again.exit_code == 0
+    assert "modules/forge says so already; nothing was written" in again.output
+
+    new = COMPOSE.replace("3000", "4000").replace("forge:2", "forge:3")
+    (forge / "compose.yaml").write_text(new.replace("    ports:", "    mem_limit: 1g\n    ports:"))
+    shown = imported(mesh, forge)
+    assert shown.exit_code == 1
+    assert "nothing was written; with --yes it is" in shown.output
+    assert file.read_text() == edited
+    done = imported(mesh, forge, "--yes")
+    assert done.exit_code == 0
+    assert "requires.http.listens: stays as you wrote it; the import had 3000, and now 4000" in done.output
+    assert re.search(r"containers.web.image: was \S+forge:2\S+, is now \S+forge:3", shown.output)
+    assert 'containers.web.limits: is new: {"memory": "1g"}' in shown.output
+    text = file.read_text()
+    assert "listens: 3001" in text and "forge:3@" in text and "memory: 1g" in text
+    assert "within: 9m}  # slow" in text
+    assert "nothing was written" in imported(mesh, forge).output
+
+
+def test_an_assignment_keeps_what_it_says(mesh: Path, forge: Path) -> None:
+    imported(mesh, forge, "--node", "athens")
+    assert gitmesh("set", "--repo", mesh, "forge@athens", "web.name", "code.forge.net").exit_code == 0
+    before = (mesh / "assignments/athens/forge.yaml").read_text()
+    assert imported(mesh, forge, "--node", "athens").exit_code == 0
+    assert (mesh / "assignments/athens/forge.yaml").read_text() == before
+
+
+def test_a_program_reads_the_same(mesh: Path, forge: Path) -> None:
+    done = imported(mesh, forge, "--node", "athens", "--format", "json")
+    said = json.loads(done.stdout)
+    jsonschema.validate(said, json.loads((asset("schemas") / "edited.json").read_text()))
+    assert said["result"] == "resolved"
+    assert {each["action"] for each in said["changes"]} == {"added"}
+    port = next(each for each in said["lists"]["taken"] if each["about"] == "web.ports")
+    assert (port["file"], port["line"], port["command"]) == (f"{forge}/compose.yaml", 7, None)
+    assert said["lists"]["left"] == []
+
+
+WRONG = [
+    ("services: {web: {image: a}", 1, "compose.yaml:"),
+    ("services: {}\n", 1, "no service of it is on"),
+    ("services:\n  a: {image: b, profiles: [x]}\n", 1, "no service of it is on"),
+]
+
+
+@pytest.mark.parametrize(("text", "code", "words"), WRONG)
+def test_a_broken_file_writes_nothing(mesh: Path, forge: Path, text: str, code: int, words: str) -> None:
+    (forge / "compose.yaml").write_text(text)
+    done = imported(mesh, forge)
+    assert (done.exit_code, words in str(done.exception) + done.output) == (code, True)
+    assert not (mesh / "modules/forge").exists()
+
+
+def test_a_module_of_ones_own_is_not_written_over(mesh: Path, forge: Path) -> None:
+    before = (mesh / "modules/gitea/module.yaml").read_bytes()
+    done = imported(mesh, forge, "--name", "gitea")
+    assert done.exit_code == 2
+    assert "was not imported" in str(done.exception) + done.output
+    assert (mesh / "modules/gitea/module.yaml").read_bytes() == before
+
+
+def test_a_data_folder_of_a_few_texts_is_not_taken_for_configuration(mesh: Path, forge: Path) -> None:
+    (forge / "compose.yaml").write_text(COMPOSE.replace("data:/data", "./data:/srv"))
+    (forge / "data").mkdir()
+    (forge / "data/notes.json").write_text("{}")
+    assert f"--place data={forge}/data" in imported(mesh, forge).output
+    assert not (mesh / "modules/forge/notes.json").exists()
+
+
+@pytest.mark.parametrize(
+    ("variable", "user"), [("MYSQL_ROOT_PASSWORD", "root"), ("MARIADB_PASSWORD_FILE", "ada")]
+)
+def test_a_mariadb_is_dumped_by_a_login_that_its_container_has(
+    mesh: Path, forge: Path, variable: str, user: str
+) -> None:
+    def change(there) -> None:
+        there["server"]["Config"] |= {"Image": "example/forge:2", "Env": ["DB_HOST=db"]}
+        there["server"]["Mounts"][0]["Destination"] = "/data"
+        there["db"]["Config"] |= {
+            "Image": "mariadb:16",
+            "Env": ["MYSQL_USER=ada", "MYSQL_DATABASE=forge", f"{variable}=x"],
+        }
+
+    text = COMPOSE.replace("postgres", "mariadb").replace("POSTGRES_USER", "MYSQL_DATABASE")
+    (forge / "compose.yaml").write_text(text.replace("POSTGRES", "MYSQL"))
+    imported(mesh, forge, "--node", "athens")
+    adopt(mesh, source=changed(mesh, change))
+    source = open_mesh(mesh).mesh.assignments["forge@athens"].awaited["database"]
+    assert (source.database, source.user, source.password_in) == ("forge", user, variable)
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_adopting_it_lets_it_wait_for_a_copy_of_its_database(mesh: Path, forge: Path, shared: bool) -> None:
+    def change(there) -> None:
+        there["server"]["Config"] |= {
+            "Image": "example/forge:2",
+            "Env": ["DATABASE_URL=postgres://a:b@db/My-forge"],
+        }
+        there["server"]["Mounts"][0]["Destination"] = "/data"
+        there["mail"]["Config"]["Env"] += ["DB_HOST=db"] if shared else []
+
+    running = changed(mesh, change)
+    shutil.rmtree(mesh / "assignments/athens")
+    assert "gitmesh import compose /srv/forge/compose.yaml\n" in adopt(mesh, source=running).output
+    shutil.rmtree(mesh / "assignments/athens")
+    imported(mesh, forge, "--node", "athens")
+    done = adopt(mesh, source=running)
+    assert "`gitmesh status` has the one command" in done.output and "--take-over" not in done.output
+    assert written(mesh).keys() == {"forge"}, "its old server becomes no provider"
+    resolution, refused = open_mesh(mesh).resolve()
+    assert not refused
+    said = resolution.mesh.assignments["forge@athens"]
+    source = said.awaited["database"]
+    assert (said.place["data"], said.as_) == ("/srv/forge/gitea", None)
+    assert (source.container, source.database, source.user) == ("forge-db-1", "My-forge", "gitea")
+    assert source.stop == (("forge-server-1",) if shared else ("forge-server-1", "forge-db-1"))
+
+    assert gitmesh("assign", "--repo", mesh, "forge", "athens", "--moved", "database").exit_code == 0
+    assert gitmesh("move", "--repo", mesh, "forge@athens", "delphi").exit_code == 0
+    assert not open_mesh(mesh).mesh.assignments["forge@delphi"].awaited, "it is copied once"
+
+
+def test_utf_16_is_read_and_another_encoding_is_named_at_its_line(mesh: Path, forge: Path) -> None:
+    (forge / "compose.yaml").write_text(f"\n# café\n{COMPOSE}", "latin-1")
+    assert "compose.yaml:2: this is no text in UTF-8; save" in imported(mesh, forge).output
+    (forge / "compose.yaml").write_text(COMPOSE, "utf-16", newline="\r\n")
+    assert imported(mesh, forge).exit_code == 0
+
+
+@pytest.mark.parametrize("name", ["module.yaml", "imported.yaml"])
+def test_a_half_merged_module_is_named_and_gets_the_news_once_mended(
+    mesh: Path, forge: Path, name: str
+) -> None:
+    imported(mesh, forge)
+    file = mesh / "modules/forge" / name
+    whole = file.read_text()
+    file.write_text(f"{whole}<<<<<<< HEAD\n")
+    (forge / "compose.yaml").write_text(COMPOSE.replace("forge:2", "forge:3"))
+    done = imported(mesh, forge, "--yes")
+    assert done.exit_code == 1 and name in done.output
+    file.write_text(whole)
+    imported(mesh, forge, "--yes")
+    assert "forge:3@" in file.with_name("module.yaml").read_text()
+
+
+def test_new_files_and_what_goes_are_told_as_such(mesh: Path, forge: Path) -> None:
+    assert "next: git add -A" in imported(mesh, forge).output
+    (forge / "compose.yaml").write_text(COMPOSE.replace('    volumes: ["data:/data"]\n', ""))
+    assert "requires.data: is removed" in imported(mesh, forge).output

@@ -1,0 +1,140 @@
+"""What two people do by commands, each on a branch, git merges by itself."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from gitmesh.assets import asset
+from gitmesh.cli.opened import open_mesh
+from gitmesh.core.model import Mesh
+from gitmesh.core.refusal import Code
+from tests.cli.begun import gitmesh
+from tests.cli.test_purge import deployed, with_notes
+from tests.world import git
+
+ONE, OTHER = "gitea@athens.database", "miniflux@athens.database"
+PIN = "pin gitea@athens database postgres@delphi"
+SET = "set gitea@athens web.name code.example.org"
+
+
+@pytest.fixture
+def mesh(tmp_path: Path) -> Path:
+    folder = Path(shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh"))
+    git(folder, "init", "-q", "-b", "main")
+    return folder
+
+
+def run(mesh: Path, command: str) -> str:
+    done = gitmesh(*command.split(), "--repo", mesh)
+    assert done.exit_code == 0, done.output
+    return done.output
+
+
+def commit(mesh: Path) -> None:
+    git(mesh, "add", "-A")
+    git(mesh, "commit", "-q", "--allow-empty", "-m", "a change")
+
+
+def merged(mesh: Path, theirs: str, ours: str) -> Mesh:
+    commit(mesh)
+    git(mesh, "branch", "-f", "theirs")
+    for branch, command in (("theirs", theirs), ("main", ours)):
+        git(mesh, "switch", "-q", branch)
+        run(mesh, command)
+        commit(mesh)
+    git(mesh, "merge", "--no-edit", "theirs")
+    opened = open_mesh(mesh)
+    assert not opened.refused
+    return opened.mesh
+
+
+@pytest.mark.parametrize("before", [0, 4])
+def test_two_rotations(mesh: Path, before: int) -> None:
+    if before:
+        (mesh / "rotations.yaml").write_text(f"{ONE}: {before}\n{OTHER}: {before}\n")
+    assert merged(mesh, f"rotate {ONE}", f"rotate {OTHER}").rotations == {ONE: before + 1, OTHER: before + 1}
+    assert merged(mesh, f"rotate {ONE} --abandon", f"rotate {OTHER} --abandon").abandon == (ONE, OTHER)
+    after = merged(mesh, f"rotate {ONE}", "unassign miniflux athens")
+    assert (after.rotations, after.abandon) == ({ONE: before + 2}, ())
+
+
+def test_two_purges(tmp_path: Path) -> None:
+    world = with_notes(tmp_path)
+    run(world.mesh, "unassign notes delphi")
+    deployed(world)
+    assert merged(world.mesh, "purge o1", "purge o2").purges == ("o1", "o2")
+    assert merged(world.mesh, "purge o1 --done", "purge o2 --done").purges == ()
+
+
+def test_two_choices(mesh: Path) -> None:
+    after = merged(mesh, "choose redis redis@sparta", "choose route caddy@delphi")
+    assert after.choose == {"redis": "redis@sparta", "route": "caddy@delphi"}
+    run(mesh, "move redis@sparta athens")
+    assert open_mesh(mesh).mesh.choose["redis"] == "redis@athens"
+
+
+@pytest.mark.parametrize(
+    "begun", [None, "assign gitea athens", "assign gitea athens --set web.name=git.example.org", SET]
+)
+def test_a_pin_beside_a_value(mesh: Path, begun: str | None) -> None:
+    if begun is not None:
+        (mesh / "assignments/athens/gitea.yaml").write_text("")
+        run(mesh, begun.replace("code.", "git."))
+    run(mesh, "assign postgres delphi")
+    after = merged(mesh, PIN, SET).assignments["gitea@athens"]
+    assert (after.pins["database"], after.values["web.name"]) == ("postgres@delphi", "code.example.org")
+
+
+@pytest.mark.parametrize("committed", [False, True])
+def test_two_new_modules_with_an_editor(mesh: Path, committed: bool) -> None:
+    assert "out of git" not in run(mesh, "schema --write")
+    if committed:
+        (mesh / ".gitignore").write_text(".gitmesh/\n")
+        commit(mesh)
+        subprocess.run(["sh", "-c", run(mesh, "schema --write").splitlines()[-1]], cwd=mesh, check=True)
+    commit(mesh)
+    for name in ("wiki", "zine"):
+        git(mesh, "switch", "-qc", name, "main")
+        (mesh / "modules" / name).mkdir()
+        (mesh / "modules" / name / "module.yaml").write_text(f"module: {name}\n")
+        run(mesh, "schema --write")
+        commit(mesh)
+    git(mesh, "merge", "--no-edit", "wiki")
+    run(mesh, "schema --write")
+    assert "wiki.yaml" in (mesh / ".vscode/settings.json").read_text()
+    assert not git(mesh, "status", "--porcelain")
+
+
+def test_a_mesh_of_the_first_release_keeps_the_shared_files(mesh: Path) -> None:
+    (mesh / "mesh.yaml").write_text((mesh / "mesh.yaml").read_text().replace("'0.2.0'", "'0.1.0'"))
+    assert "wrote rotations.yaml" in run(mesh, f"rotate {ONE}")
+    assert "wrote mesh.yaml" in run(mesh, "choose redis redis@sparta")
+
+
+def test_a_greater_generation_in_the_shared_file_counts(mesh: Path) -> None:
+    run(mesh, f"rotate {ONE}")
+    (mesh / "rotations.yaml").write_text(f"{ONE}: 2\n")
+    assert open_mesh(mesh).mesh.rotations == {ONE: 2}
+
+
+@pytest.mark.parametrize(
+    ("file", "text", "code", "keys"),
+    [
+        ("rotations.d/x.yaml", "abandon: [wiki@athens.key]", Code.KEY_UNKNOWN, ("abandon", 0)),
+        ("rotations.d/x.yaml", f"cut-off: {{{ONE}: [troy]}}", Code.NODE_UNKNOWN, ("cut-off", ONE, 0)),
+        ("rotations.d/x.yaml", f"{ONE}: soon", Code.SCHEMA, (ONE,)),
+        ("purges.d/x.yaml", "[o7]", Code.PURGE_REFUSED, (0,)),
+        ("choose.d/x.yaml", "route: redis@sparta", Code.PIN_BAD, ("route",)),
+        ("choose.d/x.yaml", "redis: redis@athens", Code.DEFINED_TWICE, ("redis",)),
+    ],
+)
+def test_a_mistake_is_shown_in_its_own_file(
+    mesh: Path, file: str, text: str, code: Code, keys: tuple[str | int, ...]
+) -> None:
+    beside = {"rotations.yaml": f"abandon: [{OTHER}]".encode(), "choose.d/a.yaml": b"redis: redis@sparta"}
+    [refusal] = open_mesh(mesh).with_files({**beside, file: text.encode()}).resolve()[1]
+    assert (refusal.code, refusal.at.file, refusal.at.keys) == (code, file, keys)

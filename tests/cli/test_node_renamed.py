@@ -1,0 +1,60 @@
+"""A machine whose node has another name in the mesh, and that was not told (G8)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from gitmesh.fsops import Root
+from gitmesh.host.served import Served, ServedConsumers
+from gitmesh.host.state import State
+from tests.cli.begun import gitmesh
+from tests.world import World, git
+
+
+@pytest.mark.rule("G8")
+def test_both_ends_say_what_the_machine_is_to_be_told(tmp_path: Path) -> None:
+    world = World.begin(tmp_path)
+    world.commit_push()
+    assert world.deploy().refusals == ()
+    assert not world.pull("athens").stale
+    git(world.mesh, "fetch", "-q", "origin")
+
+    assert gitmesh("node", "rename", "athens", "corinth", "--repo", world.mesh).exit_code == 0
+    world.commit_push()
+    assert world.deploy().refusals == ()
+    pulled = world.pull("athens")
+    assert "athens" in pulled.stale
+    way_out = "sudo gitmesh enrol corinth --renamed"
+    assert f"the mesh calls this machine `corinth` now: {way_out}" in pulled.remarks
+    assert f"the mesh calls this machine `corinth` now\n{'':<8}    try: {way_out}" in doctor(world)
+    said = gitmesh("status", "--repo", world.mesh).output
+    assert (
+        f"corinth: has not reported yet under this name, which its machine has to be told: {way_out}" in said
+    )
+
+    with Root(world.root("athens")) as root:
+        served = {
+            "db@athens/database/app": Served("app@athens.database", "made"),
+            "db@athens-2/database/app": Served("app@athens-2.database", "made"),
+        }
+        State(root).save_served(ServedConsumers(served))
+        told = gitmesh("enrol", "corinth", "--renamed", "--root", world.root("athens"))
+        assert told.exit_code == 0, told.output
+        now = State(root).served().consumers
+        assert now.keys() == {"db@corinth/database/app", "db@athens-2/database/app"}, (
+            "it knows whom it served"
+        )
+    assert not world.pull("athens").stale
+    assert "--renamed" not in gitmesh("status", "--repo", world.mesh).output + doctor(world)
+
+
+def test_a_machine_that_the_mesh_has_no_more(world: World) -> None:
+    world.send("refs/gitmesh/node/athens", None)
+    assert "wrong     name: no node of the mesh has this machine's keys" in doctor(world)
+
+
+def doctor(world: World) -> str:
+    """What it says on athens' machine."""
+    return gitmesh("doctor", "--root", world.root("athens")).output

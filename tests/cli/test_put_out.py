@@ -1,0 +1,336 @@
+"""Who is put out learns none of the new values, in whatever order the steps are deployed (G14)."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from gitmesh.cli.genesis import ROOT_KEY
+from gitmesh.deploy.agenda import NotToBeSigned
+from gitmesh.trust.keys import AgeKey, SealingKey, SigningKey
+from tests.cli.begun import gitmesh
+from tests.cli.test_received import asked, deploy
+from tests.deploy.operators import ADA, appoint, approve, rename
+from tests.host.settled import copy_of
+from tests.trust.people import operator
+from tests.world import DATABASE, World, git
+
+pytestmark = pytest.mark.rule("G14")
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory: pytest.TempPathFactory) -> World:
+    made = World.begin(tmp_path_factory.mktemp("running"))
+    deploy(made)
+    made.round()
+    return made
+
+
+@pytest.fixture
+def world(running: World, tmp_path: Path) -> World:
+    return copy_of(running, tmp_path)
+
+
+def run(world: World, *arguments: str | Path) -> str:
+    done = gitmesh(*arguments, "--repo", world.mesh)
+    assert done.exit_code == 0, done.output
+    return done.output
+
+
+def generation(world: World) -> int:
+    """Which value of gitea's login the vault is asked for."""
+    return int(json.loads(world.deployed()["nodes/delphi/slice.json"])["secrets"][DATABASE]["generation"])
+
+
+def another_machine(world: World, node: str) -> None:
+    keys = {"sign": SigningKey.generate().public_text, "seal": SealingKey.generate().public_text, "epoch": 2}
+    world.edit(f"nodes/{node}.yaml", ["keys"], keys)
+    world.edit(f"nodes/{node}.yaml", ["state"], "active")
+
+
+@pytest.mark.parametrize("replaced", [False, True])
+def test_a_stolen_vault_makes_nothing_and_the_next_one_is_asked_again(world: World, replaced: bool) -> None:
+    saved = world.refs("refs/gitmesh/backup")
+    run(world, "node", "revoke", "delphi")
+    deploy(world)
+    if replaced:
+        another_machine(world, "delphi")
+        deploy(world)
+    assert not world.pull("delphi").new
+    assert world.refs("refs/gitmesh/backup") == saved
+    # A thief's program may have made them all the same.
+    public = world.folder / "vault.json"
+    public.write_text(gitmesh("vault", "keys", "--root", world.root("athens"), "--format", "json").output)
+    assert DATABASE in run(world, "trust", "vault", "--node", "delphi", "--public", public)
+    assert asked(world)[DATABASE] == 2
+    deploy(world)
+    assert generation(world) == 1, "the root still names the thief's vault"
+    run(world, "trust", "sign", "--key", world.root("delphi") / ROOT_KEY)
+    deploy(world)
+    assert generation(world) == 2
+
+
+def test_a_vault_that_only_moves_rotates_nothing(world: World) -> None:
+    run(world, "rotate", DATABASE)
+    deploy(world)
+    public = world.folder / "vault.json"
+    public.write_text(gitmesh("vault", "keys", "--root", world.root("athens"), "--format", "json").output)
+    run(world, "trust", "vault", "--node", "athens", "--public", public)
+    assert asked(world)[DATABASE] == 1
+
+
+def test_new_values_wait_for_the_root_that_takes_a_recovery_key_out(world: World) -> None:
+    key = world.root("delphi") / ROOT_KEY
+    run(world, "trust", "join", "carol", AgeKey.generate().public_text, "--key", key)
+    deploy(world)
+    run(world, "rotate", DATABASE)
+    run(world, "trust", "leave", "carol")
+    world.commit_push()
+    held = world.deploy().held
+    assert held is not None and "trust sign" in held.command
+    assert generation(world) == 0
+    run(world, "trust", "sign", "--key", key)
+    deploy(world)
+    assert generation(world) == 2, "the first one might have been approved while she could read"
+
+
+def test_while_that_root_waits_operators_sign_all_but_new_values(world: World) -> None:
+    run(world, "rotate", DATABASE)
+    deploy(world)
+    appoint(world, [ADA], 1)
+    (old,) = world.trusted_root().recovery.age
+    run(world, "trust", "recovery", "--add", AgeKey.generate().public_text, "--remove", old)
+    rename(world)
+    assert approve(world, ADA).complete
+    world.deploy()
+    run(world, "rotate", DATABASE)
+    world.commit_push()
+    with pytest.raises(NotToBeSigned, match="asks for new secrets"):
+        approve(world, ADA)
+
+
+@pytest.mark.parametrize("replaced", [False, True])
+def test_a_revert_lets_no_stolen_machine_back_in(world: World, replaced: bool) -> None:
+    before = git(world.mesh, "rev-parse", "HEAD")
+    run(world, "node", "revoke", "athens")
+    if replaced:
+        another_machine(world, "athens")
+    deploy(world)
+    world.round()
+    git(world.mesh, "checkout", before, "--", "nodes")
+    world.commit_push()
+    held, epoch = world.deploy().held, 3 if replaced else 2
+    assert world.round()["athens"].stale
+    assert held is not None and held.refused and f"`epoch: {epoch}`" in held.message
+    world.edit("nodes/athens.yaml", ["keys", "epoch"], epoch)
+    deploy(world, "it was in the cupboard")
+    pulled = world.round()["athens"]
+    assert not pulled.stale and not pulled.failed
+
+
+def test_a_stolen_machine_is_known_under_another_name(world: World) -> None:
+    run(world, "node", "revoke", "athens")
+    deploy(world)
+    git(world.mesh, "revert", "--no-edit", "HEAD")
+    run(world, "node", "rename", "athens", "corinth")
+    world.commit_push()
+    held = world.deploy().held
+    assert "nodes/corinth/slice.json" not in world.deployed()
+    assert held is not None and "nodes/corinth.yaml brings back keys" in held.message
+
+
+@pytest.mark.parametrize(("state", "same"), [("revoked", True), ("revoked", False), ("active", True)])
+def test_a_node_that_was_removed_comes_back_unless_its_keys_were_revoked(
+    world: World, state: str, same: bool
+) -> None:
+    file = world.mesh / "nodes/thebes.yaml"
+    file.write_text("address: 127.0.0.99\nports: {from: 31000, to: 31999}\n")
+    another_machine(world, "thebes")
+    before = file.read_text()
+    world.edit("nodes/thebes.yaml", ["state"], state)
+    deploy(world)
+    file.unlink()
+    deploy(world)
+    file.write_text(before)
+    if not same:
+        another_machine(world, "thebes")
+    deploy(world)
+    assert ("nodes/thebes/slice.json" in world.deployed()) == (state == "active" or not same)
+
+
+def test_a_machine_that_was_replaced_writes_over_nothing_of_the_next_one(world: World) -> None:
+    another_machine(world, "sparta")
+    deploy(world)
+    before = world.refs("refs/gitmesh")
+    assert world.pull("sparta").stale
+    assert world.refs("refs/gitmesh") == before
+
+
+def test_who_leaves_may_have_the_keys_of_genesis(world: World) -> None:
+    root = world.trusted_root()
+    run(world, "trust", "join", "carol", AgeKey.generate().public_text)
+    run(world, "trust", "join", "bob", bobs := AgeKey.generate().public_text)
+    left = run(world, "trust", "leave", "carol").partition("left to do")[2]
+    assert f"gitmesh trust recovery --add age1… --remove {root.recovery.age[0]}" in left
+    assert f"gitmesh trust roots --remove {root.roles.root.keys[0]}" in left
+    assert bobs not in left
+
+
+def test_a_mesh_begins_anew_on_the_vaults_node_alone(world: World) -> None:
+    (world.mesh / "trust/1.root.json").unlink()
+    done = gitmesh("genesis", "--repo", world.mesh, "--root", world.root("athens"))
+    assert done.exit_code == 1 and "run it on delphi" in done.output, done.output
+    assert not (world.root("athens") / "etc/gitmesh/vault").exists()
+
+
+def warning(world: World) -> str:
+    return str(json.loads(gitmesh("status", "--repo", world.mesh, "--format", "json").stdout)["warning"])
+
+
+def test_status_tells_of_a_revoke_that_is_committed_by_half_or_reverted(world: World) -> None:
+    run(world, "node", "revoke", "athens")
+    git(world.mesh, "commit", "-m", "stolen", "nodes")
+    git(world.mesh, "push", "origin", "main")
+    world.deploy()
+    assert DATABASE in (said := warning(world)) and "gitmesh node revoke athens" in said
+    deploy(world)
+    assert "athens" not in warning(world)
+    git(world.mesh, "revert", "--no-edit", "HEAD~")
+    git(world.mesh, "push", "origin", "main")
+    assert "nodes/athens.yaml brings back keys" in warning(world)
+
+
+def test_who_joined_does_not_seem_to_be_out_after_a_revert(world: World) -> None:
+    key = world.root("delphi") / ROOT_KEY
+    git(world.mesh, "fetch", "origin")
+    assert "deployed" not in run(world, "trust", "show")
+    run(world, "trust", "join", "carol", AgeKey.generate().public_text, "--key", key)
+    assert "root 2 is not deployed" in run(world, "trust", "show")
+    deploy(world)
+    git(world.mesh, "revert", "--no-edit", "HEAD")
+    git(world.mesh, "push", "origin", "main")
+    assert "this clone lacks root 2" in run(world, "trust", "show")
+    assert "this clone lacks root 2" in run(world, "trust", "show", "--format", "json")
+    assert "root 2 was taken away" in warning(world)
+
+
+def test_a_revoked_machine_enrols_with_new_keys_alone(world: World) -> None:
+    token, root = world.folder / "token", world.root("athens")
+    for each in ("origin", "mailbox"):
+        world.edit("mesh.yaml", [each], world.origin)
+    run(world, "node", "revoke", "athens")
+    given = run(world, "node", "replace", "athens", "--token-file", token)
+    (line,) = re.findall(r"gitmesh (enrol .*) --token -$", given, re.MULTILINE)
+
+    def accepted() -> str:
+        shown = gitmesh(*line.split(), "--token-file", token, "--no-pull", "--root", root).output
+        (fingerprint,) = re.findall(r"[a-z]{5}(?:-[a-z]{5}){4}", shown)
+        return gitmesh("node", "accept", "athens", "--fingerprint", fingerprint, "--repo", world.mesh).output
+
+    assert "rm -r /etc/gitmesh/keys" in accepted()
+    assert "revoked" in (world.mesh / "nodes/athens.yaml").read_text()
+    shutil.rmtree(root / "etc/gitmesh/keys")
+    assert "epoch 2" in accepted()
+    deploy(world)
+    pulled = world.round()["athens"]
+    assert not pulled.stale and not pulled.failed
+
+
+def test_each_signer_is_told_of_a_key_that_comes_back(world: World) -> None:
+    key, old = world.root("delphi") / ROOT_KEY, AgeKey.generate().public_text
+    for each in (old, AgeKey.generate().public_text):
+        assert "comes back" not in run(world, "trust", "join", "carol", each, "--key", key)
+    run(world, "trust", "join", "carol", old)
+    assert f"{old} (carol) comes back, which root 3 took out" in run(world, "trust", "sign", "--key", key)
+
+
+@pytest.mark.parametrize("node", ["delphi", "athens"])
+def test_a_new_vault_with_the_old_ones_keys_is_said_to_be_that(world: World, node: str) -> None:
+    public = world.folder / "vault.json"
+    public.write_text(gitmesh("vault", "keys", "--root", world.root(node), "--format", "json").output)
+    said = run(world, "trust", "vault", "--node", node, "--public", public)
+    assert ("keeps a key of the old one" in said) == (node == "delphi")
+
+
+def test_a_stolen_key_leaves_the_root_too_where_more_approve_than_sign_roots(world: World) -> None:
+    alice, old, new = (operator(world.folder, each) for each in ("alice", "old", "new"))
+    run(world, "trust", "join", "alice", alice.public_text)
+    run(world, "trust", "join", "carol", old.public_text)
+    key = world.root("delphi") / ROOT_KEY
+    run(world, "trust", "approvers", "--threshold", "2", "--roots-stay", "--key", key)
+    run(world, "trust", "join", "carol", new.public_text, "--key", key)
+    shown = run(world, "trust", "show").partition("deployer")[0]
+    assert old.public.fingerprint not in shown and shown.count(new.public.fingerprint) == 2
+
+
+def test_status_tells_of_new_values_that_a_commit_left_out(world: World) -> None:
+    run(
+        world,
+        "trust",
+        "join",
+        "carol",
+        AgeKey.generate().public_text,
+        "--key",
+        world.root("delphi") / ROOT_KEY,
+    )
+    deploy(world)
+    run(world, "trust", "leave", "carol")
+    git(world.mesh, "add", "trust")
+    git(world.mesh, "commit", "-m", "carol leaves", "--only", "trust")
+    assert "not committed" in warning(world)
+    world.commit_push()
+    assert "not committed" not in warning(world)
+
+
+@pytest.mark.parametrize("command", ["node revoke athens", "trust leave carol"])
+@pytest.mark.parametrize("how", ["-m", "-am"])
+def test_the_requests_for_new_values_are_committed_with_what_puts_out(world, command, how):
+    key = world.root("delphi") / ROOT_KEY
+    run(world, "trust", "join", "carol", AgeKey.generate().public_text, "--key", key)
+    deploy(world)
+    assert "git diff --staged" in run(world, *command.split())
+    git(world.mesh, "commit", how, "out")
+    assert DATABASE in git(world.mesh, "show", "--", "rotations*")
+    assert not git(world.mesh, "status", "--porcelain")
+
+
+def test_a_staged_root_stays_staged_when_it_is_signed(world):
+    key = world.root("delphi") / ROOT_KEY
+    run(world, "trust", "join", "carol", AgeKey.generate().public_text, "--key", key)
+    deploy(world)
+    run(world, "trust", "leave", "carol")
+    run(world, "trust", "sign", "--key", key)
+    git(world.mesh, "commit", "-am", "out")
+    assert not git(world.mesh, "status", "--porcelain")
+
+
+@pytest.mark.parametrize("rewrite", ["commit --amend -m otherwise", "reset --hard HEAD~"])
+def test_a_rewritten_main_is_approved_only_by_who_means_it(world, monkeypatch, rewrite):
+    monkeypatch.setattr("time.time", lambda: float(world.now))
+    alice, bob = (operator(world.folder, name) for name in ("alice", "bob"))
+    appoint(world, [alice, bob], 2)
+    run(world, "set", "gitea@athens", "web.name", "wrong.example.org")
+    world.commit_push()
+    approve(world, alice, bob)
+    world.deploy()
+    run(world, "approve")  # so that this clone knows the commit that main is about to lose
+    git(world.mesh, *rewrite.split())
+    git(world.mesh, "push", "--force", "origin", "main")
+    refused = gitmesh("approve", "--key", alice.file, "--yes", "--repo", world.mesh)
+    assert refused.exit_code == 3 and "main was rewritten" in refused.output
+    assert "main was rewritten" in warning(world)
+    run(world, "approve", "--anew", "--key", alice.file, "--yes")
+    assert "warning: main was rewritten" in run(world, "approve", "--key", bob.file, "--yes")
+    assert world.deploy().held is None
+    assert (b"wrong.example.org" in b"".join(world.deployed().values())) == ("amend" in rewrite)
+
+
+def test_status_tells_of_a_waiting_root_that_a_commit_left_out(world):
+    run(world, "trust", "join", "carol", AgeKey.generate().public_text)
+    assert "next.root.json is not committed" in warning(world)
+    world.commit_push()
+    assert "not committed" not in warning(world)
