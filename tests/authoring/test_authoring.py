@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from gitmesh.catalogue.lint import lint
-from gitmesh.catalogue.ratchet import counts_of
 from gitmesh.core.codec import encode
 from gitmesh.core.compose import compose
 from gitmesh.core.record import Record
@@ -93,9 +92,9 @@ def test_it_resolves_and_composes(application: str) -> None:
 def test_it_is_linted(application: str) -> None:
     """Nothing is refused; one env-file more than the template's is counted where there is no other way."""
     found = lint(mesh_of(application))
-    assert found.refusals == ()
+    assert found.refusals == found.warnings == ()
     no_files = application in ("hedgedoc", "zammad")
-    assert counts_of(found.counted, ("exceptions", "env-files")) == {
+    assert found.counts == {
         "exceptions": 0,
         "env-files": 2 if no_files else 1,
     }

@@ -14,6 +14,11 @@ on:
   schedule:
     - cron: '23 4 * * *'
   workflow_dispatch:
+    inputs:
+      restored:
+        description: This repository was restored from a backup (gitmesh's docs/trust.md)
+        type: boolean
+        default: false
 
 permissions: {}
 
@@ -48,6 +53,7 @@ jobs:
           GH_TOKEN: ${{ github.token }}
           HOST: ${{ github.server_url }}
           ORIGIN: ${{ vars.GITMESH_ORIGIN || github.repository }}
+          RESTORED: ${{ inputs.restored && 'yes' || '' }}
         # A deploy that another one overtook resolves anew by itself. No secret is an argument of a program.
         run: |
           umask 077
@@ -64,7 +70,7 @@ jobs:
           # The first line is for who names no user, as mesh.yaml does, and this one for origin above.
           printf 'https://x-access-token:%s@%s\n' "$GH_TOKEN" "$HOST" >> "$RUNNER_TEMP/credentials"
           unset KEY MAILBOX GH_TOKEN
-          gitmesh deploy --wait 20 --origin "$ORIGIN" --key "$RUNNER_TEMP/deploy.key" \
+          gitmesh deploy ${RESTORED:+--restored} --wait 20 --origin "$ORIGIN" --key "$RUNNER_TEMP/deploy.key" \
             --credentials "$RUNNER_TEMP/credentials" --cache "$RUNNER_TEMP/controller.git"
       - name: Stay enabled
         # GitHub ends the schedule of a public repository after 60 days without a change; this begins them anew.

@@ -1,1 +1,2 @@
-values: {web.name: git.example.org}
+values:
+  web.name: git.example.org

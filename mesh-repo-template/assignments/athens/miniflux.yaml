@@ -1,1 +1,2 @@
-values: {web.name: news.example.org}
+values:
+  web.name: news.example.org

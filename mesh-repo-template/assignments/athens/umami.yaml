@@ -1,1 +1,2 @@
-values: {web.name: stats.example.org}
+values:
+  web.name: stats.example.org

@@ -1,1 +1,2 @@
-values: {web.name: vault.example.org}
+values:
+  web.name: vault.example.org

@@ -1,2 +1,3 @@
 holds: [mesh-edge]
-values: {acme: ops@example.org}
+values:
+  acme: ops@example.org

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Before Gitea is reachable for the first time: an administrator, `admin`, whose password is the vault's. Where
-# Gitea has users already, nothing is done. Gitea takes a password as an argument only, where whoever may list the
+# Gitea has one already, nothing is done. Gitea takes a password as an argument only, where whoever may list the
 # machine's processes sees it; so it gets one that counts for a moment, and then the vault's by its own API.
 set -euo pipefail
 
@@ -8,12 +8,22 @@ name=admin
 unfinished=/etc/gitea/first-start
 server=http://127.0.0.1:3000/api
 
-users() { gitea admin user list | sed -n 's/^[0-9][0-9]* *\([^ ]*\) .*/\1/p'; }
+# A text in its quotes, as JSON and curl's configuration both have it.
+quoted() {
+    local text=${1//\\/\\\\}
+    text=${text//\"/\\\"}
+    printf '"%s"' "$text"
+}
+
+users() { gitea admin user list "$@" | sed -n 's/^[0-9][0-9]* *\([^ ]*\) .*/\1/p'; }
 
 if [ ! -e "$unfinished" ]; then
     # A database without tables has no users to list.
-    found=$(users) || { gitea migrate; found=$(users); }
+    found=$(users --admin) || { gitea migrate; found=$(users --admin); }
     [ -z "$found" ] || exit 0
+    # A person's own account of that name keeps its password.
+    found=$(users)
+    if grep -qix "$name" <<< "$found"; then exit 0; fi
     touch "$unfinished"
 fi
 
@@ -29,10 +39,11 @@ fi
 gitea web &
 trap 'kill $!; wait' EXIT
 curl --silent --output /dev/null --retry 60 --retry-delay 1 --retry-all-errors --fail "$server/healthz"
+password=$(quoted "$(< /run/secrets/admin)")
 curl --silent --show-error --fail --output /dev/null --config - "$server/v1/admin/users/$name" << END
 request = PATCH
 user = "$name:$once"
 header = "Content-Type: application/json"
-data = "{\"source_id\": 0, \"login_name\": \"$name\", \"password\": \"$(< /run/secrets/admin)\"}"
+data = $(quoted "{\"source_id\": 0, \"login_name\": \"$name\", \"password\": $password}")
 END
 rm "$unfinished"

@@ -11,7 +11,7 @@ requires:
   key:      {module: secret, takes: never}
   internal: {module: secret}
   jwt:      {module: secret, form: base64url, length: 43}
-  # The first password of the user `admin`, which a Gitea that has users already does not need.
+  # The first password of the user `admin`, which a Gitea that has an administrator does not need.
   admin:    {module: secret, takes: first-start}
   data:     {host: directory, owner: '1000:1000', mode: '0750'}
   config:   {host: directory, owner: '1000:1000', mode: '0700'}

@@ -52,7 +52,14 @@ curl --silent --output /dev/null "$server/version" || exit 75
 
 case $verb in
     ensure)
-        user_exists || make_user
+        if ! user_exists; then
+            # Its repositories are gone with it. An older gitmesh does not say whether there was one.
+            if [ -e "$folder/begins" ] && [ "$(< "$folder/begins")" = no ]; then
+                echo "the user $user" >&2
+                exit 66
+            fi
+            make_user
+        fi
         # A token is told once: if the answer was lost, it is made again.
         token_works || { remove_token && make_token; }
         ;;

@@ -9,6 +9,7 @@ requires:
 containers:
   miniflux:
     image: docker.io/miniflux/miniflux:2.2.19@sha256:8e1ab958250c86b1ce7081cd5f875e60b11fd2833fcb9177f972e45dce18fade
+    upgrade: {minor: automatic}
     user: '65534:65534'
     env:
       LISTEN_ADDR: 0.0.0.0:8080

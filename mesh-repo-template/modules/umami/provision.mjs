@@ -39,6 +39,11 @@ async function logIn(...passwords) {
 // The consumer's site, with the token that reached it.
 async function find() {
   const { token } = await logIn(given('admin/value'));
+  // By its id where that is known: a person may rename a site, or give it to a team.
+  if (existsSync(join(folder, 'answered/site'))) {
+    const site = await call(`/websites/${given('answered/site')}`, { token });
+    if (site) return { token, site };
+  }
   const { data } = await call('/websites?pageSize=1000', { token });
   return { token, site: data.find((site) => site.name === given('as')) };
 }

@@ -20,6 +20,8 @@ containers:
       ADMIN_TOKEN_FILE: {file: '${admin:value}'}
       # Else whoever finds the public name may make an account.
       SIGNUPS_ALLOWED: 'false'
+    files:
+      /etc/vaultwarden.sh: {from: before-start.sh, mode: '0444'}
     mounts:
       /data: data
     publish: [http]

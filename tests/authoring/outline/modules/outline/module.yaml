@@ -2,7 +2,6 @@ module: outline
 about: A knowledge base for teams.
 requires:
   database: {module: postgres-database}
-  cache:    {module: redis}
   web:      {module: route, upstream: '${http:address}'}
   # Exactly 64 hex digits; it encrypts what is stored, so that another one could read nothing of it.
   key:      {module: secret, form: hex, length: 64, takes: never}
@@ -25,7 +24,7 @@ containers:
       FILE_STORAGE_LOCAL_ROOT_DIR: /var/lib/outline/data
       PGSSLMODE: '${database:tls}'
       DATABASE_URL_FILE: {file: '${database:url}'}
-      REDIS_URL_FILE: {file: '${cache:url}'}
+      REDIS_URL: redis://redis:6379
       SECRET_KEY_FILE: {file: '${key:value}'}
       UTILS_SECRET_FILE: {file: '${utils:value}'}
       OIDC_CLIENT_ID: '${client-id:value}'
@@ -36,5 +35,7 @@ containers:
     mounts:  {/var/lib/outline/data: data}
     publish: [http]
     health:  {http: {port: http, path: /_health}, within: 120s}
-unused:
-  cache: {prefix: 'Outline puts no prefix before its keys; it has a database number of its own'}
+    after:   [redis]
+  # Outline puts no prefix before its keys, so that it can't share the mesh's.
+  redis:
+    image: docker.io/library/redis:8.2.3@sha256:0000000000000000000000000000000000000000000000000000000000000000

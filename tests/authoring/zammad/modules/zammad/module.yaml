@@ -2,7 +2,6 @@ module: zammad
 about: A help desk.
 requires:
   database: {module: postgres-database}
-  queue:    {module: redis}
   web:      {module: route, upstream: '${http:address}'}
   storage:  {host: directory, owner: '1000:1000', mode: '0750'}
   http:     {host: port, listens: 8080}
@@ -20,16 +19,16 @@ containers:
       POSTGRESQL_OPTIONS: '?sslmode=${database:tls}'
       POSTGRESQL_DB_CREATE: 'false'
       MEMCACHE_SERVERS: 'memcached:11211'
+      REDIS_URL: redis://redis:6379
       ELASTICSEARCH_ENABLED: 'false'
       ZAMMAD_FQDN: '${web:name}'
       ZAMMAD_HTTP_TYPE: https
     env-file:
-      reason: Zammad reads the password and the address of Redis from the environment only.
+      reason: Zammad reads the password from the environment only.
       env:
         POSTGRESQL_PASS: '${database:password}'
-        REDIS_URL: '${queue:url}'
     mounts: {/opt/zammad/storage: storage}
-    after:  [memcached]
+    after:  [memcached, redis]
   scheduler:
     like: railsserver
     command: [zammad-scheduler]
@@ -48,8 +47,9 @@ containers:
   memcached:
     image: docker.io/library/memcached:1.6.39-alpine@sha256:0000000000000000000000000000000000000000000000000000000000000000
     command: [memcached, -m, '256']
+  # Zammad puts no prefix before its keys, so that it can't share the mesh's.
+  redis:
+    image: docker.io/library/redis:8.2.3@sha256:0000000000000000000000000000000000000000000000000000000000000000
 jobs:
   # Makes and migrates the tables; it does nothing where that is done.
   tables: {at: init, like: railsserver, command: [zammad-init]}
-unused:
-  queue: {prefix: 'Zammad puts no prefix before its keys; it has a database number of its own'}
