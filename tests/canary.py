@@ -100,6 +100,7 @@ PLANTED = {
         "test_a_root_key_that_is_not_th",
         "test_a_root_file_that_is_broke",
     ),
+    "what somebody ran before, whose compose files have its passwords in the clear": ("composefile",),
     "what was read of such a file, private to whoever reads it": (
         "home0/.cache/gitmesh/",
         "test_every_case_is_answered_al",

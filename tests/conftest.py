@@ -26,7 +26,8 @@ from tests.world import World
 WATCH = canary.Watch()
 
 # No test asserts a time: a machine that has much else to do is not what it is about.
-settings.register_profile("any-machine", deadline=None)
+# Each run draws the same examples, so that a commit is green or is not; `./dev soak` draws new ones.
+settings.register_profile("any-machine", deadline=None, derandomize="GITMESH_FUZZ" not in os.environ)
 settings.load_profile("any-machine")
 
 GITCONFIG = """\

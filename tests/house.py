@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from gitmesh.trust.root import open_root
+from tests.host.settled import copy_of
 from tests.real import PROJECT
 from tests.trust.people import operator
 from tests.world import NODES, World, git
@@ -25,8 +26,10 @@ PLACES = {
     "the controller": "delphi",
     "the vault's node": "delphi",
     "the new machine": "new-athens",
+    "the new delphi": "new-delphi",
     "thebes": "thebes",
     "athens": "athens",
+    "delphi": "delphi",
     "sparta": "sparta",
 }
 GITMESH = """\
@@ -34,6 +37,14 @@ GITMESH = """\
 case $1 in genesis|enrol|pull|deploy|vault) [ -n "$TEST_ROOT" ] && set -- "$@" --root "$TEST_ROOT" ;; esac
 exec "{python}" -c 'from gitmesh.cli.main import main; main()' "$@"
 """
+
+
+SUDO = """\
+#!/bin/bash
+given=("${@/#\\/etc\\//$TEST_ROOT/etc/}")
+exec "${given[@]/#\\/var\\//$TEST_ROOT/var/}"
+"""
+"""The machine's own `/etc` and `/var` are those of its folder."""
 
 
 @dataclass
@@ -53,7 +64,7 @@ class House:
         house._programs()
         you, keys = house.home("you"), house.home("you") / "keys"
         keys.mkdir(mode=0o700)
-        for name in ("alice", "bob", "carol"):
+        for name in ("alice", "bob", "carol", "dave", "new"):
             operator(keys, name)
         for name, whose in (("you", "alice"), ("bob", "bob")):
             ssh = house.home(name) / ".ssh"
@@ -80,6 +91,15 @@ class House:
         house.pull(*NODES)
         return house
 
+    def copied(self, folder: Path) -> House:
+        """The same people and machines in another folder."""
+        world = copy_of(self.world, folder)
+        git(folder / "homes/bob/mesh", "remote", "set-url", "origin", world.origin)
+        for key in ("origin", "mailbox"):
+            world.edit("mesh.yaml", [key], world.origin)
+        world.commit_push("it is elsewhere")
+        return House(world, self.said, {**self.names, "ORIGIN": world.origin})
+
     def home(self, name: str) -> Path:
         """The home of a person or a machine."""
         path = self.world.folder / "homes" / name
@@ -87,23 +107,31 @@ class House:
         path.chmod(0o700)
         return path
 
+    def guard(self) -> None:
+        """Have main guarded as docs/gates.md has it: no procedure may need a push that it refuses."""
+        git(self.world.bare, "config", "core.hooksPath", str(PROJECT / "hooks"))
+        git(self.world.bare, "config", "gitmesh.program", str(self.world.folder / "bin/gitmesh"))
+
     def _programs(self) -> None:
         programs = self.world.folder / "bin"
         programs.mkdir()
         (programs / "gitmesh").write_text(GITMESH.format(python=sys.executable))
-        (programs / "sudo").write_text('#!/bin/sh\nexec "$@"\n')
+        (programs / "sudo").write_text(SUDO)
         for each in programs.iterdir():
             each.chmod(0o755)
 
     def run(self, block: str) -> None:
-        """Run a block, each stretch of it where it says."""
+        """Run a block, each stretch of it where it says; whoever is asked says yes."""
         for place, lines in stretches(block):
+            if place == "each node":
+                self.run("".join(f"# on {node}\n{lines}" for node in NODES))
+                continue
             self._carry(place)
             done = subprocess.run(
                 ["bash", "-euo", "pipefail", "-c", lines],
                 cwd=self._folder(place),
                 env=self._environment(place),
-                stdin=subprocess.DEVNULL,
+                input="y\n" * 9,
                 capture_output=True,
                 text=True,
             )
@@ -136,7 +164,10 @@ class House:
         for name, there, here in (
             ("athens.token", "you", "new-athens"),
             ("thebes.token", "you", "thebes"),
+            ("delphi.token", "you", "new-delphi"),
+            ("recovery.age", "you", "new-delphi"),
             ("vault.json", "delphi", "you"),
+            ("vault.json", "new-delphi", "you"),
         ):
             if (self.home(there) / name).exists() and place != "bob's machine":
                 shutil.copy2(self.home(there) / name, self.home(here) / name)
@@ -145,6 +176,8 @@ class House:
         """What a person reads on one machine and says on another."""
         if found := re.search(r"^\s+([a-z]{5}(?:-[a-z]{5}){4})$", said, re.MULTILINE):
             self.names["FINGERPRINT"] = found[1]
+        if found := re.search(r"^  ([0-9a-f]{64})$", said, re.MULTILINE):
+            self.names["ROOT"] = found[1]
         if found := re.search(r"^(ed25519:\S+)$", said, re.MULTILINE):
             self.names["DEPLOYER"] = found[1]
 

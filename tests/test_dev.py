@@ -24,7 +24,8 @@ def dev(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> ModuleType:
     assert spec is not None
     module = importlib.util.module_from_spec(spec)
     loader.exec_module(module)
-    (tmp_path / "pyproject.toml").write_bytes((PROJECT / "pyproject.toml").read_bytes())
+    for name in ("pyproject.toml", "constraints.txt"):
+        (tmp_path / name).write_bytes((PROJECT / name).read_bytes())
     for name, path in {
         "PROJECT": "",
         "VENV": ".venv",
@@ -51,10 +52,11 @@ def test_a_second_call_runs_nothing(dev: ModuleType, monkeypatch: pytest.MonkeyP
     dev.make_environment()
 
 
-def test_a_changed_description_installs_again(dev: ModuleType, capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.parametrize("file", ["pyproject.toml", "constraints.txt"])
+def test_a_changed_description_installs_again(dev, capsys, file):
     fake_python(dev, dev.version())
     dev.STAMP.write_text(dev.fingerprint())
-    with (dev.PROJECT / "pyproject.toml").open("a") as description:
+    with (dev.PROJECT / file).open("a") as description:
         description.write("# changed\n")
     dev.make_environment()
     assert "installing gitmesh" in capsys.readouterr().out

@@ -29,10 +29,12 @@ MAY_IMPORT: Mapping[str, frozenset[str]] = {
     "report": _MIDDLE | {"explain"},
     "deploy": _MIDDLE,
     "vault": _MIDDLE,
-    "catalogue": _MIDDLE,
+    "catalogue": _MIDDLE | {"images"},
+    "images": _MIDDLE,
+    "composefile": _MIDDLE | {"images"},
     # A pull runs the vault on the node that holds it; never the reverse.
     "host": _MIDDLE | {"vault"},
-    "cli": _MIDDLE | {"report", "deploy", "vault", "catalogue", "host", "explain"},
+    "cli": _MIDDLE | {"report", "deploy", "vault", "catalogue", "composefile", "images", "host", "explain"},
     "__main__": frozenset({"cli"}),
     "__init__": frozenset(),
 }

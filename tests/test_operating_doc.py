@@ -94,6 +94,13 @@ def moved(house: House) -> None:
     assert b'"gitea_athens"' in declared["nodes/delphi/declaration.json"], "it keeps its identity"
     assert b"gitea@athens" not in declared["nodes/athens/declaration.json"]
 
+    def waits_for(tip: str) -> set[str]:
+        said = json.loads(git(house.world.bare, "show", f"{tip}:nodes/delphi/declaration.json"))
+        directories = said["assignments"]["gitea@delphi"]["directories"]
+        return {name for name, each in directories.items() if "moving" in each}
+
+    assert (waits_for("deploy~1"), waits_for("deploy")) == ({"data", "config"}, set())
+
 
 def upgraded(house: House) -> None:
     declared = json.loads(house.world.deployed()["nodes/sparta/declaration.json"])
@@ -101,6 +108,19 @@ def upgraded(house: House) -> None:
     assert data["location"] == "/var/lib/mesh/postgres/data-18" and "moving" not in data
     house.run("# on your machine\ngit fetch -q && gitmesh purge\n")
     assert re.search(r"\bo\d+\b.*/var/lib/mesh/postgres/data on sparta", house.said)
+
+
+def sort_otherwise(house: House) -> None:
+    """The image under sparta's PostgreSQL has another base system than its data was made with."""
+    changed = "UPDATE pg_database SET datcollversion = 'older' WHERE datallowconn"
+    house.run(f'# on sparta\nsudo podman exec -i hellas.postgres.postgres psql -U postgres -c "{changed}"\n')
+    house.pull("sparta")
+    assert "from another base system" in house.status()
+
+
+def rebuilt(house: House) -> None:
+    house.pull("sparta")
+    assert "from another base system" not in house.status()
 
 
 def another_provider(house: House) -> None:
@@ -124,7 +144,13 @@ def renamed(house: House) -> None:
 
 
 def restored(house: House) -> None:
-    """As the application on athens finds it."""
+    """As the application on athens finds it, also after backups that can't be loaded."""
+    backup = house.home("sparta") / "gitea_athens.sql"
+    whole, recipe = backup.read_text(), SECTIONS["A database comes from a backup"][0]
+    for damaged in (whole.partition("Ada")[0], whole.replace("CREATE TABLE", "CREATE")):
+        backup.write_text(damaged)
+        # A person's shell goes on after an error.
+        house.run(recipe.replace("\n", "\nset +e\n", 1) + "true\n")
     with gitea(house) as session:
         assert session.run("SELECT name FROM members") == [["Ada"]]
         session.run("ALTER TABLE members ADD COLUMN more text")
@@ -148,6 +174,7 @@ COMES_OF_IT: dict[str, Callable[[House], None]] = {
     "Back to how it was": reverted,
     "Move a service to another machine": moved,
     "A new major version of a database": upgraded,
+    "Another base system under PostgreSQL": rebuilt,
     "Give a service another database server": another_provider,
     "Call something by another name": renamed,
     "A database comes from a backup": restored,
@@ -178,7 +205,9 @@ def test_it_does_what_it_says(house: House, title: str) -> None:
     if title.startswith("A new major"):
         module = house.world.mesh / "modules/postgres/module.yaml"
         module.write_text(module.read_text().replace("postgres:17.6", "postgres:18.1"))
-    with served(house) if title.startswith("A database comes") else nullcontext():
+    with served(house) if title.startswith(("A database comes", "Another base")) else nullcontext():
+        if title.startswith("Another base"):
+            sort_otherwise(house)
         for block in SECTIONS[title]:
             if "podman run" not in block:  # tests/host/test_upgrade_recipe.py runs that one
                 house.run(block)

@@ -162,8 +162,8 @@ def _answered(told: Told) -> None:
     assert {path: _comments(path) for path in comments} == comments
     assert (story.mesh / "assignments/athens/gitea.yaml").read_text() == (
         "# the team's forge; ask Ada before moving it\n"
-        "pins: {database: postgres@sparta}\n"
-        "values: {web.name: git.example.org}\n"
+        "values:\n  web.name: git.example.org\n"
+        "pins:\n  database: postgres@sparta\n"
     )
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import re
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -18,9 +20,7 @@ from gitmesh.repo.load import load
 from tests.real import PROJECT
 
 TEMPLATE = PROJECT / "mesh-repo-template"
-KINDS = {"contracts": "contract", "modules": "module", "nodes": "node", "assignments": "assignment"} | {
-    "catalogue-ratchet.yaml": "ratchet"
-}
+KINDS = {"contracts": "contract", "modules": "module", "nodes": "node", "assignments": "assignment"}
 
 
 def template() -> dict[str, bytes]:
@@ -50,6 +50,20 @@ def test_each_file_is_what_its_schema_says(name: str) -> None:
 
 def test_it_resolves() -> None:
     assert refusals_of(template()) == ()
+
+
+@pytest.mark.rule("G8")
+def test_what_keeps_a_database_says_when_an_earlier_release_can_not_read_it() -> None:
+    """Each of them migrates it at its start, so that a revert has to be refused."""
+    mesh = load(template())[0]
+    keeps = [
+        each
+        for each in mesh.modules.values()
+        if any(wanted.contract.endswith("-database") for wanted in each.requires.values())
+    ]
+    assert len(keeps) >= 4
+    silent = [each.name for each in keeps if all(one.upgrade is None for one in each.containers.values())]
+    assert silent == []
 
 
 @pytest.mark.rule("D6")
@@ -89,6 +103,33 @@ def test_three_things_left_open_are_said_at_once() -> None:
         del files[f"assignments/{name}.yaml"]
     said = {each.code.value for each in refusals_of(files)}
     assert said == {"ambiguous-provider", "value-missing", "seat-unheld"}
+
+
+@pytest.mark.rule("D7")
+@pytest.mark.parametrize("last", ["smtp_password", "invitations_allowed"])
+def test_what_was_saved_in_vaultwarden_keeps_no_old_token(tmp_path: Path, last: str) -> None:
+    """Its start script reads this one; what it has in `config.json` counts there before its environment."""
+    saved: dict[str, str | int] = {
+        "domain": "https://old.example.org", "signups_allowed": True, "admin_token": 'GMCANARY,"old',
+        "smtp_host": "mail.example.org", "smtp_port": 587, "smtp_from_name": "Ours",
+        "smtp_password": "GMCANARY,",
+        "invitations_allowed": False,
+    }  # fmt: skip
+    saved[last] = saved.pop(last)
+    config = tmp_path / "config.json"
+    script = (TEMPLATE / "modules/vaultwarden/before-start.sh").read_text().replace("/data/", f"{tmp_path}/")
+    given = {"PATH": "/usr/bin:/bin", "DOMAIN": "https://example.org", "ADMIN_TOKEN_FILE": "/run/secrets/x"}
+    mail = {"SMTP_HOST": "smtp.example.org", "SMTP_PASSWORD_FILE": "/run/secrets/y"}
+    for environment, taken in (
+        (given, {"domain", "admin_token"}),
+        (given | mail, {"domain", "admin_token", "smtp_host", "smtp_password"}),
+    ):
+        subprocess.run(["sh", "-euc", script], env=environment, check=True)  # nothing was saved yet
+        config.write_text(json.dumps(saved, indent=2))
+        for _ in range(2):
+            subprocess.run(["sh", "-euc", script], env=environment, check=True)
+            assert json.loads(config.read_text()) == saved | dict.fromkeys(taken)
+        config.unlink()
 
 
 def test_what_a_newcomer_copies_holds_no_key_and_no_run_bit() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import time
 from collections.abc import Callable
@@ -9,12 +10,28 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.cli.genesis import CONTROLLER_KEY, ROOT_KEY
+from gitmesh.trust.documents import Role
 from gitmesh.trust.keys import AgeKey, SigningKey, read_key
+from gitmesh.trust.refused import RESTORED
+from gitmesh.trust.sshsig import SshKey
 from tests.house import House, sections
 from tests.world import DATABASE, NODES
 
 SECTIONS = sections("trust.md")
+CHANGE = "Change who is trusted"
 TWO_OF_THREE = "From a merge to k of n operators"
+VAULT = "The vault is lost, or moves"
+"""Run by test_vault_doc.py."""
+SIGNED = """\
+# on your machine
+gitmesh approve --key ~/.ssh/id_ed25519 --yes
+# on bob's machine
+git pull -q && gitmesh approve --key ~/.ssh/id_ed25519 --yes
+# on the controller
+sudo gitmesh deploy
+"""
+"""Two operators approve what was merged."""
 
 
 def secrets(house: House) -> dict[str, bytes]:
@@ -23,9 +40,31 @@ def secrets(house: House) -> dict[str, bytes]:
     return {str(each): each.read_bytes() for each in found if each.is_file()}
 
 
+@pytest.fixture(scope="module")
+def merged(tmp_path_factory: pytest.TempPathFactory) -> House:
+    house = House.begin(tmp_path_factory.mktemp("merged"))
+    house.guard()
+    return house
+
+
+@pytest.fixture(scope="module")
+def governed(merged: House, tmp_path_factory: pytest.TempPathFactory) -> House:
+    house = merged.copied(tmp_path_factory.mktemp("governed"))
+    change(house, TWO_OF_THREE)
+    house.pull(*NODES)
+    return house
+
+
 @pytest.fixture
-def house(tmp_path: Path) -> House:
-    return House.begin(tmp_path)
+def house(merged: House, tmp_path: Path) -> House:
+    """A mesh where a merge approves."""
+    return merged.copied(tmp_path / "house")
+
+
+@pytest.fixture
+def team(governed: House, tmp_path: Path) -> House:
+    """One where two of alice, who is you, bob and carol do."""
+    return governed.copied(tmp_path / "team")
 
 
 def procedure(house: House, title: str) -> None:
@@ -34,6 +73,19 @@ def procedure(house: House, title: str) -> None:
     assert blocks, f"docs/trust.md has no commands under {title}"
     for block in blocks:
         house.run(block)
+
+
+def change(house: House, title: str) -> None:
+    """Run a procedure that changes the root, signed, published and taken by every node."""
+    procedure(house, title)
+    procedure(house, CHANGE)
+    house.pull(*NODES)
+
+
+def of(house: House, *names: str) -> Role:
+    """Two of these people, by the names of their keys."""
+    keys = [(house.home("you") / f"keys/{name}.pub").read_text() for name in names]
+    return Role(tuple(str(SshKey.parse(each)) for each in keys), 2)
 
 
 RUN: dict[str, Callable[[House], None]] = {}
@@ -49,16 +101,15 @@ def runs(title: str) -> Callable[[Callable[[House], None]], Callable[[House], No
 
 
 def test_each_procedure_of_the_page_is_run() -> None:
-    assert {title for title, blocks in SECTIONS.items() if blocks} == set(RUN)
+    assert {title for title, blocks in SECTIONS.items() if blocks} == {CHANGE, VAULT, *RUN}
 
 
 @pytest.mark.rule("F3")
 @runs(TWO_OF_THREE)
-def test_from_a_merge_to_two_of_three(house: House) -> None:
-    procedure(house, TWO_OF_THREE)
-    house.pull(*NODES)
+def test_from_a_merge_to_two_of_three(team: House) -> None:
+    house = team
     roles = house.world.trusted_root().roles
-    assert (roles.approver.threshold, len(roles.approver.keys)) == (2, 3)
+    assert roles.approver == roles.root == of(house, "alice", "bob", "carol")
     # A merge alone changes nothing that runs, and one operator's signature doesn't either.
     before = house.world.deployed()["approval.json"]
     house.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "other.example.org")
@@ -77,6 +128,8 @@ git pull -q && gitmesh approve --key ~/.ssh/id_ed25519 --yes
 sudo gitmesh deploy
 """)
     assert b"other.example.org" in house.world.deployed()["nodes/athens/declaration.json"]
+    house.run("# on your machine\ngitmesh audit\n")
+    assert re.search(r"^signed by SHA256:\S+ \(alice\), SHA256:\S+ \(bob\) \(root 2\)$", house.said, re.M)
 
 
 @pytest.mark.rule("G14")
@@ -103,7 +156,7 @@ def test_a_node_is_stolen(house: House) -> None:
     house.approve_alone()
     procedure(house, "A node is stolen")
     assert DATABASE in house.said
-    assert DATABASE in (house.world.mesh / "rotations.yaml").read_text()
+    assert DATABASE in (house.world.mesh / f"rotations.d/{DATABASE}.yaml").read_text()
     house.pull("delphi", "sparta")
     assert "athens" in house.world.pull("athens", int(time.time())).stale
     assert not house.world.refs("refs/gitmesh/sealed/athens")
@@ -111,58 +164,230 @@ def test_a_node_is_stolen(house: House) -> None:
 
 @pytest.mark.rule("F1", "S8")
 @runs("The controller's key is lost or stolen")
-def test_row_08_the_controllers_key_is_stolen(house: House) -> None:
-    house.approve_alone()
-    procedure(house, "The controller's key is lost or stolen")
-    house.pull(*NODES)
-    roles = house.world.trusted_root().roles
-    assert roles.deployer.keys == (house.names["DEPLOYER"],)
-    house.run("# on the controller\n! gitmesh deploy\n")  # the old key
+def test_row_08_the_controllers_key_is_stolen(team: House) -> None:
+    key = team.world.root("delphi") / CONTROLLER_KEY
+    shutil.copy2(key, stolen := team.home("delphi") / "stolen.key")
+    change(team, "The controller's key is lost or stolen")
+    roles = team.world.trusted_root().roles
+    assert roles.deployer.keys == (read_key(key, SigningKey).public_text,)
+    team.run(f"# on the controller\ngitmesh deploy\n! gitmesh deploy --key {stolen}\n")
+
+
+@pytest.mark.rule("F1")
+@runs("Two changed it at once")
+def test_two_change_who_is_trusted_at_once(team: House) -> None:
+    team.run("""\
+# on your machine
+gitmesh trust join dave ~/keys/dave.pub --key ~/.ssh/id_ed25519
+git add -A && git commit -qm 'dave joins'
+# on bob's machine
+git pull -q
+gitmesh trust leave carol --key ~/.ssh/id_ed25519
+git add -A && git commit -qm 'carol leaves' && git push -q
+# on your machine
+git pull -q --no-rebase && exit 1
+gitmesh check && exit 1 || test $? = 3
+gitmesh trust show 2>&1 && exit 1 || test $? = 1
+git merge --abort
+""")
+    assert team.said.count("git restore --source=origin/main --staged --worktree trust") == 2, team.said
+    procedure(team, "Two changed it at once")
+    _, bob, signed = SECTIONS[CHANGE][0].partition("# on bob's machine")
+    team.run(bob + signed)
+    assert team.world.trusted_root().roles.root == of(team, "alice", "bob", "dave")
+
+
+@runs("An operator joins")
+def test_an_operator_joins(team: House) -> None:
+    change(team, "An operator joins")
+    roles = team.world.trusted_root().roles
+    assert roles.approver == roles.root == of(team, "alice", "bob", "carol", "dave")
 
 
 @pytest.mark.rule("S15")
-@runs("An operator leaves, or their key is lost or stolen")
-def test_row_15_an_operator_leaves(house: House) -> None:
-    procedure(house, TWO_OF_THREE)
-    procedure(house, "An operator leaves, or their key is lost or stolen")
-    house.pull(*NODES)
-    assert len(house.world.trusted_root().roles.approver.keys) == 2
+@runs("An operator leaves")
+def test_row_15_an_operator_leaves(team: House) -> None:
+    change(team, "An operator leaves")
+    roles = team.world.trusted_root().roles
+    assert roles.approver == roles.root == of(team, "alice", "bob")
+    assert "one lost key, and no root can follow" in team.said
 
 
-@pytest.mark.rule("C9", "S49")
-@runs("The vault is lost")
-def test_row_49_the_vault_is_lost(house: House) -> None:
-    house.approve_alone()
+@pytest.mark.rule("S15")
+@runs("An operator's laptop is lost or stolen")
+def test_row_15_an_operators_laptop_is_stolen(team: House) -> None:
+    change(team, "An operator's laptop is lost or stolen")
+    roles = team.world.trusted_root().roles
+    assert roles.approver == roles.root == of(team, "alice", "bob", "new")
+
+
+@pytest.mark.rule("C9", "G14")
+@runs("The machine of genesis is gone")
+def test_the_machine_of_genesis_burns(team: House) -> None:
     for _ in range(3):
-        house.pull(*NODES)
-    before, had = house.world.trusted_root().roles.vault, secrets(house)
+        team.pull(*NODES)
+    had = secrets(team)
     assert had
-    shutil.rmtree(house.world.root("delphi") / "etc/gitmesh/vault")
-    shutil.rmtree(house.world.store())
-    procedure(house, "The vault is lost")
-    after = house.world.trusted_root().roles.vault
-    assert after.epoch == before.epoch + 1 and after.sign != before.sign
+    shutil.rmtree(team.world.root("delphi"))
+    shutil.rmtree(team.home("delphi"))
+    procedure(team, "The machine of genesis is gone")
+    for new in (team.world.root("new-delphi"), team.home("new-delphi")):
+        new.rename(new.with_name("delphi"))
+    procedure(team, CHANGE)
+    for _ in range(3):
+        team.pull(*NODES)
+    assert secrets(team) == had
+    assert {team.world.pull(each).stale for each in NODES} == {""}
+
+
+BURNT = "The machine of genesis is gone with its root key and recovery key"
+
+
+@pytest.mark.rule("C9", "S14")
+@pytest.mark.parametrize("left", ["nothing", "the recovery key"])
+@runs(BURNT)
+def test_the_machine_of_genesis_burns_with_every_key(house: House, left: str) -> None:
     for _ in range(3):
         house.pull(*NODES)
-    assert secrets(house) == had  # every value is as it was
-    assert house.world.files("refs/gitmesh/sealed/sparta")
+    had = secrets(house)
+    (password,) = [each for each in had if "postgres@sparta" in each]
+    shutil.rmtree(house.world.root("delphi"))
+    for lost in (house.home("delphi"), house.home("you") / "keys"):
+        shutil.rmtree(lost)
+    recovers, block = SECTIONS[BURNT]
+    if left == "the recovery key":
+        house.run(recovers + block)
+    else:
+        (house.home("you") / "recovery.age").unlink()
+        begins, push, rest = block.partition("git add -A")
+        house.run(f"""\
+{begins}sed -i 's/takes: apply}}/takes: apply, source: operator}}/' modules/postgres/module.yaml
+gitmesh hand postgres@sparta.superuser --file {password}
+{push}{rest}""")
+    for new in (house.world.root("new-delphi"), house.home("new-delphi")):
+        new.rename(new.with_name("delphi"))
+    house.pull("delphi")
+    tells = SECTIONS["Too few root keys are left"][0].partition("# on each node\n")[2]
+    house.run(f"# on sparta\n{tells}# on athens\n{tells}")
+    for _ in range(3):
+        house.pull(*NODES)
+    assert {house.world.pull(each, int(time.time())).stale for each in NODES} == {""}
+    assert secrets(house)[password] == had[password], "the server runs on, and knows no other"
+    assert house.world.trusted_root().version == 1
+    assert house.world.refs("refs/gitmesh/backup"), "what the new vault makes is saved"
+
+
+@pytest.mark.rule("F3", "G1", "S1")
+@pytest.mark.parametrize("copy", ["the controller's copy", "no copy"])
+@runs("The git host was restored from a backup")
+def test_row_01_the_git_host_is_restored(team: House, copy: str) -> None:
+    house, bare = team, team.world.bare
+    backup = house.world.folder / "backup.git"
+    shutil.copytree(bare, backup, symlinks=True)
+    for name in ("code", "forge"):
+        house.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], f"{name}.example.org")
+        house.world.commit_push(name)
+        house.run(SIGNED)
+    for _ in range(3):
+        house.pull(*NODES)
+    had, newest = secrets(house), house.world.deployed()
+    assert had
+    shutil.rmtree(bare)
+    shutil.copytree(backup, bare, symlinks=True)
+    if copy == "no copy":
+        for each in (house.world.root("delphi") / "var/lib/gitmesh").glob("controller.*"):
+            shutil.rmtree(each) if each.is_dir() else each.unlink()
+    house.pull(*NODES)
+    assert house.status().count(RESTORED) == len(NODES)
+    main, signed = SECTIONS["The git host was restored from a backup"]
+    house.run(main)
+    if copy == "no copy":
+        house.pull(*NODES)
+        assert RESTORED in house.status()
+        house.run(signed)
+    else:
+        assert house.world.deployed() == newest
+    for _ in range(2):
+        assert {house.world.pull(each, int(time.time())).stale for each in NODES} == {""}
+    assert secrets(house) == had
+    assert b"forge.example.org" in house.world.deployed()["nodes/athens/declaration.json"]
+    house.run("# on your machine\ngit pull && gitmesh approve\n# on the controller\nsudo gitmesh deploy\n")
+    assert house.said.endswith("stands; nothing is new\n")
 
 
 @pytest.mark.rule("C9")
 @runs("A recovery key is lost or stolen")
-def test_a_recovery_key_is_lost(house: House) -> None:
-    house.approve_alone()
-    house.names["RECIPIENT"] = AgeKey.generate().public_text
-    procedure(house, "A recovery key is lost or stolen")
-    house.pull(*NODES)
-    assert house.world.trusted_root().recovery.age == (house.names["RECIPIENT"],)
+def test_a_recovery_key_is_lost(team: House) -> None:
+    team.names["RECIPIENT"] = AgeKey.generate().public_text
+    change(team, "A recovery key is lost or stolen")
+    assert team.world.trusted_root().recovery.age == (team.names["RECIPIENT"],)
 
 
 @pytest.mark.rule("S14")
-@runs("A root key is lost or stolen")
+@runs("Genesis's root key is lost or stolen")
 def test_row_14_a_root_key_is_lost(house: House) -> None:
-    house.approve_alone()
-    procedure(house, "A root key is lost or stolen")
+    house.run("""\
+# on your machine
+gitmesh trust join alice ~/keys/alice.pub --key ~/keys/root.key
+rm ~/keys/root.key
+""")
+    procedure(house, "Genesis's root key is lost or stolen")
+    house.run("""\
+# on your machine
+git add -A && git commit -m 'Who is trusted' && git push
+# on the controller
+sudo gitmesh deploy
+""")
     house.pull(*NODES)
-    keys = house.world.trusted_root().roles.root.keys
-    assert keys == ((house.home("you") / "keys/alice.pub").read_text().rsplit(" ", 1)[0],)
+    assert house.world.trusted_root().roles.root.keys == of(house, "alice").keys
+
+
+@pytest.mark.rule("S14", "G1")
+@runs("Too few root keys are left")
+def test_row_14_too_few_root_keys_are_left(team: House) -> None:
+    for _ in range(3):
+        team.pull(*NODES)
+    had, record = secrets(team), team.world.deployed()["record.json"]
+    assert had
+    for lost in ("you/keys", "you/.ssh", "bob/.ssh"):
+        shutil.rmtree(team.home("you").parent / lost)
+    procedure(team, "Too few root keys are left")
+    for _ in range(2):
+        assert {team.world.pull(each, int(time.time())).stale for each in NODES} == {""}
+    team.run("# on the controller\nsudo gitmesh deploy\n")
+    assert secrets(team) == had and team.world.deployed()["record.json"] == record
+    root = team.world.trusted_root()
+    assert root.version == 1 and root.roles.merges
+
+
+@pytest.mark.parametrize("removal", ["true", "git commit -qm 'No roots'"], ids=["staged", "committed"])
+def test_a_new_beginning_takes_up_no_key_that_was_taken_out(team: House, removal: str) -> None:
+    left = team.world.root("delphi") / ROOT_KEY
+    shutil.copy2(team.home("you") / "keys/root.key", left)
+    team.run(f"""\
+# on the vault's node
+git clone -q "$ORIGIN" hellas && cd hellas && git rm -q 'trust/*.root.json' && {removal}
+sudo gitmesh genesis 2>&1 || true
+test ! -e trust/1.root.json
+""")
+    assert f"{left} holds a key that root 2 took out" in team.said
+    team.run(f"# on the vault's node\ncd hellas\n{team.said.rpartition('try: ')[2]}sudo gitmesh genesis\n")
+    assert left.read_bytes() != (team.home("you") / "keys/root.key").read_bytes()
+
+
+def test_a_node_that_is_told_the_wrong_root_says_so(house: House) -> None:
+    house.pull("sparta")
+    tells = SECTIONS["Too few root keys are left"][0].partition("# on each node\n")[2]
+    house.run(f"# on sparta\nROOT={'a' * 64}\n{tells.rstrip()} 2>&1 || test $? = 75\n")
+    assert "is not the one whose sha256 this node was given" in house.said
+
+
+def test_a_new_beginning_warns_where_the_store_is_not(house: House) -> None:
+    begins = "git clone -q \"$ORIGIN\" {0} && cd {0} && git rm -q 'trust/*.root.json'\nsudo gitmesh genesis\n"
+    warning = "the vault's store is not on this machine"
+    house.run(f"# on the vault's node\n{begins.format('hellas')}")
+    assert warning not in house.said
+    house.run(f"# on the new delphi\n{begins.format('hellas')}")
+    assert house.said.count(warning) == 1
+    house.run(SECTIONS[BURNT][0] + begins.format("recovered"))
+    assert house.said.count(warning) == 1

@@ -118,7 +118,14 @@ class Runner:
         upload = "actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f"
         return subprocess.run(
             [
-                *(tool("act"), event, "-W", f".github/workflows/{workflow}", "--pull=false"),
+                *(
+                    tool("act"),
+                    event,
+                    "-W",
+                    f".github/workflows/{workflow}",
+                    "--pull=false",
+                    "--no-cache-server",
+                ),
                 *("-P", "ubuntu-latest=-self-hosted"),
                 *("--local-repository", f"{upload}={self.folder / 'keep'}"),
                 *("--var", f"GITMESH_ORIGIN={self.world.origin}"),
@@ -227,6 +234,9 @@ def test_main_is_deployed(runner: Runner, monkeypatch: pytest.MonkeyPatch) -> No
     again = runner.run("schedule", "deploy.yml", "--secret-file", str(secrets))
     assert "deploy 1 stands; nothing is new" in again.stdout, again.stdout
     assert (runner.folder / "enabled").read_text() == "workflow enable deploy.yml\n"
+    restored = ("--input", "restored=true", "--secret-file", str(secrets))
+    done = runner.run("workflow_dispatch", "deploy.yml", *restored)
+    assert "deploy 1002: " in done.stdout, done.stdout
 
 
 @pytest.mark.rule("G16", "C10")
@@ -261,6 +271,7 @@ def test_the_deploy_reads_the_mailbox_too(mailbox: str, tmp_path: Path) -> None:
     done = run(
         "env", "-i", *(f"{name}={value}" for name, value in (own | given).items()), "bash", "-ec", script
     )
+    assert "--restored" not in done.stdout
     ssh = "PRIVATE KEY" in mailbox
     lines = done.stdout.splitlines()
     assert done.returncode == 0, done.stdout
@@ -270,6 +281,22 @@ def test_the_deploy_reads_the_mailbox_too(mailbox: str, tmp_path: Path) -> None:
     assert ("ED25519" in lines[-1]) == ssh
     assert (tmp_path / ".ssh/known_hosts").exists() == ssh
     assert not [*tmp_path.glob("deploy.key"), *tmp_path.glob("credentials")]
+
+
+@pytest.mark.rule("G1", "F5")
+def test_the_deploy_can_be_told_that_the_repository_was_restored(tmp_path: Path) -> None:
+    """The controller's key is in CI alone, so that nobody else can."""
+    said = YAML(typ="safe").load((TEMPLATE / "deploy.yml").read_text())
+    assert said["on"]["workflow_dispatch"]["inputs"]["restored"]["type"] == "boolean"
+    (deploy,) = [step for step in said["jobs"]["deploy"]["steps"] if "KEY" in step.get("env", {})]
+    assert deploy["env"]["RESTORED"] == "${{ inputs.restored && 'yes' || '' }}"
+    (tmp_path / "gitmesh").write_text('#!/bin/sh\necho "$*"\n')
+    (tmp_path / "gitmesh").chmod(0o755)
+    own = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "HOME": str(tmp_path), "RUNNER_TEMP": str(tmp_path)}
+    given = {"KEY": "k", "HOST": "https://git.example", "ORIGIN": "ada/hellas", "RESTORED": "yes"}
+    variables = (f"{name}={value}" for name, value in (own | given).items())
+    done = run("env", "-i", *variables, "bash", "-ec", deploy["run"])
+    assert done.stdout.startswith("deploy --restored --wait 20 "), done.stdout
 
 
 @pytest.mark.real

@@ -29,44 +29,62 @@ _ACCOUNTS = {
 @dataclass(frozen=True)
 class Image:
     """What an image holds: whole packages, or single programs, with the libraries they need; and files of its
-    own by path, all of which may be run. `changes` are lines as of a Dockerfile."""
+    own by path, all of which may be run. `changes` are lines as of a Dockerfile. BusyBox stands in for the
+    usual programs that none of them brings: name `sed` where the real image has GNU's."""
 
     packages: Sequence[str] = ()
     programs: Sequence[str] = ()
     files: Mapping[str, str] = field(default_factory=dict)
     changes: Sequence[str] = ()
+    folders: Mapping[str, int] = field(default_factory=dict)
+    """empty ones, each with its owner"""
+    copied: Mapping[str, str] = field(default_factory=dict)
+    """programs that are not Debian's, by their path in it"""
 
     def write_root(self, tar: Path) -> None:
         """Write the files of its root folder, as `podman import` takes them."""
         with tarfile.open(tar, "w") as archive:
+            paths = self._paths()
             for name, target in _LINKS.items():
+                if f"/{name}" in paths:
+                    continue
                 link = tarfile.TarInfo(name)
                 link.type, link.linkname = tarfile.SYMTYPE, target
                 archive.addfile(link)
-            for name, mode in _FOLDERS.items():
+            # Docker makes a folder that an image leaves unsaid for root alone.
+            held = (*paths, *self.files, *self.folders, *self.copied)
+            above = {str(each) for path in held for each in Path(path.lstrip("/")).parents[:-1]}
+            for name, mode in {**dict.fromkeys(sorted(above - _LINKS.keys()), 0o755), **_FOLDERS}.items():
                 folder = tarfile.TarInfo(name)
                 folder.type, folder.mode = tarfile.DIRTYPE, mode
                 archive.addfile(folder)
+            for name, owner in self.folders.items():
+                folder = tarfile.TarInfo(name)
+                folder.type, folder.mode, folder.uid, folder.gid = tarfile.DIRTYPE, 0o700, owner, owner
+                archive.addfile(folder)
+            for name, program in self.copied.items():
+                archive.add(os.path.realpath(program), name)
             for name, text in {**_ACCOUNTS, **self.files}.items():
                 file = tarfile.TarInfo(name.lstrip("/"))
                 blob = text.encode()
                 file.size, file.mode = len(blob), 0o644 if name in _ACCOUNTS else 0o755
                 archive.addfile(file, io.BytesIO(blob))
-            for path in self._paths():
+            for path in paths:
                 archive.add(path, path.lstrip("/"), recursive=False)
 
     def _paths(self) -> list[str]:
         """The files of this machine that it holds, each where it really is."""
-        found = {*_ALWAYS, *self.programs, *_packaged(self.packages)}
+        its = {_merged(path) for path in (*self.programs, *_packaged(self.packages))}
+        found = {*_ALWAYS, *its}
         found |= {str(path) for path in Path("/usr/lib/locale/C.utf8").rglob("*")}
-        found |= _libraries(found)
+        found |= _libraries({*found, *self.copied.values()})
         found = {_merged(path) for path in found}
         found |= {_merged(os.path.realpath(path)) for path in found}
         return sorted(
             path
             for path in found
             if path.startswith("/usr/")
-            and path.removeprefix("/") not in _LINKS
+            and (path in its or path.removeprefix("/") not in _LINKS)
             and not any(each in path for each in _LEFT_OUT)
             and (Path(path).is_file() or Path(path).is_symlink())
         )

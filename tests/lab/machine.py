@@ -147,6 +147,10 @@ class Machine:
         if init is not None:
             self.enclosure.kill(init)
         self._booted.wait()
+        # Its network namespace stays. A kernel would forget the rules that lead ports to dead containers.
+        inside = ("nsenter", f"--net=/run/netns/{self.name}", "--")
+        for verb in ("--flush", "--delete-chain"):
+            self.enclosure.run(*inside, "iptables", "--table", "nat", verb)
 
     def _await_boot(self) -> None:
         said = ""

@@ -85,6 +85,12 @@ class House:
         for file in self.file("modules").glob("*/module.yaml"):
             file.write_text(pinned.sub(reference, file.read_text()))
 
+    def fit_caddy(self) -> None:
+        """Tell Caddy that nobody out there vouches for a lab's names."""
+        self.edit("modules/caddy/module.yaml", "admin 0.0.0.0", "local_certs\n          admin 0.0.0.0")
+        # Debian's Caddy is older than this option.
+        self.edit("modules/caddy/module.yaml", "          metrics\n", "")
+
     # --- looking ---------------------------------------------------------------------------------------
 
     def stands(self, assignment: str) -> str:

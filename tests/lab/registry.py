@@ -8,14 +8,14 @@ from tests.lab.image import Image
 from tests.lab.lab import Lab
 from tests.lab.network import MESH
 
-_PLACE = f"{MESH}.1:5000"
+PLACE = f"{MESH}.1:5000"
 _CONFIG = """\
 version: 0.1
 storage: {{filesystem: {{rootdirectory: {folder}/images}}}}
 http: {{addr: '{place}'}}
 log: {{level: error}}
 """
-_TRUST = f'[[registry]]\nlocation = "{_PLACE}"\ninsecure = true\n'
+_TRUST = f'[[registry]]\nlocation = "{PLACE}"\ninsecure = true\n'
 """It has no TLS, which has to be said to podman."""
 
 
@@ -26,7 +26,7 @@ class Registry:
         self._around = lab.network.enclosure
         self._folder = folder = lab.folder / "registry"
         folder.mkdir()
-        (folder / "config.yml").write_text(_CONFIG.format(folder=folder, place=_PLACE))
+        (folder / "config.yml").write_text(_CONFIG.format(folder=folder, place=PLACE))
         self._around.start("docker-registry", "serve", str(folder / "config.yml"), log=folder / "log")
         for machine in lab.machines.values():
             machine.write("etc/containers/registries.conf.d/lab.conf", _TRUST)
@@ -36,10 +36,10 @@ class Registry:
         files = self._folder / name.replace("/", "-").replace(":", "-")
         image.write_root(files.with_suffix(".tar"))
         changes = [f"--change={each}" for each in image.changes]
-        self._podman("import", "--quiet", *changes, str(files.with_suffix(".tar")), f"{_PLACE}/{name}")
+        self._podman("import", "--quiet", *changes, str(files.with_suffix(".tar")), f"{PLACE}/{name}")
         digest = files.with_suffix(".digest")
-        self._podman("push", "--quiet", "--tls-verify=false", f"--digestfile={digest}", f"{_PLACE}/{name}")
-        return f"{_PLACE}/{name}@{digest.read_text()}"
+        self._podman("push", "--quiet", "--tls-verify=false", f"--digestfile={digest}", f"{PLACE}/{name}")
+        return f"{PLACE}/{name}@{digest.read_text()}"
 
     def publish_all(self, images: dict[str, Image]) -> dict[str, str]:
         """Push several; by name, how a module names each."""

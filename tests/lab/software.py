@@ -1,14 +1,16 @@
 """The images that the lab's registry has, under the names that gitmesh's modules give them.
 
-PostgreSQL and Caddy are Debian's. Gitea is in no package of Debian: `programs/gitea.py` stands in for it.
+PostgreSQL and Caddy are Debian's. In `images`, `programs/gitea.py` stands in for Gitea; `applications` has
+conda-forge's.
 """
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 from tests.lab.image import Image
-from tests.real import require
+from tests.real import PROJECT, require
 
 _PROGRAMS = Path(__file__).parent / "programs"
 _PYTHON = Path("/usr/bin/python3")
@@ -26,7 +28,14 @@ def images() -> dict[str, Image]:
         "library/postgres:17.6": Image(
             packages=(f"postgresql-{version}", f"postgresql-client-{version}", "tzdata"),
             files={"docker-entrypoint.sh": (_PROGRAMS / "docker-entrypoint.sh").read_text()},
-            changes=(f"ENV PATH={path}", 'ENTRYPOINT ["/docker-entrypoint.sh"]', "USER postgres"),
+            changes=(
+                f"ENV PATH={path}",
+                'ENTRYPOINT ["/docker-entrypoint.sh"]',
+                "USER postgres",
+                'CMD ["postgres"]',
+                "ENV PGDATA=/var/lib/postgresql/data",
+            ),
+            folders={"var/lib/postgresql/data": 999},
         ),
         "library/caddy:2.10.2": Image(
             programs=("/usr/bin/caddy",),
@@ -37,5 +46,71 @@ def images() -> dict[str, Image]:
             programs=(f"{_POSTGRES}/{version}/bin/psql",),
             files={"gitea.py": (_PROGRAMS / "gitea.py").read_text()},
             changes=(f"ENV PATH={path}", f'ENTRYPOINT ["/usr/bin/{python}", "/gitea.py"]'),
+        ),
+    }
+
+
+def applications() -> dict[str, Image]:
+    """What the compose files of `projects` name, and the mesh's PostgreSQL and Caddy."""
+    gitea = shutil.which("gitea") or shutil.which("gitea", path=PROJECT / ".venv/forge/bin")
+    require(gitea, "no gitea (conda-forge has it)")
+    for each in ("radicale", "webdis", "redis-server", "docker-registry", "prometheus"):
+        require(Path("/usr/bin", each).exists(), f"{each} is not installed")
+    python, path = _PYTHON.resolve().name, "ENV PATH=/usr/bin"
+    libraries = ("radicale", "dateutil", "defusedxml", "passlib", "vobject", "six")
+    return {
+        **{name: each for name, each in images().items() if name.startswith("library/")},
+        "gitea/gitea:1.25-rootless": Image(
+            programs=(
+                "/usr/bin/git",
+                "/usr/bin/git-upload-pack",
+                "/usr/bin/git-receive-pack",
+                "/usr/bin/bash",
+                "/usr/bin/basename",
+                "/usr/bin/dirname",
+            ),
+            copied={"usr/bin/gitea": str(gitea)},
+            files={
+                "entrypoint": (_PROGRAMS / "gitea-entrypoint.sh").read_text(),
+                "etc/passwd": "git:x:1000:1000::/var/lib/gitea:/bin/sh\n",
+            },
+            folders={"var/lib/gitea": 1000},
+            changes=(
+                path,
+                "ENV GITEA_WORK_DIR=/var/lib/gitea",
+                "USER 1000:1000",
+                'ENTRYPOINT ["/entrypoint"]',
+            ),
+        ),
+        "example/tool:1": Image(changes=(path, "USER 1234")),
+        "example/site:1": Image(
+            files={"srv/www/index.html": "of the image"},
+            changes=(path, "USER 1234", 'CMD ["busybox", "httpd", "-f", "-p", "8080", "-h", "/srv/www"]'),
+        ),
+        "kozea/radicale:3": Image(
+            packages=(
+                f"{python}-minimal",
+                f"lib{python}-minimal",
+                f"lib{python}-stdlib",
+                *(f"python3-{each}" for each in libraries),
+            ),
+            changes=(path, f'ENTRYPOINT ["{python}", "-m", "radicale"]'),
+        ),
+        "nicolas/webdis:latest": Image(programs=("/usr/bin/webdis",), changes=(path,)),
+        "library/redis:7": Image(
+            programs=("/usr/bin/redis-server", "/usr/bin/redis-cli"),
+            folders={"data": 999},
+            changes=(path, "USER 999", "WORKDIR /data"),
+        ),
+        "library/registry:2": Image(
+            programs=("/usr/bin/docker-registry",),
+            files={"config.yml": "version: 0.1\nstorage: {filesystem: {}}\nhttp: {addr: ':5000'}\n"},
+            changes=(path, 'CMD ["docker-registry", "serve", "/config.yml"]'),
+        ),
+        "prom/prometheus:v2": Image(
+            programs=("/usr/bin/prometheus",),
+            files={"etc/passwd": "nobody:x:65534:65534::/:/bin/sh\n"},
+            folders={"prometheus": 65534},
+            changes=(path, "USER nobody", 'ENTRYPOINT ["prometheus"]'),
         ),
     }

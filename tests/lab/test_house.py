@@ -109,9 +109,7 @@ def test_ten_lines_make_a_site_with_its_database_on_another_machine(house: House
         house.sh("\n".join(lines[:-1]), folder="~")
         for name, reference in published.result().items():
             house.use_image(name, reference)
-    house.edit("modules/caddy/module.yaml", "admin 0.0.0.0", "local_certs\n          admin 0.0.0.0")
-    # Debian's Caddy is older than this option.
-    house.edit("modules/caddy/module.yaml", "          metrics\n", "")
+    house.fit_caddy()
     house.sh(lines[-1])
     site.comes_back("first")
     # The other machines have podman run by services, where theirs has no Quadlet.
@@ -225,11 +223,10 @@ def test_a_site_moves_to_another_node_with_its_database(house: House, site: Site
     (house.lab[FIRST].files / data / "repository").write_text("kept\n")
     house.sh("gitmesh move gitea@delphi athens")
     house.deploy("gitea moves")
-    house.until("it waits for its data", lambda: "moved: {data: true}" in house.why("gitea@athens"))
+    house.until("it waits for its data", lambda: "--moved data" in house.why("gitea@athens"))
     assert not house.runs("athens", GITEA)
     house.sh("tar -C /var/lib/mesh/gitea -c . | ssh root@athens tar -C /var/lib/mesh/gitea -x")
-    assignment = house.file("assignments/athens/gitea.yaml")
-    assignment.write_text(assignment.read_text() + "moved: {data: true}\n")
+    house.sh("git fetch && gitmesh assign gitea athens --moved data --moved config")
     house.deploy("its data is there")
     site.comes_back("moved")
     assert (house.lab["athens"].files / data / "repository").read_text() == "kept\n"

@@ -37,13 +37,17 @@ States = Mapping[str, Mapping[str, Any]]
 """What status says of each assignment."""
 
 _SAY = re.compile(r"`([\w-]+): ([^`]+)` in (\S+\.yaml)")
-_UNSAY = re.compile(r"remove `([\w-]+)` from (?:`([\w-]+): ([\w-]+)` in )?(\S+\.yaml)")
-_WRONG = re.compile(r"^`([^`]+)` is no ")
+_WAS = re.compile(r"say `was: ([\w-]+)` for it in (\S+\.yaml)")
+_UNSAY = re.compile(r"remove `([^`]+)` from (?:`([\w-]+): ([\w-]+)` in )?(\S+\.yaml)")
+_WRONG = re.compile(r"(?:^(?=\S+ is no )|has no requirement )`([^`]+)`")
 _MEANT = re.compile(r"did you mean `([^`]+)`")
-_COPY = re.compile(r"rsync -aHAX --numeric-ids ([\w-]+):(\S+) (\S+?),? ")
-_MOVE = re.compile(r"then (mkdir -p \S+ && mv -T \S+ \S+)")
-_BRING = re.compile(r"bring it over: (.+?); then")
-_SAID = re.compile(r"then\b[^;]*?: (gitmesh assign \S+ \S+ --moved)")
+_COPY = re.compile(
+    r"rsync -aHAX --numeric-ids (--delete -b --backup-dir=\S+ \+%s\) )?([\w-]+):(\S+) (\S+?)(?:,? |$)"
+)
+_MOVE = re.compile(r"then ((?:mv -T \S+ \S+ \+%s\) && )?mkdir -p \S+ && mv -T \S+ \S+)")
+_BRING = re.compile(r"bring it over: (.+); then")
+_SAID = re.compile(r"(?:then\b[^;]*?|say so): (gitmesh assign \S+ \S+ --moved [\w-]+)")
+_CHOICE = re.compile(r"choose with one of\n\s+(--\S+ \S+|--\S+)")
 
 
 class Stuck(AssertionError):
@@ -80,9 +84,16 @@ class Household:
         return done.output
 
     def type(self, line: str, where: Path | None = None) -> None:
-        """Run a line as gitmesh printed it. Raises `Stuck`."""
+        """Run a line as gitmesh printed it, with the first choice that it asks for. Raises `Stuck`."""
         if line.startswith("gitmesh "):
-            self.run(*shlex.split(line)[1:], where=where)
+            given = shlex.split(line)[1:]
+            try:
+                self.run(*given, where=where)
+            except Stuck:
+                choice = _CHOICE.search(self.told[-1])
+                if choice is None:
+                    raise
+                self.run(*given, *shlex.split(choice[1]), where=where)
             return
         path = f"{PROGRAMS}:{find_postgres()}:{os.environ['PATH']}"
         environment = {**os.environ, "PATH": path, "SERVERS": str(self._servers)}
@@ -101,6 +112,7 @@ class Household:
     def merge(self, why: str) -> None:
         """Merge what the clone says now, deploy it, and do what there is to do. Raises `Stuck`."""
         self.publish(why)
+        self._tell_renamed()
         self.settle()
         self.see_through()
 
@@ -125,16 +137,27 @@ class Household:
                 if any(_is_same(refusal, each) for each in left["refusals"]):
                     raise Stuck(f"{way} leads back to {refusal}")
                 shutil.rmtree(copy)
+        if any(map(self._respell, refusals)):
+            return
         ways = [way for refusal in refusals for way in refusal["answers"] if _can_be_gone(way)]
-        respelt = [] if ways else [self._respell(each) for each in refusals]
-        if ways:
-            self._go(ways[0], self.world.mesh)
-        elif not any(respelt):
+        ways += [
+            {"text": f"remove `{each['subject']}` from {each['at']['file']}", "command": None}
+            for each in refusals
+            if "remove this entry" in str(each["answers"])
+        ]
+        if not ways:
             raise Stuck(f"no way out that one could type: {refusals}")
+        self._go(ways[0], self.world.mesh)
 
     def _go(self, way: Mapping[str, Any], where: Path) -> None:
         if way["command"]:
-            self.type(way["command"], where)
+            # A person knows what a module is called now.
+            self.type(
+                re.sub(r"(\S+) NAME$", lambda old: f"{old[1]} {otherwise(old[1])}", way["command"]), where
+            )
+        elif found := _WAS.search(way["text"]):
+            path = where / found[2]
+            path.write_bytes(put(path.read_bytes(), ["requires", otherwise(found[1]), "was"], found[1]))
         elif found := _UNSAY.search(way["text"]):
             _unsay(where / found[4], *found.group(1, 2, 3))
         elif found := _SAY.search(way["text"]):
@@ -176,7 +199,10 @@ class Household:
     def _do(self, why: str) -> bool:
         """Copy, move and say what a line of status names; whether it names any of that."""
         copies, lines = _COPY.findall(why), [*_MOVE.findall(why), *_BRING.findall(why), *_SAID.findall(why)]
-        for node, there, here in copies:
+        for delete, node, there, here in copies:
+            if delete:
+                shutil.rmtree(here)
+                Path(here).mkdir()
             subprocess.run(["cp", "-a", f"{self.world.root(node)}{there}.", here], check=True)
         for line in lines:
             self.type(line)
@@ -206,10 +232,12 @@ class Household:
         (fingerprint,) = re.findall(r"^\s+([a-z]{5}(?:-[a-z]{5}){4})$", enrolled, re.MULTILINE)
         self.run("node", "accept", node, "--fingerprint", fingerprint)
 
-    def rename(self, old: str, new: str) -> None:
-        """Call a machine otherwise, in the mesh and on itself."""
-        self.run("node", "rename", old, new)
-        self.publish(f"{old} is called {new}")
+    def _tell_renamed(self) -> None:
+        """Where main calls a machine otherwise, by a revert too, tell it to the machine itself."""
+        named = {each.stem for each in self.world.mesh.glob("nodes/*.yaml")}
+        if named == set(self.nodes):
+            return
+        (old,), (new,) = set(self.nodes) - named, named - set(self.nodes)
         self.deploy()
         self._shut_down(old)
         self.world.root(old).rename(self.world.root(new))
@@ -262,13 +290,9 @@ class Household:
 
     def _shown(self, node: str) -> dict[str, str]:
         """What stands on origin but for what the node itself says, and what nodes report to people."""
-        refs = self.world.bare / "refs/gitmesh"
-        found = {str(each.relative_to(refs)): each for each in refs.rglob("*") if each.is_file()}
-        return {
-            ref: file.read_text()
-            for ref, file in found.items()
-            if not ref.startswith("report/") and ref != f"confirms/{node}"
-        }
+        ours = ("refs/gitmesh/report/", f"refs/gitmesh/confirms/{node}")
+        found = self.world.refs("refs/gitmesh/").items()
+        return {ref: commit for ref, commit in found if not ref.startswith(ours)}
 
     def pull(self, node: str) -> bool:
         """A pull, and what then starts or ends in the node's containers; whether it did more than to take a
@@ -332,13 +356,18 @@ class Household:
             each.stop()
 
 
+def otherwise(name: str) -> str:
+    """The other name of a module or a requirement."""
+    return name.removeprefix("our-") if name.startswith("our-") else f"our-{name}"
+
+
 def _can_be_gone(way: Mapping[str, Any]) -> bool:
     """Whether an answer has a command, or says what to write in which file."""
-    return bool(way["command"] or _SAY.search(way["text"]) or _UNSAY.search(way["text"]))
+    return bool(way["command"] or any(each.search(way["text"]) for each in (_SAY, _UNSAY, _WAS)))
 
 
 def _is_same(one: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
-    return (one["code"], one["subject"]) == (other["code"], other["subject"])
+    return all(one[key] == other[key] for key in ("code", "subject", "message"))
 
 
 def _unsay(path: Path, what: str, *within: str | None) -> None:

@@ -95,7 +95,7 @@ def test_gitea_moves_to_where_its_directories_were_copied_before(house: Released
     secrets, there = house.gitea().secrets(), house.world.root("delphi") / "var/lib/mesh/gitea"
     shutil.copytree(house.gitea().directory().parent, there, dirs_exist_ok=True)
     house.run("move", "gitea@athens", "delphi")
-    house.run("assign", "gitea", "delphi", "--moved")
+    house.run("assign", "gitea", "delphi", "--moved", "data")
     house.merge("gitea moves")
     assert house.gitea("delphi").secrets() == secrets
     assert house.gitea("delphi").kept() == {KEPT}

@@ -23,7 +23,7 @@ from gitmesh.deploy import publish
 from tests.real import require
 from tests.years.household import Household, Stuck
 from tests.years.played import Addresses, Lost
-from tests.years.year import Year, begin
+from tests.years.year import ACTS, Year, begin
 
 YEARS = int(os.environ.get("GITMESH_YEARS", "0"))
 SEED = 3
@@ -50,18 +50,26 @@ def year() -> Iterator[type[Year]]:
 
 
 def _live(year: type[Year], number: int, acts: int, *phases: Phase) -> None:
-    """So many acts, chosen by a seed."""
+    """So many acts, chosen by a seed, among which is every kind."""
+    had: set[str] = set()
+
+    class Counted(year):
+        def teardown(self) -> None:
+            had.update(self.had)
+            super().teardown()
+
     once = settings(
         max_examples=1, stateful_step_count=acts, phases=phases, database=None, deadline=None,
         suppress_health_check=list(HealthCheck), print_blob=False,
     )  # fmt: skip
-    run_state_machine_as_test(seed(number)(year), settings=once)
+    run_state_machine_as_test(seed(number)(Counted), settings=once)
+    assert had == ACTS.keys()
 
 
 @pytest.mark.real
 @pytest.mark.rule("G8", "D5", "D9")
 def test_thirty_days_with_twenty_acts_lose_nothing(year: type[Year]) -> None:
-    _live(year, SEED, 20, Phase.generate)
+    _live(type("Month", (year,), {"each_once": True}), SEED, 20, Phase.generate)
 
 
 @pytest.mark.real

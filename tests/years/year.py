@@ -9,10 +9,11 @@ import re
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 from hypothesis import assume
@@ -21,10 +22,11 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
 from gitmesh.core.record import Record, from_json
 from gitmesh.host.adapters.base import Rejected
+from gitmesh.repo.record import last_record
 from gitmesh.trust.secret import Secret
 from tests.host.settled import copy_of
 from tests.world import World, git
-from tests.years.household import VAULT, Household
+from tests.years.household import VAULT, Household, otherwise
 from tests.years.played import Addresses, Application
 
 ASSIGNMENTS = {
@@ -130,6 +132,8 @@ class Software:
     key: Secret | None = None
     retired: list[tuple[str, Secret]] = field(default_factory=list)
     """logins and passwords that may work no more"""
+    logins: dict[str, list[tuple[str, Secret]]] = field(default_factory=dict)
+    """by the first name of each machine, those that it had there"""
 
     def at(self, world: World) -> Application:
         """It as it runs."""
@@ -143,6 +147,10 @@ class Software:
         for id_, kept in here:
             (self.database,) = kept.resources
             self.id, self.server = id_, kept.providers[self.database]
+        if not here:
+            # Its machine may be called otherwise while it is away.
+            left = {int(id_[1:]): each for id_, each in record.orphans.items() if each.as_ == self.identity}
+            self.id = left[max(left)].assignment
 
 
 @dataclass(frozen=True)
@@ -151,6 +159,10 @@ class Saved:
 
     cluster: Path
     words: Mapping[str, set[str]]
+
+    def has(self, each: Software) -> bool:
+        """Whether an application was on it, and still has the files of that day."""
+        return each.identity in self.words and self.words[each.identity] <= each.words
 
 
 def copy(here: Path, there: Path) -> None:
@@ -168,11 +180,27 @@ DAYS = st.integers(1, 2)
 """How many pass before the next act."""
 
 
+ACTS: dict[str, Mapping[str, st.SearchStrategy[Any]]] = {}
+"""By the name of its method, what each act is given."""
+
+
+def act(**given: st.SearchStrategy[Any]) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Make a method one of the acts."""
+
+    def add(method: Callable[..., None]) -> Callable[..., None]:
+        ACTS[method.__name__] = given
+        return method
+
+    return add
+
+
 class Year(RuleBasedStateMachine):
-    """The acts, one a rule, typed as an operator would type them; `holds` is what must be so after each."""
+    """The acts, typed as an operator would type them; `holds` is what must be so after each."""
 
     begun: Household
     """the mesh that each year begins with a copy of"""
+    each_once = False
+    """whether no act comes again before all others were there"""
 
     def __init__(self) -> None:
         super().__init__()
@@ -190,6 +218,7 @@ class Year(RuleBasedStateMachine):
         self.word = 0
         self.acts: list[str] = []
         """the commits that people made"""
+        self.had: set[str] = set()
         self.saved: dict[str, Saved] = {}
 
     def teardown(self) -> None:
@@ -199,8 +228,18 @@ class Year(RuleBasedStateMachine):
     @initialize(words=st.integers(0, 9))
     def begins(self, words: int) -> None:
         """Each application keeps so many things. Of none nothing could be lost."""
+        # Whatever the seed, hypothesis tries the simplest year first, one act over and over: reject it.
         assume(words)
         self.begin(words)
+
+    @rule(data=st.data())
+    def happens(self, data: st.DataObject) -> None:
+        """One act. They are no rules of their own, since hypothesis leaves some of those out of each year."""
+        had = self.had if self.each_once and self.had < ACTS.keys() else set()
+        can = [name for name in ACTS if name not in had and (self.acts or name != "takes_a_commit_back")]
+        name = data.draw(st.sampled_from(can), label="act")
+        self.had.add(name)
+        getattr(self, name)(**{key: data.draw(each, label=key) for key, each in ACTS[name].items()})
 
     def begin(self, words: int) -> None:
         """The same, for a test that says itself what happens."""
@@ -215,110 +254,142 @@ class Year(RuleBasedStateMachine):
 
     # --- what people do --------------------------------------------------------------------------------
 
-    @rule(who=WHO, days=DAYS)
+    @act(who=WHO, days=DAYS)
     def takes_another_image(self, who: int, days: int) -> None:
         now = self.definition(who)
         replace(now, version=now.version + 1).write(self.world)
         self.done(days)
 
-    @rule(who=WHO, what=st.sampled_from(tuple(REQUIRES)), days=DAYS)
+    @act(who=WHO, what=st.sampled_from(tuple(REQUIRES)), days=DAYS)
     def calls_a_requirement_otherwise(self, who: int, what: str, days: int) -> None:
         now = self.definition(who)
-        name = f"our-{what}" if now.names[what] == what else what
+        name = otherwise(now.names[what])
         replace(now, names={**now.names, what: name}, was={what: now.names[what]}).write(self.world)
         self.done(days)
 
-    @rule(who=WHO, days=DAYS)
+    @act(who=WHO, days=DAYS)
     def calls_its_module_otherwise(self, who: int, days: int) -> None:
-        each = self.software[who]
-        if each.runs:
-            module, _, node = each.id.partition("@")
-            name = module.removeprefix("our-") if module.startswith("our-") else f"our-{module}"
-            replace(self.definition(who), module=name).write(self.world)
-            shutil.rmtree(self.world.mesh / f"modules/{module}")
-            assignments = self.world.mesh / "assignments" / node
-            (assignments / f"{module}.yaml").rename(assignments / f"{name}.yaml")
-            self.done(days)
+        each = self.running(who, days)
+        module, _, node = each.id.partition("@")
+        name = otherwise(module)
+        replace(self.definition(who), module=name).write(self.world)
+        shutil.rmtree(self.world.mesh / f"modules/{module}")
+        assignments = self.world.mesh / "assignments" / node
+        (assignments / f"{module}.yaml").rename(assignments / f"{name}.yaml")
+        self.done(days)
 
-    @rule(who=WHO, days=DAYS)
+    @act(who=WHO, days=DAYS)
     def rotates_its_login(self, who: int, days: int) -> None:
-        each = self.software[who]
-        if each.runs:
-            before = self.login(each)
-            self.house.run("rotate", f"{each.id}.{each.database}")
-            self.done(days)
-            assert self.login(each)[1] != before[1], "it was not rotated"
-            each.retired.append(before)
+        each = self.running(who, days)
+        before = self.login(each)
+        self.house.run("rotate", f"{each.id}.{each.database}")
+        self.done(days)
+        assert self.login(each)[1] != before[1], "it was not rotated"
+        each.retired.append(before)
 
-    @rule(who=WHO, days=DAYS)
+    @act(who=WHO, days=DAYS)
     def leaves_or_comes_back(self, who: int, days: int) -> None:
         each = self.software[who]
         module, _, node = each.id.partition("@")
         if each.runs:
             self.house.run("unassign", module, node)
         else:
-            self.house.run("assign", module, node, "--pin", f"{each.database}={each.server}")
+            self.house.run("assign", module, node)
         self.done(days)
 
-    @rule(who=WHO, to=st.integers(0, 1), days=DAYS)
+    @act(who=WHO, to=st.integers(0, 1), days=DAYS)
     def moves(self, who: int, to: int, days: int) -> None:
-        each = self.software[who]
-        if each.runs:
-            others = [node for node in self.house.nodes if not each.id.endswith(f"@{node}")]
-            self.house.run("move", each.id, others[to])
-            self.done(days)
+        each = self.running(who, days)
+        others = [node for node in self.house.nodes if not each.id.endswith(f"@{node}")]
+        self.house.run("move", each.id, others[to])
+        self.done(days)
 
-    @rule(who=WHO, days=DAYS)
+    @act(who=WHO, days=DAYS)
     def goes_to_another_server(self, who: int, days: int) -> None:
-        each = self.software[who]
-        if each.runs:
-            there = next(server for server in sorted(self.house.servers) if server != each.server)
-            self.house.run("pin", each.id, each.database, there)
-            self.done(days)
+        each = self.running(who, days)
+        there = next(server for server in sorted(self.house.servers) if server != each.server)
+        self.house.run("pin", each.id, each.database, there)
+        self.done(days)
 
-    @rule(which=WHICH, days=DAYS)
+    @act(which=WHICH, days=DAYS)
     def a_server_moves(self, which: int, days: int) -> None:
         there = next(node for node in self.house.nodes if f"postgres@{node}" not in self.house.servers)
         self.house.run("move", self.server(which), there)
         self.done(days)
 
-    @rule(back=st.integers(0, 9), days=DAYS)
+    @act(days=DAYS)
+    def purges_older_copies(self, days: int) -> None:
+        """All that moves left behind, and nothing of an application that may come back."""
+        away = {each.identity for each in self.software if not each.runs}
+        orphans = [
+            id_ for id_, each in last_record(self.world.mesh)[0].orphans.items() if each.as_ not in away
+        ]
+        self.house.run("purge", *orphans, "--yes")
+        self.done(days)
+        assert not [each for each in last_record(self.world.mesh)[0].purging.values() if not each.gone]
+
+    @act(back=st.integers(0, 9), days=DAYS)
     def takes_a_commit_back(self, back: int, days: int) -> None:
-        if back < len(self.acts):
+        """The one that is so many acts old, or the first after it on which no other stands."""
+        for commit in self.acts[-1 - min(back, len(self.acts) - 1) :]:
             try:
-                git(self.world.mesh, "revert", "--no-edit", "--no-commit", self.acts[-1 - back])
+                git(self.world.mesh, "revert", "--no-edit", "--no-commit", commit)
             except subprocess.CalledProcessError:
-                git(self.world.mesh, "reset", "-q", "--hard")  # others stand upon it
+                git(self.world.mesh, "reset", "-q", "--hard")
             else:
                 self.done(days)
+                return
 
     # --- what happens to machines ----------------------------------------------------------------------
 
-    @rule(days=DAYS)
+    @act(days=DAYS)
     def another_machine_deploys(self, days: int) -> None:
         """At first with an empty copy of the repo, later with one that is behind."""
         self.house.controller = "other" if self.house.controller == "controller" else "controller"
         self.done(days)
 
-    @rule(which=WHICH, days=DAYS)
+    @act(which=WHICH, days=DAYS)
     def a_machine_is_replaced(self, which: int, days: int) -> None:
-        self.house.replace(self.machine(which))
-        self.done(days)
+        self.replace(self.machine(which), days)
 
-    @rule(which=WHICH, days=DAYS)
+    def replace(self, node: str, days: int) -> None:
+        """Nobody takes that commit back: it would say that the new machine has not enrolled."""
+        self.house.replace(node)
+        self.done(days)
+        self.acts.pop()
+
+    @act(which=WHICH, days=DAYS)
+    def a_machine_is_stolen(self, which: int, days: int) -> None:
+        """No login that ever lay on it opens anything, wherever its application runs by now."""
+        node = self.machine(which)
+        for each in self.software:
+            each.retired += each.logins.pop(node.removeprefix("new-"), [])
+        # Backups have the administrator's password of before, which a person sets anew (docs/operating.md).
+        self.saved.clear()
+        self.house.run("node", "revoke", node)
+        self.house.publish(f"{node} was stolen")
+        self.house.deploy()
+        self.house.fetch()
+        self.replace(node, days)
+        for each in self.software:
+            if each.runs:
+                self.opens_nothing(each, each.retired)
+
+    @act(which=WHICH, days=DAYS)
     def a_machine_is_called_otherwise(self, which: int, days: int) -> None:
         node = self.machine(which)
-        self.house.rename(node, node.removeprefix("new-") if node.startswith("new-") else f"new-{node}")
+        self.house.run(
+            "node", "rename", node, node.removeprefix("new-") if node.startswith("new-") else f"new-{node}"
+        )
         self.done(days)
 
-    @rule(who=WHO, mounted=st.booleans(), days=DAYS)
+    @act(who=WHO, mounted=st.booleans(), days=DAYS)
     def a_disk_is_lost_and_found(self, who: int, mounted: bool, days: int) -> None:
-        each = self.software[who]
-        if each.runs:
-            self.lose(each.id, each.at(self.world).directory(), mounted)
-            self.done(days)
+        each = self.running(who, days)
+        self.lose(each.id, each.at(self.world).directory(), mounted)
+        self.done(days)
 
-    @rule(which=WHICH, mounted=st.booleans(), days=DAYS)
+    @act(which=WHICH, mounted=st.booleans(), days=DAYS)
     def a_server_loses_its_disk(self, which: int, mounted: bool, days: int) -> None:
         id_ = self.server(which)
         self.house.servers.pop(id_).stop()
@@ -340,32 +411,40 @@ class Year(RuleBasedStateMachine):
             directory.rmdir()
         aside.rename(directory)
 
-    @rule(which=WHICH)
+    @act(which=WHICH)
     def a_server_is_saved(self, which: int) -> None:
         id_ = self.server(which)
-        cluster = self.world.folder / "saved" / id_
+        cluster = self.world.folder / "saved" / self.identity(id_)
         cluster.parent.mkdir(exist_ok=True)
         shutil.rmtree(cluster, ignore_errors=True)
         with self.house.stopped(id_):
             copy(self.house.cluster(id_), cluster)
-        self.saved[id_] = Saved(cluster, {each.identity: set(each.words) for each in self.on(id_)})
+        self.saved[self.identity(id_)] = Saved(
+            cluster, {each.identity: set(each.words) for each in self.on(id_)}
+        )
 
-    @rule(which=WHICH, days=DAYS)
+    @act(which=WHICH, days=DAYS)
     def a_server_is_restored(self, which: int, days: int) -> None:
         """As it was saved, with the files of its applications, all of which were on it then."""
+        for who in range(len(self.software)):
+            self.running(who, days)
         id_ = self.server(which)
-        saved, its = self.saved.get(id_), self.on(id_)
-        if saved and saved.words.keys() >= {each.identity for each in its}:
-            with self.house.stopped(id_):
-                shutil.rmtree(self.house.cluster(id_))
-                copy(saved.cluster, self.house.cluster(id_))
-            for each in its:
-                for word in each.words - saved.words[each.identity]:
-                    (each.at(self.world).directory() / "kept" / word).unlink()
-                each.words &= saved.words[each.identity]
-            self.done(days)
+        its, saved = self.on(id_), self.saved.get(self.identity(id_))
+        if saved is None or not all(map(saved.has, its)):
+            self.a_server_is_saved(which)
+            self.house.live(days)
+            self.keep()
+        saved = self.saved[self.identity(id_)]
+        with self.house.stopped(id_):
+            shutil.rmtree(self.house.cluster(id_))
+            copy(saved.cluster, self.house.cluster(id_))
+        for each in its:
+            for word in each.words - saved.words[each.identity]:
+                (each.at(self.world).directory() / "kept" / word).unlink()
+            each.words &= saved.words[each.identity]
+        self.done(days)
 
-    @rule(which=WHICH, days=DAYS)
+    @act(which=WHICH, days=DAYS)
     def a_server_is_emptied(self, which: int, days: int) -> None:
         """Its cluster is a new one; that is said, and the old one is brought back."""
         id_ = self.server(which)
@@ -406,9 +485,16 @@ class Year(RuleBasedStateMachine):
             application = each.at(self.world)
             assert application.kept() == each.words
             assert application.secrets()[application.key] == each.key, f"{each.id} has another key"
-            for login, password in each.retired[-2:]:
-                with pytest.raises(Rejected):
-                    application.session(login, password)
+            self.opens_nothing(each, each.retired[-2:])
+            had = each.logins.setdefault(each.id.partition("@")[2].removeprefix("new-"), [])
+            if self.login(each) not in had:
+                had.append(self.login(each))
+
+    def opens_nothing(self, each: Software, logins: list[tuple[str, Secret]]) -> None:
+        """An application's server refuses these."""
+        for login, password in logins:
+            with pytest.raises(Rejected):
+                each.at(self.world).session(login, password)
 
     def keep(self) -> None:
         """Every application that runs keeps one thing more."""
@@ -417,6 +503,12 @@ class Year(RuleBasedStateMachine):
             if each.runs:
                 each.at(self.world).keep(str(self.word))
                 each.words.add(str(self.word))
+
+    def running(self, who: int, days: int) -> Software:
+        """An application; one that left comes back first."""
+        if not self.software[who].runs:
+            self.leaves_or_comes_back(who, days)
+        return self.software[who]
 
     def definition(self, who: int) -> Definition:
         """An application's module as it stands."""
@@ -430,6 +522,10 @@ class Year(RuleBasedStateMachine):
     def server(self, which: int) -> str:
         """One of the two."""
         return sorted(self.house.servers)[which]
+
+    def identity(self, server: str) -> str:
+        """What tells it from the other one, whose name it may have after some moves."""
+        return last_record(self.world.mesh)[0].of(server).as_
 
     def machine(self, which: int) -> str:
         """One that the vault is not on."""
