@@ -310,8 +310,8 @@ def _renew(root: Path, node: str | None) -> None:
     from gitmesh.host.home import StateDamaged
     from gitmesh.host.installed import NotInstalled, read_installed
     from gitmesh.host.own_keys import OwnPairs, make_next
-    from gitmesh.host.pull import trusted_root
     from gitmesh.host.state import State
+    from gitmesh.host.trust_state import trusted_root
     from gitmesh.trust.documents import read_slice
     from gitmesh.trust.enrolment import fingerprint, make_enrolment
     from gitmesh.trust.keys import KeyRefused

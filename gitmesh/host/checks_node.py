@@ -17,11 +17,11 @@ from gitmesh.host.enrolled import GIT_KEY, is_ssh
 from gitmesh.host.installed import read_installed
 from gitmesh.host.memory import is_in_memory
 from gitmesh.host.policy import read_policy
-from gitmesh.host.pull import trusted_root
 from gitmesh.host.release import standing
 from gitmesh.host.renamed import called_now
 from gitmesh.host.runtimes.base import SECRETS
 from gitmesh.host.settings import read_settings
+from gitmesh.host.trust_state import trusted_root
 from gitmesh.repo.transport import Limits, RepoError, init_bare, remote_refs, without_credentials
 from gitmesh.trust.declared import read_declaration
 from gitmesh.trust.envelope import Kind, read_unverified

@@ -6,7 +6,6 @@ what drifted, and says so.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -24,7 +23,7 @@ from gitmesh.host.full import report_from_memory
 from gitmesh.host.glance import Files, Glance, note
 from gitmesh.host.granted import grant_accounts, grants_accounts
 from gitmesh.host.held_back import hold_back
-from gitmesh.host.home import CACHE, COUNTERS, ETC, HOME, StateDamaged, alone
+from gitmesh.host.home import CACHE, ETC, HOME, StateDamaged, alone
 from gitmesh.host.installed import Installed
 from gitmesh.host.leave import Leaving
 from gitmesh.host.mailbox import REPORT_EVERY, Outbox, Sent, is_due, load_outbox, save_outbox, send
@@ -53,25 +52,24 @@ from gitmesh.host.said import (
 from gitmesh.host.served import ServedConsumers, about_to_serve, served_before
 from gitmesh.host.settle import Settled, forget_failures, settle
 from gitmesh.host.sign_in import authenticate_all
-from gitmesh.host.state import ACCEPTED, APPLIED, State
+from gitmesh.host.state import APPLIED, State
 from gitmesh.host.stopped import Reports
 from gitmesh.host.take import Taken, take, without_vault
 from gitmesh.host.taken_over import let_end
+from gitmesh.host.trust_state import ROOT_FILE, follow_roots, load_counters, save_counters, trusted_root
 from gitmesh.repo.transport import Damaged, Full, RepoError, init_bare, rebuild
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.documents import Failed, ReportedWait, Way, said_purged
 from gitmesh.trust.envelope import Kind, read_unverified
 from gitmesh.trust.keys import KeyRefused, raw_seal
 from gitmesh.trust.refused import Refused, Why
-from gitmesh.trust.root import TrustedRoot, open_root, pinned_root
+from gitmesh.trust.root import TrustedRoot
 from gitmesh.trust.seal import seal_issued
 from gitmesh.trust.secret import Secret
-from gitmesh.trust.verify import Bundle, Verified, walk_roots
+from gitmesh.trust.verify import Verified
 from gitmesh.vault.backup import strays
 from gitmesh.vault.run import Ran, Vault, is_vault
 from gitmesh.vault.sops import SopsFailed, Unreadable
-
-_ROOT_FILE = f"{HOME}/trust/root.json"
 
 
 def pull(
@@ -96,11 +94,6 @@ def pull(
         if ending:
             let_end(root, running_here(), ending)
         return Puller(installed, root, now, clock).pull()
-
-
-def trusted_root(root: Root) -> TrustedRoot:
-    """The root that the node trusts now. Raises FileNotFoundError before its first pull, and `Refused`."""
-    return open_root(root.read(_ROOT_FILE))
 
 
 class Puller:
@@ -229,7 +222,7 @@ class Puller:
     def _stay(self, newest: Taken | None, accepted: Mapping[str, bytes]) -> Taken | None:
         """What a paused node applies: nothing, but once after a boot what it ran before."""
         if newest is not None:
-            self._save_counters(newest.counters)
+            save_counters(self._root, newest.counters)
         if not self._root.exists(APPLIED_SINCE_BOOT):
             return self._take_again(accepted)
         self.pulled.seq = int(self._state.accepted_name().partition("-")[0] or 0)
@@ -352,12 +345,12 @@ class Puller:
             rebuild(self._cache)
             fetched = fetch_documents(self._cache, self.installed, accepted)
         self._fetched = fetched
-        trusted = self._trusted(fetched.files)
+        trusted = follow_roots(self._root, fetched.files, self.installed.root_sha256, self.pulled)
         if is_vault(trusted.root, self.node):
             self._run_vault(fetched, trusted)
         else:
             self.pulled.remarks += strays(self.installed.root, trusted.root.roles.vault.node)
-        counters = self._counters()
+        counters = load_counters(self._root)
         if remark := clock.behind(self.now, counters.newest):
             self.pulled.remarks.append(remark)
         keys = self._own.of(fetched.files.get("slice.json"))
@@ -382,7 +375,7 @@ class Puller:
         if not accepted:
             return None
         try:
-            trusted = open_root(self._root.read(_ROOT_FILE))
+            trusted = trusted_root(self._root)
             counters = Counters(root_version=trusted.root.version)
             issued = read_unverified(accepted["deploy.json"], Kind.DEPLOY).payload["issued"]
             keys = self._own.of(accepted["slice.json"])
@@ -398,65 +391,18 @@ class Puller:
                 keys.earlier,
             )
         except (Refused, KeyError, FileNotFoundError) as wrong:
-            why = wrong if self._root.exists(_ROOT_FILE) else "this node has no root to check it against"
+            why = wrong if self._root.exists(ROOT_FILE) else "this node has no root to check it against"
             remark = f"what was accepted last does not count any more, and runs on untouched: {why}"
             self.pulled.remarks.append(remark)
-            self.pulled.seq = self._counters().deploy.seq
+            self.pulled.seq = load_counters(self._root).deploy.seq
             return None
-
-    def _trusted(self, files: Mapping[str, bytes]) -> TrustedRoot:
-        """The newest root, reached from the one this node trusts; each step is kept before it counts."""
-        before = self._counters()
-        lost = not self._root.exists(COUNTERS) and self._root.exists(ACCEPTED)
-        try:
-            trusted = open_root(self._root.read(_ROOT_FILE))
-        except FileNotFoundError:
-            first = Bundle.from_files(files).roots.get(1)
-            if first is None:
-                raise Refused(
-                    Why.MISSING, "origin shows no root, so nothing was deployed yet: gitmesh deploy"
-                ) from None
-            trusted = pinned_root(first, self.installed.root_sha256)
-            self._save_counters(before)
-            self._root.write(_ROOT_FILE, trusted.blob, 0o600)
-        if lost:
-            self.pulled.remarks.append(
-                "the numbers it saw before were lost, so that any deploy which has not expired counted"
-            )
-        trusted, counters, accepted = walk_roots(trusted, Bundle.from_files(files).roots, before)
-        if accepted:
-            # A root that takes a key away resets its counter; a kill after either write repeats no more
-            # than that, since the version goes up last.
-            self._save_counters(replace(counters, root_version=before.root_version))
-            self._root.write(_ROOT_FILE, trusted.blob, 0o600)
-            self._save_counters(counters)
-        return trusted
-
-    def _counters(self) -> Counters:
-        """What was seen before. Damaged, it is as good as lost: nobody has to log in for it (S42)."""
-        try:
-            return Counters.from_json(json.loads(self._root.read(COUNTERS)))
-        except FileNotFoundError:
-            return Counters(root_version=1)
-        except (ValueError, Refused):
-            self._root.remove(COUNTERS)
-            return Counters(root_version=1)
-
-    def _save_counters(self, counters: Counters) -> None:
-        blob = json.dumps(counters.to_json(), sort_keys=True).encode()
-        try:
-            if self._root.read(COUNTERS) == blob:
-                return
-        except FileNotFoundError:
-            pass
-        self._root.write(COUNTERS, blob, 0o600)
 
     def _keep(self, taken: Taken) -> None:
         """Counters and bundle are durable before anything is applied (SECURITY §1.6 step 9)."""
         seq = taken.verified.deploy.seq
-        if seq > self._counters().deploy.seq:
+        if seq > load_counters(self._root).deploy.seq:
             self.pulled.new.append(f"took deploy {seq}")
-        self._save_counters(taken.counters)
+        save_counters(self._root, taken.counters)
         self._state.accept(seq, taken.files, self._state.in_use())
         pair = self._own.of(taken.files["slice.json"])
         if self._own.renewing(pair) and taken.renewed:
@@ -490,7 +436,7 @@ class Puller:
                 installed.mailbox,
                 fetched.files,
                 trusted,
-                self._counters(),
+                load_counters(self._root),
                 self.now,
                 installed.access(),
             )
