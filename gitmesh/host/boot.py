@@ -1,18 +1,22 @@
 """After a boot: the secrets of what runs are put back into memory, before its containers start.
 
-They come from the bundle that was accepted last, every signature checked again; no remote is asked, so that a
+They come from the bundles that were accepted, every signature checked again; no remote is asked, so that a
 machine without a network gets its containers back (SECURITY §1.6 step 9).
 """
 
 from __future__ import annotations
 
+import functools
+from collections.abc import Mapping
+
 from gitmesh.fsops import Root
+from gitmesh.host.filled import FilledAssignment
 from gitmesh.host.home import HOME, alone
 from gitmesh.host.installed import Installed
 from gitmesh.host.place import Placed, place_files
 from gitmesh.host.pull import Puller
-from gitmesh.host.runtimes.base import SECRETS, files_of
-from gitmesh.host.state import State
+from gitmesh.host.runtimes.base import SECRETS, Item, files_of
+from gitmesh.host.state import APPLYING, AppliedAssignment, State
 
 
 def boot(installed: Installed, now: int) -> Placed:
@@ -21,8 +25,22 @@ def boot(installed: Installed, now: int) -> Placed:
     placed = Placed()
     with alone(installed.root / HOME), Root(installed.root) as root:
         applied = State(root).applied().assignments
-        puller = Puller(installed, root, now)
-        for filled in puller.applied():
-            items = {path: each for path, each in files_of(filled).items() if path.startswith(f"{SECRETS}/")}
-            place_files(root, items, applied[filled.id], placed, booted=True)
+        filled_from = functools.cache(Puller(installed, root, now).applied)
+        for id_, filled in filled_from().items():
+            was, items = applied[id_], _secrets(filled)
+            # A login's name stands in a unit, and only its own password goes with it (D2).
+            if not _were_written(items, was):
+                if was.result == APPLYING:
+                    continue  # its units may name either login, until the next pull has written them all
+                older = _secrets(filled_from(was.bundle).get(id_, filled))
+                items = older if _were_written(older, was) else items
+            place_files(root, items, was, placed, booted=True)
     return placed
+
+
+def _secrets(filled: FilledAssignment) -> dict[str, Item]:
+    return {path: each for path, each in files_of(filled).items() if path.startswith(f"{SECRETS}/")}
+
+
+def _were_written(items: Mapping[str, Item], was: AppliedAssignment) -> bool:
+    return all(was.files.get(path) == each.mark for path, each in items.items())

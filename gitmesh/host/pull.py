@@ -276,11 +276,15 @@ class Puller:
             lambda each: self._fill(replace(taken, declaration=each)),
         )
 
-    def applied(self) -> list[FilledAssignment]:
-        """What was applied last, each as it was declared then, without a look at any remote."""
+    def applied(self, secrets_of: str = "") -> dict[str, FilledAssignment]:
+        """What was applied last, by id, each as it was declared then, without a look at any remote. It has
+        the newest secrets, or those of the bundle `secrets_of` where that still counts."""
         taken = self._take_again(self._accepted())
         if taken is None:
-            return []
+            return {}
+        with suppress(StateDamaged):
+            if secrets_of and (then := self._take_again(self._state.accepted(secrets_of) or {})):
+                taken = replace(taken, values=replace(taken.values, secrets=then.values.secrets))
         taken = self._hold_back(taken)
         newest, current, before = self._fill(taken), self._state.accepted_name(), self._earlier(taken)
         found = [
@@ -289,7 +293,7 @@ class Puller:
             else before.assignment(each.bundle, id_)
             for id_, each in self._state.applied().assignments.items()
         ]
-        return [each for each in found if each is not None]
+        return {each.id: each for each in found if each is not None}
 
     def _purge(self, taken: Taken) -> None:
         """Remove the orphaned directories that an operator named, and say what is gone, also at providers."""

@@ -454,6 +454,11 @@ def test_a_boot_brings_everything_back(spoilt: Changed) -> None:
             break
         time.sleep(1)
     assert ids(bench).keys() == before
+    # The first pull comes while one still waits for its turn.
+    late = f"{max(before)}.service"
+    bench.machine("systemctl", "stop", late)
+    bench.machine("systemd-run", "--no-block", "-pType=oneshot", f"-pBefore={late}", "sleep", "5")
+    bench.machine("systemctl", "start", "--no-block", late)
     for each in bench.apply(second(bench.image, bench.hub), values(admin=2)).values():
         assert (each.changed, each.started, each.drifted) == ((), (), ())
 

@@ -29,7 +29,7 @@ from gitmesh.host.fill import Values
 from gitmesh.host.filled import FilledAssignment, FilledContainer
 from gitmesh.host.probe import probe
 from gitmesh.host.runtimes import looks, mounts
-from gitmesh.host.runtimes.base import Item, file_path, hosts_path, unit_of_job
+from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Item, file_path, hosts_path, unit_of_job
 from gitmesh.host.runtimes.images import fetch, variables_of
 from gitmesh.host.runtimes.inside import EnterOf, in_podman
 from gitmesh.host.runtimes.installed_units import InstalledUnits
@@ -37,7 +37,15 @@ from gitmesh.host.runtimes.jobs import job_files
 from gitmesh.host.runtimes.on_disk import check_on_disk
 from gitmesh.host.runtimes.options import single_files
 from gitmesh.host.runtimes.ownership import Ownership, from_images, populate
-from gitmesh.host.runtimes.programs import RuntimeFailed, podman, run, said, stop_container, systemctl
+from gitmesh.host.runtimes.programs import (
+    RuntimeFailed,
+    await_starts,
+    podman,
+    run,
+    said,
+    stop_container,
+    systemctl,
+)
 from gitmesh.host.runtimes.strangers import Strangers
 from gitmesh.host.runtimes.units import BOOTED, Owned, Printer, first_jobs, job_unit, started_before, units_of
 
@@ -61,6 +69,7 @@ class PodmanRuntime:
         self._containers: tuple[looks.Container, ...] | None = None
         self._addresses: Mapping[str, str] | None = None
         self._looking = Lock()
+        self._booting = not root.exists(APPLIED_SINCE_BOOT)
         self._answered: list[looks.Answered] = []
         self._strangers = Strangers(root, declaration.mesh)
         self._awaited: dict[tuple[str, str], float] = {}
@@ -160,6 +169,10 @@ class PodmanRuntime:
         return False
 
     def _look(self) -> tuple[looks.Container, ...]:
+        if self._booting:
+            # What starts between this look and the end of the pull would have an old unit and new files.
+            self._booting = False
+            await_starts(self._owned.name)
         if self._containers is None:
             self._containers = looks.containers(self._owned.mesh)
         return self._containers

@@ -4,6 +4,7 @@ container wrote."""
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import time
@@ -56,6 +57,16 @@ def stop_container(unit: str) -> None:
     while _is_starting(unit) and time.monotonic() < end:
         time.sleep(0.2)
     systemctl("stop", unit, missing_is_fine=True)
+
+
+def await_starts(name: str) -> None:
+    """Wait until systemd has tried to start the containers of the mesh `name` that it has queued, though no
+    longer than one start may take. Raises `RuntimeFailed`."""
+    end = time.monotonic() + _START
+    # The services of jobs have one part more, and may run for hours.
+    container = re.compile(rf" {re.escape(name)}\.[^. ]+\.[^. ]+\.service +start ")
+    while container.search(systemctl("list-jobs", "--full", "--no-legend")) and time.monotonic() < end:
+        time.sleep(0.5)
 
 
 def _is_starting(unit: str) -> bool:

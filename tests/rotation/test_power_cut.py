@@ -1,0 +1,56 @@
+"""A reader loses its power while it takes a new login: the name is on its disk, the password in memory."""
+
+import shutil
+import subprocess
+
+import pytest
+
+from gitmesh.core.rotation import Phase
+from gitmesh.host.boot import boot
+from gitmesh.host.installed import read_installed
+from gitmesh.host.pull import pull
+from gitmesh.trust.secret import Secret
+from tests.crash.points import How, disturbed, operations
+from tests.host.settled import reboot
+from tests.rotation.rotated import OWNER, backend, begun
+
+
+def login_on(root, server):
+    """The login with which the container would start, which works; None where it lacks its password."""
+    password = root / "run/gitmesh/secrets/gitea@athens/gitea/run/secrets/gitea__database__passwd__file"
+    if not password.exists():
+        return None
+    lines = (root / "var/lib/gitmesh/files/gitea@athens/gitea.environment").read_text().splitlines()
+    login = dict(line.split("=", 1) for line in lines)["GITEA__database__USER"]
+    assert server.logins[login] == (OWNER, Secret(password.read_bytes()))
+    return login
+
+
+@pytest.mark.rule("D2", "E2")
+def test_a_boot_never_pairs_one_login_with_the_password_of_the_other(tmp_path):
+    rotated, root = begun(tmp_path), tmp_path / "athens"
+    world = rotated.world
+
+    def as_before():
+        shutil.rmtree(root, ignore_errors=True)
+        subprocess.run(["cp", "-a", world.root("athens"), root], check=True)
+
+    def pulls():
+        pull(read_installed(root), world.now)
+
+    with backend(rotated.servers):
+        rotated.ask(1)
+        rotated.pull("delphi", "sparta", "delphi")
+        assert rotated.phase() is Phase.MOVE
+        as_before()
+        booted = []
+        for at, operation in enumerate(operations(pulls)):
+            if operation.startswith("rename") and "/accepted/" not in operation:
+                as_before()
+                assert disturbed(pulls, at, How.KILL)
+                reboot(root)
+                boot(read_installed(root), world.now)
+                booted.append(login_on(root, rotated.server))
+                pulls()
+                assert login_on(root, rotated.server) == f"{OWNER}_b"
+    assert list(dict.fromkeys(booted)) == [f"{OWNER}_a", None, f"{OWNER}_b"]
