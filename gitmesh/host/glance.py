@@ -47,7 +47,7 @@ class Files:
         marks = [(path, _mark(found)) for path in paths if (found := root.stat(path)) is not None]
         for folder in folders:
             if root.exists(folder):
-                marks += _marks(root.path / folder, root.path / CACHE)
+                marks += _marks(str(root.path / folder), str(root.path / CACHE))
         return cls(folders, paths, json.dumps(sorted(marks)))
 
 
@@ -125,12 +125,12 @@ def note(root: Root, looked: Glance) -> None:
             root.write(NOTE, blob, 0o600)
 
 
-def _marks(folder: Path, but: Path) -> Iterator[tuple[str, tuple[int, ...]]]:
+def _marks(folder: str, but: str) -> Iterator[tuple[str, tuple[int, ...]]]:
     for entry in os.scandir(folder):
         found = entry.stat(follow_symlinks=False)
         yield entry.path, _mark(found)
-        if stat.S_ISDIR(found.st_mode) and entry.path != str(but):
-            yield from _marks(Path(entry.path), but)
+        if stat.S_ISDIR(found.st_mode) and entry.path != but:
+            yield from _marks(entry.path, but)
 
 
 def _mark(found: os.stat_result) -> tuple[int, ...]:

@@ -120,8 +120,7 @@ class Puller:
         """All of it, and a note of what it went by for the glance that the next one begins with."""
         before = self._went_by()
         newest = self._pull()
-        # Where anything was written meanwhile, the next one is to look at it.
-        if newest is not None and before is not None and before == self._went_by():
+        if newest is not None and before is not None:
             with suppress(RuntimeFailed):
                 looked = self._glance(newest, before)
                 if looked is not None:
@@ -201,6 +200,8 @@ class Puller:
             or is_vault(verified.trusted.root, self.node)
             or any(each.worked != bundle for each in self._state.tried().values())
             or not all(each.pushed for each in outbox.refs.values() if each.said)
+            # What was written meanwhile, the next pull is to look at. This costs most, so it comes last.
+            or files != self._went_by()
         )
         if busy or self._runtime is None:
             return None

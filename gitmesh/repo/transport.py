@@ -11,6 +11,7 @@ import re
 import subprocess
 import time
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -67,6 +68,7 @@ FORMATS = {"GIT_DEFAULT_HASH": "sha1", "GIT_DEFAULT_REF_FORMAT": "files"}
 """What pygit2 reads; the defaults of git 3.0 are others."""
 _STATUS_LINE = re.compile(r"^ (.) (?:\[[^\]]*\]|\S+) +(\S+) +-> ", re.MULTILINE)
 _REF = re.compile(r"refs/[A-Za-z0-9_][A-Za-z0-9_./*-]*(?<![/.])(?<!\.lock)", re.ASCII)
+_COMMIT = re.compile(r"[0-9a-f]{40}")
 _MISSING_REF = re.compile(r"couldn't find remote ref (\S+)")
 _NAME_CHARACTERS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./!\"#$%&'()+,;<=>@`{|}"
 
@@ -340,8 +342,11 @@ def _below(target: str) -> str:
 
 def _local_refs(repo: Path, patterns: Sequence[str]) -> dict[str, str]:
     """Names and commits of the refs that are a pattern or lie below it."""
-    if not patterns:
-        return {}
+    # A ref's own file counts before packed-refs, and reading it spares each fetch a process.
+    with suppress(OSError, ValueError):
+        loose = {name: (repo / name).read_text("ascii").strip() for name in patterns}
+        if all(map(_COMMIT.fullmatch, loose.values())):
+            return loose
     done = subprocess.run(
         ["git", f"--git-dir={repo}", "for-each-ref", "--format=%(refname) %(objectname)", *patterns],
         env=environment(),
