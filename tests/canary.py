@@ -233,8 +233,8 @@ class Watch:
         shown = os.path.basename(os.fsdecode(program))  # noqa: PTH119 - of bytes too
         self.look(f"the arguments of {shown}", b"\0".join(map(_bytes, _flat(argv))))
         held = os.environ if environment is None else environment
-        values = [each for item in held.items() if item[0] not in _NOT_OURS for each in item]
-        self.look(f"the environment of {shown}", b"\0".join(map(_bytes, values)))
+        values = [item for item in held.items() if item[0] not in _NOT_OURS]
+        self.look(f"the environment of {shown}", repr(values))
 
     def invoked(self, command: Sequence[str], output: str, error: BaseException | None) -> None:
         """What a command printed, and the traceback it would have shown, locals included."""

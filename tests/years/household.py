@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import pygit2
 import pytest
 from click.testing import CliRunner
 
@@ -291,8 +292,8 @@ class Household:
     def _shown(self, node: str) -> dict[str, str]:
         """What stands on origin but for what the node itself says, and what nodes report to people."""
         ours = ("refs/gitmesh/report/", f"refs/gitmesh/confirms/{node}")
-        found = self.world.refs("refs/gitmesh/").items()
-        return {ref: commit for ref, commit in found if not ref.startswith(ours)}
+        found = pygit2.Repository(str(self.world.bare)).references.iterator()
+        return {ref.name: str(ref.target) for ref in found if not ref.name.startswith(ours)}
 
     def pull(self, node: str) -> bool:
         """A pull, and what then starts or ends in the node's containers; whether it did more than to take a
