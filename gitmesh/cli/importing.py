@@ -71,6 +71,10 @@ def compose(
         module = called(name or project.name)
         if name is not None and name != module:
             raise Misused(f"`{name}` is no name of a module", f"gitmesh import compose … --name {module}")
+        broken = next((each for each in project.problems if each.is_syntax), None)
+        if broken is not None and f"modules/{module}/module.yaml" in opened.files:
+            # What can't be read would count as removed.
+            raise Failure(f"{broken.at}: {broken.said}; modules/{module} stays as it is")
         drafted = _drafted(project, module, opened.mesh)
         changes, said = _changes(opened, module, drafted)
         if node is not None:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import re
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from gitmesh.composefile.account import Account, NotTaken
@@ -14,7 +15,7 @@ from gitmesh.composefile.mounted import owner_of, put_mounts
 from gitmesh.composefile.ports import put_ports
 from gitmesh.composefile.public import Public, is_web, public_parts, spoken_name
 from gitmesh.composefile.scene import Scene, container_names, host_names, image_of, is_store
-from gitmesh.composefile.sensitive import Secret, gathered
+from gitmesh.composefile.sensitive import Secret, doubts_in, gathered
 from gitmesh.composefile.servers import Server, server, unfit
 from gitmesh.composefile.value import Value, unset
 from gitmesh.composefile.variables import (
@@ -29,31 +30,6 @@ from gitmesh.core.model import Json, Mesh
 from gitmesh.core.release import FIRST, V0_2, reads
 from gitmesh.images.registry import Images
 
-_ORDER = (
-    "image",
-    "user",
-    "reads-as",
-    "hostname",
-    "entrypoint",
-    "command",
-    "env",
-    "env-file",
-    "image-paths",
-    "when",
-    "files",
-    "mounts",
-    "tmpfs",
-    "publish",
-    "health",
-    "limits",
-    "shm",
-    "stop",
-    "network",
-    "pid",
-    "capabilities",
-    "privileged",
-)
-"""How a container's keys are ordered: what runs, what it is told, what it has, who reaches it."""
 _OF_JOBS = (
     "image",
     "user",
@@ -67,6 +43,22 @@ _OF_JOBS = (
     "files",
     "mounts",
 )
+_ORDER = (
+    *_OF_JOBS,
+    "hostname",
+    "tmpfs",
+    "publish",
+    "health",
+    "limits",
+    "shm",
+    "stop",
+    "network",
+    "pid",
+    "capabilities",
+    "privileged",
+)
+"""How a container's keys are ordered: what runs, what it is told, what it has, who reaches it."""
+_HOST = re.compile(r"(?m)(?://|@|-h\s*|--host[=\s]|^(?=[\w.-]+:[0-9]))([\w.-]+)")
 _SCHEMES = {"postgres-database": "a PostgreSQL database", "mariadb-database": "a MariaDB database"}
 
 
@@ -93,6 +85,7 @@ def draft(project: Project, name: str, mesh: Mesh, images: Images, unasked: str 
     hosts = host_names(project.parts, names)
     plain = {*hosts, *names.values(), *_plain(project)}
     secrets = gathered(project.parts, project.variables, plain, in_use=project.runs)
+    secrets.doubts = doubts_in(project, plain)
     scene = Scene(project, images, unasked, account, secrets, names, hosts, domain=mesh.domain)
     scene.says_owners = not reads(mesh.gitmesh or FIRST, V0_2)
     for problem in project.problems:
@@ -102,7 +95,7 @@ def draft(project: Project, name: str, mesh: Mesh, images: Images, unasked: str 
     if not project.runs:
         _find_servers(scene, mesh)
         public = _find_public(scene)
-    once = _once(scene)
+    once = _once(scene, public)
     for part, value in project.parts.items():
         if part not in scene.servers:
             _put_container(scene, part, value, public.get(part), once=part in once)
@@ -218,15 +211,54 @@ def _used(scene: Scene, part: str, value: Value) -> Iterable[str]:
                 yield by_name[name]
 
 
-def _once(scene: Scene) -> list[str]:
-    """The services that run once before others."""
-    waited = {
-        other
-        for value in scene.project.parts.values()
-        for other, how in value.under("depends_on").items()
-        if (said := how.get("condition")) is not None and said.text == "service_completed_successfully"
-    }
-    return [part for part in scene.project.parts if part in waited and part not in scene.servers]
+def _once(scene: Scene, public: Collection[str]) -> list[str]:
+    """The services that run once: others wait for their end, or they look so, which is asked."""
+    once = {part for part in scene.project.parts if _is_awaited(scene, part)}
+    parts = {part: value for part, value in scene.project.parts.items() if part not in scene.servers}
+    rest = {part: value for part, value in parts.items() if part not in once and image_of(value)}
+    ending = [part for part, value in rest.items() if _may_end(part, value)]
+    for part in ending:
+        if len(ending) < len(rest) and part not in public and _is_errand(scene, part):
+            once.add(part)
+            why = "it seems to run once: a job; if it never ends, say `restart: always`, and import again"
+        else:
+            why = "a node starts it again whenever it ends; if it is to run once, make it one of the `jobs`"
+        scene.account.ask(parts[part].at, part, why)
+    return [part for part in parts if part in once]
+
+
+def _is_awaited(scene: Scene, part: str) -> bool:
+    conditions = (each.get("depends_on", part, "condition") for each in scene.project.parts.values())
+    return any(each is not None and each.text == "service_completed_successfully" for each in conditions)
+
+
+def _may_end(part: str, value: Value) -> bool:
+    restart = value.map["restart"].text if "restart" in value.map else ""
+    is_called_so = bool(words(part) & LISTS["once"])
+    return restart == "no" or (is_called_so and restart not in ("always", "unless-stopped"))
+
+
+def _is_errand(scene: Scene, part: str) -> bool:
+    """Whether it is told one thing to do, and serves nobody. A job that never ends holds the others up."""
+    parts = scene.project.parts
+    value = parts[part]
+    if scene.project.runs or value.under("ports") or value.under("expose"):
+        return False
+    if words(part) & LISTS["once"]:
+        return True
+    serves = "healthcheck" in value.map or any(part in _named(scene, other) for other in parts)
+    return bool(value.map.keys() & {"command", "entrypoint"}) and not serves and not is_worker(part)
+
+
+def _named(scene: Scene, part: str) -> list[str]:
+    """The other services whose host stands in a variable or the command of this one."""
+    value = scene.project.parts[part]
+    texts = [each.text for each in value.under("environment").values()]
+    commands = [each.text for key in ("entrypoint", "command") for each in value.map.get(key, value).items]
+    hosts = _HOST.findall("\n".join((*texts, *commands)))
+    hosts += [each.text for name, each in value.under("environment").items() if "HOST" in name.upper()]
+    named = {scene.hosts.get(each) for each in hosts}
+    return [other for other, name in scene.names.items() if name in named and other != part]
 
 
 # --- containers and jobs ---------------------------------------------------------------------------------
@@ -241,11 +273,6 @@ def _put_container(scene: Scene, part: str, value: Value, public: Public | None,
         )
         scene.account.leave(value.at, part, why)
         return
-    restart = value.map["restart"].text if "restart" in value.map else ""
-    may_end = restart == "no" or (restart not in ("always", "unless-stopped") and words(part) & LISTS["once"])
-    if may_end and not once:
-        why = "a node starts it again whenever it ends; if it is to run once, make it one of the `jobs`"
-        scene.account.ask(value.at, part, why)
     into: dict[str, Json] = {"image": _image(scene, part, value)}
     for key, said in value.map.items():
         if key in TAKES and said.said is not None and key not in ("command", "entrypoint"):
@@ -347,12 +374,16 @@ def _put_order(scene: Scene, once: list[str]) -> None:
     for part, value in scene.project.parts.items():
         into = scene.containers.get(scene.names[part]) or scene.jobs.get(scene.names[part])
         said = value.get("depends_on")
-        if said is None:
-            continue
-        names = [scene.names[each] for each in said.map if each in scene.names and each not in once]
+        needed = dict.fromkeys(value.under("depends_on"))
+        if part in once and not _is_awaited(scene, part):
+            # compose started it beside those that it speaks to.
+            needed |= dict.fromkeys(_named(scene, part))
+        names = [scene.names[each] for each in needed if each in scene.names and each not in once]
         after = [each for each in names if each in scene.containers]
         if into is not None and after:
             into["after"] = after
+        if said is None:
+            continue
         if scene.names[part] in scene.jobs and said.map.keys() & once:
             why = "one job does not wait for another: put both commands into one"
             scene.account.leave(said.at, f"{part}.depends_on", why)
@@ -403,19 +434,25 @@ def _doubt(scene: Scene, secret: Secret) -> str:
     return "anything outside this project knows the old one" if secret.may_be_shared else ""
 
 
+def _why_handed(secret: Secret) -> str:
+    if secret.optional:
+        return "nobody gave it a value: use it once there is one"
+    if secret.in_doubt:
+        return (
+            f"it may be a secret: hand over what `${{{secret.name}:value}}` stands for in the module; "
+            "if it is none, write it there, and remove the requirement"
+        )
+    return "others made this one: hand it over"
+
+
 def _drafted(scene: Scene, name: str, about: str) -> Drafted:
     for secret in scene.secrets.by_value.values():
         if secret.name not in scene.secrets.used or secret.name in scene.requires:
             continue
         scene.requires[secret.name] = secret.requirement
         if secret.kind is Kind.HANDED:
-            why = (
-                "nobody gave it a value: use it once there is one"
-                if secret.optional
-                else "others made this one: hand it over"
-            )
             command = f"--use {secret.name}" if secret.optional else f"gitmesh hand MODULE@NODE.{secret.name}"
-            scene.account.ask(secret.at, secret.variable, why, command)
+            scene.account.ask(secret.at, secret.variable, _why_handed(secret), command)
         elif doubt := _doubt(scene, secret):
             why = f"the vault makes a new one; if {doubt}, say `source: operator` for `{secret.name}`"
             scene.account.ask(secret.at, secret.variable, f"{why} in the module, and hand it over")

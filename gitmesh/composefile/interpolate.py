@@ -40,7 +40,8 @@ def _read(value: Value, variables: Variables, problems: list[Problem]) -> Value 
         answer = "write `${NAME}`, or `$$` where a dollar is meant"
         problems.append(Problem(value.at, "a `${` that compose can't read", answer))
         return None
-    return replace(value, said=text, variables=tuple(used))
+    apart = tuple((name, variables[name]) for name in used if name in variables)
+    return replace(value, said=text, variables=tuple(used), apart=apart)
 
 
 def substitute(text: str, variables: Variables, used: list[str] | None = None) -> str:

@@ -14,7 +14,7 @@ from gitmesh.composefile.dotenv import read_variables
 from gitmesh.composefile.forms import long_form, pairs
 from gitmesh.composefile.interpolate import interpolate
 from gitmesh.composefile.merge import over, settled
-from gitmesh.composefile.value import END, UNSET, Place, Problem, Unreadable, Value, Variables
+from gitmesh.composefile.value import END, UNSET, Place, Problem, Unreadable, Value, Variables, kept_apart
 from gitmesh.composefile.yaml import documents
 
 USUAL = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
@@ -246,13 +246,16 @@ def _with_environment(part: Value, variables: Variables, problems: list[Problem]
             continue
         try:
             raw = form is not None and form.text == "raw"
-            found |= read_variables(_text(path), str(path), variables, problems, raw=raw)
+            read = read_variables(_text(path), str(path), variables, problems, raw=raw)
+            found |= {name: kept_apart(name, value) for name, value in read.items()}
         except Unreadable as wrong:
             problems.append(Problem(each.at, f"`env_file`: {wrong}"))
     own = part.get("environment")
     said = {} if own is None else pairs(own, Path(), problems).map
     found |= {
-        name: value if value.said is not None else value.of(variables.get(name, f"{UNSET}{name}{END}"))
+        name: value
+        if value.said is not None
+        else kept_apart(name, value.of(variables.get(name, f"{UNSET}{name}{END}")))
         for name, value in said.items()
     }
     if not found:

@@ -231,7 +231,8 @@ def put_file(scene: Scene, part: str, target: str, path: Path, at: Place, into: 
         files[target] = f"${{{name}:value}}"
         scene.account.ask(at, about, f"{path} is a key: hand it over", f"gitmesh hand MODULE@NODE.{name}")
         return
-    hidden = without_secrets(scene, scene.secrets.hidden(Value(text, at)), at)
+    whole = Value(text, at)
+    hidden = scene.secrets.without_doubts(without_secrets(scene, scene.secrets.hidden(whole), at), whole)
     if references(hidden):
         files[target] = spelt(hidden)
         scene.account.take(at, about, f"{target}, a file whose secrets the node fills in")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gitmesh.composefile.public import Public, is_guess, is_web, restrictions, scheme_of
+from gitmesh.composefile.public import Public, bound_to, is_guess, is_web, restrictions, scheme_of, was_public
 from gitmesh.composefile.scene import Scene, is_store
 from gitmesh.composefile.value import Value
 from gitmesh.composefile.words import PORTS
@@ -69,6 +69,20 @@ def _put_route(scene: Scene, part: str, public: Public) -> str:
     elif is_guess(value, public.port) and scene.facts(value) is None:
         why = f"unless it speaks HTTP at {public.port}, change `{port}`, or take its route `{name}` out"
         scene.account.ask(value.at, f"{part}.ports", why)
+    if not was_public(value):
+        bound = [
+            bound_to(each)
+            for each in value.under("ports").values()
+            if each.map["target"].text == str(public.port)
+        ]
+        # Variables that read the public name need the route.
+        if bound and all(bound) and scene.public_name is None:
+            scene.requires[name]["optional"] = True
+            why = "it was bound to one address, and now the mesh's machines reach it; is it for everybody?"
+            scene.account.ask(value.at, part, why, f"--use {name}")
+            return port
+        why = f"its route lets everybody in; if it is for your own network, take `{name}` out of the module"
+        scene.account.ask(value.at, part, why)
     said = public.name or (scene.public_name if name == "web" else None)
     if said is not None and _is_name(said):
         scene.values[f"{name}.name"] = said
@@ -93,28 +107,31 @@ def _put_port(scene: Scene, part: str, port: Value, target: int, number: str, pr
     said: dict[str, Json] = {"host": "port", "listens": target}
     if protocols != {"tcp"}:
         said["protocol"] = "tcp+udp" if len(protocols) > 1 else "udp"
-    address = port.get("host_ip")
+    address = bound_to(port)
     facts = scene.facts(scene.project.parts[part])
     if scene.project.runs:
-        is_private = address is not None and bool(address.text)
+        is_private = bool(address)
     else:
         is_private = (
-            is_web(target)
+            bool(address)
+            or is_web(target)
             or is_store(scene.project.parts[part])
             or (facts is not None and facts.contract is not None)
         )
-    if address is not None and address.text in ("127.0.0.1", "::1", "localhost"):
+    if address.startswith("127.") or address in ("::1", "localhost"):
         said["reach"] = "local"
-        told = "this machine reaches it"
+        told = "this machine reaches it, at a number of its own"
     elif is_private:
         keys = f"reach: public, number: {number}" if number.isdecimal() else "reach: public"
         told = f"only the mesh's machines reach it, at a number of its own; if others need it, say `{keys}`"
     else:
         said["reach"] = "public"
-        told = "everybody reaches it"
+        told = "everybody who reaches its node reaches it; if it is for the mesh alone, say `reach: mesh`"
     if number.isdecimal() and said.get("reach") == "public":
         said["number"] = int(number)
     name = scene.require(PORTS.get(target, f"port-{target}"), said)
-    tell = scene.account.take if "reach" in said else scene.account.ask
+    # The machine that the file ran on may have stood behind a router, and the node may not.
+    is_as_before = said.get("reach") == "local" or (scene.project.runs and "reach" in said)
+    tell = scene.account.take if is_as_before else scene.account.ask
     tell(port.at, f"{part}.ports", f"`{name}`: {told}")
     return name

@@ -20,6 +20,8 @@ _BARE = re.compile(rf"{_HOST}")
 _RULE = re.compile(r"Host\(\s*[`\"']([^`\"']+)[`\"']")
 _NARROWED = re.compile(r"\b(?:Path|ClientIP|Header|Method|Query)\w*\((?!`/`)")
 _HARMLESS = re.compile(r"traefik\.http\.middlewares\.([^.]+)\.(?:redirectscheme|compress|headers|buffering)")
+_USUAL_ENTRANCE = re.compile(r"(?i)(?<![\w-])(?:web|web-?secure|https?)(?![\w-])")
+_AT_HOME = re.compile(r"(?i)\.(?:lan|local|localhost|localdomain|home|internal|fritz\.box|ts\.net)(?:\.|$)")
 _STRONG = LISTS["outside"]
 
 _PLACES = frozenset(("URL", "URI", "HOST"))
@@ -69,6 +71,22 @@ def _labelled(part: Value) -> bool:
         name.startswith("traefik.http.routers.") and "Host" in text for name, text in said.items()
     )
     return by_traefik or "VIRTUAL_HOST" in part.under("environment") or any(name == "caddy" for name in said)
+
+
+def was_public(part: Value) -> bool:
+    """Whether a proxy had it under a name of the internet, and at no entrance of its own."""
+    for name, value in part.under("labels").items():
+        if name.lower().endswith(".entrypoints") and not _USUAL_ENTRANCE.search(value.text):
+            return False
+        if name == "traefik.enable" and value.text == "false":
+            return False
+    return any("." in each and not _AT_HOME.search(each) for each in _names(part))
+
+
+def bound_to(port: Value) -> str:
+    """The one address at which a port is published; empty where it is at all of them."""
+    address = port.map["host_ip"].text if "host_ip" in port.map else ""
+    return "" if re.fullmatch("[0.:]*", address) else address
 
 
 def restrictions(part: Value) -> Iterator[tuple[Value, str]]:

@@ -92,7 +92,7 @@ class Scene:
         if self.public_name is not None:
             text = renamed(variable, text, self.public_name, "web")
         text = swapped(text, _MARKED, lambda found: self._unset(found[1], value.at))
-        return self.reached(text, variable)
+        return self.secrets.without_doubts(self.reached(text, variable), value)
 
     def reached(self, text: Text, variable: str = "") -> Text:
         """The text with the containers' names for every other that they had."""

@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from gitmesh.composefile import embedded
+from gitmesh.composefile.doubt import doubted
+from gitmesh.composefile.load import Project
 from gitmesh.composefile.texts import swapped
 from gitmesh.composefile.value import END, UNSET, Place, Value, Variables
 from gitmesh.composefile.words import (
@@ -75,6 +77,8 @@ class Secret:
     """Those of the services that are given it."""
     in_file: bool = False
     """Whether a file of the project has the value, for which `value` is only a mark."""
+    in_doubt: bool = False
+    """Whether it may as well be a setting."""
 
     @property
     def takes(self) -> str | None:
@@ -127,6 +131,8 @@ class Secrets:
     used: set[str] = field(default_factory=set)
     in_use: bool = False
     """Whether data may depend on any of them, so that all are handed over as they are."""
+    doubts: dict[str, tuple[str, Place]] = field(default_factory=dict)
+    """The values that may be secret, each with its variable and place."""
 
     def add(self, variable: str, value: str, at: Place, who: Kind | None = None) -> Secret:
         """The secret with this value. Of two variables that share one, the vault's wins: a key that the
@@ -177,6 +183,21 @@ class Secrets:
         for pattern in embedded.WORDS:
             text = swapped(text, pattern, partial(self._setting, variable, at))
         return swapped(text, _TOKEN, lambda found: self._drawn(found[0], at))
+
+    def without_doubts(self, text: Text, of: Value) -> Text:
+        """What is left `of` a value, without what may be secret. It comes last: a text in which something
+        else became an answer can't be handed over as it was."""
+        for value in sorted(self.doubts, key=len, reverse=True):
+            is_own = value == of.text or any(value in each for _, each in of.apart)
+            if value in of.text and (is_own or self._is_told(value)):
+                text = swapped(text, re.compile(re.escape(value)), self._in_doubt)
+        return text
+
+    def _in_doubt(self, found: re.Match[str]) -> Text:
+        if (value := found[0]) not in self.by_value:
+            variable, at = self.doubts[value]
+            self.add(variable, value, at, Kind.HANDED).in_doubt = True
+        return self.read(self.by_value[value])
 
     def _without(self, text: Text, known: Secret) -> Text:
         pattern = re.compile(rf"(?<![A-Za-z0-9]){re.escape(known.value)}(?![A-Za-z0-9])")
@@ -229,9 +250,8 @@ class Secrets:
 
     def written_in(self, blob: bytes) -> bool:
         """Whether a secret's value stands in what is to be written."""
-        told = [
-            re.escape(each.encode()) for each in self.by_value if self._is_told(each) and UNSET not in each
-        ]
+        sure = (each.value for each in self.by_value.values() if not each.in_doubt)
+        told = [re.escape(each.encode()) for each in sure if self._is_told(each) and UNSET not in each]
         return (
             bool(told)
             and re.search(rb"(?<![A-Za-z0-9])(?:%s)(?![A-Za-z0-9])" % b"|".join(told), blob) is not None
@@ -273,6 +293,23 @@ def gathered(
         secret.images = {image for image, text in given if secret.value in text}
         is_unset = secret.kind is Kind.HANDED and bool(_own_variable(secret.value))
         secret.optional = is_unset and everywhere.count(secret.value) == alone[secret.value]
+    return found
+
+
+def doubts_in(project: Project, plain: Collection[str]) -> dict[str, tuple[str, Place]]:
+    """What may be secret besides, as `Secrets.doubts` has it."""
+    parts = project.parts.values()
+    images = (part.map["image"] for part in parts if "image" in part.map)
+    plain = {*plain, project.name, *(text for image in images for _, text in image.apart)}
+    said = [each for part in parts for each in part.under("environment").items()]
+    said += [("", each) for part in parts for each in _command(part)]
+    configs = project.sections.get("configs", {}).values()
+    said += [("", each.map["content"]) for each in configs if "content" in each.map]
+    found: dict[str, tuple[str, Place]] = {}
+    for variable, value in said:
+        for name, text in value.apart or ([(variable, value.text)] if variable else []):
+            for each in doubted(name, text, plain, is_apart=bool(value.apart)):
+                found.setdefault(each, (name, value.at))
     return found
 
 

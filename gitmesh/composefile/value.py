@@ -25,11 +25,13 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Something that compose would not take either, and what would be right."""
+    """Something that compose would not take either, and what would be right. `is_syntax`: it hides what the
+    lines around it say."""
 
     at: Place
     said: str
     answer: str = ""
+    is_syntax: bool = False
 
 
 class Unreadable(Exception):
@@ -44,13 +46,15 @@ class Unreadable(Exception):
 class Value:
     """A scalar, map or list. `tag` is `reset` or `override`, where the file says so of another one's.
 
-    `variables` are those that its text was made with.
+    `variables` are those that its text was made with; `apart` has the name and the value of each
+    that a file of variables gave.
     """
 
     said: Scalar | dict[str, Value] | list[Value]
     at: Place
     tag: str = ""
     variables: tuple[str, ...] = ()
+    apart: tuple[tuple[str, str], ...] = ()
 
     @property
     def map(self) -> dict[str, Value]:
@@ -81,6 +85,11 @@ class Value:
     def of(self, said: Scalar | dict[str, Value] | list[Value]) -> Value:
         """Another value at the same place."""
         return replace(self, said=said)
+
+
+def kept_apart(name: str, value: Value) -> Value:
+    """The value as one that a file of variables has under `name`."""
+    return replace(value, apart=((name, value.text),))
 
 
 def written(said: object) -> str:

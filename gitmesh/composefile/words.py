@@ -24,6 +24,11 @@ def words(name: str) -> frozenset[str]:
     return frozenset(each.upper() for each in _SPLIT.split(name) if each)
 
 
+def last_word(name: str) -> str:
+    """The word of a name that says what it holds; a number behind it only counts."""
+    return _SPLIT.split(name.rstrip("_0123456789"))[-1].upper()
+
+
 class Kind(StrEnum):
     """Who a secret is from."""
 
@@ -55,7 +60,7 @@ _FIRST = LISTS["first"]
 _KEEPS = LISTS["keeps"]
 _WORKERS = LISTS["workers"]
 _DRAWN = re.compile(r"[A-Za-z0-9+/_=]{16,}|eyJ[\w.-]{20,}")
-_UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _VALUE = re.compile(r"(?i)|true|false|yes|no|on|off|none|null|[0-9]{1,6}|/[^:]*|[0-9]+[smhd]")
 _PADDED = re.compile(r"/(?=.*[+=])[A-Za-z0-9+/]+={0,2}")
 """Base64 that happens to begin as a path does."""
@@ -87,7 +92,7 @@ def needs_value(name: str) -> bool:
 
 def looks_made(value: str) -> bool:
     """Whether a value is one that a program drew: letters and digits in no order."""
-    if not _DRAWN.fullmatch(value) or _UUID.fullmatch(value):
+    if not _DRAWN.fullmatch(value) or UUID.fullmatch(value):
         return False
     turns = sum(a.isdigit() != b.isdigit() for a, b in pairwise(value))
     return turns >= 4 and sum(map(str.isdigit, value)) >= 3

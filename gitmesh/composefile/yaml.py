@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from itertools import pairwise
 from typing import Any
 from warnings import catch_warnings, simplefilter
 
 from ruamel.yaml import YAML
 from ruamel.yaml.error import MarkedYAMLError, YAMLError
+from ruamel.yaml.events import AliasEvent, NodeEvent
 from ruamel.yaml.nodes import MappingNode, ScalarNode, SequenceNode
 
 from gitmesh.composefile.value import Place, Problem, Scalar, Unreadable, Value
@@ -19,32 +21,91 @@ _DEPTH = 100
 _TAG = "tag:yaml.org,2002:"
 _OCTAL = re.compile(r"[-+]?0[0-7]+")
 _MERGE = "<<"
+_SECTION = re.compile(r"(services|volumes|networks|configs|secrets|include|name|version|x-[\w.-]*):")
+_PART = re.compile(r"""( +)["']?([\w.-]+)["']?:\s*(?:$|[#&*{])""")
 
 
 def documents(text: str, file: str, problems: list[Problem]) -> Iterator[Value]:
     """Each document of the file. Raises Unreadable."""
     try:
-        with catch_warnings():
-            simplefilter("ignore")  # an anchor may be used anew; the warning would quote the file
-            nodes = list(YAML(typ="safe", pure=True).compose_all(text))
-        for node in nodes:
+        for node in _nodes(text, file, problems):
             if node is not None:
                 yield _Reader(file, problems).value(node, node.start_mark.line + 1, 0)
     except MarkedYAMLError as error:
-        mark = error.problem_mark or error.context_mark
-        line = mark.line + 1 if mark else 1
-        # What it says may quote the file, and there are passwords in it.
-        raise Unreadable(Place(file, line), _said(str(error.problem or error.context or ""))) from None
+        raise Unreadable(Place(file, _line_of(error)), _said(error)) from None
     except (YAMLError, ValueError, LookupError, TypeError, AttributeError, RecursionError):
         raise Unreadable(Place(file, 1), "this is no YAML") from None
 
 
-def _said(problem: str) -> str:
+def _composed(text: str) -> list[Any]:
+    with catch_warnings():
+        simplefilter("ignore")  # an anchor may be used anew; the warning would quote the file
+        return list(YAML(typ="safe", pure=True).compose_all(text))
+
+
+def _nodes(text: str, file: str, problems: list[Problem]) -> list[Any]:
+    """The documents, without each service or section that is no YAML. A whole one goes, since nobody knows
+    what the lines around a broken one mean. Raises MarkedYAMLError where no service is left."""
+    try:
+        return _composed(text)
+    except MarkedYAMLError:
+        lines = text.removeprefix("\ufeff").split("\n")
+        anchors: set[str] = set()
+        has_part = False
+        for (start, name), (end, _) in pairwise((*_heads(lines), (len(lines), ""))):
+            try:
+                anchors |= _anchors("\n".join(lines[start:end]).rstrip(), anchors)
+                has_part |= lines[start].startswith(" ")
+            except MarkedYAMLError as error:
+                if name == "services":
+                    has_part = False
+                    break
+                at, answer = Place(file, start + _line_of(error)), f"all of `{name}` is left out"
+                problems.append(Problem(at, _said(error), answer, is_syntax=True))
+                lines[start:end] = [""] * (end - start)
+        if not has_part:
+            raise
+    return _composed("\n".join(lines))
+
+
+def _heads(lines: list[str]) -> Iterator[tuple[int, str]]:
+    """The index and the name of each line that begins a section or a service."""
+    section = indent = ""
+    for index, line in enumerate(lines):
+        if found := _SECTION.match(line):
+            section = found[1]
+            yield index, section
+        elif section == "services" and (found := _PART.match(line)):
+            indent = indent or found[1]
+            if found[1] == indent:
+                yield index, found[2]
+
+
+def _anchors(text: str, known: set[str]) -> set[str]:
+    """The anchors of a text that is YAML, given the `known` ones. Raises MarkedYAMLError."""
+    found = set(known)
+    for event in YAML(typ="safe", pure=True).parse(text):
+        if isinstance(event, AliasEvent) and event.anchor not in found:
+            raise MarkedYAMLError(problem="undefined alias", problem_mark=event.start_mark)
+        if isinstance(event, NodeEvent) and event.anchor:
+            found.add(event.anchor)
+    return found
+
+
+def _line_of(error: MarkedYAMLError) -> int:
+    mark = error.context_mark if "quoted" in str(error.context) else error.problem_mark or error.context_mark
+    return mark.line + 1 if mark else 1
+
+
+def _said(error: MarkedYAMLError) -> str:
+    """In words of our own: the parser's may quote the file, and there are passwords in it."""
+    problem = str(error.problem or error.context or "")
     for part, said in (
         ("mapping values are not allowed", "a `: ` where no key can stand: quote the text that holds it"),
         ("'\\t'", "a tab where only spaces may stand"),
         ("undefined alias", "an alias (`*`) of what no anchor (`&`) names before it"),
         ("expected <block end>", "a line whose indentation fits no line above"),
+        ("expected '<document start>'", "a line whose indentation fits no line above"),
         ("could not find expected ':'", "a line that is neither `key: value` nor part of one"),
         ("unexpected end of stream", "quoted text that never ends"),
     ):

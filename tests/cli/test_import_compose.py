@@ -276,3 +276,12 @@ def test_new_files_and_what_goes_are_told_as_such(mesh: Path, forge: Path) -> No
     assert "next: git add -A" in imported(mesh, forge).output
     (forge / "compose.yaml").write_text(COMPOSE.replace('    volumes: ["data:/data"]\n', ""))
     assert "requires.data: is removed" in imported(mesh, forge).output
+
+
+def test_broken_yaml_takes_no_service_out_of_a_module(mesh: Path, forge: Path) -> None:
+    imported(mesh, forge)
+    before = open_mesh(mesh).files
+    (forge / "compose.yaml").write_text(COMPOSE.replace("postgres:16", "postgres: 16"))
+    done = imported(mesh, forge, "--yes")
+    assert done.exit_code != 0 and "compose.yaml:10: " in done.output
+    assert open_mesh(mesh).files == before

@@ -78,7 +78,7 @@ def test_a_database_is_required_and_wired(folder: Path) -> None:
     }
     assert done.assignment == {"values": {"web.name": "git.forge.net"}}
     assert not done.account.of(Outcome.LEFT)
-    assert not done.account.of(Outcome.ASKS)
+    assert all("everybody" in each.said for each in done.account.of(Outcome.ASKS))
     assert refused(done) == []
 
 

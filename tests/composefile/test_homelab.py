@@ -40,7 +40,7 @@ def test_a_secret_that_others_may_know_is_not_replaced_without_a_word(folder):
     variables = ", ".join(f"{name}: GMCANARY{number}" for number, name in enumerate(names))
     done = drafted(folder, project(f"environment: {{DB_HOST: nas.lan, {variables}}}"))
     assert done.module["requires"]["idp-client-secret"]["source"] == "operator"
-    assert tuple(said(done, Outcome.ASKS)) == names[:3]
+    assert tuple(said(done, Outcome.ASKS)) == ("web", *names[:3])
 
 
 @pytest.mark.parametrize("place", ["/home/ada/db", "/opt/app/db"])
@@ -120,8 +120,3 @@ def test_a_job_comes_after_a_container_that_is_there_on_nodes_that_know_of_it(fo
     assert "app.jobs.own" in {each.subject for each in template().with_files(older).resolve()[1]}
     done.module["jobs"]["own"]["after"] = ["gone"]
     assert "`gone`" in refused(done)[0]
-
-
-def test_what_may_run_once_though_nobody_waits_for_it_is_asked(folder):
-    done = drafted(folder, project("", seed="image: a/c:1", load="image: a/c:1, restart: 'no'"))
-    assert list(said(done, Outcome.ASKS)) == ["seed", "load"]

@@ -79,7 +79,12 @@ def test_an_empty_password_and_an_old_address_are_asked_about(folder):
     done = drafted(
         folder, project(f"environment: {{{doubtful}, SMTP_PASSWORD: '', HOST: 0.0.0.0, V: 1.2.3.4}}")
     )
-    assert [each.split(".")[-1] for each in said(done, Outcome.ASKS)] == ["DB_PASSWD", "TA_HOST", "ISSUER"]
+    assert [each.split(".")[-1] for each in said(done, Outcome.ASKS)] == [
+        "DB_PASSWD",
+        "TA_HOST",
+        "ISSUER",
+        "web",
+    ]
 
 
 def test_a_bad_line_of_variables_costs_that_line_alone(folder):

@@ -1,0 +1,49 @@
+"""Values that may be secret, though neither their name nor their form says so. Pure.
+
+What a person kept out of the compose file is in doubt unless it is plainly a setting; what stands in that
+file, only where it is written as passwords are. A false alarm costs a command; git forgets no secret.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator
+
+from gitmesh.composefile.value import UNSET
+from gitmesh.composefile.words import LISTS, UUID, last_word
+
+_SHORTEST = 4
+_SETTING = re.compile(
+    r"-?[0-9]{1,5}(?:\.[0-9]+)*|[0-9]+000|v[0-9.]+|(?:[0-9.]+(?i:[kmgt]i?b?|ms|[shdwy%]))+"  # an amount
+    r"|[~.]{0,2}/[\w./*-]*|[*/0-9-]{1,5}"  # a path, a field of cron
+    r"|[0-9a-f.]*[.:][0-9a-f.:]*(?:/[0-9]+)?"  # an IP address or a network
+    r"|(?:[\w.+-]+@)?[a-z0-9*.-]*\.[a-z]{2,}(?::[0-9]+)?|[\w.-]+:[0-9]{2,5}"  # a mail address, a host
+)
+_BETWEEN = re.compile(r"""[\s,"'\[\]]+""")
+_PATH = re.compile(r"https?://[^/?\s]+([^\s,\"']*)")
+_PASSWORD = re.compile(r"(?=.*[a-z])(?=.*[A-Z].*[0-9]|.*[0-9].*[A-Z]|.*[!#&%])\w[\w!#&%@$*+?^~-]{7,}")
+_OPAQUE = re.compile(r"(?=.*[0-9].*[A-Za-z]|.*[A-Z].*[A-Z0-9]).{8,}")
+
+
+def doubted(name: str, value: str, plain: Collection[str], *, is_apart: bool) -> Iterator[str]:
+    """What of a variable's value may be secret. `plain` are the words that the project says openly."""
+    if len(value) < _SHORTEST or UNSET in value or value in plain:
+        return
+    if "://" in value:
+        # The rest of an address has to stay, since its host may be another one in the mesh.
+        steps = (step for path in _PATH.findall(value) for step in re.findall(r"[\w-]+", path))
+        yield from filter(_OPAQUE.fullmatch if is_apart else UUID.fullmatch, steps)
+        return
+    is_code = (last_word(name) in LISTS["codes"] and value.isdecimal()) or (
+        is_apart and UUID.fullmatch(value)
+    )
+    if is_code or ((is_apart or _PASSWORD.fullmatch(value)) and not _is_setting(name, value, plain)):
+        yield value
+
+
+def _is_setting(name: str, value: str, plain: Collection[str]) -> bool:
+    """By its form, or by the last word of its name: `USER_CODE` is no user."""
+    return last_word(name) in LISTS["plain"] | LISTS["settings"] or all(
+        each in plain or each.upper() in LISTS["choices"] or _SETTING.fullmatch(each)
+        for each in filter(None, _BETWEEN.split(value))
+    )

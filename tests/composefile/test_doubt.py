@@ -1,0 +1,114 @@
+"""What is in doubt is asked: whether a value is secret, who may come in, whether a service ends."""
+
+from __future__ import annotations
+
+import pytest
+
+from gitmesh.composefile.account import Outcome
+from gitmesh.composefile.layout import laid_out
+from tests.composefile.drafts import drafted, refused, said
+from tests.composefile.test_homelab import project
+
+
+@pytest.fixture
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("composefile")
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        "env_file: .env",
+        "environment: [DOOR]",
+        "environment: ['A=x${DOOR}']",
+        "command: [run, '${DOOR}']",
+        "healthcheck: {test: 'knock $DOOR'}",
+        "volumes: ['./app.conf:/app.conf:ro'], environment: [DOOR]",
+    ],
+)
+@pytest.mark.parametrize("value", ["GMCANARYsesame", "GMCANARY and more", "https://a.org/push/GMCANARY1"])
+def test_what_was_kept_out_of_the_compose_file_is_kept_out_of_the_module(folder, keys, value):
+    done = drafted(folder, project(keys), __env=f"DOOR={value}", app__conf=f"say {value}")
+    assert "GMCANARY" not in repr(done)
+    assert done.module["requires"]["door"] == {"module": "secret", "source": "operator"}
+    assert "may be a secret" in said(done, Outcome.ASKS)["DOOR"]
+
+
+@pytest.mark.parametrize("line", ["DOOR: GMCANARY-s3same", "SIM_PIN: 4711", "WLAN: GMCANARYs!x"])
+def test_what_is_written_as_a_password_is_in_doubt_in_the_compose_file_too(folder, line):
+    done = drafted(folder, project(f"environment: {{{line}}}"))
+    assert line.split()[1].encode() not in laid_out(done.module)
+
+
+def test_what_is_plainly_a_setting_is_written(folder):
+    lines = (
+        "A=true B=8080 C=/data D=ada@a.org E=10.0.0.0/8,::1 F=web:80 G=https://a.org/api/v1 LOG_LEVEL=loud"
+    )
+    done = drafted(folder, project("env_file: .env, environment: {H: fast}"), __env=lines.replace(" ", "\n"))
+    assert len(done.module["containers"]["web"]["env"]) == 9
+
+
+def test_a_value_in_doubt_that_is_a_tag_too_stops_no_import(folder):
+    done = drafted(folder, "services: {web: {image: 'a/b:$X', env_file: .env}}", __env="X=nightly-7b")
+    assert not done.tells_secret and "x" not in done.module["requires"]
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1", "192.168.1.5", "[::1]", "${LAN}"])
+def test_what_was_bound_to_an_address_is_not_public_until_a_person_says_so(folder, address):
+    ports = [f"{address}:8080:80", f"{address}:53:53"]
+    done = drafted(folder, f"services: {{web: {{image: a/b:1, ports: {ports}}}}}")
+    assert done.module["requires"]["web"]["optional"]
+    assert done.module["requires"]["dns"].get("reach") != "public"
+    assert "--use web" in [each.command for each in done.account.of(Outcome.ASKS)]
+    assert refused(done) == refused(done, uses=["web"], values={"web.name": "a.example.net"}) == []
+
+
+RULE = "traefik.http.routers.a.rule=Host(`a.example.net`)"
+
+
+@pytest.mark.parametrize(
+    ("keys", "is_asked"),
+    [
+        ("expose: [80]", True),
+        ("ports: ['8080:80']", True),
+        ("ports: ['53:53/udp', '53:53']", True),
+        ("ports: ['127.0.0.1:80:80'], environment: {BASE_URL: 'https://a.example.net'}", True),
+        ("environment: {VIRTUAL_HOST: a.lan}", True),
+        (f"labels: ['{RULE}', traefik.http.routers.a.entrypoints=lan]", True),
+        (f"labels: ['{RULE}', traefik.enable=false]", True),
+        (f"labels: ['{RULE}', traefik.http.routers.a.entrypoints=websecure]", False),
+    ],
+)
+def test_letting_everybody_in_is_asked_unless_a_proxy_did(folder, keys, is_asked):
+    done = drafted(folder, f"services: {{web: {{image: a/b:1, {keys}}}}}")
+    assert any("everybody" in each.said for each in done.account.of(Outcome.ASKS)) == is_asked
+
+
+def test_what_runs_once_is_a_job_though_nobody_waits_for_it(folder):
+    text = project(
+        "restart: always",
+        seed="image: a/c:1, command: 'curl http://web/seed'",
+        own="image: a/c:1, restart: 'no', command: chown 1 /data",
+        load="image: a/c:1, restart: 'no'",
+        setup="image: a/c:1, ports: [9000]",
+    )
+    done = drafted(folder, text)
+    assert {name: job.get("after") for name, job in done.module["jobs"].items()} == {
+        "seed": ["web"],
+        "own": None,
+    }
+    assert said(done, Outcome.ASKS).keys() >= {"seed", "own", "load", "setup"}
+    assert refused(done, values={"web.name": "a.example.net"}) == []
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["    user: a: b", '    user: "a', "\tuser: a", "   user: a", " user: a", "    user: [a", "    user: *a"],
+)
+def test_broken_yaml_costs_the_service_that_it_stands_in(folder, line):
+    text = "services:\n  a:\n    image: &i a/b:1\n"
+    text += f'  b:\n    image: "b"\n{line}\n  c:\n    image: *i\n    user: "1"\n'
+    done = drafted(folder, text)
+    assert list(done.module["containers"]) == ["a", "c"]
+    (left,) = done.account.of(Outcome.LEFT)
+    assert left.at.line == 6 and "all of `b`" in left.said
