@@ -10,7 +10,8 @@ from fnmatch import fnmatchcase
 
 from gitmesh.cli.behind import CATCH_UP
 from gitmesh.cli.opened import Opened
-from gitmesh.core.refusal import Answer, Code, Put, Refusal, ordered
+from gitmesh.core.public_names import default_names
+from gitmesh.core.refusal import Answer, Code, Drop, Put, Refusal, ordered
 from gitmesh.core.resolve import resolve
 from gitmesh.repo.approved import approved_commit
 from gitmesh.repo.load import load
@@ -21,14 +22,14 @@ from gitmesh.repo.tree import Tree, open_tree
 
 def with_history(opened: Opened, refusals: tuple[Refusal, ...]) -> tuple[Refusal, ...]:
     """The refusals of `opened`, answered with what its last commits and the deployed one tell."""
-    refusals = tuple(_moving(each, opened) for each in refusals)
+    refusals = tuple(_named(_moving(each, opened), opened) for each in refusals)
     name_held = any(each.code is Code.NAME_HELD for each in refusals)
     if not name_held and not any(each.missing for each in refusals):
         return refusals
     earlier = _earlier(opened)
     if name_held and earlier:
         resolution = resolve(opened.mesh, opened.record, load(earlier[-1].files)[0])
-        refusals = ordered([*opened.refused, *resolution.refusals])
+        refusals = tuple(_named(each, opened) for each in ordered([*opened.refused, *resolution.refusals]))
     return tuple(_restoring(each, opened.files, earlier) for each in refusals)
 
 
@@ -38,6 +39,19 @@ def _moving(refusal: Refusal, opened: Opened) -> Refusal:
     if opened.commit or not command.startswith("git mv ") or not untracked(opened.folder, refusal.at.file):
         return refusal
     return replace(refusal, answers=(replace(refusal.answers[0], command=command.removeprefix("git ")),))
+
+
+def _named(refusal: Refusal, opened: Opened) -> Refusal:
+    """With the name that `assign` would have written. What was deployed has a name that people know."""
+    id_, _, key = refusal.subject.partition(".")
+    assignment = opened.mesh.assignments.get(id_)
+    if refusal.code is not Code.VALUE_MISSING or assignment is None or id_ in opened.record.assignments:
+        return refusal
+    name = default_names(opened.mesh, assignment).get(key)
+    if name is None:
+        return refusal
+    usual = Answer("take the usual name", f"gitmesh set {id_} {key} {name}")
+    return replace(refusal, answers=(usual, *refusal.answers))
 
 
 def _earlier(opened: Opened) -> list[Tree]:
@@ -76,8 +90,11 @@ def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[T
 
 def for_branch(refusal: Refusal, merged: Mapping[str, bytes], own: Mapping[str, bytes]) -> Refusal:
     """A refusal of the files as `merged` with main. What the branch lacks can't be mended in it."""
-    puts = (edit for each in refusal.answers for edit in each.edits if isinstance(edit, Put))
-    if all(merged.get(at.file) == own.get(at.file) for at in (refusal.at, *(each.at for each in puts))):
+    edits = (edit for each in refusal.answers for edit in each.edits if isinstance(edit, Put | Drop))
+    if all(
+        merged.get(at.file) == own.get(at.file)
+        for at in (refusal.at, *(each.at for each in edits if each.at))
+    ):
         return refusal
     later = (replace(each, edits=()) for each in refusal.answers)
     return replace(refusal, answers=(Answer("catch up with main first", CATCH_UP), *later))

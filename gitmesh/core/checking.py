@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from difflib import get_close_matches
 
 from gitmesh.core.contract_builtin import contract_of
-from gitmesh.core.model import Assignment, Contract, Module, Requirement, Schema
-from gitmesh.core.refusal import Answer, At, Code, Refusal, Related, Respell, as_answers
+from gitmesh.core.model import Assignment, Contract, Module, Node, Requirement, Schema
+from gitmesh.core.refusal import Answer, At, Code, Put, Refusal, Related, Respell, as_answers
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +74,12 @@ def place_it(assignment: Assignment, requirement: Requirement, text: str) -> Ans
     if assignment.spread is not None:
         return Answer(f"{text}: `place: {{{requirement.name}: {where}}}` in {assignment.at.file}")
     return Answer(text, f"gitmesh place {assignment.id} {requirement.name} {where}")
+
+
+def readdress(node: Node, text: str) -> Answer:
+    """The answer to a node's address that can't stay."""
+    types = {"<ADDRESS>": {"type": "string", "description": "Its IP address in the private network."}}
+    return Answer(text, edits=(Put(node.at.child("address"), "<ADDRESS>"),), types=types)
 
 
 def suggest(name: str, known: Iterable[str], what: str, within: tuple[str, str] = ("", "")) -> Answer:

@@ -16,7 +16,7 @@ from gitmesh.core.definition_made import can_be_met
 from gitmesh.core.definition_provides import check_provides
 from gitmesh.core.definition_reads import check_reads, plain, tree_references
 from gitmesh.core.model import Ask, Contract, FieldName, Json, Kind, Module, Requirement, Takes
-from gitmesh.core.refusal import Answer, Code, Refusal, Related, Respell
+from gitmesh.core.refusal import Answer, Code, Put, Refusal, Related, Respell, dropping
 
 VAULT = "mesh-vault"
 
@@ -80,10 +80,12 @@ def _check_seat(checking: Checking, requirement: Requirement) -> None:
     if seat is None:
         return
     delivering = [name for name, contract in checking.seats.items() if contract == requirement.contract]
-    answer = f"leave `seat` out, or name: {', '.join(delivering)}" if delivering else "leave `seat` out"
+    answer = dropping(
+        f"leave `seat` out, or name: {', '.join(delivering)}" if delivering else "leave `seat` out"
+    )
     if requirement.contract == "secret" and seat != VAULT:
         said = f"a secret is always answered by the holder of `{VAULT}`"
-        checking.refuse(Code.SECRET_RESERVED, requirement.name, said, at, "leave `seat` out")
+        checking.refuse(Code.SECRET_RESERVED, requirement.name, said, at, dropping("leave `seat` out"))
     elif seat not in checking.seats:
         said = f"`{seat}` is no seat of this mesh"
         checking.refuse(Code.SEAT_UNKNOWN, requirement.name, said, at, answer)
@@ -214,6 +216,7 @@ def _check_ask(
             wrong,
             requirement.at.child(name).of_value(),
             f"ask for something that `{contract.name}` allows",
+            *([dropping("or leave it out")] if ask.has_default else []),
             related=(Related(contract.at.child("asks", name), "its type is said here"),),
         )
 
@@ -241,7 +244,7 @@ def _check_narrow(checking: Checking, requirement: Requirement, contract: Contra
                 f"{requirement.name}.{name}",
                 wrong,
                 at.of_value(),
-                "ask for what the contract allows, or for less",
+                dropping("ask for what the contract allows, or for less"),
                 related=(Related(contract.at.child("fields", name), "the contract says this"),),
             )
 
@@ -275,7 +278,11 @@ def _check_applied(checking: Checking, requirement: Requirement) -> None:
             "`takes: apply` is for what a provisioner logs in with, and none of the module's names this",
             requirement.at.child("takes").of_value(),
             f"name it, `provisioner: {{admin: {requirement.name}, …}}`",
-            "or say how the software takes a new value: `start`, `first-start` or `never`",
+            Answer(
+                "or say how the software takes a new value: `start`, `first-start` or `never`",
+                edits=(Respell("apply", "<TAKES>"),),
+                types={"<TAKES>": {"enum": ["start", "first-start", "never"]}},
+            ),
         )
 
 
@@ -292,12 +299,16 @@ def _check_words(checking: Checking) -> None:
                 if requirement.as_word
                 else "without a word of its own"
             )
+            word = requirement.name.replace("-", "")[:18]
             checking.refuse(
                 Code.AS_NEEDED,
                 requirement.name,
                 f"another requirement of `{requirement.contract}` {same}",
                 requirement.at,
-                f"say `as: WORD` here, such as `as: {requirement.name.replace('-', '')[:18]}`",
+                Answer(
+                    f"say `as: WORD` here, such as `as: {word}`",
+                    edits=(Put(requirement.at.child("as"), word),),
+                ),
                 related=(Related(first.at, "the other one"),),
             )
 
@@ -318,7 +329,7 @@ def _check_earlier_names(checking: Checking) -> None:
                 requirement.name,
                 f"`{was}` can't have become `{requirement.name}`: {why}",
                 requirement.at.child("was").of_value(),
-                "name a requirement that is gone, or leave `was` out",
+                dropping("name a requirement that is gone, or leave `was` out"),
                 related=(Related(other.at, "required here"),),
             )
 

@@ -14,7 +14,7 @@ from gitmesh.core.definition_files import below, check_files, sides
 from gitmesh.core.definition_variables import Part, check_variables, parts, secret_files, shown
 from gitmesh.core.model import Container, EnvFile, Job, Json, Kind, Mount, Requirement
 from gitmesh.core.reference import Text
-from gitmesh.core.refusal import At, Code, Related
+from gitmesh.core.refusal import Answer, At, Code, Cost, Put, Related, dropping
 from gitmesh.core.upgrades import check_upgrade
 
 _PLACES = ("directory", "volume", "access", "device")
@@ -130,7 +130,10 @@ def _named(
             name,
             f"`{requirement}` is optional and named where it may not be there",
             at,
-            f"name it under `when: {{{requirement}: …}}`, or leave `optional` out",
+            dropping(
+                f"name it under `when: {{{requirement}: …}}`, or leave `optional` out",
+                found.at.child("optional"),
+            ),
             related=(Related(found.at, "optional here"),),
         )
     return found
@@ -245,12 +248,13 @@ def _check_after(checking: Checking) -> None:
         TopologicalSorter(graph).prepare()
     except CycleError as error:
         path = list(reversed(error.args[1]))
+        at = checking.module.containers[path[0]].place("after")
         checking.refuse(
             Code.CYCLE,
             path[0],
             f"each starts after the next: {' -> '.join(path)}",
-            checking.module.containers[path[0]].place("after"),
-            "let one of them start first",
+            at,
+            dropping("let one of them start first", at.child(graph[path[0]].index(path[1]))),
         )
 
 
@@ -264,14 +268,21 @@ def _check_paths(checking: Checking, container: Container, name: str, inside: Co
         for each in (container, inside):
             there += [side for other in parts(each) if other.used == part.used for side in sides(other)]
         for variable, text, at in _environment(part):
-            if any(not any(below(path, each) for each in there) for path in named_paths(text)):
+            if paths := [path for path in named_paths(text) if not any(below(path, each) for each in there)]:
+                listed = Put(container.at.child("image-paths"), [*container.image_paths, *paths])
                 checking.refuse(
                     Code.HOST_PATH_EXPOSED,
                     name,
                     f"`{variable}` names a path that lies on no mount and in no file of the container",
                     at.of_value(),
                     "mount something there, or give the file under `files`",
-                    "if the image brings it along, list it under `image-paths`",
+                    Answer(
+                        "if the image brings it along, list it under `image-paths`",
+                        # Base64 may begin as a path does, and no secret is repeated (C10).
+                        edits=(listed,) if inside is container and "".join(paths).islower() else (),
+                        # What is written there goes with the container.
+                        cost=Cost.LOSES_DATA,
+                    ),
                 )
 
 
@@ -307,4 +318,5 @@ def _check_restart_on(checking: Checking) -> None:
                 "no container of the module has this file: it is no secret of one, and in no mount",
                 checking.module.at.child("restart-on", number),
                 "name a file under `files`, a variable's file under /run/secrets, or a file in a mount",
+                dropping("or leave it out"),
             )

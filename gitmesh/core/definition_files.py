@@ -9,7 +9,7 @@ from gitmesh.core.definition_variables import Part, parts, shown
 from gitmesh.core.file_formats import Unwritable, render
 from gitmesh.core.model import Container, Content, Json, Kind, Tree
 from gitmesh.core.reference import Ref, Text
-from gitmesh.core.refusal import At, Code, Related
+from gitmesh.core.refusal import At, Code, Related, dropping
 
 _STRUCTURED = ("ini", "env", "properties", "yaml", "json", "toml")
 _STANDS_IN: Mapping[str, Json] = {"integer": 1, "boolean": True, "array": ["x"], "object": {}}
@@ -39,7 +39,7 @@ def _check_once(checking: Checking, container: Container, name: str) -> None:
                     name,
                     f"`{path}` is said under two `when`, which may both hold",
                     at,
-                    "leave one of the two, or give it another path",
+                    dropping("leave one of the two, or give it another path"),
                     related=(Related(there, "the other one"),),
                 )
 

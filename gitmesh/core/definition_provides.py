@@ -11,7 +11,7 @@ from gitmesh.core.definition_made import always_fits
 from gitmesh.core.definition_reads import plain
 from gitmesh.core.model import Contract, Field, Kind, Provision, Provisioner, Takes
 from gitmesh.core.reference import Ref, Text, references
-from gitmesh.core.refusal import At, Code, Related
+from gitmesh.core.refusal import Answer, At, Code, Related, Respell, dropping
 
 _LOGIN = Ref("consumer", "login")
 _OWN = {"vault": "secret", "git": "git-account"}
@@ -30,7 +30,7 @@ def check_provides(checking: Checking) -> None:
                 provision.contract,
                 "`secret` is provided by what holds `mesh-vault`, and by nothing else",
                 provision.at,
-                "remove it; a module that passes a secret on serves it in another contract",
+                dropping("remove it; a module that passes a secret on serves it in another contract"),
                 root=f"{checking.module.name} holds mesh-vault",
             )
         elif contract is not None:
@@ -74,6 +74,7 @@ def _check_fields(checking: Checking, provision: Provision, contract: Contract) 
                 fault,
                 provision.at.child(*keys),
                 suggest(name, _may_serve(contract), "field to serve or answer"),
+                dropping("or leave it out"),
                 root="" if name in contract.fields else f"{contract.name} has {name}",
                 related=(Related(contract.at.child("fields", name), "the contract"),),
             )
@@ -311,12 +312,13 @@ def _check_reached(checking: Checking, name: str, named: str, wanted: str, at: A
     reached = requires.get(named)
     if reached is None or (reached.kind, reached.contract) != (Kind.HOST, wanted):
         fit = [each.name for each in requires.values() if (each.kind, each.contract) == (Kind.HOST, wanted)]
+        answer = suggest(named, fit, f"{wanted} requirement")
         checking.refuse(
             Code.REFERENCE_UNKNOWN,
             name,
             f"`{named}` is no {wanted} requirement, which the adapter needs",
             at,
-            suggest(named, fit, f"{wanted} requirement"),
+            Answer(answer.text, edits=(Respell(named, fit[0]),)) if len(fit) == 1 else answer,
             root=checking.lacks(named),
         )
 

@@ -20,7 +20,7 @@ from gitmesh.core.model import (
     Tree,
 )
 from gitmesh.core.reference import Ref, Text, references
-from gitmesh.core.refusal import At, Code, Related
+from gitmesh.core.refusal import At, Code, Related, dropping
 from gitmesh.core.retired import RETIRED
 
 
@@ -216,7 +216,10 @@ def _check_optional(checking: Checking, spot: Spot, requirement: Requirement) ->
             requirement.name,
             f"`{requirement.name}` is optional and read where it may not be there",
             spot.where,
-            f"read it under `when: {{{requirement.name}: …}}`, or leave `optional` out",
+            dropping(
+                f"read it under `when: {{{requirement.name}: …}}`, or leave `optional` out",
+                requirement.at.child("optional"),
+            ),
             related=(Related(requirement.at, "optional here"),),
             root="" if spot.used is None else checking.lacks(spot.used),
         )

@@ -10,7 +10,7 @@ from gitmesh.core.checking import Checking
 from gitmesh.core.file_formats import Unwritable, write_env, write_environment
 from gitmesh.core.model import Container, EnvFile, When
 from gitmesh.core.reference import Text
-from gitmesh.core.refusal import At, Code, Related
+from gitmesh.core.refusal import At, Code, Related, dropping
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +97,7 @@ def _said_twice(checking: Checking, name: str, variable: str, at: At, first: At)
         name,
         f"`{variable}` is said twice: {_where(first)} and {_where(at)}",
         at,
-        "leave one of the two",
+        dropping("leave one of the two"),
         related=(Related(first, "the other one"),),
     )
 

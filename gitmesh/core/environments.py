@@ -9,7 +9,7 @@ from gitmesh.core.definition_variables import parts
 from gitmesh.core.file_formats import Unwritable, write_environment
 from gitmesh.core.model import Assignment, Container, Mesh
 from gitmesh.core.read import scalar
-from gitmesh.core.refusal import Answer, At, Code, Refusal, Related
+from gitmesh.core.refusal import At, Code, Refusal, Related, dropping
 
 Answers = Mapping[tuple[str, str], Answered]
 
@@ -42,7 +42,7 @@ def _check(
                 wrong,
                 at.child(variable),
                 related=(Related(said.get(variable, container.place("env-from")), "of the module"),),
-                answers=(Answer(f"leave `{variable}` out, or give it another name or value"),),
+                answers=(dropping(f"leave `{variable}` out, or give it another name or value"),),
             )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address, ip_network
 
 from gitmesh.core.answer import Answered
+from gitmesh.core.checking import readdress
 from gitmesh.core.model import Assignment, Container, Kind, Mesh, Module
 from gitmesh.core.refusal import Answer, At, Code, Cost, Put, Refusal, Related
 
@@ -138,8 +139,12 @@ def check_addresses(mesh: Mesh, answers: Mapping[tuple[str, str], Answered]) -> 
                     Related(answered.consumer.at, f"{answered.consumer.id} reaches it from another node"),
                 ),
                 answers=(
-                    Answer(f"give a private network's address in {provider.at.file}"),
-                    Answer(f"if its traffic is encrypted, say `tls: true` in {answered.contract.at.file}"),
+                    readdress(provider, f"give a private network's address in {provider.at.file}"),
+                    Answer(
+                        f"if its traffic is encrypted, say `tls: true` in {answered.contract.at.file}",
+                        edits=(Put(answered.contract.at.child("tls"), True),),
+                        cost=Cost.WIDENS_ACCESS,
+                    ),
                 ),
             ),
         )

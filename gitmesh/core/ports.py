@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from gitmesh.core.checking import place_it
 from gitmesh.core.model import Assignment, Json, Mesh, Node, Requirement
 from gitmesh.core.record import Record
-from gitmesh.core.refusal import Answer, At, Code, Refusal, Related
+from gitmesh.core.refusal import Answer, At, Code, Put, Refusal, Related
 
 _PROTOCOLS = {"tcp": ("tcp",), "udp": ("udp",), "tcp+udp": ("tcp", "udp")}
 
@@ -141,11 +141,12 @@ def _held(each: Wanted, number: int, other: Wanted) -> Refusal:
 
 
 def _exhausted(node: Node, each: Wanted) -> Refusal:
+    wider = Put(node.at.child("ports", "to"), min(node.last + 100, 65535))
     return Refusal(
         Code.PORTS_EXHAUSTED,
         f"{each.assignment.id}.{each.requirement.name}",
         f"node `{node.name}` has no free port from {node.first} to {node.last}",
         node.at.child("ports"),
         related=(Related(each.assignment.at, "assigned here"),),
-        answers=(Answer(f"widen `ports` in {node.at.file}"),),
+        answers=(Answer(f"widen `ports` in {node.at.file}", edits=(wider,)),),
     )

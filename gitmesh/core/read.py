@@ -196,7 +196,9 @@ class Reader:
                 related=(Related(read.at, "`reach: local`"),),
                 answers=(
                     Answer(
-                        "let the port have `reach: mesh`, or assign both to one node", cost=Cost.WIDENS_ACCESS
+                        "let the port have `reach: mesh`, or assign both to one node",
+                        edits=(Put(read.at.child("reach"), "mesh"),),
+                        cost=Cost.WIDENS_ACCESS,
                     ),
                 ),
             )

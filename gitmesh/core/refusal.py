@@ -170,7 +170,9 @@ class Quote:
 
 @dataclass(frozen=True, slots=True)
 class Drop:
-    """Take out the key or the item that is refused."""
+    """Take out the key or the item that is refused, or the one `at` another place."""
+
+    at: At | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,6 +209,11 @@ class Answer:
     edits: tuple[Edit, ...] = field(default=(), compare=False)
     types: Mapping[str, Mapping[str, object]] = field(default_factory=dict, compare=False)
     cost: Cost | None = None
+
+
+def dropping(text: str, at: At | None = None) -> Answer:
+    """The answer that takes out what is refused, or what stands `at` another place."""
+    return Answer(text, edits=(Drop(at),))
 
 
 def as_answers(said: Iterable[str | Answer]) -> tuple[Answer, ...]:

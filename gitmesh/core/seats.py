@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from gitmesh.core.checking import nearest, suggest
 from gitmesh.core.model import Assignment, Mesh
-from gitmesh.core.refusal import Answer, Code, Cost, Drop, Refusal, Related
+from gitmesh.core.refusal import Answer, Code, Cost, Drop, Refusal, Related, dropping
 
 
 def hold(mesh: Mesh) -> tuple[dict[str, str], list[Refusal]]:
@@ -62,7 +62,7 @@ def _refuse(
             f"the seat `{seat}` is held by {first.id} already",
             at,
             related=(Related(first.at.child("holds", first.holds.index(seat)), "held here"),),
-            answers=(Answer("let one of the two hold it"),),
+            answers=(dropping("let one of the two hold it"),),
         )
     return None
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from gitmesh.core.model import Json
-from gitmesh.core.refusal import Answer, At, Code, Refusal, Related
+from gitmesh.core.refusal import At, Code, Refusal, Related, dropping
 
 SHARED = {
     "rotations": At("rotations.yaml"),
@@ -69,7 +69,7 @@ def counted(found: Iterable[Entry]) -> tuple[dict[Keys, Entry], list[Refusal]]:
                     f"{first.at.file} says something else of it",
                     each.at,
                     related=(Related(first.at, "the other one"),),
-                    answers=(Answer("remove one of the two"),),
+                    answers=(dropping("remove one of the two"),),
                 )
             )
     return counts, refusals

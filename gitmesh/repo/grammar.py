@@ -22,6 +22,8 @@ SOURCE_DEPTH = 4
 _NAME = re.compile(r"[a-z](?:[a-z0-9-]{0,61}[a-z0-9])?", re.ASCII)
 _HANDED = re.compile(rf"(?:{_NAME.pattern})(?:@{_NAME.pattern}\.{_NAME.pattern})?", re.ASCII)
 _DROP_IN = re.compile(r"[a-z0-9][a-z0-9@.-]*", re.ASCII)
+_ASIDE = re.compile(r"\.yaml\.|\.(?:md|txt)$|^readme$")
+"""A note, or a file that somebody has put aside: `a.yaml.orig`."""
 _ROOT = re.compile(r"([1-9][0-9]{0,8}|next)\.root", re.ASCII)
 _TOP_FILES = ("mesh", "catalogue", "catalogue-ratchet", "seats", "rotations", "purges", "reveals")
 _YAML_FOLDERS = {"contracts": _NAME, "nodes": _NAME, "spreads": _NAME, "values": _NAME, "handed": _HANDED}
@@ -149,6 +151,14 @@ def _yaml_file(name: str, shape: Shape, grammar: re.Pattern[str]) -> Place | Fau
     if name.startswith("."):
         return Place.IGNORED
     if not dot or extension.casefold() not in ("yaml", "yml"):
+        if (
+            grammar is _DROP_IN
+            and shape is Shape.FILE
+            and grammar.fullmatch(name)
+            and not _ASIDE.search(name)
+        ):
+            # Other programs read every file of such a folder, and nothing else would miss this one.
+            return Fault(Code.FILE_NAME, "a drop-in is read only as .yaml", f"{name}.yaml")
         if _printable(name):
             return Place.IGNORED
         return Fault(Code.FILE_NAME, "the name has a character that can't be shown")

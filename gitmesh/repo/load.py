@@ -17,7 +17,17 @@ from gitmesh.core.definition_commands import command_flaws
 from gitmesh.core.definition_images import image_flaws
 from gitmesh.core.definition_unused import check_unread, consumed_fields
 from gitmesh.core.model import Assignment, Contract, Json, Layers, Mesh, Module, Node
-from gitmesh.core.refusal import Answer, At, Code, Refusal, Related, Respell, as_answers, relocated
+from gitmesh.core.refusal import (
+    Answer,
+    At,
+    Code,
+    Refusal,
+    Related,
+    Respell,
+    as_answers,
+    dropping,
+    relocated,
+)
 from gitmesh.repo import document, drop_ins
 from gitmesh.repo.cache import Cache
 from gitmesh.repo.foreign import foreign
@@ -227,7 +237,10 @@ class _Loading:
                 f"{kind} {name}",
                 f"there are two definitions of the {kind} `{name}`",
                 At(other),
-                "remove one of the two; what is vendored, in the repository it comes from",
+                Answer(
+                    "remove one of the two; what is vendored, in the repository it comes from",
+                    None if files[0].startswith("catalogue/") else f"git rm {files[0]}",
+                ),
                 related=(Related(At(files[0]), "the other one"),),
             )
         return files[0]
@@ -290,7 +303,7 @@ class _Loading:
         self.refusals += refused
         for keys in () if refused else idle(value, patch):
             said = f"it removes `{keys[-1]}`, which {file} does not have there"
-            answer = "name it as the catalogue does, or remove this line"
+            answer = dropping("name it as the catalogue does, or remove this line")
             self.refuse(Code.KEY_UNKNOWN, override, said, At(override, keys), answer)
         self.dropped_in |= {At(file, keys): At(override, keys) for keys in replaced(value, patch)}
         return result, not refused
@@ -342,6 +355,7 @@ class _Loading:
                 unknown.setdefault((Code.NODE_UNKNOWN, node), []).append(assignment)
             if module not in modules and f"modules/{module}" not in self.broken:
                 unknown.setdefault((Code.MODULE_UNKNOWN, module), []).append(assignment)
+            self._check_sources(assignment, nodes)
         for file, id_ in self.unread.items():
             if id_ is not None and "@" in id_:
                 module, node = id_.split("@")
@@ -355,6 +369,15 @@ class _Loading:
         return {
             id_: assignment_of_today(each, names.get(each.module, {})) for id_, each in assignments.items()
         }
+
+    def _check_sources(self, assignment: Assignment, nodes: Mapping[str, Node]) -> None:
+        """A database that is still to be copied lies on a node; once it is copied, that node may go."""
+        for name, source in assignment.awaited.items():
+            known = (*nodes, *(each.was for each in nodes.values()), assignment.node)
+            if source.node not in known and f"nodes/{source.node}" not in self.broken:
+                at = assignment.at.child("from", name, "node").of_value()
+                said, answer = f"there is no node `{source.node}`", suggest(source.node, nodes, "node")
+                self.refuse(Code.NODE_UNKNOWN, f"{assignment.id}.{name}", said, at, answer)
 
     def _unknown(
         self,

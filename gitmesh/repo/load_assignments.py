@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from gitmesh.core.checking import nearest, place_it, set_it, suggest
 from gitmesh.core.model import Assignment, Contract, Json, Kind, Layers, Module, Node, Requirement, Source
-from gitmesh.core.refusal import Answer, At, Code, Drop, Refusal, Related
+from gitmesh.core.refusal import Answer, At, Code, Cost, Drop, Refusal, Related
 from gitmesh.core.settled import with_content
 
 PLACED = ("directory", "access", "device", "port")
@@ -104,7 +104,11 @@ def _twice(first: Spread, second: Spread, nodes: list[str]) -> Refusal:
         related=(Related(At(first.file), "the other spread"),),
         answers=(
             Answer("let their labels have no node in common"),
-            Answer(f"or add assignments/{nodes[0]}/{module}.yaml, which wins over both"),
+            Answer(
+                f"or add assignments/{nodes[0]}/{module}.yaml, which wins over both",
+                f"mkdir -p assignments/{nodes[0]} && touch assignments/{nodes[0]}/{module}.yaml",
+                cost=Cost.DISCARDS_TEXT,
+            ),
         ),
     )
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from gitmesh.core.checking import suggest
 from gitmesh.core.model import Contract, Json
-from gitmesh.core.refusal import Answer, At, Code, Refusal, Related
+from gitmesh.core.refusal import Answer, At, Code, Refusal, Related, dropping
 from gitmesh.repo import document
 from gitmesh.repo.load_mesh import check_remote
 
@@ -150,5 +150,5 @@ def _twice(name: str, contract: str, at: At, first: At | None) -> Refusal:
         f"it delivers `{contract}` here, and something else to the rest of the mesh",
         at,
         related=() if first is None else (Related(first, "the other one"),),
-        answers=(Answer("a seat has one meaning: remove it here, or call it something else"),),
+        answers=(dropping("a seat has one meaning: remove it here, or call it something else"),),
     )

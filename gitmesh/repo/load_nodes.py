@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from ipaddress import ip_address
 
+from gitmesh.core.checking import readdress
 from gitmesh.core.formats import FORMATS
 from gitmesh.core.hostname import STRAY, has_stray
 from gitmesh.core.model import Json, Keys, Node, Pause
@@ -79,7 +80,7 @@ def check_addresses_differ(nodes: Iterable[Node]) -> Iterator[Refusal]:
                 f"`{first.name}` has this address already",
                 node.at.child("address"),
                 related=(Related(first.at.child("address"), "the other node"),),
-                answers=(Answer("give each node its own address in the private network"),),
+                answers=(readdress(node, "give each node its own address in the private network"),),
             )
 
 

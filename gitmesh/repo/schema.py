@@ -16,7 +16,17 @@ from typing import TYPE_CHECKING, Any
 
 from gitmesh.assets import asset
 from gitmesh.core.model import Json
-from gitmesh.core.refusal import Answer, At, Code, Put, Quote, Refusal, Respell, as_answers
+from gitmesh.core.refusal import (
+    Answer,
+    At,
+    Code,
+    Drop,
+    Put,
+    Quote,
+    Refusal,
+    Respell,
+    as_answers,
+)
 from gitmesh.repo.habits import habit, remedy
 from gitmesh.repo.schema_roots import meant, roots, unknown
 from gitmesh.repo.strict import name, show
@@ -169,7 +179,7 @@ def _unknown(file: str, keys: tuple[str | int, ...], error: Violation) -> Iterat
 def _unknown_key(file: str, keys: tuple[str | int, ...], close: str | None, known: Sequence[str]) -> Refusal:
     """The same key in several jobs, containers or requirements is one mistake."""
     said, answer = "unknown key", habit(keys)
-    edits: tuple[Respell, ...] = ()
+    edits: tuple[Respell | Drop, ...] = () if answer else (Drop(),)
     if answer is None and close:
         edits = (Respell(str(keys[-1]), close),)
         said, answer = f"unknown key; did you mean `{close}`?", f"write `{close}`"

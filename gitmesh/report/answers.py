@@ -75,7 +75,7 @@ def _text_edits(answer: Answer, refused: At, files: Mapping[str, bytes]) -> Iter
     """Each in the text that those before it leave. Raises Uneditable where one can't be told for sure."""
     edited: dict[str, bytes] = {}
     for edit in answer.edits:
-        at = edit.at if isinstance(edit, Put) else refused
+        at = (edit.at or refused) if isinstance(edit, Put | Drop) else refused
         if at.file not in files or at.file.startswith(_NOT_BY_HAND) or not at.file.endswith(".yaml"):
             raise Uneditable("it is no file that people edit as YAML")
         blob = edited.get(at.file, files[at.file])

@@ -92,7 +92,7 @@ MISTAKES = {
     "a pin misspelt": (GITEA, "postgres@sparta", "postgres@spatra", "postgres@sparta"),
     "a pin's key misspelt": (GITEA, "database", "databse", "database"),
     "a value's key misspelt": (GITEA, "web.name", "web.nmae", "web.name"),
-    "an empty new assignment": (NEW, "", "", NAMED),
+    "an empty new assignment": (NEW, "", "", NAMED.replace("new.", "gitea.")),
     "a provider taken away": (STORE, "", None, ""),
     "a name that a new one takes": (NEW, "", NAMED.replace("new.", "news."), NAMED),
     "a name that one that runs takes": (GITEA, "git.", "news.", "new."),
@@ -132,6 +132,11 @@ def test_a_new_file_under_a_misspelt_name_is_moved(mesh, wrong):
     (mesh / wrong).write_text(NAMED)
     mend()
     assert (mesh / NEW).read_text() == NAMED
+
+
+def test_what_runs_is_offered_no_other_name_than_it_had(mesh):
+    (mesh / NEWS).write_text("place: {http: 8080}\n")
+    assert "miniflux.example.org" not in json.dumps(check())
 
 
 def test_a_renamed_file_is_not_brought_back_beside_itself(mesh):
@@ -191,7 +196,7 @@ def test_the_edits_of_every_refused_case_answer_its_refusal():
             left = [(each["message"], each["at"]) for each in refusals(mended, record)]
             assert (first["message"], first["at"]) not in left and answer["command"] is None, name
             followed += 1
-    assert followed >= 30
+    assert followed >= 60
 
 
 @pytest.mark.parametrize(

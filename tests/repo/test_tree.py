@@ -141,6 +141,8 @@ def test_the_example_mesh_is_read(tmp_path: Path, read: Read) -> None:
         ("assignments/athens/Gitea.yaml", "assignments/athens/gitea.yaml"),
         ("assignments/athens/a..b.yaml", "assignments/athens/a-b.yaml"),
         ("nodes/athens.yml", "nodes/athens.yaml"),
+        ("purges.d/o3", "purges.d/o3.yaml"),
+        ("rotations.d/app@athens.key", "rotations.d/app@athens.key.yaml"),
         ("nodes/athens.YAML", "nodes/athens.yaml"),
         ("nodes/sparta_2.yaml", "nodes/sparta-2.yaml"),
         ("nodes/spärta.yaml", "nodes/sparta.yaml"),
