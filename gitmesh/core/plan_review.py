@@ -20,12 +20,13 @@ _SWITCH = re.compile("(?i)true|false|yes|no|on|off|[0-9]{1,5}")
 @dataclass(frozen=True, slots=True)
 class Changed:
     """An operator's value, or a variable or the image of a container, before and after. `major`:
-    an image of another major version."""
+    an image of another major version. `same_digest`: only its tag differs, which no node reads."""
 
     subject: str
     old: str
     new: str
     major: bool = False
+    same_digest: bool = False
 
 
 def changed_values(old: Resolution, new: Resolution, assignments: Collection[str]) -> Iterator[Changed]:
@@ -75,7 +76,9 @@ def _images(old: Mesh, new: Mesh, module: str) -> Iterator[Changed]:
         was, now = (each[name].image.partition("@")[0] for each in (before, after))
         if was != now:
             majors = {major_of(was), major_of(now)} - {None}
-            yield Changed(f"image of {module}.{name}", was, now, major=len(majors) > 1)
+            digest = re.search("@sha256:[0-9a-f]{64}$", before[name].image)
+            same = digest is not None and after[name].image.endswith(digest[0])
+            yield Changed(f"image of {module}.{name}", was, now, major=len(majors) > 1, same_digest=same)
 
 
 def held_back(old: Mesh, new: Mesh, assignments: Collection[str]) -> tuple[str, ...]:

@@ -61,7 +61,9 @@ def _step(step: Step) -> str:
 
 
 def _changed(value: Changed) -> str:
-    return f"{value.subject}: {value.old} to {value.new}{' (another MAJOR version)' if value.major else ''}"
+    major = " (another MAJOR version)" if value.major else ""
+    same = "; the SAME digest, and so the same image: gitmesh image pin MODULE" if value.same_digest else ""
+    return f"{value.subject}: {value.old} to {value.new}{major}{same}"
 
 
 def _secret(secret: SecretPlan) -> str:

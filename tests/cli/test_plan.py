@@ -455,3 +455,10 @@ def test_a_route_has_no_data_and_a_database_that_moves_along_is_no_orphan(tmp_pa
 def test_a_reviewer_reads_first_what_is_purged() -> None:
     purge, _ = planned(resolved(GONE, resolved(BEGUN).record), {**GONE, "purges.yaml": "[o2]"})
     assert f"PURGED for good: `{PLACE}`" in as_markdown(purge, "").partition("purge-data")[0]
+
+
+def test_a_tag_that_changes_without_its_digest_is_said_to_change_nothing(mesh: Path) -> None:
+    pinned = FILES[GITEA].replace("sha256:…", f"sha256:{'0' * 64}")
+    commit(make(mesh, {GITEA: pinned}))
+    make(mesh, {GITEA: pinned.replace("1.24.6", "1.24.7")})
+    assert "1.24.7; the SAME digest" in plan(mesh, "--base", "HEAD").output
