@@ -218,11 +218,16 @@ def _secrets(adoption: Adoption, module: Module, node: str) -> None:
 
 
 def _is_login(adoption: Adoption, module: Module, secret: Requirement) -> bool:
-    """Whether a database server in the module reads the secret, as it does at its first start alone."""
-    return secret.takes is not Takes.APPLY and any(
-        not _SERVERS.isdisjoint(running.env) and reads_secret(module.containers[name], running, secret.name)
-        for name, running in adoption.there.items()
-    )
+    """Whether a server in the module reads the secret at its first start alone: a database's, or one that
+    another container logs in to."""
+    readers = [
+        each
+        for name, each in adoption.there.items()
+        if reads_secret(module.containers[name], each, secret.name)
+    ]
+    if secret.takes is Takes.FIRST_START and len({each.image for each in readers}) > 1:
+        return True
+    return secret.takes is not Takes.APPLY and any(not _SERVERS.isdisjoint(each.env) for each in readers)
 
 
 def _hand(adoption: Adoption, module: Module, node: str, name: str) -> str:
