@@ -18,13 +18,13 @@ from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.told import told_as
 from gitmesh.cli.written import next_step, write
 from gitmesh.composefile.account import Account, Entry, Outcome
-from gitmesh.composefile.again import KEPT, Change, again, first
+from gitmesh.composefile.again import KEPT, Change, again, drafted_before, first
 from gitmesh.composefile.draft import Drafted, draft
 from gitmesh.composefile.load import Project, load, usual_files
 from gitmesh.composefile.scene import image_of
 from gitmesh.composefile.value import Unreadable
 from gitmesh.composefile.words import called
-from gitmesh.core.model import Json, Mesh
+from gitmesh.core.model import Json
 from gitmesh.images.registry import ask, mirrors_of
 from gitmesh.repo.edit import Uneditable
 from gitmesh.report import json as as_json
@@ -75,7 +75,7 @@ def compose(
         if broken is not None and f"modules/{module}/module.yaml" in opened.files:
             # What can't be read would count as removed.
             raise Failure(f"{broken.at}: {broken.said}; modules/{module} stays as it is")
-        drafted = _drafted(project, module, opened.mesh)
+        drafted = _drafted(project, module, opened)
         changes, said = _changes(opened, module, drafted)
         if node is not None:
             changes |= _assigned(opened, module, node, drafted, changes)
@@ -111,11 +111,12 @@ def _project(files: Sequence[Path], profiles: Iterable[str]) -> Project:
     return project
 
 
-def _drafted(project: Project, module: str, mesh: Mesh) -> Drafted:
+def _drafted(project: Project, module: str, opened: Opened) -> Drafted:
     """The module. Raises Failure where a secret would be written with it."""
     names = [name for part in project.parts.values() if (name := image_of(part))]
-    images, why = ask([each for each in names if "@" not in each], mirrors_of(mesh))
-    drafted = draft(project, module, mesh, images, why)
+    images, why = ask([each for each in names if "@" not in each], mirrors_of(opened.mesh))
+    before = drafted_before(opened.files.get(f"modules/{module}/{KEPT}", b""))
+    drafted = draft(project, module, opened.mesh, images, why, before)
     if drafted.tells_secret:
         raise Failure("a secret of these files would stand in the module; nothing was written")
     return drafted

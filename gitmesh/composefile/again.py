@@ -39,6 +39,8 @@ class Change:
     @property
     def outcome(self) -> str:
         """What becomes of it in the module, in words."""
+        if self.by_hand and self.removed and not self.old:
+            return "is mounted no more, so that your edits of it have no effect: carry them over"
         if self.by_hand:
             values = f"; the import had {self.old or 'nothing'}, and now {self.new or 'nothing'}"
             return "stays as you wrote it" + (values if self.old or self.new else "")
@@ -53,6 +55,12 @@ def kept(drafted: Drafted) -> bytes:
     """What is remembered of an import: the module as drafted, and the digests of the files beside it."""
     files = {name: sha256(blob).hexdigest() for name, blob in sorted(drafted.files.items())}
     return _HEAD + laid_out({"drafted": drafted.module, "beside": files})
+
+
+def drafted_before(blob: bytes) -> Json:
+    """The module that `kept` remembers; None where it can't be read."""
+    said = _at(read(KEPT, blob)[0], ("drafted",))
+    return said if isinstance(_at(said, ("containers",)), dict) else None
 
 
 def first(drafted: Drafted) -> dict[str, bytes]:

@@ -12,6 +12,7 @@ from gitmesh.composefile.keys import DRAFTED, NEEDLESS, REFUSED, TAKES
 from gitmesh.composefile.layout import laid_out
 from gitmesh.composefile.load import Project
 from gitmesh.composefile.mounted import owner_of, put_mounts
+from gitmesh.composefile.names import Names, as_before
 from gitmesh.composefile.ports import put_ports
 from gitmesh.composefile.public import Public, is_web, public_parts, spoken_name
 from gitmesh.composefile.scene import Scene, container_names, host_names, image_of, is_store
@@ -25,7 +26,7 @@ from gitmesh.composefile.variables import (
     put_variables,
     with_secrets_named,
 )
-from gitmesh.composefile.words import LISTS, Kind, is_worker, looks_made, words
+from gitmesh.composefile.words import LISTS, Kind, called, is_worker, looks_made, words
 from gitmesh.core.model import Json, Mesh
 from gitmesh.core.release import FIRST, V0_2, reads
 from gitmesh.images.registry import Images
@@ -76,15 +77,31 @@ class Drafted:
     tells_secret: bool = False
 
 
-def draft(project: Project, name: str, mesh: Mesh, images: Images, unasked: str = "") -> Drafted:
+def draft(
+    project: Project, name: str, mesh: Mesh, images: Images, unasked: str = "", before: Json = None
+) -> Drafted:
     """The module `name` for what the project runs, in a mesh that has `mesh`'s contracts. `images` is what
-    registries said, and `unasked` why they weren't asked."""
+    registries said, and `unasked` why they weren't asked. Requirements keep the names that they had in the
+    module as it was drafted `before`."""
+    if before is not None:
+        # The first that people reach has the route `web`, and with it a public name.
+        places = {each: index for index, each in enumerate(before.get("containers") or ())}
+        order = sorted(project.parts, key=lambda part: places.get(called(part), len(places)))
+        project = replace(project, parts={part: project.parts[part] for part in order})
+    naming = Names()
+    done = _draft(project, name, mesh, images, unasked, naming)
+    if before is None:
+        return done
+    return _draft(project, name, mesh, images, unasked, Names(as_before(before, done.module, naming.given)))
+
+
+def _draft(project: Project, name: str, mesh: Mesh, images: Images, unasked: str, naming: Names) -> Drafted:
     account = Account()
     project = replace(project, parts={part: with_secrets_named(each) for part, each in project.parts.items()})
     names = container_names(project.parts)
     hosts = host_names(project.parts, names)
     plain = {*hosts, *names.values(), *_plain(project)}
-    secrets = gathered(project.parts, project.variables, plain, in_use=project.runs)
+    secrets = gathered(project, plain, naming)
     secrets.doubts = doubts_in(project, plain)
     scene = Scene(project, images, unasked, account, secrets, names, hosts, domain=mesh.domain)
     scene.says_owners = not reads(mesh.gitmesh or FIRST, V0_2)
@@ -104,6 +121,7 @@ def draft(project: Project, name: str, mesh: Mesh, images: Images, unasked: str 
     for part in once:
         _make_job(scene, part)
     _put_order(scene, once)
+    _tell_names(scene)
     _tell_rest(scene)
     return _drafted(scene, name, _about(name, runs=project.runs))
 
@@ -133,13 +151,16 @@ def _find_servers(scene: Scene, mesh: Mesh) -> None:
             continue
         if facts.contract not in provided:
             continue
-        called = {host for host, name in scene.hosts.items() if name == scene.names[part]}
-        found = server(part, value.under("environment"), facts, called, mesh.contracts[facts.contract].fields)
+        hosts = {host for host, name in scene.hosts.items() if name == scene.names[part]}
+        found = server(part, value.under("environment"), facts, hosts, mesh.contracts[facts.contract].fields)
         why = "there is another one" if scene.servers else unfit(value) or _wire(scene, found)
         if why:
             scene.account.take(value.at, part, f"stays a container: {why}")
             continue
         scene.servers[part] = found
+        if "command" in value.map:
+            why = "the mesh's server runs without these options: does the application need them?"
+            scene.account.ask(value.map["command"].at, f"{part}.command", why)
         scene.requires["database"] = {"module": facts.contract, **_extensions(scene, found)}
         scene.account.take(
             value.at, part, f"`database`: the mesh provides {_SCHEMES.get(facts.contract, facts.contract)}"
@@ -332,9 +353,11 @@ def _put_user(scene: Scene, value: Value, into: dict[str, Json]) -> None:
 def _put_reader(scene: Scene, part: str, into: dict[str, Json]) -> None:
     """Let a user who has a name read the files with secrets, which belong to a number."""
     secret = any(isinstance(each, dict) for each in into.get("env", {}).values())
-    secret = secret or any(isinstance(each, str) for each in into.get("files", {}).values())
+    in_file = any(isinstance(each, str) or "text" in each for each in into.get("files", {}).values())
     name = str(into.get("user", "root")).partition(":")[0]
-    if secret and not name.isdecimal() and name != "root" and (owner := owner_of(scene, part)) is not None:
+    # What begins as root reads its variables' files as root, and its settings as whom it becomes.
+    is_needed = in_file or (secret and name != "root")
+    if is_needed and not name.isdecimal() and (owner := owner_of(scene, part)) is not None:
         into["reads-as"] = owner
 
 
@@ -393,6 +416,15 @@ def _put_order(scene: Scene, once: list[str]) -> None:
 
 
 # --- the rest --------------------------------------------------------------------------------------------
+
+
+def _tell_names(scene: Scene) -> None:
+    """Ask about the names that no container answers to any more: an image or its data may hold one."""
+    for part, name in scene.names.items():
+        lost = ", ".join(f"`{host}`" for host, now in scene.hosts.items() if now == name != host)
+        if lost and name in scene.containers and len(scene.containers) > 1 and not scene.project.runs:
+            why = f"the others reach it as `{name}` alone: does an image or a stored setting say {lost}?"
+            scene.account.ask(scene.project.parts[part].at, part, why)
 
 
 def _tell_rest(scene: Scene) -> None:

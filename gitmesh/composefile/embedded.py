@@ -24,11 +24,35 @@ WHOLE = tuple(
         rf"""(?P<head>(?=--){_NAME}[ =]{_QUOTE}){_QUOTED}""",
         rf"""(?P<head>\bdefine\(\s*["']{_NAME}["']\s*,\s*{_QUOTE}){_QUOTED}""",
         rf"""(?P<head><(?:\w+ (?:key|name)=["'])?{_NAME}["']?>)(?P<value>[^<\n]+)(?=</)""",
+        rf"""(?P<head>\b(?:key|name)=["']{_NAME}["']\s+value={_QUOTE}){_QUOTED}""",
         rf"""(?P<head>^[ \t-]*{_NAME}: +)(?P<value>[^\s"'#|>!&*{{\[].*?)(?<!,)(?= +#|[ \r]*$)""",
         rf"""(?P<head>^[ \t]*{_NAME} *= *)(?!.*[;&][\w ]+=)(?P<value>[^\s"'>]\S*)(?<![,;])(?=[ \r]*$)""",
     )
 )
 """Settings whose format tells where the value ends: in quotes, in XML, on a line of YAML or INI."""
+_KEY = rf"^(?P<indent> *)(?P<dash>- )?{_HINT}{_NAME}:"
+_BELOW = r"\r?\n(?P=indent)(?(dash)  )"
+_NO_MAP = r"(?!#|(?:- )?\S+:(?:\s|$))\S[^\r\n]*"
+SEVERAL = tuple(
+    re.compile(each, re.MULTILINE)
+    for each in (
+        rf"(?P<head>{_KEY} +[|>][+-]? *{_BELOW} +)(?P<value>\S[^\r\n]*(?:{_BELOW} [^\r\n]*)*)",
+        rf"(?P<head>{_KEY} *{_BELOW}(?: +|(?=- )))(?P<value>{_NO_MAP}(?:{_BELOW}(?: +|(?=- )){_NO_MAP})*)",
+        rf"""(?P<head>\b{_HINT}{_NAME}["']?[ \t]*(?:=>|[:=])[ \t]*\[)(?P<value>[^\[\]{{}}()>]+)(?=\])""",
+    )
+)
+"""Settings whose value is a block of text, stands on the lines below, or is a list."""
+ITEM = re.compile(r"""[^\s"',]{2,}""")
+BYTES = re.compile(r"[\s,0-9x-]+")
+PASSWORD_OPTIONS = {
+    "sshpass": "-p",
+    "mosquitto_sub": "-P",
+    "mosquitto_pub": "-P",
+    "redis-cli": "-a",
+    "mongosh": "-p",
+}
+"""By program, the short option that a password follows."""
+_WORD = r"""(?:\\?["'])?)(?P<value>(?![-<>])[^\s"'`;|&)\\]+)"""
 WORDS = (
     re.compile(rf"(?P<head>(?<![\w.-]){_HINT}{_NAME}=){_BARE}"),
     re.compile(
@@ -67,10 +91,15 @@ LOGINS = tuple(
         r"(?P<head>://[\w.+-]+@[\w.-]+:)(?P<value>[^\s/,]+)(?=@)",
         r"(?P<head>://[\w.-]*:)(?![0-9]+/)(?P<value>[\w+=]*/[\w+/=]*)(?=@)",
         r"""(?P<head>\bcurl\b[^|;\n]* (?:-u|--user) ["']?[\w.@-]+:)(?P<value>[^\s"';|]+)""",
+        rf"(?P<head>\b(?:mysql|mariadb)[\w-]*(?: [^|;&\n]*?)? -p{_WORD}",
+        *(
+            rf"(?P<head>\b{name}(?: (?!ssh |scp )[^\s|;&]+)*? {option} ?{_WORD}"
+            for name, option in PASSWORD_OPTIONS.items()
+        ),
     )
 )
 """A password behind its user where that is no proper address: Go's DSN, an `@` in the user, a `/` in the
-password, curl's option."""
+password, a program's option."""
 
 
 def is_setting_secret(name: str, value: str) -> bool:

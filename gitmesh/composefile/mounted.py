@@ -9,7 +9,7 @@ from pathlib import Path, PurePosixPath
 
 from gitmesh.composefile.forms import NEAR
 from gitmesh.composefile.mounts import Source, source_in_use, source_of, text_of
-from gitmesh.composefile.scene import Scene
+from gitmesh.composefile.scene import Scene, as_host
 from gitmesh.composefile.texts import spelt, swapped
 from gitmesh.composefile.value import END, UNSET, Place, Value, blank
 from gitmesh.composefile.variables import FILED
@@ -228,18 +228,29 @@ def put_file(scene: Scene, part: str, target: str, path: Path, at: Place, into: 
     if _PRIVATE.search(text) or _is_secret_file(scene.project.parts[part], target, text):
         name = scene.require(path.name, {"module": "secret", "source": "operator", "lines": "many"})
         scene.secrets.names.add(name)
-        files[target] = f"${{{name}:value}}"
+        files[target] = _as_readable(f"${{{name}:value}}", path)
         scene.account.ask(at, about, f"{path} is a key: hand it over", f"gitmesh hand MODULE@NODE.{name}")
         return
     whole = Value(text, at)
     hidden = scene.secrets.without_doubts(without_secrets(scene, scene.secrets.hidden(whole), at), whole)
+    hidden = scene.reached(hidden)
+    for server in scene.servers:
+        if as_host(host for host, name in scene.hosts.items() if name == scene.names[server]).search(text):
+            why = f"{target} names `{server}`, which is gone: write `${{database:host}}` and its login there"
+            scene.account.ask(at, about, why)
     if references(hidden):
-        files[target] = spelt(hidden)
+        files[target] = _as_readable(spelt(hidden), path)
         scene.account.take(at, about, f"{target}, a file whose secrets the node fills in")
         return
-    name = _file_name(scene, path, text.encode())
+    name = _file_name(scene, path, "".join(map(str, hidden)).encode())
     files[target] = {"from": name, **({"mode": "0555"} if path.stat().st_mode & 0o111 else {})}
     scene.account.take(at, about, f"{name}, beside the module")
+
+
+def _as_readable(text: str, path: Path) -> Json:
+    """A file with a secret, for those in the container who could read and run the one at `path`."""
+    mode = path.stat().st_mode & 0o555
+    return text if mode == 0o400 else {"text": text, "mode": f"{mode:04o}"}
 
 
 def _is_secret_file(part: Value, target: str, text: str) -> bool:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 from gitmesh.composefile.account import Account
 from gitmesh.composefile.load import Project
+from gitmesh.composefile.names import numbered
 from gitmesh.composefile.public import renamed
 from gitmesh.composefile.sensitive import Secrets
 from gitmesh.composefile.servers import Server
@@ -20,8 +21,6 @@ from gitmesh.core.reference import Ref, Text
 from gitmesh.images import Facts, facts_of
 from gitmesh.images.registry import Images, Seen, whole_name
 
-_KEPT = frozenset(("consumer", "database", "mesh", "web"))
-"""Names of requirements that have their own meaning here, or in every module."""
 _MARKED = re.compile(f"{UNSET}([^{END}]*){END}")
 
 
@@ -64,10 +63,8 @@ class Scene:
     other_hosts: re.Pattern[str] | None = field(init=False)
 
     def __post_init__(self) -> None:
-        others = sorted((re.escape(host) for host, name in self.hosts.items() if host != name), key=len)
-        said = "|".join(reversed(others))
-        pattern = rf"(?<=//)(?:{said})(?=[:/]|$)|(?<=@)(?:{said})(?=[:/]|$)|(?<![\w./-])(?:{said})(?=:[0-9])"
-        self.other_hosts = re.compile(pattern) if others else None
+        others = [host for host, name in self.hosts.items() if host != name]
+        self.other_hosts = as_host(others) if others else None
 
     def facts(self, part: Value) -> Facts | None:
         """What is known of a service's image."""
@@ -80,9 +77,7 @@ class Scene:
 
     def require(self, wish: str, said: dict[str, Json]) -> str:
         """The name of a new requirement, `wish` or near it."""
-        name, number = called(wish), 2
-        while name in self.requires or name in self.secrets.names or name in _KEPT:
-            name, number = f"{called(wish)}-{number}", number + 1
+        name = self.secrets.naming.new(wish)
         self.requires[name] = said
         return name
 
@@ -100,7 +95,13 @@ class Scene:
             return text
         if variable and len(text) == 1 and text[0] in self.hosts:
             return (self.hosts[str(text[0])],)
-        return swapped(text, self.other_hosts, lambda found: (self.hosts[found[0]],))
+        return swapped(text, self.other_hosts, self._host)
+
+    def _host(self, found: re.Match[str]) -> Text | None:
+        """A name with dots is a public one too, which is what a setting or a mail address means."""
+        if "." in found["host"] and not found.string.startswith(":", found.end()):
+            return None
+        return found["head"], self.hosts[found["host"]]
 
     def _unset(self, variable: str, at: Place) -> Text:
         """The answer for a variable that nobody set."""
@@ -112,6 +113,15 @@ class Scene:
             name = self.require(variable, {"operator": {"type": "string"}})
             self.account.ask(at, variable, "no file gives this variable a value", f"--set {name}=VALUE")
         return (Ref(name, "value"),)
+
+
+def as_host(names: Iterable[str]) -> re.Pattern[str]:
+    """Finds one of the names where it is a `host`: in an address, before a port, or under such a key."""
+    said = "|".join(map(re.escape, names))
+    key = r"""(?i:host(?:name)?|server|addr(?:ess)?|reverse_proxy)["']?[ \t:=>,]+["']?"""
+    return re.compile(
+        rf"(?P<head>//|@|{key}|(?<![\w./-])(?=[\w.-]+:[0-9]))(?P<host>{said})(?![\w.-]|:[^\s/@]*@)"
+    )
 
 
 def image_of(part: Value) -> str:
@@ -148,8 +158,5 @@ def container_names(parts: Iterable[str]) -> dict[str, str]:
     """What the container of each service is called: as the service, where a module can say that."""
     found: dict[str, str] = {}
     for part in parts:
-        name, number = called(part), 2
-        while name in found.values():
-            name, number = f"{called(part)}-{number}", number + 1
-        found[part] = name
+        found[part] = numbered(called(part), found.values())
     return found

@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 
 from gitmesh.composefile import embedded
 from gitmesh.composefile.doubt import doubted
 from gitmesh.composefile.load import Project
+from gitmesh.composefile.mounts import text_of
+from gitmesh.composefile.names import Names
 from gitmesh.composefile.texts import swapped
 from gitmesh.composefile.value import END, UNSET, Place, Value, Variables
 from gitmesh.composefile.words import (
     IN_ADDRESS,
     LISTS,
     Kind,
-    called,
     is_secret,
     kind,
     looks_made,
@@ -97,7 +99,9 @@ class Secret:
     def requirement(self) -> dict[str, Json]:
         """What the module says of it. Of its value only the form is told: a cipher may want that."""
         if self.kind is Kind.HANDED:
-            return {"module": "secret", "source": "operator", **({"optional": True} if self.optional else {})}
+            more: dict[str, Json] = {"optional": True} if self.optional else {}
+            more |= {"lines": "many"} if "\n" in self.value else {}
+            return {"module": "secret", "source": "operator", **more}
         said: dict[str, Json] = {"module": "secret"}
         if _HEX.fullmatch(self.value):
             said |= {"form": "hex", "length": len(self.value)}
@@ -126,6 +130,7 @@ class Secrets:
     as services' names, that also stand where no secret does: a password that is one is known by its place."""
 
     plain: Collection[str] = ()
+    naming: Names = field(default_factory=Names)
     by_value: dict[str, Secret] = field(default_factory=dict)
     names: set[str] = field(default_factory=set)
     used: set[str] = field(default_factory=set)
@@ -140,9 +145,7 @@ class Secrets:
         who = Kind.HANDED if self.in_use else who or kind(variable)
         found = self.by_value.get(value)
         if found is None:
-            name = called(_own_variable(value) or variable)
-            while name in self.names:
-                name += "-2"
+            name = self.naming.new(_own_variable(value) or variable)
             self.names.add(name)
             found = self.by_value[value] = Secret(name, variable, value, who, at)
         elif who is Kind.MADE:
@@ -160,11 +163,11 @@ class Secrets:
         variable that is one, nor a known one anywhere in it."""
         at = value.at
         own = {variables.get(each) for each in value.variables if is_secret(each, variables.get(each, ""))}
-        longest = sorted(self.by_value.values(), key=lambda each: -len(each.value))
+        longest = sorted(self.by_value, key=len, reverse=True)
         text: Text = (value.text,)
         for known in longest:
             # The patterns below would cut it in two, and leave the rest standing.
-            if _DELIMITER.search(known.value) and (known.value in own or self._is_told(known.value)):
+            if _DELIMITER.search(known) and (known in own or self._is_told(known)):
                 text = self._without(text, known)
         for name, pattern in embedded.ISSUED:
             text = swapped(text, pattern, partial(self._issued, name, at))
@@ -174,11 +177,13 @@ class Secrets:
             text = swapped(text, _LOGIN, lambda found: self._behind(found, variable, at))
         if variable:
             text = swapped(text, _MEMBER, lambda found: self._member(found, variable, at))
+        for pattern in embedded.SEVERAL:
+            text = swapped(text, pattern, partial(self._several, at))
         for pattern in embedded.WHOLE:
             text = swapped(text, pattern, partial(self._setting, variable, at))
         text = swapped(text, _OPTION, lambda found: self._option(found, at))
-        for known in sorted(self.by_value.values(), key=lambda each: -len(each.value)):
-            if known.value in own or self._is_told(known.value):
+        for known in sorted(self.by_value, key=len, reverse=True):
+            if known in own or self._is_told(known):
                 text = self._without(text, known)
         for pattern in embedded.WORDS:
             text = swapped(text, pattern, partial(self._setting, variable, at))
@@ -199,9 +204,9 @@ class Secrets:
             self.add(variable, value, at, Kind.HANDED).in_doubt = True
         return self.read(self.by_value[value])
 
-    def _without(self, text: Text, known: Secret) -> Text:
-        pattern = re.compile(rf"(?<![A-Za-z0-9]){re.escape(known.value)}(?![A-Za-z0-9])")
-        return swapped(text, pattern, lambda _: self.read(known))
+    def _without(self, text: Text, known: str) -> Text:
+        pattern = re.compile(rf"(?<![A-Za-z0-9]){re.escape(known)}(?![A-Za-z0-9])")
+        return swapped(text, pattern, lambda _: self.read(self.by_value[known]))
 
     def _behind(self, found: re.Match[str], name: str, at: Place) -> Text | None:
         if found["value"].startswith("$"):
@@ -234,6 +239,23 @@ class Secrets:
             return self._member(found, variable, at)
         return self._behind(found, name, at)
 
+    def _several(self, at: Place, found: re.Match[str]) -> Text | None:
+        """Each item of a list is a secret; a block of text, or a key as a list of its bytes, is one."""
+        name, value = found["name"], found["value"]
+
+        def handed(text: str) -> Text | None:
+            if UNSET in text or not embedded.is_setting_secret(re.sub("(?<!s)s$", "", name), text):
+                return None
+            if text not in self.by_value:
+                # A list may as well hold the names of secrets.
+                self.add(name, text, at, Kind.HANDED).in_doubt = True
+            return self.read(self.by_value[text])
+
+        is_list = "[" in found["head"] or value.startswith(("- ", '"', "'"))
+        if is_list and not embedded.BYTES.fullmatch(value):
+            return found["head"], *swapped((value,), embedded.ITEM, lambda item: handed(item[0]))
+        return found["head"], *(handed(value) or (value,))
+
     def _option(self, found: re.Match[str], at: Place) -> Text | None:
         """What follows `-p` may be a port: it is a secret where it is known as one."""
         known = found["value"] in self.by_value
@@ -264,11 +286,10 @@ def _own_variable(value: str) -> str:
     return found[1] if found else ""
 
 
-def gathered(
-    parts: Mapping[str, Value], variables: Variables, plain: Collection[str], *, in_use: bool
-) -> Secrets:
+def gathered(project: Project, plain: Collection[str], naming: Names) -> Secrets:
     """The secrets that variables are named for, or that look drawn."""
-    found = Secrets(plain, in_use=in_use)
+    parts, variables = project.parts, project.variables
+    found = Secrets(plain, naming, in_use=project.runs)
     for part in parts.values():
         for variable, value in part.under("environment").items():
             if "://" not in value.text and (is_secret(variable, value.text) or looks_made(value.text)):
@@ -293,7 +314,19 @@ def gathered(
         secret.images = {image for image, text in given if secret.value in text}
         is_unset = secret.kind is Kind.HANDED and bool(_own_variable(secret.value))
         secret.optional = is_unset and everywhere.count(secret.value) == alone[secret.value]
+    _join_files(found, project)
     return found
+
+
+def _join_files(found: Secrets, project: Project) -> None:
+    """Let what a file of `secrets` holds be the same secret wherever else it stands."""
+    for name, said in project.sections.get("secrets", {}).items():
+        file, mark = Path(said.map["file"].text if "file" in said.map else ""), f"{UNSET}{name}{END}"
+        value = (text_of(file) or "").strip() if file.is_file() else ""
+        if value and value not in found.plain:
+            secret = found.by_value.get(value) or found.by_value.get(mark) or found.add(name, mark, said.at)
+            secret.optional = False
+            found.by_value[value] = found.by_value[mark] = secret
 
 
 def doubts_in(project: Project, plain: Collection[str]) -> dict[str, tuple[str, Place]]:

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from itertools import pairwise
 
 from gitmesh.composefile.account import NotTaken
+from gitmesh.composefile.embedded import PASSWORD_OPTIONS
 from gitmesh.composefile.scene import Scene
 from gitmesh.composefile.texts import joined, spelt
 from gitmesh.composefile.value import END, UNSET, Value
@@ -257,6 +258,11 @@ def _is_script(command: Value) -> bool:
 
 
 def _words(scene: Scene, part: str, command: Value) -> list[Text]:
+    short = {PASSWORD_OPTIONS.get(each.text.rpartition("/")[2]) for each in command.items[:1]}
+    for before, each in pairwise(command.items):
+        if before.text in short and not each.text.startswith("$"):
+            scene.secrets.add("password", each.text, each.at, Kind.HANDED)
+            break
     return [
         _of_option(scene, before, each) or _reached(scene, part, each)
         for before, each in pairwise((*command.items[:1], *command.items))
@@ -267,9 +273,13 @@ def _of_option(scene: Scene, before: Value, value: Value) -> Text | None:
     """The word where it is the secret of the option before it: `--requirepass x`, `-a x`."""
     option, text = before.text, value.text
     named = option.startswith("--") and "=" not in option and is_secret(option, text) and text[:1] not in "-$"
-    if before is value or not (named or (option in ("-a", "-p", "-pw") and text in scene.secrets.by_value)):
+    if before is value or not (
+        named or (option in ("-a", "-p", "-P", "-pw") and text in scene.secrets.by_value)
+    ):
         return None
-    return scene.secrets.read(scene.secrets.add(option, text, value.at))
+    return scene.secrets.read(
+        scene.secrets.add(option, text, value.at) if named else scene.secrets.by_value[text]
+    )
 
 
 def _reached(scene: Scene, part: str, value: Value) -> Text:

@@ -285,3 +285,26 @@ def test_broken_yaml_takes_no_service_out_of_a_module(mesh: Path, forge: Path) -
     done = imported(mesh, forge, "--yes")
     assert done.exit_code != 0 and "compose.yaml:10: " in done.output
     assert open_mesh(mesh).files == before
+
+
+def test_a_service_keeps_its_data_and_keys_when_others_come_and_go(mesh: Path, forge: Path) -> None:
+    def containers(*parts: str):
+        keys = "{image: example/forge:2, volumes: ['./X/data:/data'], environment: {APP_KEY: GMCANARY1X}}"
+        text = "".join(f"  {each}: {keys.replace('X', each)}\n" for each in parts)
+        (forge / "compose.yaml").write_text(f"services:\n{text}")
+        assert imported(mesh, forge, "--yes").exit_code == 0
+        found = open_mesh(mesh).mesh.modules["forge"].containers
+        return {name: (each.mounts["/data"].requirement, each.env_file) for name, each in found.items()}
+
+    first, second, third = containers("a"), containers("b", "a"), containers("c", "b")
+    assert second["a"] == first["a"] and third["b"] == second["b"]
+    assert third["c"][0] not in (second["a"][0], second["b"][0])
+
+
+def test_an_edited_file_that_is_mounted_no_more_is_said_to_be(mesh: Path, forge: Path) -> None:
+    (forge / "compose.yaml").write_text(COMPOSE.replace("data:/data", "./a.ini:/a.ini"))
+    (forge / "a.ini").write_text("a=1")
+    imported(mesh, forge)
+    (mesh / "modules/forge/a.ini").write_text("a=2")
+    (forge / "a.ini").write_text("password=GMCANARY2")
+    assert "a.ini: is mounted no more" in imported(mesh, forge).output

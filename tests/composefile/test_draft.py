@@ -256,7 +256,7 @@ services:
     web = done.module["containers"]["web"]
     assert web["files"] == {
         "/etc/web.conf": {"from": "web.conf"},
-        "/etc/key.ini": "[a]\npassword = ${password:value}\nname = b\n",
+        "/etc/key.ini": {"text": "[a]\npassword = ${password:value}\nname = b\n", "mode": "0444"},
     }
     assert done.files == {"web.conf": b"listen 80;\n"}
     assert web["mounts"] == {

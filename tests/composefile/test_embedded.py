@@ -75,7 +75,7 @@ def test_the_secrets_in_a_file(tmp_path, mount):
     configs = json.dumps({"c": {"content": filled(SETTINGS).replace("$", "$$")}})
     done = drafted(tmp_path, f"{project(mount)}\nconfigs: {configs}", c=filled(SETTINGS))
     written = done.module["containers"]["web"]["files"]["/c"]
-    assert is_hidden(SETTINGS, written), written
+    assert is_hidden(SETTINGS, written if isinstance(written, str) else written["text"]), written
 
 
 def test_a_file_that_is_a_password_is_handed_over(tmp_path):

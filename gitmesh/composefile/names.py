@@ -1,0 +1,76 @@
+"""What requirements are called. Pure.
+
+Data and keys belong to a name, and two `data` are told apart by a number. So a later import must not count
+anew: it knows each requirement by the places that use it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Container, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from gitmesh.composefile.words import called
+from gitmesh.core.model import Json
+
+_OWN_MEANING = ("consumer", "database", "mesh", "web")
+_READ = re.compile(r"\$\{([a-z0-9-]+):value\}")
+_NUMBER = re.compile(r"(?:-[0-9]+)+$")
+_AROUND = 40
+"""So many characters tell one place in a file from another."""
+Use = tuple[str, ...]
+
+
+@dataclass(slots=True)
+class Names:
+    """Gives each name once. `instead` has another one for some of those that it would give."""
+
+    instead: Mapping[str, str] = field(default_factory=dict)
+    given: set[str] = field(default_factory=lambda: set(_OWN_MEANING))
+
+    def new(self, wish: str) -> str:
+        """`wish`, or a name near it."""
+        name = numbered(called(wish), self.given)
+        self.given.add(name)
+        return self.instead.get(name, name)
+
+
+def numbered(wish: str, taken: Container[str]) -> str:
+    """`wish`, with the first number that makes it free."""
+    name, number = wish, 2
+    while name in taken:
+        name, number = f"{wish}-{number}", number + 1
+    return name
+
+
+def as_before(before: Json, now: Json, given: set[str]) -> dict[str, str]:
+    """For the names that were `given` for the module `now`, those that keep what it had `before`."""
+    had: dict[Use, list[str]] = {}
+    for use, name in _uses(before):
+        had.setdefault(use, []).append(name)
+    instead: dict[str, str] = {}
+    for use, name in _uses(now):
+        for old in had.get(use, ()):
+            if _NUMBER.sub("", old) == _NUMBER.sub("", name) and old not in instead.values():
+                instead.setdefault(name, old)
+    taken = given.union(*had.values())
+    for name in sorted((given - instead.keys()) & set(instead.values())):
+        instead[name] = numbered(_NUMBER.sub("", name), {*taken, *instead.values()})
+    return instead
+
+
+def _uses(said: Json, keys: Use = ()) -> Iterator[tuple[Use, str]]:
+    """Each place of a module that mounts, publishes or reads a requirement, with its name."""
+    if isinstance(said, dict | list):
+        for key, each in said.items() if isinstance(said, dict) else enumerate(said):
+            is_form = key in ("from", "text") or keys[-1:] == ("when",)
+            yield from _uses(each, keys if is_form else (*keys, str(key)))
+    elif isinstance(said, str) and keys[2:3] in (("mounts",), ("publish",)):
+        yield keys, said
+    elif isinstance(said, str):
+        pieces = _READ.split(said)
+        for index in range(1, len(pieces), 2):
+            around = pieces[index - 1][-_AROUND:], pieces[index + 1].partition("\n")[0]
+            yield (*keys, *around), pieces[index]
+            if len(pieces) == 3:
+                yield keys, pieces[index]

@@ -1,0 +1,77 @@
+"""Mounted files go on working, and tell no secret."""
+
+from __future__ import annotations
+
+import pytest
+
+from gitmesh.composefile.account import Outcome
+from tests.composefile.drafts import drafted, refused, said
+from tests.composefile.test_homelab import project
+
+MOUNT = "volumes: ['./a.conf:/a.conf:ro']"
+
+
+@pytest.fixture
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("composefile")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a:\n  - client_secret: >-\n      GMCANARY1\n      GMCANARY2\n    stays: 1",
+        "password:\n  GMCANARY1\nstays: 1",
+        "tokens:\n- GMCANARY1\n- 'GMCANARY2'\nstays: 1",
+        "network_key:\n  - 201\n  - 17\nstays: 1",
+        "network_key: [201, 17]\nstays: 1",
+        'api_keys = [\n "GMCANARY1",\n "GMCANARY2"\n]\nstays = 1',
+        "password:\n  stays: 1",
+        '<add key="Password" value="GMCANARY1"/><stays/>',
+        "mysqldump -uroot -pGMCANARY1 stays",
+        "sshpass -p 'GMCANARY1' ssh -p stays",
+        'mongosh -p \\"GMCANARY1\\" stays',
+        "mosquitto_sub -p stays -P GMCANARY1",
+    ],
+)
+def test_a_secret_is_found_that_does_not_follow_its_name_at_once(folder, text):
+    done = drafted(folder, project(MOUNT), a__conf=text)
+    written = repr((done.module, done.files))
+    assert "GMCANARY" not in written and "201" not in written and "stays" in written
+    assert all("handed-missing" in each for each in refused(done, values={"web.name": "a.example.net"}))
+
+
+def test_a_password_behind_a_short_option_is_found_in_a_list_of_words(folder):
+    done = drafted(folder, project("healthcheck: {test: [CMD, mosquitto_sub, -P, GMCANARY1]}"))
+    assert "GMCANARY" not in repr(done)
+
+
+@pytest.mark.parametrize(("mode", "kept"), [(0o755, "0555"), (0o644, "0444"), (0o700, "0500")])
+def test_a_file_with_a_secret_is_read_and_run_by_whom_it_was(folder, mode, kept):
+    (folder / "a.conf").touch()
+    (folder / "a.conf").chmod(mode)
+    done = drafted(folder, project("", kv=f"image: redis, {MOUNT}"), a__conf="requirepass GMCANARY1")
+    kv = done.module["containers"]["kv"]
+    assert (kv["files"]["/a.conf"]["mode"], kv["reads-as"]) == (kept, "999:999")
+
+
+def test_a_file_names_containers_as_they_are_called_now(folder):
+    text = project(MOUNT, kv_store="image: redis, container_name: my_kv")
+    done = drafted(folder, text, a__conf='to kv_store:80 http://my_kv;\n"kv_host": "my_kv", "user": "my_kv"')
+    assert done.files["a.conf"] == b'to kv-store:80 http://kv-store;\n"kv_host": "kv-store", "user": "my_kv"'
+    assert "`my_kv`" in said(done, Outcome.ASKS)["kv_store"]
+
+
+@pytest.mark.parametrize("web", [MOUNT, "environment: {DB_PASS: GMCANARY1}"])
+def test_what_a_secrets_file_holds_is_one_secret_wherever_it_stands(folder, web):
+    db = "image: a/db, secrets: [db], environment: {PASSWORD_FILE: /run/secrets/db}"
+    text = project(web, db=db) + "secrets: {db: {file: db.txt}}"
+    done = drafted(folder, text, db__txt="GMCANARY1\n", a__conf="password: GMCANARY1\nsay GMCANARY1")
+    assert sum(each.get("module") == "secret" for each in done.module["requires"].values()) == 1
+    assert "GMCANARY" not in repr(done)
+
+
+def test_what_still_speaks_of_a_server_that_became_a_requirement_is_asked(folder):
+    web = f"environment: {{DB: 'postgres://postgres:GMCANARY1@db/postgres'}}, {MOUNT}"
+    db = "image: postgres, command: -c fsync=off, environment: {POSTGRES_PASSWORD: GMCANARY1}"
+    done = drafted(folder, project(web, db=db), a__conf="host: db")
+    assert said(done, Outcome.ASKS).keys() >= {"web.volumes", "db.command"}
