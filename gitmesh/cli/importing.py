@@ -132,7 +132,8 @@ def _changes(opened: Opened, module: str, drafted: Drafted) -> tuple[dict[str, b
         return {f"{folder}{path}": blob for path, blob in first(drafted).items()}, []
     if KEPT not in there or "module.yaml" not in there:
         raise Misused(
-            f"there is a module `{module}` that was not imported", "gitmesh import compose … --name NAME"
+            f"there is a module `{module}` that was not imported, or has lost its {KEPT}",
+            "gitmesh import compose … --name NAME",
         )
     try:
         files, said = again(drafted, there)
@@ -144,9 +145,14 @@ def _changes(opened: Opened, module: str, drafted: Drafted) -> tuple[dict[str, b
 def _assigned(
     opened: Opened, module: str, node: str, drafted: Drafted, changes: dict[str, bytes | None]
 ) -> dict[str, bytes | None]:
-    """The assignment's file. What it says already stays."""
+    """The assignment's file. What it says already stays. Raises Misused."""
     draft = Draft.of(opened.with_files(changes), module, node)
     standing = opened.mesh.assignments.get(f"{module}@{node}")
+    others = [each.id for each in opened.mesh.assignments.values() if each.module == module]
+    if standing is None and others:
+        # Most often it was moved, and the command comes from the shell's history.
+        said = f"there is {others[0]} already: import without --node, and assign a second one if you want it"
+        raise Misused(said, f"gitmesh assign {module} {node}")
     for key, values in drafted.assignment.items():
         for name, value in values.items():
             if standing is None or name not in getattr(standing, key):
@@ -216,6 +222,7 @@ def _tell(opened: Opened, changes: dict[str, bytes | None], shown: _Shown) -> No
     for path, action in actions:
         click.echo(safe(f"{did[action == 'removed']} {path}"))
     if shown.waits and not shown.dry_run:
+        click.echo(f"if modules/{shown.module} is another project's, give this one a --name")
         click.echo("nothing was written; with --yes it is")
     elif not actions:
         click.echo(f"modules/{shown.module} says so already; nothing was written")

@@ -105,7 +105,11 @@ def _running(source: Path | None) -> tuple[Inspected, ...]:
         raise Misused(f"{source} is not there") from None
     except (ValueError, NotInspected) as wrong:
         # What a parser says of JSON can quote it, and there are secrets in this.
-        why = str(wrong) if isinstance(wrong, NotInspected) else "it is no JSON"
+        why = (
+            str(wrong)
+            if isinstance(wrong, NotInspected)
+            else "it is no JSON; give it what `docker inspect $(docker ps -q)` prints"
+        )
         raise Misused(f"{source}: {why}") from None
 
 

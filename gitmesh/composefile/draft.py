@@ -474,7 +474,7 @@ def _why_handed(secret: Secret) -> str:
             f"it may be a secret: hand over what `${{{secret.name}:value}}` stands for in the module; "
             "if it is none, write it there, and remove the requirement"
         )
-    return "others made this one: hand it over"
+    return f"others made this one: hand over what `${{{secret.name}:value}}` stands for in the module"
 
 
 def _drafted(scene: Scene, name: str, about: str) -> Drafted:

@@ -47,7 +47,8 @@ def migrated(mesh: Mesh, module: Module, there: Mapping[str, Inspected]) -> Iter
     lasting = {*databases(mesh, module)}
     for name in with_content(module, mesh.contracts):
         requirement = module.requires[name]
-        if requirement.kind is Kind.MODULE and not requirement.optional and name not in lasting:
+        is_provided = requirement.kind is Kind.MODULE and requirement.contract != "secret"
+        if is_provided and not requirement.optional and name not in lasting:
             yield f"its `{name}` begins empty: what it has at a `{requirement.contract}` so far stays there"
     for name, running in there.items():
         versions = _versions(module.containers[name], running)

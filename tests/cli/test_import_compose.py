@@ -308,3 +308,18 @@ def test_an_edited_file_that_is_mounted_no_more_is_said_to_be(mesh: Path, forge:
     (mesh / "modules/forge/a.ini").write_text("a=2")
     (forge / "a.ini").write_text("password=GMCANARY2")
     assert "a.ini: is mounted no more" in imported(mesh, forge).output
+
+
+def test_what_was_moved_is_not_assigned_again_where_it_was(mesh: Path, forge: Path) -> None:
+    imported(mesh, forge, "--node", "sparta")
+    done = imported(mesh, forge, "--node", "athens")
+    assert done.exit_code == 2 and "gitmesh assign forge athens" in done.output
+    assert not (mesh / "assignments/athens/forge.yaml").exists()
+
+
+def test_the_ways_on_are_named_where_the_module_may_be_another_projects(mesh: Path, forge: Path) -> None:
+    imported(mesh, forge)
+    (forge / "compose.yaml").write_text("services: {other: {image: example/forge:3}}")
+    assert "--name" in imported(mesh, forge).output
+    (mesh / "modules/forge/imported.yaml").unlink()
+    assert "imported.yaml" in imported(mesh, forge).output
