@@ -117,3 +117,40 @@ def test_who_wants_it_to_stay_is_told_a_command_that_leaves_it(tmp_path: Path) -
     gitmesh("assign", "--repo", world.mesh, "gitmesh-vault", "athens", "--hold", "mesh-vault")
     told = gitmesh("check", "--repo", world.mesh)
     assert "take `mesh-vault` out of `holds` in assignments/athens/gitmesh-vault.yaml" in told.output
+
+
+def half_moved(house: House, more: str = "") -> None:
+    """The root that names the vault on athens is on main, and waits for bob."""
+    keys, you, names_it = SECTIONS[VAULT][0].partition("# on your machine")
+    house.run(keys)
+    shutil.copy2(house.home("athens") / "vault.json", house.home("you") / "vault.json")
+    house.run(you + names_it + more)
+    house.run(SECTIONS[CHANGE][0].partition("# on bob's machine")[0])
+
+
+@pytest.mark.parametrize("ends", ["revoke athens", "replace athens --token-file ~/token"])
+def test_a_machine_that_goes_does_not_become_the_vault(ends, governed, tmp_path):
+    house = governed.copied(tmp_path / "house")
+    before = house.world.trusted_root()
+    half_moved(house, "gitmesh trust join dave ~/keys/dave.pub\n")
+    house.run(f"# on your machine\ngitmesh node {ends} 2>&1\n")
+    assert LEAVE in house.said
+    house.run(f"# on your machine\n{LEAVE}\ngitmesh trust sign --key ~/.ssh/id_ed25519\n")
+    house.run(SECTIONS[CHANGE][0])
+    after = house.world.trusted_root()
+    assert after.roles.vault == before.roles.vault
+    assert len(after.roles.root.keys) == len(before.roles.root.keys) + 1
+    assert b'"revoked"' in house.world.deployed()["nodes/athens/slice.json"]
+
+
+def test_nobody_signs_for_a_vault_whose_machine_was_revoked_by_hand(governed, tmp_path):
+    house = governed.copied(tmp_path / "house")
+    half_moved(house)
+    house.run("""\
+# on bob's machine
+git pull && echo 'state: revoked' >> nodes/athens.yaml
+gitmesh trust sign --key ~/.ssh/id_ed25519 2>&1 && exit 1 || true
+gitmesh node revoke athens
+test ! -e trust/next.root.json
+""")
+    assert "try: gitmesh node revoke athens" in house.said

@@ -143,6 +143,7 @@ def finish(
 ) -> None:
     """Show what is signed, sign it, and write it where it belongs, with what stands `beside` it. `left` is
     what a person still has to do elsewhere."""
+    _check_vault(opened, standing, waits)
     files = dict(beside or {})
     standing = replace(standing, people=People.read({**opened.files, **_there(files)}))
     void = _void(standing, waits)
@@ -186,6 +187,44 @@ def finish(
     else:
         _say_written(waits, standing.people, files, left, unasked=asks and not sys.stdin.isatty())
     stage_with_rotations(opened.folder, [waits.path, *files], form)
+
+
+def _check_vault(opened: Opened, standing: Standing, waits: Pending) -> None:
+    """Raise Failure where the root would make a revoked machine the vault. A node that has a token waits for
+    its next machine, whose keys these may be."""
+    vault = waits.root.roles.vault
+    node = opened.mesh.nodes.get(vault.node)
+    is_new = standing.newest is not None and vault != standing.newest.root.roles.vault
+    if is_new and node is not None and node.state == "revoked" and node.enrol is None:
+        waited = standing.waits is not None and vault == standing.waits.root.roles.vault
+        raise Failure(
+            f"root {waits.root.version} would make `{vault.node}` the vault, which is revoked; "
+            "nothing was written",
+            f"gitmesh node {'revoke' if waited else 'replace'} {vault.node}",
+        )
+
+
+def without_vault_on(opened: Opened, node: str) -> tuple[Changes, list[str]]:
+    """What takes a new vault on `node`, whose machine goes, out of the root that waits; and what to say of
+    that. The root's other changes stay. Raises Failure."""
+    if opened.mesh.next_vault != node:
+        return {}, []
+    standing = standing_in(opened, keep=False)
+    newest, waits = standing.newest, standing.waits
+    if newest is None or waits is None or waits.root.roles.vault == newest.root.roles.vault:
+        return {}, []
+    vault = newest.root.roles.vault
+    root = replace(waits.root, roles=replace(waits.root.roles, vault=vault))
+    notes = [f"root {root.version}, which waited, no longer makes that machine the vault"]
+    notes += [
+        f"name another vault, or take the seat back: gitmesh move {each.id} {vault.node}"
+        for each in opened.mesh.assignments.values()
+        if "mesh-vault" in each.holds and each.node != vault.node
+    ]
+    if not differences(newest.root, root):
+        return {NEXT: None}, notes
+    notes.append("its other changes have to be signed again: gitmesh trust sign --key FILE")
+    return {NEXT: propose(newest, root).blob}, notes
 
 
 def _say_written(

@@ -13,13 +13,14 @@ from gitmesh.cli import complete
 from gitmesh.cli.clone import stage_with_rotations
 from gitmesh.cli.draft import known_node
 from gitmesh.cli.main import Failure, Misused, Refused
+from gitmesh.cli.next_root import without_vault_on
 from gitmesh.cli.node import not_root, root_option
 from gitmesh.cli.node_token import NodeFile, give_token, token_file_option
 from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.received import Received, asked_anew, received_by_node, told
 from gitmesh.cli.told import told_as
-from gitmesh.cli.written import finish
+from gitmesh.cli.written import finish, write
 from gitmesh.core.model import Node
 from gitmesh.fsops import Root
 from gitmesh.host.home import StateDamaged
@@ -132,8 +133,9 @@ def revoke(name: str, repo: Path | None, form: str) -> None:
         received = received_by_node(opened, name)
         if node.state != "revoked":  # a token that was given out since is the next machine's
             file = file.put({"state": "revoked"}).drop("enrol")
-        changes = {file.path: file.blob, **asked_anew(opened, received)}
-        finish(opened, changes, [], form, list(_told(opened, name, received)))
+        root, notes = without_vault_on(opened, name)
+        changes = {file.path: file.blob, **asked_anew(opened, received), **root}
+        finish(opened, changes, [], form, [*_told(opened, name, received), *notes])
         stage_with_rotations(opened.folder, changes, form)
 
 
@@ -167,5 +169,9 @@ def replace(name: str, token_file: Path | None, repo: Path | None) -> None:
     # Its epoch stands in `keys`, which stay for that until the new ones come: revoked, they count for nobody.
     give_token(opened, file.put({"state": "revoked"}), token_file)
     if node.state != "revoked":
+        root, notes = without_vault_on(opened, name)
+        if root:
+            write(opened, root)
+            click.echo("\n".join([*notes, "commit all of it: git add -A"]), err=token_file is None)
         said = "if somebody may have the old machine, ask for new secrets before you accept the new one:"
         click.echo(f"{said} {REVOKE} {name}", err=token_file is None)
