@@ -391,3 +391,15 @@ def test_a_new_beginning_warns_where_the_store_is_not(house: House) -> None:
     assert house.said.count(warning) == 1
     house.run(SECTIONS[BURNT][0] + begins.format("recovered"))
     assert house.said.count(warning) == 1
+
+
+def test_a_node_that_is_left_out_of_a_new_beginning_says_so(house: House) -> None:
+    house.pull(*NODES)
+    (house.world.root("delphi") / ROOT_KEY).unlink(missing_ok=True)
+    begins, _, tells = SECTIONS["Too few root keys are left"][0].partition("# on each node\n")
+    house.run(begins)
+    other = "origin's root 1 is not the one that this node trusts"
+    house.world.pull("sparta", int(time.time()))
+    assert other in house.status()
+    house.run(f"# on sparta\n{tells}")
+    assert other not in house.status()

@@ -12,6 +12,7 @@ from gitmesh.host.home import COUNTERS, HOME
 from gitmesh.host.pulled import Pulled
 from gitmesh.host.state import ACCEPTED
 from gitmesh.trust.counters import Counters
+from gitmesh.trust.documents import Failed
 from gitmesh.trust.refused import Refused, Why
 from gitmesh.trust.root import TrustedRoot, open_root, pinned_root
 from gitmesh.trust.verify import Bundle, walk_roots
@@ -43,6 +44,13 @@ def follow_roots(root: Root, files: Mapping[str, bytes], pinned: str, pulled: Pu
         pulled.remarks.append(
             "the numbers it saw before were lost, so that any deploy which has not expired counted"
         )
+    if roots.get(trusted.root.version, trusted.blob) != trusted.blob:
+        # Its deploys may still verify, by a key that both name, while this node goes on trusting lost ones.
+        why = (
+            f"origin's root {trusted.root.version} is not the one that this node trusts: if the mesh began "
+            "anew, tell this node (docs/trust.md, Too few root keys are left)"
+        )
+        pulled.failed.append(Failed("root", why))
     trusted, counters, accepted = walk_roots(trusted, roots, before)
     if accepted:
         # A root that takes a key away resets its counter; a kill after either write repeats no more
