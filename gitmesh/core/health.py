@@ -7,10 +7,11 @@ deploy never finds a pull that is still busy with an older one.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
+from gitmesh.core.condition import Reason
 from gitmesh.core.schedule import seconds
 
 if TYPE_CHECKING:
@@ -36,10 +37,13 @@ class HealthState(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """One look at a container; `why` says what is wrong with it, without a secret."""
+    """One look at a container; `why` says what is wrong with it, without a secret. `reason` counts where it
+    does not work. `lines` are the last that it wrote before it ended, and may hold anything."""
 
     state: HealthState
     why: str = ""
+    reason: Reason = field(default=Reason.STARTING, compare=False)
+    lines: tuple[str, ...] = field(default=(), repr=False)
 
     @property
     def works(self) -> bool:

@@ -15,6 +15,7 @@ from functools import partial
 from typing import assert_never
 
 from gitmesh.core.compare import Decision, Fate, Marks, decide
+from gitmesh.core.condition import Reason
 from gitmesh.core.orphans import holds_any
 from gitmesh.core.plan import in_order
 from gitmesh.fsops import Root
@@ -54,6 +55,8 @@ class Outcome:
     kept: tuple[str, ...] = ()
     """directories that an assignment which left leaves behind (E5)"""
     failed: Mapping[str, str] = field(default_factory=dict)
+    reasons: Mapping[str, Reason] = field(default_factory=dict, compare=False)
+    """of what `failed`, where there is more to say than that it could not be applied"""
 
 
 def apply(
@@ -157,6 +160,14 @@ def start_order(assignments: Mapping[str, FilledAssignment]) -> list[str]:
     return in_order(needs)
 
 
+def container_order(filled: FilledAssignment) -> list[str]:
+    """Its containers in the order of starting: each `after` those it names."""
+    containers = filled.containers
+    return in_order(
+        {name: [each for each in _after(one) if each in containers] for name, one in containers.items()}
+    )
+
+
 def _of_user(applied: Applied) -> Applied:
     """Another user may be able to set the owners that the last one could not."""
     if applied.user == os.geteuid():
@@ -255,6 +266,7 @@ class _Run:
                     if f"{mount.location}/".startswith(f"{location}/"):
                         shown = self._root.shown(mount.location)
                         self._placed.failed[shown] = f"is in {self._root.shown(location)}: {why_}"
+                        self._placed.reasons[shown] = Reason.DATA_MISSING
 
     def stop(self) -> None:
         """Take away the containers that left or that are made anew, those started last first."""
@@ -286,6 +298,8 @@ class _Run:
         match self._decisions[name].fate:
             case Fate.KEEP:
                 self._runtime.refresh(self._filled, name)
+                if self._runtime.reconnect(self._filled, name):
+                    self._placed.drifted.append("podman's rules in the firewall")
             case Fate.RELOAD:
                 how = self._filled.containers[name].spec.plain["reload"]
                 self._runtime.reload(self._filled, name, how)
@@ -352,17 +366,14 @@ class _Run:
             tuple(placed.unset),
             self._runtime.not_run(self._filled),
             failed=dict(placed.failed),
+            reasons=dict(placed.reasons),
         )
 
     def _carried_out(self, name: str) -> bool:
         return name in self._started or name in self._reloaded
 
     def _order(self) -> list[str]:
-        """The containers in the order of starting: each `after` those it names."""
-        containers = self._filled.containers
-        return in_order(
-            {name: [each for each in _after(one) if each in containers] for name, one in containers.items()}
-        )
+        return container_order(self._filled)
 
     def _decide(self, name: str) -> Decision:
         """From what runs: as declared, as recorded, or something that was not started here."""
@@ -502,7 +513,8 @@ class _Resting(_Leaving):
     def outcome(self, in_use: Collection[str]) -> Outcome:
         """What was done, and what there is to do."""
         done = super().outcome(in_use)
-        return replace(done, result=FAILED, kept=(), failed=self._why | dict(done.failed))
+        reasons = dict.fromkeys(self._why, Reason.DATA_MISSING)
+        return replace(done, result=FAILED, kept=(), failed=self._why | dict(done.failed), reasons=reasons)
 
 
 def _settled(runtime: Runtime) -> dict[str, str]:
@@ -517,7 +529,7 @@ def _tried(placed: Placed, subject: str, step: Callable[[], None]) -> bool:
     try:
         step()
     except RuntimeFailed as failed:
-        placed.failed[subject] = str(failed)
+        placed.failed[subject], placed.reasons[subject] = str(failed), failed.reason
     except OSError as error:
         placed.failed[subject] = why(error)
     else:

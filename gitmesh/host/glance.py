@@ -21,7 +21,9 @@ from typing import Any
 from gitmesh import __version__
 from gitmesh.core import codec
 from gitmesh.fsops import Root
+from gitmesh.host.disks import full_disks
 from gitmesh.host.home import CACHE, HOME, Busy, alone
+from gitmesh.host.knock import Knock, as_before
 from gitmesh.host.pulled import Pulled
 from gitmesh.host.runtimes.programs import RuntimeFailed, fitting
 from gitmesh.repo.transport import Access, RepoError, fetch
@@ -86,6 +88,9 @@ class Glance:
     """what the runtime saw, where anything runs: a `looks.Seen` as JSON"""
     release: str
     """the gitmesh that looked"""
+    neighbours: tuple[Knock, ...] = ()
+    disks: tuple[str, ...] = ()
+    """folders on the disks that it writes to"""
 
     def still(self, root: Root, now: int) -> bool:
         """Whether all of it is so at `now`. Raises `RepoError`, `RuntimeFailed` and OSError."""
@@ -95,6 +100,8 @@ class Glance:
             and self.runtime == fitting(root.path)
             and self.files == Files.now(root, self.files.folders, self.files.paths)
             and (self.seen is None or _as_seen(self.seen))
+            and not full_disks(root.path, self.disks)
+            and as_before(self.neighbours)
             and all(each.still(root.path / CACHE) for each in self.remotes)
         )
 

@@ -7,7 +7,7 @@ took out of the mailbox, or overwrote, comes back by itself (S60).
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -19,7 +19,8 @@ from gitmesh.repo.objects import write_commit
 from gitmesh.repo.transport import Access, Update, push
 
 _FILE = f"{HOME}/mailbox.json"
-REPORT_EVERY = 3600
+IN_MEMORY = "run/gitmesh/mailbox.json"
+"""What was said while the disk was full."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,30 +49,35 @@ class Outbox:
 
 def load_outbox(root: Root) -> Outbox:
     """What this node said last; nothing on a new one. Raises `StateDamaged`."""
+    kept = _load(root, _FILE)
+    later = {ref: each for ref, each in _load(root, IN_MEMORY).refs.items() if each.seq > kept.of(ref).seq}
+    return Outbox({**kept.refs, **later})
+
+
+def _load(root: Root, path: str) -> Outbox:
     try:
-        return codec.decode(Outbox, json.loads(root.read(_FILE)))
+        return codec.decode(Outbox, json.loads(root.read(path)))
     except FileNotFoundError:
         return Outbox()
     except (ValueError, codec.Malformed):
-        shown = root.shown(_FILE)
         raise StateDamaged(
-            shown,
+            root.shown(path),
             "is damaged",
             "restore it from a backup, or enrol this node anew: its numbers must not go back",
         ) from None
 
 
-def save_outbox(root: Root, outbox: Outbox) -> None:
+def save_outbox(root: Root, outbox: Outbox, path: str = _FILE) -> None:
     """Keep what is said, before it is pushed: a number is never used twice."""
-    root.write(_FILE, json.dumps(codec.encode(outbox), sort_keys=True).encode(), 0o600)
+    root.write(path, json.dumps(codec.encode(outbox), sort_keys=True).encode(), 0o600)
 
 
-def is_due(sent: Sent, said: Json, now: int, every: int) -> bool:
+def is_due(sent: Sent, said: Json, now: int, again: Callable[[int], int]) -> bool:
     """Whether `said` is to be said now: it is new, was not pushed or was said by a clock that ran ahead, or
-    `every` seconds have passed."""
+    the time has come that `again` tells for what was said then."""
     if not said and not sent.said:
         return False
-    return sent.said != said or not sent.pushed or not sent.when <= now < sent.when + every
+    return sent.said != said or not sent.pushed or not sent.when <= now < again(sent.when)
 
 
 def send(

@@ -57,6 +57,13 @@ def _of(pulled: Pulled) -> Iterator[str]:
     yield from _metric("gitmesh_paused", "Whether nothing new is applied for now.", int(bool(pulled.paused)))
     yield from _metric("gitmesh_waiting", "Requirements that wait on others.", len(pulled.waiting))
     yield from _metric("gitmesh_failed", "What could not be applied.", len(pulled.failed))
+    yield "# HELP gitmesh_condition_since_timestamp_seconds Since when each condition stands."
+    yield "# TYPE gitmesh_condition_since_timestamp_seconds gauge"
+    # One series for all that have the same labels: node_exporter drops a file that has one twice.
+    since = {(each.subject, each.reason, each.severity): each.since for each in pulled.conditions}
+    for (subject, reason, severity), seconds in sorted(since.items()):
+        labels = f'subject="{subject}",reason="{reason}",severity="{severity}"'
+        yield f"gitmesh_condition_since_timestamp_seconds{{{labels}}} {seconds}"
     waits, fails = {each.assignment for each in pulled.waiting}, {each.subject for each in pulled.failed}
     yield "# HELP gitmesh_assignment Each assignment in its state: applied, waiting, failed."
     yield "# TYPE gitmesh_assignment gauge"

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+from gitmesh.core.condition import Reason
 from gitmesh.core.marker import Marker
 from gitmesh.core.record import Origin
 from gitmesh.fsops import Outside, Owner, Root
@@ -33,6 +34,8 @@ class Placed:
     removed: list[str] = field(default_factory=list)
     unset: list[str] = field(default_factory=list)
     failed: dict[str, str] = field(default_factory=dict)
+    reasons: dict[str, Reason] = field(default_factory=dict)
+    """of what `failed`, where there is more to say than that it could not be applied"""
     fitting: dict[str, bool] = field(default_factory=dict)
     """by file, whether it was found as it should be; none where it could not be read"""
     cleared: set[str] = field(default_factory=set)
@@ -77,6 +80,7 @@ def place_directories(
             placed.failed[shown] = why(error)
             if isinstance(error, ContentGone):
                 placed.gone[each.location] = why(error)
+                placed.reasons[shown] = Reason.DATA_MISSING
 
 
 def _upgrade_it(id_: str, name: str, origin: Origin, version: str) -> str:

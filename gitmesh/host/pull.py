@@ -6,34 +6,36 @@ what drifted, and says so.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
 from gitmesh import __version__, fsops
 from gitmesh.core import codec
+from gitmesh.core.condition import Condition, Reason, dated
 from gitmesh.fsops import Root
-from gitmesh.host import clock
+from gitmesh.host import clock, conditions
 from gitmesh.host.earlier import EarlierBundles
 from gitmesh.host.expected import MARKER, await_everything, can_have_marker
 from gitmesh.host.fetched import Fetched, fetch_documents
 from gitmesh.host.fill import fill
 from gitmesh.host.filled import FilledAssignment, FilledDeclaration, Withheld
-from gitmesh.host.full import report_from_memory
 from gitmesh.host.glance import Files, Glance, note
 from gitmesh.host.granted import grant_accounts, grants_accounts
 from gitmesh.host.held_back import hold_back
 from gitmesh.host.home import CACHE, ETC, HOME, StateDamaged, alone
 from gitmesh.host.installed import Installed
 from gitmesh.host.leave import Leaving
-from gitmesh.host.mailbox import REPORT_EVERY, Outbox, Sent, is_due, load_outbox, save_outbox, send
+from gitmesh.host.mailbox import load_outbox
 from gitmesh.host.memory import on_disk
+from gitmesh.host.outgoing import NO_ROOM, Outgoing
 from gitmesh.host.own_keys import OwnPairs
 from gitmesh.host.paused import paused_now
 from gitmesh.host.policy import POLICY_FILE, Policy, read_policy
 from gitmesh.host.provide import Before, Provided, ToVault, provide
 from gitmesh.host.pulled import Pulled
 from gitmesh.host.purge import purge
+from gitmesh.host.redact import may_say
 from gitmesh.host.renamed import called_now
 from gitmesh.host.rolled import held_here, how_it_stands, said_failing
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, SECRETS, Runtime
@@ -42,8 +44,8 @@ from gitmesh.host.runtimes.inside import EnterOf
 from gitmesh.host.runtimes.programs import RuntimeFailed, fitting
 from gitmesh.host.runtimes.strangers import running_here
 from gitmesh.host.said import (
-    document,
     said_answers,
+    said_conditions,
     said_confirms,
     said_drifted,
     said_now,
@@ -54,6 +56,7 @@ from gitmesh.host.settle import Settled, forget_failures, settle
 from gitmesh.host.sign_in import authenticate_all
 from gitmesh.host.state import APPLIED, State
 from gitmesh.host.stopped import Reports
+from gitmesh.host.surroundings import Surroundings, disk_full, look_around
 from gitmesh.host.take import Taken, take, without_vault
 from gitmesh.host.taken_over import let_end
 from gitmesh.host.trust_state import ROOT_FILE, follow_roots, load_counters, save_counters, trusted_root
@@ -66,7 +69,6 @@ from gitmesh.trust.refused import Refused, Why
 from gitmesh.trust.root import TrustedRoot
 from gitmesh.trust.seal import seal_issued
 from gitmesh.trust.secret import Secret
-from gitmesh.trust.verify import Verified
 from gitmesh.vault.backup import strays
 from gitmesh.vault.run import Ran, Vault, is_vault
 from gitmesh.vault.sops import SopsFailed, Unreadable
@@ -115,11 +117,17 @@ class Puller:
         self._damaged: StateDamaged | None = None
         self._fetched = Fetched()
         self._runtime: Runtime | None = None
+        self._around = Surroundings()
 
     def pull(self) -> Pulled:
         """All of it, and a note of what it went by for the glance that the next one begins with."""
         before = self._went_by()
-        newest = self._pull()
+        try:
+            newest = self._pull()
+        except OSError as wrong:
+            if wrong.errno in NO_ROOM:
+                self._report_full()
+            raise
         if newest is not None and before is not None:
             with suppress(RuntimeFailed):
                 looked = self._glance(newest, before)
@@ -153,15 +161,30 @@ class Puller:
             taken = newest
             self._keep(newest)
         provided = Provided() if taken is None else self._apply(taken)
+        self._conclude(taken, full=full)
         if newest is not None:
-            self._answer(newest.verified, taken, provided)
-        elif tells and taken is not None:
+            self._answer(newest, taken, provided)
+        elif (tells or full) and taken is not None:
             # Whoever misleads this node is not to keep it quiet too. A replaced one's refs are another's now.
-            self._answer(taken.verified, taken, provided)
-        elif full and taken is not None:
-            said = said_now(taken.verified, taken, self.pulled, provided, load_outbox(self._root))
-            report_from_memory(self.installed, taken.verified, said, self._own, self.now)
+            self._answer(taken, taken, provided, full=full)
         return newest
+
+    def _conclude(self, taken: Taken | None, *, full: bool) -> None:
+        """Say since when each condition stands, and so whether it has failed."""
+        pulled, found = self.pulled, self.pulled.conditions
+        if full and not any(each.reason is Reason.DISK_FULL for each in found):
+            found.append(disk_full(self.node))
+        found = [replace(each, lines=may_say(self.installed.root, each.lines, taken)) for each in found]
+        pulled.conditions = list(dated(found, said_conditions(load_outbox(self._root), self.node), self.now))
+        conditions.in_first_format(pulled)
+
+    def _report_full(self) -> None:
+        """A pull that a full disk has ended still says so, with what it accepted last."""
+        taken = self._take_again(self._accepted())
+        if taken is not None:
+            self.pulled = Pulled(self.node, gitmesh=taken.declaration.gitmesh)
+            self._conclude(taken, full=True)
+            self._answer(taken, None, Provided(), full=True)
 
     def _say_renamed(self) -> None:
         """Say it where the mesh has another name for this machine, which was not told."""
@@ -212,12 +235,14 @@ class Puller:
             runs=self.pulled.runs or (),
             remarks=tuple(self.pulled.remarks),
             since=max(said),
-            until=min(expires, min(said) + REPORT_EVERY),
+            until=min(expires, self._outgoing(newest).again(min(said))),
             files=files,
             remotes=self._fetched.remotes,
             runtime=fitting(self._root.path),
             seen=codec.encode(self._runtime.seen()),
             release=__version__,
+            neighbours=self._around.neighbours,
+            disks=self._around.disks,
         )
 
     def _stay(self, newest: Taken | None, accepted: Mapping[str, bytes]) -> Taken | None:
@@ -232,6 +257,7 @@ class Puller:
     def _apply(self, taken: Taken) -> Provided:
         self.pulled.seq = taken.verified.deploy.seq
         self.pulled.failed += [Failed(subject, message) for subject, message in taken.refused]
+        self.pulled.conditions += conditions.of_documents(taken.declaration, taken.refused)
         taken = self._hold_back(taken)
         filled = self._fill(taken)
         runtime = runtime_of(self._root, taken.declaration, taken.values, self.installed.runtime)
@@ -247,6 +273,16 @@ class Puller:
             settled, taken.verified.deploy, self.node, self.now, drifted
         )
         self.pulled.failed += said_failing(settled)
+        self.pulled.conditions += [
+            *conditions.of_filling(filled),
+            *conditions.of_applying(settled),
+            *conditions.of_providing(taken.declaration, provided, self._state.served().consumers),
+        ]
+        # Where nothing is started, as below `--root`, nothing connects to anybody or fills a disk.
+        if runtime.enter is not None:
+            running = settled.running.intersection(self.pulled.runs)
+            self._around = look_around(self.installed.root, taken.declaration, running)
+            self.pulled.conditions += self._around.conditions
         self._tell_release(taken.declaration.gitmesh)
         return provided
 
@@ -286,7 +322,7 @@ class Puller:
         with suppress(StateDamaged):
             if secrets_of and (then := self._take_again(self._state.accepted(secrets_of) or {})):
                 taken = replace(taken, values=replace(taken.values, secrets=then.values.secrets))
-        taken = self._hold_back(taken)
+        taken = self._hold_back(taken, keep=False)
         newest, current, before = self._fill(taken), self._state.accepted_name(), self._earlier(taken)
         found = [
             newest.assignments.get(id_)
@@ -302,7 +338,7 @@ class Puller:
         purged = purge(self._root, taken.declaration, self._state.applied(), self._state.purged(), awaited)
         self._state.save_purged(purged.ids)
         self.pulled.new += purged.done
-        self.pulled.failed += [Failed(id_, message) for id_, message in purged.failed.items()]
+        self._fail(Failed(id_, message) for id_, message in purged.failed.items())
         self.pulled.remarks += map(said_purged, [*purged.ids, *self._state.served().purged])
 
     def _tell_release(self, wanted: str | None) -> None:
@@ -312,8 +348,15 @@ class Puller:
             from gitmesh.host.release import standing  # here, since nearly every pull is the declared one's
 
             failed, remarks = standing(self._root, wanted)
-            self.pulled.failed += failed
+            self._fail(failed)
             self.pulled.remarks += remarks
+
+    def _fail(self, failed: Iterable[Failed]) -> None:
+        """What went wrong of the node itself."""
+        for each in failed:
+            self.pulled.failed.append(each)
+            message = f"has trouble with {each.subject}: {each.message}"
+            self.pulled.conditions.append(Condition(self.node, Reason.PULL_FAILED, message))
 
     def _fill(self, taken: Taken) -> FilledDeclaration:
         """Everything that can be applied and that this machine allows (SECURITY §1.6 step 8)."""
@@ -323,11 +366,12 @@ class Puller:
         refused = [Withheld(id_, "this node", f"/{POLICY_FILE}", why) for id_, why in vetoed.items()]
         return replace(filled, withheld=(*filled.withheld, *refused))
 
-    def _hold_back(self, taken: Taken) -> Taken:
+    def _hold_back(self, taken: Taken, *, keep: bool = True) -> Taken:
         """With the answers to go by, durable before they are applied; what is held back is said (B12)."""
         answered = taken.values.answers
         going_by, remarks = hold_back(taken.declaration.answers, answered, self._state.answers())
-        self._state.save_answers(going_by)
+        if keep:
+            self._state.save_answers(going_by)
         self.pulled.remarks += remarks
         return replace(taken, values=replace(taken.values, answers=going_by.answers(answered)))
 
@@ -527,25 +571,21 @@ class Puller:
             pulled.new += [f"{outcome.assignment}: {verb} {len(each)}" for verb, each in did.items() if each]
         pulled.remarks += [each for each in provided.not_run if each not in pulled.remarks]
 
-    def _answer(self, newest: Verified, taken: Taken | None, provided: Provided) -> None:
-        """Push what is new of this node's own (F7)."""
-        outbox = load_outbox(self._root)
-        refs = dict(outbox.refs)
-        due: list[str] = []
-        for ref, value in said_now(newest, taken, self.pulled, provided, outbox).items():
-            if is_due(outbox.of(ref), value, self.now, REPORT_EVERY):
-                refs[ref] = Sent(outbox.of(ref).seq + 1, self.now, value)
-                due.append(ref)
-        if not due:
-            return
-        # A number is kept before it is used, and what was not pushed for certain is said again.
-        save_outbox(self._root, Outbox(refs))
-        sign = self._own.signing(newest.slice.sign)
-        files = {ref: document(ref, refs[ref], newest, sign) for ref in due}
+    def _outgoing(self, newest: Taken) -> Outgoing:
+        return Outgoing(self._root, self.installed, self._own, newest, self.now)
+
+    def _answer(self, newest: Taken, taken: Taken | None, provided: Provided, *, full: bool = False) -> None:
+        """Push what is new of this node's own (F7); where its disk is `full`, the report alone."""
+        said = said_now(newest.verified, taken, self.pulled, provided, load_outbox(self._root))
         try:
-            send(self._cache, self.installed.mailbox, files, self.node, self.now, self.installed.access())
+            if not full:
+                self._outgoing(newest).push(said)
         except RepoError as wrong:
             self.pulled.failed.append(Failed("mailbox", wrong.message))
-            return
-        sent = {ref: replace(refs[ref], pushed=True) for ref in due}
-        save_outbox(self._root, Outbox({**refs, **sent}))
+            full = any(each.reason is Reason.DISK_FULL for each in self.pulled.conditions)
+        except OSError as wrong:
+            if wrong.errno not in NO_ROOM or not self._around.disks:
+                raise
+            full = True
+        if full:
+            self._outgoing(newest).report_from_memory(said)

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from gitmesh.core.condition import Condition
     from gitmesh.host.apply import Outcome
     from gitmesh.trust.documents import Failed, Pause, ReportedWait, Stands
 
@@ -31,6 +32,8 @@ class Pulled:
     """modules of a rollout that have worked here for as long as it asks"""
     paused: Pause | None = None
     """why the node is paused, and until when"""
+    conditions: list[Condition] = field(default_factory=list)
+    """all that does not simply run, each with its reason and since when"""
     new: list[str] = field(default_factory=list)
     """what this pull did, in words; empty where nothing was to be done"""
 
@@ -42,4 +45,4 @@ class Pulled:
     @property
     def settled(self) -> bool:
         """Whether it had nothing to do, and leaves nothing that a later one may do."""
-        return not any((self.new, self.stale, self.paused, self.waiting, self.failed))
+        return not any((self.new, self.stale, self.paused, self.waiting, self.failed, self.conditions))

@@ -7,8 +7,10 @@ from typing import TYPE_CHECKING
 
 from gitmesh import __version__
 from gitmesh.core.codec import Malformed, decode, encode
+from gitmesh.core.condition import Condition
 from gitmesh.core.declaration import Declaration
 from gitmesh.core.model import Json
+from gitmesh.core.release import later
 from gitmesh.host.mailbox import Outbox, Sent
 from gitmesh.host.provide import Provided
 from gitmesh.host.state import APPLIED, FAILED
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
     from gitmesh.host.pulled import Pulled
 
 
+_OF_DEPLOY = ("deploy_seq", "deploy_sha256")
 _SHOWN = 86400
 """For so many seconds a repaired drift is told."""
 
@@ -78,6 +81,15 @@ def said_waits(outbox: Outbox, node: str) -> dict[tuple[str, str, str], int]:
     return {(each.assignment, each.on, each.requirement): each.since for each in waits if each.since}
 
 
+def said_conditions(outbox: Outbox, node: str) -> list[Condition]:
+    """The conditions that this node had at its last report."""
+    said = outbox.of(ref_of("report", node)).said or {}
+    try:
+        return [decode(Condition, each) for each in said.get("conditions", ())]
+    except Malformed:
+        return []
+
+
 def said_drifted(outbox: Outbox, node: str, now: int) -> dict[str, Stands]:
     """By assignment what had drifted within a day: it was repaired at once, and people look later."""
     said = outbox.of(ref_of("report", node)).said or {}
@@ -106,6 +118,11 @@ def said_now(
     return said
 
 
+def is_renewal(before: Json, report: Json) -> bool:
+    """Whether all that is new in a report is another deploy of the same approval."""
+    return bool({**before, **{key: report[key] for key in _OF_DEPLOY}} == report)
+
+
 def _report(newest: Verified, taken: Taken | None, pulled: Pulled) -> Json:
     failed = any(each.result == FAILED for each in pulled.outcomes) or any(
         each.way is Way.ROLLED_BACK for each in pulled.stands
@@ -131,6 +148,10 @@ def _report(newest: Verified, taken: Taken | None, pulled: Pulled) -> Json:
         "stale": pulled.stale or None,
         # Another release is news, though it is the document that says which.
         "client": __version__,
+        # So is another approval, though the document says the deploy's number alone.
+        "approval": newest.approval.seq,
+        "conditions": [encode(each) for each in pulled.conditions],
+        "release": pulled.gitmesh,
     }
 
 
@@ -175,8 +196,16 @@ def document(ref: str, sent: Sent, verified: Verified, sign: SigningKey) -> dict
             proven=tuple(said.get("proven") or ()) or None,
             paused=decode(Pause, said["paused"]) if said.get("paused") else None,
             stale=said.get("stale") or None,
+            conditions=_conditions(said),
         )  # fmt: skip
         return {"report.json": signed(report, [sign])}
     to = ref.rpartition("/")[2]
     answers = Answers(mesh, sent.when, node, epoch, sent.seq, verified.approval.seq, to, said)
     return {"answers.json": signed(answers, [sign])}
+
+
+def _conditions(said: Json) -> tuple[Condition, ...] | None:
+    """Nothing in a mesh whose readers may be of a release that refuses the key."""
+    if later(said.get("release")) is None:
+        return None
+    return tuple(decode(Condition, each) for each in said["conditions"])

@@ -4,6 +4,7 @@
 releases: pip                       # where releases of gitmesh come from: pip as it is set up here, or a
                                     # folder of wheels (/srv/gitmesh); without it none is ever installed
 metrics: /srv/textfile/gitmesh.prom # for node_exporter; `off` writes none
+last-lines: off                     # reports don't say what a container wrote before it ended
 ```
 """
 
@@ -16,8 +17,10 @@ from gitmesh.host.home import ETC, StateDamaged
 
 SETTINGS_FILE = f"{ETC}/settings.yaml"
 PIP, OFF = "pip", "off"
-_KEYS = {"releases": PIP, "metrics": OFF}
-"""The settings, and the word that each takes beside a whole path."""
+_KEYS = {"releases": PIP, "metrics": OFF, "last-lines": OFF}
+"""The settings, and the word that each takes."""
+_PATHS = ("releases", "metrics")
+"""Those that take a whole path too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +29,7 @@ class Settings:
 
     releases: str | None = None
     metrics: str | None = None
+    last_lines: str | None = None
 
 
 def read_settings(root: Path) -> Settings:
@@ -39,11 +43,11 @@ def read_settings(root: Path) -> Settings:
 
     value, refusals = document.read(str(path), blob)
     if refusals or not isinstance(value, dict) or not value.keys() <= _KEYS.keys():
-        raise _broken(path, f"expected {' and '.join(_KEYS)}, each of them optional")
+        raise _broken(path, f"expected {', '.join(_KEYS)}, each of them optional")
     for key, said in value.items():
-        if not isinstance(said, str) or not (said == _KEYS[key] or said.startswith("/")):
-            raise _broken(path, f"{key}: expected `{_KEYS[key]}` or a whole path")
-    return Settings(**value)
+        if said != _KEYS[key] and not (key in _PATHS and isinstance(said, str) and said.startswith("/")):
+            raise _broken(path, f"{key}: expected `{_KEYS[key]}`{' or a whole path' * (key in _PATHS)}")
+    return Settings(**{key.replace("-", "_"): said for key, said in value.items()})
 
 
 def _broken(path: Path, why: str) -> StateDamaged:

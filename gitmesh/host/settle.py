@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
+from gitmesh.core.condition import Reason
 from gitmesh.core.health import Health, HealthState, Look, Standing, Watched, judge, stays, within_of
 from gitmesh.fsops import Root
 from gitmesh.host.apply import LEFT, Outcome, apply, directories_of
@@ -55,6 +56,8 @@ class Settled:
     works: Mapping[str, int] = field(default_factory=dict)
     failed_jobs: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """by assignment and job why, of those that failed when they ran last"""
+    unwell: Mapping[str, tuple[Look, ...]] = field(default_factory=dict)
+    """by assignment, the containers that did not work when this pull looked"""
 
 
 def settle(
@@ -97,7 +100,8 @@ def settle(
             id_ for id_, each in tried.items() if _has_failed(each) and not _has_failed(before.get(id_))
         }
     jobs = {id_: found for id_, each in chosen.runs.items() if (found := _failed_jobs(runtime, each))}
-    return replace(_settled(newest, chosen, outcomes, tried), failed_jobs=jobs)
+    unwell = {id_: tuple(each for each in seen if not each.health.works) for id_, seen in looks.items()}
+    return replace(_settled(newest, chosen, outcomes, tried), failed_jobs=jobs, unwell=unwell)
 
 
 def _has_failed(tried: Tried | None) -> bool:
@@ -241,9 +245,7 @@ def _look(
     looks: dict[str, list[Look]] = {}
     for id_, filled in runs.items():
         done = outcomes.get(id_)
-        unstarted = (
-            {} if done is None else {name: done.failed[f"container {name}"] for name in done.unstarted}
-        )
+        unstarted = {} if done is None else {name: _unstarted(done, name) for name in done.unstarted}
         if done is None or len(done.failed) == len(unstarted):
             looks[id_] = []
             asked += [(filled, name, unstarted.get(name)) for name in filled.containers]
@@ -256,15 +258,20 @@ def _look(
     return looks
 
 
-def _health(runtime: Runtime, filled: FilledAssignment, container: str, unstarted: str | None) -> Health:
+def _unstarted(done: Outcome, container: str) -> Health:
+    what = f"container {container}"
+    return Health(HealthState.UNHEALTHY, done.failed[what], done.reasons.get(what, Reason.START_FAILED))
+
+
+def _health(runtime: Runtime, filled: FilledAssignment, container: str, unstarted: Health | None) -> Health:
     if unstarted is not None:
-        return Health(HealthState.UNHEALTHY, unstarted)
+        return unstarted
     try:
         return runtime.health(filled, container)
     except RuntimeFailed as failed:
-        return Health(HealthState.UNHEALTHY, str(failed))
+        return Health(HealthState.UNHEALTHY, str(failed), Reason.UNHEALTHY)
     except OSError as error:
-        return Health(HealthState.UNHEALTHY, why(error))
+        return Health(HealthState.UNHEALTHY, why(error), Reason.UNHEALTHY)
 
 
 def _failed_jobs(runtime: Runtime, filled: FilledAssignment) -> Mapping[str, str]:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, ClassVar, Protocol, TypeVar
 
+from gitmesh.core.condition import Condition
 from gitmesh.core.model import Json
 from gitmesh.trust import canonical, shape
 from gitmesh.trust.canonical import NotCanonical
@@ -424,7 +425,8 @@ class Report:
 
     `runs` are the assignments that anything is there of: the login of one that is not may be removed (D5).
     `proven` are the modules of a rollout that have worked here for as long as it asks. `stale` says why
-    newer documents do not count.
+    newer documents do not count. `conditions` say all that is the matter with its reason, in a mesh that
+    names a release which reads them.
     """
 
     KIND: ClassVar[Kind] = Kind.REPORT
@@ -447,6 +449,7 @@ class Report:
     proven: tuple[Name, ...] | None = None
     paused: Pause | None = None
     stale: str | None = None
+    conditions: tuple[Condition, ...] | None = None
 
     def works(self, assignment: str) -> bool:
         """Whether it runs as it is declared now, waits for nothing and could sign in everywhere."""

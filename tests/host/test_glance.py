@@ -12,13 +12,13 @@ from gitmesh.cli import main as cli_main
 from gitmesh.cli.pull_told import FORMS
 from gitmesh.cli.start import main, plain_pull
 from gitmesh.core.health import Health
+from gitmesh.core.heartbeat import REPORT_EVERY
 from gitmesh.fsops import Root
 from gitmesh.host import glance as module
 from gitmesh.host import sign_in
 from gitmesh.host.filled import FilledAssignment
 from gitmesh.host.glance import NOTE, glance
 from gitmesh.host.home import CACHE, ETC, HOME, alone
-from gitmesh.host.mailbox import REPORT_EVERY
 from gitmesh.host.paused import pause_here
 from gitmesh.host.runtimes.files import FilesRuntime
 from tests.host.settled import SITE, answer, command, counting, flipped, gone

@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 
 from gitmesh.core.declaration import AssignmentSpec, ConsumerSpec, Declaration, ProvisionSpec
+from gitmesh.core.heartbeat import REPORT_EVERY
 from gitmesh.core.model import Json
 from gitmesh.fsops import Root
 from gitmesh.host.home import StateDamaged
-from gitmesh.host.mailbox import REPORT_EVERY, Outbox, Sent, is_due, load_outbox, save_outbox, send
+from gitmesh.host.mailbox import Outbox, Sent, is_due, load_outbox, save_outbox, send
 from gitmesh.host.provide import Provided
 from gitmesh.host.said import answers_by_node
 from gitmesh.repo.objects import parents_of, read_files
@@ -43,7 +44,7 @@ def root(tmp_path: Path) -> Iterator[Root]:
     ],
 )
 def test_what_is_new_or_was_not_pushed_is_due(sent: Sent, said: Json, now: int, due: bool) -> None:
-    assert is_due(sent, said, now, REPORT_EVERY) is due
+    assert is_due(sent, said, now, lambda last: last + REPORT_EVERY) is due
 
 
 def test_the_outbox_is_kept(root: Root) -> None:

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.core.heartbeat import REPORT_EVERY
 from gitmesh.fsops import Root
 from gitmesh.host.home import HOME, Busy, StateDamaged
-from gitmesh.host.mailbox import REPORT_EVERY
 from gitmesh.host.paused import pause_here
 from gitmesh.trust.envelope import Kind, read_unverified
 from gitmesh.trust.keys import SealingKey

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.host.mailbox import REPORT_EVERY
+from gitmesh.core.heartbeat import REPORT_EVERY
 from gitmesh.repo import transport
 from gitmesh.repo.transport import Limits
 from tests.host.settled import FRESH, command, copy_of, running

@@ -79,8 +79,14 @@ class Runtime(Protocol):
     def start(self, filled: FilledAssignment, container: str) -> None:
         """Make and start the container; its files and directories are in place."""
 
+    def restart(self, filled: FilledAssignment, container: str) -> None:
+        """End the container and make it anew, in one go that nothing leaves half done."""
+
     def refresh(self, filled: FilledAssignment, container: str) -> None:
         """Let the running container see its files as they are now, where it takes them without a restart."""
+
+    def reconnect(self, filled: FilledAssignment, container: str) -> bool:
+        """Lead the published ports of a running container to it again; whether they had stopped doing so."""
 
     def reload(self, filled: FilledAssignment, container: str, how: Json) -> None:
         """Make the running container take its changed files, as its module says how."""

@@ -98,8 +98,15 @@ class FilesRuntime:
     def start(self, filled: FilledAssignment, container: str) -> None:
         """Nothing is started; the description is in place."""
 
+    def restart(self, filled: FilledAssignment, container: str) -> None:
+        """Nothing runs."""
+
     def refresh(self, filled: FilledAssignment, container: str) -> None:
         """Nothing runs."""
+
+    def reconnect(self, filled: FilledAssignment, container: str) -> bool:
+        """Nothing runs."""
+        return False
 
     def reload(self, filled: FilledAssignment, container: str, how: Json) -> None:
         """Nothing runs."""

@@ -12,6 +12,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
 from gitmesh.core import codec
+from gitmesh.core.condition import Reason
 from gitmesh.core.declaration import Declaration, RegistrySpec, qualified, registry_of
 from gitmesh.core.registries import MESH
 from gitmesh.fsops import Root
@@ -43,10 +44,15 @@ class PulledImages:
     images: Mapping[str, Pulled] = field(default_factory=dict)
 
 
+def is_here(image: str) -> bool:
+    """Whether podman has it. Raises `RuntimeFailed`."""
+    return run("podman", "image", "exists", qualified(image)).returncode == 0
+
+
 def fetch(root: Root, declaration: Declaration, values: Values, image: str, now: int) -> None:
     """Have `image` here. Raises `RuntimeFailed`."""
     name = qualified(image)
-    if run("podman", "image", "exists", name).returncode == 0:
+    if is_here(image):
         return
     host = registry_of(image)
     registry = declaration.registries.get(host, RegistrySpec())
@@ -62,6 +68,8 @@ def fetch(root: Root, declaration: Declaration, values: Values, image: str, now:
     try:
         root.write(_LOGIN, _login(declaration, values, there, registry), 0o600)
         podman("pull", "--quiet", "--authfile", str(root.path / _LOGIN), names[0], limit=_LIMIT)
+    except RuntimeFailed as failed:
+        raise RuntimeFailed(str(failed), Reason.IMAGE_UNAVAILABLE) from None
     finally:
         root.remove(_LOGIN)
     for more in names[1:]:

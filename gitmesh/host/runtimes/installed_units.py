@@ -22,6 +22,8 @@ _READ = "run/gitmesh/units.json"
 _MADE = re.compile(r"(.+)-(network|volume)\.service")
 _QUADLET = {"container": "{}.service", "network": "{}-network.service", "volume": "{}-volume.service"}
 """What Quadlet makes of its files, by their ends."""
+_COMES_BACK = ("activating", "active", "deactivating")
+"""A container that ended by itself passes through each of these, and nobody has changed anything."""
 _BOOT = """\
 [Unit]
 Description=gitmesh: secrets back into memory, before containers start
@@ -67,12 +69,16 @@ class InstalledUnits:
         found = {}
         prefix = f"{self._owned.unit(assignment)}."
         for unit, known in self.known.items():
-            if known.active == "activating" and unit.startswith(prefix):
+            if known.active in _COMES_BACK and unit.startswith(prefix):
                 container = unit.removeprefix(prefix).removesuffix(".service")
                 identity = self._identity(unit.removesuffix(".service"))
                 if identity is not None:
                     found[container] = identity
         return found
+
+    def image_of(self, name: str) -> str | None:
+        """The image that the unit of a container names."""
+        return min(self._images(path for path in _files(name) if self._root.exists(path)), default=None)
 
     def has(self, name: str) -> bool:
         """Whether there is a unit for the container of that name, so that it was begun here before."""

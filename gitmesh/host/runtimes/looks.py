@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from gitmesh.host.knock import Knock, as_before
 from gitmesh.host.runtimes.programs import podman, systemctl
 
 if TYPE_CHECKING:
@@ -65,10 +66,13 @@ class Seen:
     containers: tuple[Container, ...]
     units: Mapping[str, Known]
     answered: tuple[Answered, ...]
+    published: tuple[Knock, ...] = ()
 
     def still(self) -> bool:
         """Whether all of it is so now. Raises `RuntimeFailed`."""
         if containers(self.mesh) != self.containers or known_units(self.name) != self.units:
+            return False
+        if not as_before(self.published):
             return False
         if not self.answered:
             return True

@@ -9,11 +9,14 @@ import hashlib
 import os
 import time
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from threading import Lock
 
+from gitmesh.core.condition import Reason
 from gitmesh.core.declaration import ContainerSpec, Declaration
 from gitmesh.core.health import (
+    SETTLED,
     Health,
     HealthState,
     HttpCheck,
@@ -27,30 +30,35 @@ from gitmesh.fsops import Root
 from gitmesh.host.expected import expectations
 from gitmesh.host.fill import Values
 from gitmesh.host.filled import FilledAssignment, FilledContainer
+from gitmesh.host.knock import Address, Knock, Reply, knock_all
 from gitmesh.host.probe import probe
 from gitmesh.host.runtimes import looks, mounts
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Item, file_path, hosts_path, unit_of_job
-from gitmesh.host.runtimes.images import fetch, variables_of
+from gitmesh.host.runtimes.images import fetch, is_here, variables_of
 from gitmesh.host.runtimes.inside import EnterOf, in_podman
 from gitmesh.host.runtimes.installed_units import InstalledUnits
 from gitmesh.host.runtimes.jobs import job_files
+from gitmesh.host.runtimes.last_run import last_run
 from gitmesh.host.runtimes.on_disk import check_on_disk
 from gitmesh.host.runtimes.options import single_files
 from gitmesh.host.runtimes.ownership import Ownership, from_images, populate
 from gitmesh.host.runtimes.programs import (
     RuntimeFailed,
+    await_start,
     await_starts,
     podman,
     run,
-    said,
     stop_container,
     systemctl,
 )
+from gitmesh.host.runtimes.published import blocked, published
 from gitmesh.host.runtimes.strangers import Strangers
 from gitmesh.host.runtimes.units import BOOTED, Owned, Printer, first_jobs, job_unit, started_before, units_of
 
 _RELOADED = "run/gitmesh/reloaded"
 """By podman's id, the identity of containers that took changed files without being made anew."""
+_IN_VAIN = "run/gitmesh/reconnected"
+"""By podman's id, the containers whose ports stayed blocked when their rules were loaded anew."""
 _COMES_UP = 60
 """How many seconds a pull waits for the health of a container that something comes `after`."""
 _HOSTS = "/etc/hosts"
@@ -71,6 +79,7 @@ class PodmanRuntime:
         self._looking = Lock()
         self._booting = not root.exists(APPLIED_SINCE_BOOT)
         self._answered: list[looks.Answered] = []
+        self._published: dict[Address, Reply] = {}
         self._strangers = Strangers(root, declaration.mesh)
         self._awaited: dict[tuple[str, str], float] = {}
         """by assignment and container, until when its health is waited for"""
@@ -152,7 +161,17 @@ class PodmanRuntime:
         found = [each for each in self._look() if each.assignment == assignment]
         lying = {each.container: "" for each in found if not each.runs}
         running = {each.container: self._identity(each) for each in found if each.runs}
-        return lying | self._units.starting(assignment) | running
+        # Without its image systemd tries in vain, since only a pull fetches one.
+        starting = {
+            name: identity
+            for name, identity in self._units.starting(assignment).items()
+            if name not in running and self._has_image(assignment, name)
+        }
+        return lying | starting | running
+
+    def _has_image(self, assignment: str, container: str) -> bool:
+        image = self._units.image_of(self._owned.unit(assignment, container))
+        return image is None or is_here(image)
 
     def runs_on(self, filled: FilledAssignment, location: str) -> bool:
         """As `Runtime.runs_on`: by what the container itself sees, since something may have been mounted over
@@ -206,6 +225,7 @@ class PodmanRuntime:
         for each in there:
             podman("rm", "--force", "--ignore", "--volumes", each.id)
             self._root.remove(f"{_RELOADED}/{each.id}")
+            self._root.remove(f"{_IN_VAIN}/{each.id}")
 
     def start(self, filled: FilledAssignment, container: str) -> None:
         """Start its service, which makes the container; systemd waits until it runs."""
@@ -215,12 +235,21 @@ class PodmanRuntime:
             # It starts all the same after a while: the other one's health may need it.
             if filled.containers[each].spec.health:
                 self._gets_healthy(filled, each)
+        self._begin("start", f"{self._owned.unit(filled.id, container)}.service")
+
+    def restart(self, filled: FilledAssignment, container: str) -> None:
+        """Restart its service, after a start that is under way."""
         unit = f"{self._owned.unit(filled.id, container)}.service"
+        await_start(unit)
+        self._begin("restart", unit)
+
+    def _begin(self, verb: str, unit: str) -> None:
         self._forget()
         try:
-            systemctl("start", unit)
+            systemctl(verb, unit)
         except RuntimeFailed:
-            raise RuntimeFailed(said(unit)) from None
+            last = last_run(unit)
+            raise RuntimeFailed(last.why, last.reason) from None
 
     def _do_first(self, filled: FilledAssignment, job: str) -> None:
         """Run a job at `init`, once for all containers that are started now."""
@@ -265,6 +294,30 @@ class PodmanRuntime:
             if path in outdated:
                 mounts.renew(there.pid, self._root.path / source, path)
 
+    def reconnect(self, filled: FilledAssignment, container: str) -> bool:
+        """Load the rules of all containers anew: those that publish nothing have lost their way out too. That
+        cuts their connections, so it is not done again for one that it did not help."""
+        there, spec = self._find(filled.id, container), filled.containers[container].spec
+        if there is None or not self._blocked(spec, there) or self._root.exists(f"{_IN_VAIN}/{there.id}"):
+            return False
+        # It fails for a container in the machine's own network, and goes on with the others.
+        run("podman", "network", "reload", *(each.id for each in self._look() if each.runs))
+        self._forget()
+        if self._blocked(spec, there):
+            self._root.write(f"{_IN_VAIN}/{there.id}", b"")
+            return False
+        return True
+
+    def _blocked(self, spec: ContainerSpec, there: looks.Container) -> list[Address]:
+        ports = published(spec, self._declaration.address)
+        replies = knock_all(ports)
+        self._published |= replies
+        if all(each is Reply.OPEN for each in replies.values()):
+            return []
+        with self._looking:
+            address = self._address(spec, 0, there)
+        return blocked(replies, ports, address)
+
     def reload(self, filled: FilledAssignment, container: str, how: Json) -> None:
         """Show it its new files, tell its program, and keep that it runs as declared now."""
         self.refresh(filled, container)
@@ -282,27 +335,39 @@ class PodmanRuntime:
     # --- health ----------------------------------------------------------------------------------------
 
     def health(self, filled: FilledAssignment, container: str) -> Health:
-        """One look, at the container's own address where its module names a port."""
+        """One look: by the check that its module names, then at the ports that it publishes."""
         unit = f"{self._owned.unit(filled.id, container)}.service"
         spec = filled.containers[container].spec
-        check = check_of(spec)
-        address = ""
         # Whoever comes first looks for all.
         with self._looking:
             there = self._find(filled.id, container)
             restarts = self._units.restarts(unit)
-            if there is not None and isinstance(check, HttpCheck | TcpCheck):
-                address = self._address(spec, check.port, there)
         if there is None:
-            return Health(HealthState.UNHEALTHY, said(unit))
+            return last_run(unit)
+        up = int(time.time()) - there.since
+        health = self._own_health(spec, there, up, restarts)
+        if health.works:
+            dead = ", ".join(f"{address}:{port}" for address, port in self._blocked(spec, there))
+            why = f"{dead} does not lead to it"
+            return Health(HealthState.UNHEALTHY, why, Reason.PORT_BLOCKED) if dead else health
+        if restarts and up < SETTLED:
+            return last_run(unit)  # it keeps ending, and this look fell between two ends
+        if up >= within_of(spec) or there.tried == HealthState.UNHEALTHY:
+            return replace(health, reason=Reason.UNHEALTHY)
+        return replace(health, lines=last_run(unit).lines) if restarts else health
+
+    def _own_health(self, spec: ContainerSpec, there: looks.Container, up: int, restarts: int) -> Health:
+        check = check_of(spec)
         if isinstance(check, HttpCheck | TcpCheck):
+            with self._looking:
+                address = self._address(spec, check.port, there)
             how = (check.path, check.https) if isinstance(check, HttpCheck) else ()
             self._answered.append(looks.Answered(address, check.port, *how))
             return probe(check, address)
         if there.tried:
             why = "its check fails" if there.tried == HealthState.UNHEALTHY else ""
             return Health(HealthState(there.tried), why)
-        return of_running(int(time.time()) - there.since, restarts, within_of(spec))
+        return of_running(up, restarts, within_of(spec))
 
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
         """As systemd has their services; one that comes before a container fails that one's start too."""
@@ -314,7 +379,12 @@ class PodmanRuntime:
     def seen(self) -> looks.Seen:
         """As `Runtime.seen`."""
         return looks.Seen(
-            self._owned.mesh, self._owned.name, self._look(), self._units.known, tuple(self._answered)
+            self._owned.mesh,
+            self._owned.name,
+            self._look(),
+            self._units.known,
+            tuple(self._answered),
+            tuple(Knock(*at, reply) for at, reply in sorted(self._published.items())),
         )
 
     def _address(self, spec: ContainerSpec, port: int, there: looks.Container) -> str:

@@ -10,6 +10,8 @@ import subprocess
 import time
 from pathlib import Path
 
+from gitmesh.core.condition import Reason
+
 _LIMIT = 600
 """How long one of them may take, in seconds; systemd has its own limits for a start and a stop."""
 _START = 90
@@ -22,6 +24,10 @@ _GENERATOR = "usr/lib/systemd/system-generators/podman-system-generator"
 
 class RuntimeFailed(Exception):
     """A container could not be started or stopped; the text says why and holds no secret."""
+
+    def __init__(self, why: str, reason: Reason = Reason.APPLY_FAILED) -> None:
+        super().__init__(why)
+        self.reason = reason
 
 
 def fitting(root: Path) -> str:
@@ -51,12 +57,17 @@ def systemctl(*arguments: str, missing_is_fine: bool = False) -> str:
 
 
 def stop_container(unit: str) -> None:
-    """Stop a container's service, after a start that is under way. A podman that is ended halfway leaves
-    rules that lead its ports nowhere, ahead of the next container's. Raises `RuntimeFailed`."""
+    """Stop a container's service, after a start that is under way. Raises `RuntimeFailed`."""
+    await_start(unit)
+    systemctl("stop", unit, missing_is_fine=True)
+
+
+def await_start(unit: str) -> None:
+    """Wait for a start that is under way. A podman that is ended halfway leaves rules that lead its ports
+    nowhere, ahead of the next container's. Raises `RuntimeFailed`."""
     end = time.monotonic() + _START
     while _is_starting(unit) and time.monotonic() < end:
         time.sleep(0.2)
-    systemctl("stop", unit, missing_is_fine=True)
 
 
 def await_starts(name: str) -> None:
@@ -71,16 +82,6 @@ def await_starts(name: str) -> None:
 
 def _is_starting(unit: str) -> bool:
     return systemctl("show", "--property=SubState", "--value", unit).strip() in ("start-pre", "start")
-
-
-def said(unit: str) -> str:
-    """Why podman could not start the container of a service: its own words, none of the container's."""
-    run("journalctl", "--sync")
-    # What a container writes does not come by the service's own output.
-    own = ("_TRANSPORT=stdout", f"SYSLOG_IDENTIFIER={unit.removesuffix('.service')}")
-    lines = run("journalctl", "--quiet", "--lines=10", "--output=cat", *own).stdout.splitlines()
-    errors = [each for each in lines if each.startswith(_ERROR)]
-    return _last_line("\n".join(errors)) or f"it ended; see `journalctl --unit={unit}`"
 
 
 def run(*command: str, limit: int = _LIMIT) -> subprocess.CompletedProcess[str]:

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from functools import cached_property
 from pathlib import Path
 
+from gitmesh.core.condition import Reason
 from gitmesh.core.declaration import PublishSpec
 from gitmesh.core.inspected import Inspected, inspected
 from gitmesh.core.recognize import is_same, repository
@@ -69,7 +70,8 @@ class Strangers:
             if each.id not in said_to_end(self._root):
                 raise RuntimeFailed(
                     f"{each.name} of {each.engine}, which is not gitmesh's, has {held}; if this is to "
-                    f"take its place: {taking_over([each])}"
+                    f"take its place: {taking_over([each])}",
+                    Reason.PORT_TAKEN if held.startswith("port ") else Reason.APPLY_FAILED,
                 )
 
     def end(self, filled: FilledAssignment, container: str) -> None:

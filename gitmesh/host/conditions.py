@@ -1,0 +1,132 @@
+"""The conditions of a node, made of what each step of a pull found (`core.condition`). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from gitmesh.core.condition import Condition, Reason, Severity, awaited
+from gitmesh.core.declaration import Declaration
+from gitmesh.core.health import Look
+from gitmesh.core.waiting import Waiting
+from gitmesh.host.apply import Outcome
+from gitmesh.host.backends import said_where
+from gitmesh.host.fill import VAULT
+from gitmesh.host.filled import FilledDeclaration
+from gitmesh.host.provide import Provided
+from gitmesh.host.pulled import Pulled
+from gitmesh.host.served import Served
+from gitmesh.host.settle import Settled
+from gitmesh.trust.documents import Failed, ReportedWait
+
+
+def of_filling(filled: FilledDeclaration) -> Iterator[Condition]:
+    """What has not come, or came and is not delivered."""
+    for each in filled.withheld:
+        yield Condition(
+            each.assignment, Reason.VALUE_WITHHELD, f"is held back: {each.requirement}: {each.why}"
+        )
+    yield from (awaited(each.assignment, each.on, each.requirement) for each in filled.waiting)
+
+
+def of_applying(settled: Settled) -> Iterator[Condition]:
+    """What could not be applied, or does not work."""
+    for outcome in settled.outcomes:
+        yield from _of_outcome(outcome)
+    for each in settled.failing:
+        if each.put_back:
+            message = f"did not work as of deploy {each.deploy}, and was put back: {each.why}"
+            yield Condition(each.assignment, Reason.ROLLED_BACK, message, since=each.since)
+    late = {each.assignment for each in settled.failing if not each.put_back}
+    for id_, looks in settled.unwell.items():
+        yield from (_of_look(id_, each, settled.starting.get(id_, 0), late=id_ in late) for each in looks)
+    for id_, jobs in settled.failed_jobs.items():
+        for name, why in jobs.items():
+            yield Condition(id_, Reason.JOB_FAILED, f"has trouble with its job {name}: {why}")
+
+
+def _of_look(id_: str, look: Look, since: int, *, late: bool) -> Condition:
+    """`since` when the assignment does not work; `late`: its time to start is up."""
+    health = look.health
+    reason = Reason.UNHEALTHY if late and health.reason is Reason.STARTING else health.reason
+    whose = "" if look.container == id_.partition("@")[0] else f"({look.container}) "
+    why = health.why or "its check has not passed"
+    said = {Reason.STARTING: "is starting", Reason.CONTAINER_ENDED: why}.get(
+        reason, f"{_verb(reason)}: {why}"
+    )
+    severity = Severity.FAILED if late else Severity.WAITING
+    return Condition(id_, reason, f"{whose}{said}", severity, since, lines=health.lines)
+
+
+def _verb(reason: Reason) -> str:
+    return {
+        Reason.DATA_MISSING: "lacks its data",
+        Reason.IMAGE_UNAVAILABLE: "can't get its image",
+        Reason.PORT_TAKEN: "can't have its port",
+        Reason.START_FAILED: "does not start",
+        Reason.UNHEALTHY: "runs, and is not healthy",
+        Reason.PORT_BLOCKED: "runs, and can't be reached",
+    }.get(reason, "could not be applied")
+
+
+def _of_outcome(outcome: Outcome) -> Iterator[Condition]:
+    if len(outcome.failed) == len(outcome.unstarted):
+        return  # it lacks nothing, and the look at its containers tells of them
+    for what, why in outcome.failed.items():
+        reason = outcome.reasons.get(what, Reason.APPLY_FAILED)
+        yield Condition(outcome.assignment, reason, f"{_verb(reason)}: {what}: {why}")
+
+
+def of_providing(
+    declaration: Declaration, provided: Provided, served: Mapping[str, Served]
+) -> Iterator[Condition]:
+    """What providers could not do, and where consumers could not sign in. `served` tells which backends have
+    answered before: one of those that is silent has failed, and any other is still to come."""
+    for subject, why in provided.failed:
+        assignment, _, requirement = subject.partition(".")
+        message = f"has trouble with its {requirement}: {why}" if requirement else f"has trouble: {why}"
+        yield Condition(assignment, Reason.PROVIDER_REFUSED, message)
+    answered = {key.partition("/")[0] for key, each in served.items() if each.mark}
+    for wait in provided.waiting:
+        provisions = declaration.assignments[wait.assignment].provides.values()
+        if wait.on not in map(said_where, provisions):
+            yield _of_other(wait)
+        elif wait.assignment in answered:
+            yield Condition(wait.assignment, Reason.BACKEND_DOWN, f"does not answer any more ({wait.on})")
+        else:
+            yield Condition(wait.assignment, Reason.AWAITS_BACKEND, f"does not answer yet ({wait.on})")
+
+
+def _of_other(wait: Waiting) -> Condition:
+    """A consumer's wait to sign in, or the edge's for a certificate, the only other of an adapter."""
+    if "@" in wait.on or wait.on == VAULT:
+        return awaited(wait.assignment, wait.on, wait.requirement)
+    return Condition(wait.assignment, Reason.AWAITS_CERTIFICATE, f"waits for {wait.on}")
+
+
+def of_documents(declaration: Declaration, refused: Iterable[tuple[str, str]]) -> Iterator[Condition]:
+    """What a pull was sent that does not count; that the vault did not run is said of its assignment."""
+    vaults = [
+        id_
+        for id_, spec in declaration.assignments.items()
+        if any(each.adapter == "vault" for each in spec.provides.values())
+    ]
+    for subject, why in refused:
+        if subject == "vault" and vaults:
+            yield Condition(vaults[0], Reason.VAULT_FAILED, f"makes and seals no secrets: {why}")
+        else:
+            yield Condition(declaration.node, Reason.PULL_FAILED, f"has trouble with {subject}: {why}")
+
+
+def in_first_format(pulled: Pulled) -> None:
+    """Put among what waits and failed what only a condition says. The exit code goes by these lists, and so
+    does a release that reads no conditions."""
+    failed = {each.subject.partition(".")[0] for each in pulled.failed}
+    for each in pulled.conditions:
+        if each.reason in (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE):
+            pulled.waiting.append(ReportedWait(each.subject, each.on, "a connection", each.since))
+        elif each.severity is Severity.FAILED and each.subject not in failed and each.reason not in _LISTED:
+            pulled.failed.append(Failed(each.subject, each.message))
+
+
+_LISTED = (Reason.VAULT_FAILED, Reason.PULL_FAILED)
+"""These are among what failed already, under another subject."""

@@ -1,0 +1,92 @@
+"""The last step of a pull: what is new of the node's own goes to the mailbox (F7), also from a full disk."""
+
+from __future__ import annotations
+
+import errno
+import tempfile
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from gitmesh.core.heartbeat import next_heartbeat, spreads
+from gitmesh.core.model import Json
+from gitmesh.fsops import Root
+from gitmesh.host.home import CACHE
+from gitmesh.host.installed import Installed
+from gitmesh.host.mailbox import IN_MEMORY, Outbox, Sent, is_due, load_outbox, save_outbox, send
+from gitmesh.host.own_keys import OwnPairs
+from gitmesh.host.said import document, is_renewal, ref_of
+from gitmesh.host.take import Taken
+from gitmesh.repo.transport import RepoError, init_bare
+
+NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
+
+
+@dataclass(frozen=True, slots=True)
+class Outgoing:
+    """A node that has seen the deploy `newest`, at `now` in seconds."""
+
+    root: Root
+    installed: Installed
+    own: OwnPairs
+    newest: Taken
+    now: int
+
+    def again(self, last: int) -> int:
+        """When it says again what it said at `last`."""
+        return next_heartbeat(self.installed.node, self._nodes, last)
+
+    def push(self, said: Mapping[str, Json]) -> None:
+        """Push what is new among all that it has `said`, by ref. Raises `RepoError` and OSError."""
+        outbox = load_outbox(self.root)
+        due = {
+            ref: Sent(outbox.of(ref).seq + 1, self.now, value)
+            for ref, value in said.items()
+            if is_due(outbox.of(ref), value, self.now, self.again) and not self._can_wait(ref, value, outbox)
+        }
+        if not due:
+            return
+        # A number is kept before it is used, and what was not pushed for certain is said again.
+        save_outbox(self.root, Outbox({**outbox.refs, **due}))
+        self._send(self.installed.root / CACHE, due)
+        pushed = {ref: replace(each, pushed=True) for ref, each in due.items()}
+        save_outbox(self.root, Outbox({**outbox.refs, **pushed}))
+
+    def report_from_memory(self, said: Mapping[str, Json]) -> None:
+        """Push the report alone and without the disk, as far as that can be done.
+
+        Its number is kept until the next boot and may be given again then, which nobody minds of a report.
+        """
+        ref = self._report
+        last = load_outbox(self.root).of(ref)
+        if not is_due(last, said[ref], self.now, self.again):
+            return
+        sent = {ref: Sent(last.seq + 1, self.now, said[ref], pushed=True)}
+        memory = (self.installed.root / IN_MEMORY).parent
+        with suppress(OSError, RepoError), tempfile.TemporaryDirectory(dir=memory) as folder:
+            init_bare(Path(folder) / "git")
+            self._send(Path(folder) / "git", sent)
+            save_outbox(self.root, Outbox(sent), IN_MEMORY)
+
+    @property
+    def _report(self) -> str:
+        return ref_of("report", self.installed.node)
+
+    @property
+    def _nodes(self) -> list[str]:
+        return [name.partition(".")[0] for name in self.newest.declaration.hosts]
+
+    def _can_wait(self, ref: str, said: Json, outbox: Outbox) -> bool:
+        """The controller renews its deploy daily, and every node would report that within the same minute. A
+        rollout goes by the reports of each deploy."""
+        last = outbox.of(ref)
+        if ref != self._report or not spreads(self._nodes) or self.newest.verified.deploy.rollout is not None:
+            return False
+        return last.pushed and is_renewal(last.said, said) and last.when <= self.now < self.again(last.when)
+
+    def _send(self, cache: Path, due: Mapping[str, Sent]) -> None:
+        verified, installed = self.newest.verified, self.installed
+        sign = self.own.signing(verified.slice.sign)
+        files = {ref: document(ref, sent, verified, sign) for ref, sent in due.items()}
+        send(cache, installed.mailbox, files, installed.node, self.now, installed.access())

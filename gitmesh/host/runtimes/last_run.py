@@ -1,0 +1,108 @@
+"""How a container's service ended last, from the journal: by that run alone, and no older one."""
+
+from __future__ import annotations
+
+import json
+import re
+import signal
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from gitmesh.core.condition import Reason
+from gitmesh.core.health import Health, HealthState
+from gitmesh.host.runtimes.programs import run
+
+Entry = Mapping[str, Any]
+
+LINES = 5
+"""So many of the last lines of a container are told."""
+_ENTRIES = 200
+"""Room for a run that has just begun and is talkative, behind the one that ended."""
+_ERROR = "Error: "
+# systemd's own messages, by their ids in its catalogue.
+_STARTING = "7d4958e842da4a758f6c1cdc7b36dcc5"
+_EXITED = "98e322203f7a4ed290d09fe03c09fe15"
+_SUCCEEDED = "7ad2d189f7e94e70a38c781354912448"
+_FAILED = "d9b373ed55a64feb8242e02dbe79a49c"
+_NO_MEMORY = "fe6faa94e7774663a0da52717891d8ef"
+_PORT_TAKEN = re.compile(r"address already in use|port is already allocated")
+_DATA_MISSING = re.compile(r": being restored: | is expected: mount or restore it")
+"""The words of `may_start`."""
+
+
+def last_run(unit: str) -> Health:
+    """Why the container of a service does not run. Raises `RuntimeFailed`."""
+    run("journalctl", "--sync")
+    whose = matches([unit.removesuffix(".service")])
+    said = run("journalctl", "--quiet", "--boot", f"--lines={_ENTRIES}", "--output=json", *whose).stdout
+    return ended(list(_entries(said)), unit)
+
+
+def matches(names: Iterable[str]) -> list[str]:
+    """What has journalctl show all of these containers or jobs. `--unit` would miss the last words of a
+    program that ended before the journal could look up whose it was."""
+    fields = ("UNIT={}.service", "SYSLOG_IDENTIFIER={}", "CONTAINER_NAME={}")
+    return [word for name in names for each in fields for word in ("+", each.format(name))][1:]
+
+
+def _entries(said: str) -> Iterator[Entry]:
+    for line in said.splitlines():
+        with suppress(ValueError):
+            yield json.loads(line)
+
+
+def ended(entries: Sequence[Entry], unit: str) -> Health:
+    """What the newest run among these entries that is over ended with. Pure."""
+    last = _last_ended(entries)
+    # What a container writes does not come by the service's own output, so that it can't play podman.
+    own = [_text(each) for each in last if each.get("_TRANSPORT") == "stdout"]
+    errors = [each.removeprefix(_ERROR) for each in own if each.startswith(_ERROR)]
+    if errors:
+        return Health(HealthState.UNHEALTHY, errors[-1], _reason_of(errors[-1]))
+    wrote = [_text(each).strip() for each in last if "CONTAINER_NAME" in each]
+    lines = tuple(filter(None, wrote))[-LINES:]
+    why = f"ended {_how(last)}" if last else f"does not run; see `journalctl --unit={unit}`"
+    return Health(HealthState.UNHEALTHY, why, Reason.CONTAINER_ENDED, lines)
+
+
+def _last_ended(entries: Sequence[Entry]) -> Sequence[Entry]:
+    runs: list[list[Entry]] = [[]]
+    for each in entries:
+        if _id(each) == _STARTING:
+            runs.append([])
+        runs[-1].append(each)
+    over = (each for each in reversed(runs) if {_EXITED, _SUCCEEDED, _FAILED} & set(map(_id, each)))
+    return next(over, ())
+
+
+def _id(entry: Entry) -> str:
+    """Which of systemd's messages it is; empty for anybody else's."""
+    return str(entry.get("MESSAGE_ID", "")) if entry.get("_PID") == "1" else ""
+
+
+def _reason_of(error: str) -> Reason:
+    if _PORT_TAKEN.search(error):
+        return Reason.PORT_TAKEN
+    return Reason.DATA_MISSING if _DATA_MISSING.search(error) else Reason.START_FAILED
+
+
+def _how(last: Sequence[Entry]) -> str:
+    if _NO_MEMORY in map(_id, last):
+        return "for lack of memory"
+    exits = [each for each in last if _id(each) == _EXITED]
+    if not exits:
+        # systemd says no status where that counts as success: 0, and 137 and 143 as the unit has it.
+        return "by itself, or was killed"
+    status = str(exits[0].get("EXIT_STATUS", ""))
+    if exits[0].get("EXIT_CODE") != "exited":
+        return f"by signal {status}"
+    with suppress(ValueError):
+        return f"with status {status} ({signal.Signals(int(status) - 128).name})"
+    return f"with status {status}"
+
+
+def _text(entry: Entry) -> str:
+    """The journal gives a list of bytes for what is not printable, and nothing for what is very long."""
+    message = entry.get("MESSAGE")
+    return bytes(message).decode(errors="replace") if isinstance(message, list) else str(message or "")

@@ -1,0 +1,134 @@
+"""How a node comes by its conditions: knocks, the journal, the clock, and what it keeps to itself."""
+
+from __future__ import annotations
+
+import base64
+import socket
+import time
+from collections import Counter
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from gitmesh.core.condition import Condition, Reason, Severity, dated
+from gitmesh.core.heartbeat import REPORT_EVERY, next_heartbeat
+from gitmesh.host.fill import SecretValue, Values
+from gitmesh.host.knock import Reply, knock_all
+from gitmesh.host.redact import may_say, redacted
+from gitmesh.host.runtimes.last_run import ended
+from gitmesh.host.settings import SETTINGS_FILE
+from gitmesh.trust.secret import Secret
+from tests.host.servers import ADDRESS, free_port
+
+pytestmark = pytest.mark.rule("G10")
+
+
+def test_a_server_does_not_see_that_it_was_asked() -> None:
+    with socket.create_server((ADDRESS, 0)) as server:
+        there, closed = server.getsockname(), (ADDRESS, free_port())
+        server.setblocking(False)
+        seen = 0
+        for _ in range(10):
+            assert knock_all([there, closed]) == {there: Reply.LOCAL, closed: Reply.REFUSED}
+            time.sleep(0.01)
+            try:
+                server.accept()[0].close()
+                seen += 1
+            except BlockingIOError:
+                pass
+        # A machine that stalls for a fifth of a second lets one through.
+        assert seen < 5
+
+
+# --- since when ----------------------------------------------------------------------------------------
+
+DOWN = Condition("postgres@sparta", Reason.BACKEND_DOWN, "does not answer any more")
+
+
+def test_what_the_second_pull_still_finds_has_failed_and_a_break_begins_anew() -> None:
+    first = dated([DOWN], [], 1000)
+    assert first == (replace(DOWN, since=1000),)
+    assert dated([DOWN], first, 1060) == (replace(DOWN, since=1000, severity=Severity.FAILED),)
+    assert dated([DOWN], dated([], first, 1060), 1120)[0].severity is Severity.WAITING
+    assert dated([DOWN], first, 400)[0].since == 400, "the clock had run ahead"
+
+
+def test_a_container_that_keeps_ending_is_news_only_where_it_says_something_else() -> None:
+    def wrote(line: str) -> list[Condition]:
+        return [Condition("a@b", Reason.CONTAINER_ENDED, "ended", Severity.FAILED, lines=(line,))]
+
+    first = dated(wrote("12:00:01 [17] no such file"), [], 1000)
+    assert dated(wrote("12:01:02 [204] no such file"), first, 1060) == first
+    assert dated(wrote("12:01:02 [204] unknown flag"), first, 1060)[0].lines == (
+        "12:01:02 [204] unknown flag",
+    )
+
+
+def test_three_hundred_nodes_that_began_together_push_five_a_minute() -> None:
+    nodes = [f"node-{number}" for number in range(300)]
+    began = 1_800_000_123
+    first = {node: next_heartbeat(node, nodes, began) for node in nodes}
+    assert all(began < each <= began + REPORT_EVERY for each in first.values())
+    assert set(Counter(each // 60 for each in first.values()).values()) == {5}
+    # Each pulls at a second of its own in that minute.
+    assert all(next_heartbeat(node, nodes, at + 49) == at + REPORT_EVERY for node, at in first.items())
+
+
+# --- the journal ---------------------------------------------------------------------------------------
+
+STARTS = {"_PID": "1", "MESSAGE_ID": "7d4958e842da4a758f6c1cdc7b36dcc5"}
+
+
+def exits(status: int) -> dict[str, str]:
+    its = {"EXIT_CODE": "exited", "EXIT_STATUS": str(status)}
+    return {"_PID": "1", "MESSAGE_ID": "98e322203f7a4ed290d09fe03c09fe15", **its}
+
+
+def writes(text: object) -> dict[str, object]:
+    return {"CONTAINER_NAME": "hellas.a.a", "_TRANSPORT": "journal", "MESSAGE": text}
+
+
+TAKEN = [STARTS, {"_TRANSPORT": "stdout", "MESSAGE": "Error: bind: address already in use"}, exits(126)]
+
+
+def test_the_reason_is_of_the_last_run_that_ended() -> None:
+    assert ended(TAKEN, "a.service").reason is Reason.PORT_TAKEN
+    later = [STARTS, writes("Error: address already in use"), writes(list(b"\x1b[1mno\xff")), exits(139)]
+    found = ended([*TAKEN, *later, STARTS, writes("a run that is not over")], "a.service")
+    assert (found.reason, found.why) == (Reason.CONTAINER_ENDED, "ended with status 139 (SIGSEGV)")
+    assert found.lines == ("Error: address already in use", "\x1b[1mno\ufffd")
+    assert "does not run" in ended([], "a.service").why
+
+
+# --- what a report keeps to itself ---------------------------------------------------------------------
+
+
+@pytest.mark.rule("C10")
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("\x1b[31munknown command `respnd`\x1b[0m", "unknown command `respnd`"),
+        ("open /var/lib/gitea/conf/app.ini: permission denied", None),
+        ('FATAL: password authentication failed for user "gitea_athens_a"', None),
+        ("could not use tiny/pw here", "could not use ******** here"),
+        ("dial x/tiny%2Fpw", "dial x/********"),
+        (f"Basic {base64.b64encode(b'tiny/pw').decode()}", "Basic ********"),
+        ("bad line: second half", "bad line: ********"),
+        ("Your password is: open sesame", "Your password is: ********"),
+        ('{"api_key": "abc"}', '{"api_key": ********'),
+        ("postgres://app:hunter2@db/app failed", "postgres://app:********@db/app failed"),
+        ("setup with 3f9aK2mQ8xLp0zR7vB1nT5 now", "setup with ******** now"),
+    ],
+)
+def test_last_lines_keep_what_helps_and_lose_what_may_be_secret(line: str, said: str | None) -> None:
+    assert redacted([line], [Secret("tiny/pw"), Secret("first half\nsecond half")]) == (said or line,)
+
+
+def test_a_machine_may_keep_them_all_to_itself(tmp_path) -> None:
+    taken = SimpleNamespace(values=Values({"a@b.c": SecretValue("a", 1, Secret("tiny"))}), applying={})
+    assert may_say(tmp_path, ("a tiny line",), taken) == ("a ******** line",)
+    (tmp_path / SETTINGS_FILE).parent.mkdir(parents=True)
+    for text in ("last-lines: off\n", "last-line: off\n"):
+        (tmp_path / SETTINGS_FILE).write_text(text)
+        assert may_say(tmp_path, ("a line",), taken) == ()
