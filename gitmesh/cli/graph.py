@@ -22,8 +22,8 @@ from gitmesh.cli.told import told_as
 def graph(assignment: str | None, repo: Path | None, form: str) -> None:
     """Draw who requires what of whom: the whole mesh, or one ASSIGNMENT with its neighbours.
 
-    Dashed is what comes with a credential or waits for an answer. Exit code 3: the mesh is refused, which
-    is said instead.
+    Dashed is what comes with a credential or waits for an answer. In a large picture a module on many nodes
+    is one box; JSON has everything. Exit code 3: the mesh is refused, which is said instead.
     """
     from gitmesh.cli.opened import open_mesh
     from gitmesh.report import graph as drawn
@@ -42,10 +42,14 @@ def graph(assignment: str | None, repo: Path | None, form: str) -> None:
             click.echo(json.dumps(refused(refusals, opened.files, opened.commit, opened.where)))
         click.echo(terminal.render(refusals, opened.files, colour=colourful(sys.stderr)), nl=False, err=True)
         sys.exit(3)
-    shown = drawn.graph(resolution, assignment)
+    whole = drawn.graph(resolution, assignment)
+    shown = drawn.drawable(whole)
+    if form == "mermaid" and len(shown.edges) > drawn.MERMAID_DRAWS:
+        more = f"Mermaid draws {drawn.MERMAID_DRAWS} edges, and here are {len(shown.edges)}"
+        click.echo(f"warning: {more}: name an assignment, or try --format svg", err=True)
     match form:
         case "json":
-            text = json.dumps(drawn.as_json(shown)) + "\n"
+            text = json.dumps(drawn.as_json(whole)) + "\n"
         case "dot":
             text = drawn.as_dot(shown)
         case "svg":

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from gitmesh.core.model import Json, Kind
 from gitmesh.core.resolve import Resolution, waits
+
+MERMAID_DRAWS = 500
+"""So many edges at most; of a larger graph it shows an error."""
+_READABLE = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +55,26 @@ def graph(resolution: Resolution, around: str | None = None) -> Graph:
     for seat, holder in sorted(resolution.holders.items()):
         seats.setdefault(holder, []).append(seat)
     return Graph(nodes, seats, edges)
+
+
+def drawable(whole: Graph) -> Graph:
+    """The same where a picture can hold it. Else a module that runs on many nodes is one box."""
+    if len(whole.edges) <= _READABLE:
+        return whole
+    counts = Counter(each.partition("@")[0] for each in _assignments(whole) if each not in whole.seats)
+    boxes, nodes = {}, dict[str, list[str]]()
+    for node, ids in whole.nodes.items():
+        for each in ids:
+            module = each.partition("@")[0]
+            many = counts[module] > 2 and each not in whole.seats
+            boxes[each] = f"{module} on {counts[module]} nodes" if many else each
+            nodes.setdefault("several nodes" if many else node, []).append(boxes[each])
+    edges = (
+        replace(each, consumer=boxes[each.consumer], provider=boxes[each.provider]) for each in whole.edges
+    )
+    return Graph(
+        {node: sorted(set(ids)) for node, ids in nodes.items()}, whole.seats, tuple(dict.fromkeys(edges))
+    )
 
 
 def as_mermaid(shown: Graph) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from io import StringIO
 
 from gitmesh.core.model import Json
@@ -12,6 +12,7 @@ from gitmesh.core.plan_mesh import MeshPlan, SecretPlan
 from gitmesh.core.plan_review import Changed
 from gitmesh.core.steps import Step, Verb
 from gitmesh.report.markdown import code
+from gitmesh.report.outline import Branch, folded, folded_across
 from gitmesh.report.safe import safe
 
 LONGEST = 60_000
@@ -19,18 +20,10 @@ LONGEST = 60_000
 _MOST_ABOVE = 10
 
 
-@dataclass(frozen=True, slots=True)
-class Branch:
-    """A line, and those that belong to it."""
-
-    line: str
-    below: tuple[Branch, ...] = ()
-
-
 def outline(plan: MeshPlan) -> tuple[Branch, ...]:
     """The plan as lines: nodes, what every node does, secrets, what caused it, what is dropped, and what only
     holds if nothing merges before."""
-    found = [Branch(node, tuple(_planned(plan, node))) for node in plan.nodes]
+    found = folded_across([Branch(node, tuple(_planned(plan, node))) for node in plan.nodes])
     found += _section("every node", (Branch(_step(each)) for each in plan.everywhere))
     found += _section("secrets", (Branch(_secret(each)) for each in plan.secrets))
     found += _section("data", (Branch(_step(each)) for each in plan.kept))
@@ -46,7 +39,7 @@ def outline(plan: MeshPlan) -> tuple[Branch, ...]:
 
 
 def _section(title: str, lines: Iterator[Branch]) -> list[Branch]:
-    below = tuple(lines)
+    below = folded(lines)
     return [Branch(title, below)] if below else []
 
 

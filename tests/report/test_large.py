@@ -1,0 +1,36 @@
+"""Plans and pictures of a mesh of forty nodes stay readable."""
+
+from __future__ import annotations
+
+from gitmesh.report.graph import Edge, Graph, as_mermaid, drawable
+from gitmesh.report.outline import Branch, folded, folded_across
+
+NODES = [f"web-{number}" for number in range(40)]
+
+
+def changed(module: str, node: str, why: str = "image") -> Branch:
+    steps = (Branch(f"recreate {module} ({why})"), Branch(f"ensure-login {module}_{node.replace('-', '_')}"))
+    return Branch(f"{module}@{node}: changed", steps)
+
+
+def test_the_same_change_is_said_once_and_what_differs_stays() -> None:
+    own = {"web-7": (changed("gitea", "web-7"),), "web-9": (changed("agent", "web-9", "user"),)}
+    nodes = [
+        Branch(each, own.get(each, ()) + (changed("agent", each),) * (each != "web-9")) for each in NODES
+    ]
+    first, *rest = folded_across(nodes)
+    others = ", ".join(each for each in NODES[1:] if each != "web-9")
+    assert first.below[0].below[-1].line == f"the same on 38 more nodes: {others}"
+    assert rest == [Branch(node, own[node]) for node in own]
+    two = [changed("agent", each) for each in NODES[:2]]
+    assert folded(two) == tuple(two)
+
+
+def test_a_module_on_many_nodes_is_one_box() -> None:
+    nodes = {each: [f"{module}@{each}" for module in "abcdefghijklmn"] for each in NODES}
+    edges = tuple(Edge(id_, "database", "postgres@db", True) for ids in nodes.values() for id_ in ids)
+    whole = Graph({**nodes, "db": ["postgres@db"]}, {}, edges)
+    text = as_mermaid(drawable(whole))
+    assert (len(edges), text.count("-.->")) == (560, 14) and '"a on 40 nodes"' in text
+    small = Graph(whole.nodes, {}, edges[:100])
+    assert drawable(small) == small
