@@ -1,0 +1,27 @@
+# Rules for Prometheus, for the metrics that each pull leaves for node_exporter (watching.md).
+groups:
+  - name: gitmesh
+    rules:
+      # A dead machine's series end, and a rule that compares them would find nothing to fire for.
+      - alert: GitmeshNodeSilent
+        expr: |
+          time() - max_over_time(gitmesh_last_pull_timestamp_seconds[1d]) > 1200
+            unless on (instance) last_over_time(gitmesh_paused[1d]) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has not pulled for 20 minutes'
+      - alert: GitmeshFailed
+        expr: gitmesh_condition_since_timestamp_seconds{severity=~"failed|overdue"}
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.subject }}: {{ $labels.reason }}; see gitmesh status'
+      # Git is away for minutes now and then, and nothing that runs minds.
+      - alert: GitmeshTakesNoDeploys
+        expr: |
+          (gitmesh_last_pull_exit_code == 75 or gitmesh_last_pull_exit_code == 1 unless on (instance) gitmesh_failed)
+            unless on (instance) gitmesh_paused == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} takes no deploys; see gitmesh doctor there'

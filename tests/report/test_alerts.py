@@ -1,0 +1,64 @@
+"""docs/alerts.yml under Prometheus's own promtool, with the metrics that pulls write."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from gitmesh.core.condition import Condition, Reason, Severity
+from gitmesh.host.metrics import write_metrics
+from gitmesh.host.pulled import Pulled
+from gitmesh.trust.documents import Pause
+from tests.real import PROJECT, require
+
+DOWN = Condition("postgres@sparta", Reason.BACKEND_DOWN, "is down", Severity.FAILED, 60)
+WAITS = Condition("gitea@sparta", Reason.AWAITS_VAULT, "waits", since=60)
+PAUSED = Pulled("sparta", paused=Pause("repair", 9999))
+ALERTS = ("GitmeshNodeSilent", "GitmeshFailed", "GitmeshTakesNoDeploys")
+
+
+@pytest.mark.real
+@pytest.mark.rule("G10")
+@pytest.mark.parametrize(
+    ("pulled", "code", "minutes", "fires"),
+    [
+        (Pulled("sparta", conditions=[WAITS]), 0, 60, None),
+        (Pulled("sparta"), 0, 5, "GitmeshNodeSilent"),
+        (PAUSED, 0, 5, None),
+        (Pulled("sparta", conditions=[DOWN, DOWN]), 1, 60, "GitmeshFailed"),
+        (Pulled("sparta", stale="git is gone"), 75, 60, "GitmeshTakesNoDeploys"),
+        (None, 1, 60, "GitmeshTakesNoDeploys"),
+    ],
+)
+def test_an_hour_later_just_the_right_alert_fires(tmp_path: Path, pulled, code, minutes, fires) -> None:
+    """The node pulls for so many `minutes`, and its series end then."""
+    require(shutil.which("promtool"), "no promtool here (Debian: prometheus)")
+    series: dict[str, list[str]] = {}
+    for minute in range(minutes + 1):
+        write_metrics(tmp_path / "gitmesh.prom", pulled, code, minute * 60)
+        lines = [each for each in (tmp_path / "gitmesh.prom").read_text().splitlines() if each[0] != "#"]
+        for name, _, value in (each.rpartition(" ") for each in lines):
+            name = name.replace("{", '{instance="a",') if "{" in name else name + '{instance="a"}'
+            series.setdefault(name, []).append(value)
+    assert {len(each) for each in series.values()} <= {minutes, minutes + 1}, "no series stands twice"
+    asked = [
+        {
+            "expr": f'count(ALERTS{{alertname="{each}", alertstate="firing"}}) or vector(0)',
+            "eval_time": "1h",
+            "exp_samples": [{"labels": "{}", "value": int(each == fires)}],
+        }
+        for each in ALERTS
+    ]
+    given = [{"series": name, "values": " ".join(values)} for name, values in series.items()]
+    case = {"interval": "1m", "input_series": given, "promql_expr_test": asked}
+    (tmp_path / "test.yml").write_text(
+        json.dumps({"rule_files": [f"{PROJECT}/docs/alerts.yml"], "tests": [case]})
+    )
+    done = subprocess.run(
+        ["promtool", "test", "rules", tmp_path / "test.yml"], capture_output=True, text=True
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
