@@ -237,7 +237,7 @@ def _show_root(seen: Origin) -> bool:
 def _waiting(each: Proposed, people: People) -> Iterator[str]:
     from gitmesh.cli.proposed import since
     from gitmesh.report.safe import safe
-    from gitmesh.report.status import in_utc
+    from gitmesh.report.wording import in_utc
 
     found = since(each)
     signed = told_of(() if each.waits is None else each.waits.signers, people)
@@ -270,7 +270,7 @@ def _waiting_json(each: Proposed) -> dict[str, Json]:
 
 
 def _said(signed: tuple[Pending, ...], stands: bool, people: People) -> Iterator[str]:
-    from gitmesh.report.status import in_utc
+    from gitmesh.report.wording import in_utc
 
     for each in signed:
         number, count = each.approval.seq, f"{len(each.signers)} of {each.role.threshold}"

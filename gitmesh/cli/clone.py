@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -28,6 +29,23 @@ def origin_of(folder: Path) -> str | None:
 def uncommitted(folder: Path, *paths: str) -> bool:
     """Whether a file at or below one of `paths` is new or changed."""
     return _git(folder, "--no-optional-locks", "status", "--porcelain", "-unormal", "--", *paths) is not None
+
+
+def fetched_last(folder: Path, branch: str) -> Mapping[str, bytes] | None:
+    """The files of a branch of origin as the clone has it; None where it has none. Raises RepoError."""
+    from gitmesh.repo.objects import read_files
+
+    commit = _git(folder, "rev-parse", "--verify", "--quiet", f"refs/remotes/origin/{branch}^{{commit}}")
+    own = _own(folder)
+    return None if commit is None or own is None else read_files(own.parent, commit)
+
+
+def pushed_at(folder: Path, commit: str) -> int:
+    """When this clone pushed `commit` to main, in seconds; 0 where it did not."""
+    form = ("--date=unix", "--format=%H %gd %gs")
+    said = _git(folder, "reflog", "show", "-1", *form, "refs/remotes/origin/main", "--") or ""
+    found = re.fullmatch(rf"{commit} \S+@\{{(\d+)\}} update by push", said)
+    return int(found[1]) if found else 0
 
 
 def stage_with_rotations(folder: Path, written: Collection[str], form: str) -> None:

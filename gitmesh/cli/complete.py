@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 
 import click
 
+from gitmesh.core.condition import Reason
 from gitmesh.core.contract_builtin import contract_of
 from gitmesh.core.model import Kind, Mesh, Module
 from gitmesh.core.refusal import Code
@@ -144,7 +145,7 @@ def explained(ctx: click.Context, param: click.Parameter, incomplete: str) -> li
     """Codes of refusals; assignments, and after a dot their requirements, and after another the fields."""
     parts = (_assignments, _requirements, _fields)
     named = _completing(parts[min(incomplete.count("."), 2)])(ctx, param, incomplete)
-    return [code.value for code in Code if code.value.startswith(incomplete)] + named
+    return [each.value for each in (*Code, *Reason) if each.value.startswith(incomplete)] + named
 
 
 def revisions(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
@@ -167,6 +168,7 @@ assigned_modules = _completing(_assigned_modules)
 assigned_nodes = _completing(_assigned_nodes)
 assignments = _completing(_assignments)
 assignments_and_modules = _completing(_assignments_and_modules)
+anything = _completing(lambda mesh, _: (*mesh.nodes, *mesh.assignments, *mesh.modules))
 placeable = _completing(_placeable)
 pinnable = _completing(_pinnable)
 providers = _completing(_providers)

@@ -219,7 +219,7 @@ class Story:
                 What to look at, and to try next:
                   cd FOLDER/mesh, below; then
                   git fetch && git log -p origin/deploy   what was approved, deploy by deploy
-                  gitmesh status                          who runs, who waits on whom, what failed
+                  gitmesh status                          whether anything is wrong, and why
                   gitmesh set gitea@athens web.name code.example.org && git diff
                   gitmesh explain ambiguous-provider      what a refusal means, and the ways out"""
             )

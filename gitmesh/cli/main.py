@@ -38,7 +38,11 @@ COMMANDS = {
         "rotate": "gitmesh.cli.rotate:rotate",
         "move": "gitmesh.cli.operator_move:move",
         "purge": "gitmesh.cli.operator_purge:purge",
-        "status": "gitmesh.cli.operator_status:status",
+        "status": "gitmesh.cli.status:status",
+        "logs": "gitmesh.cli.logs:logs",
+        "show": "gitmesh.cli.show:show",
+        "restart": "gitmesh.cli.restart:restart",
+        "what-if": "gitmesh.cli.what_if:what_if",
         "graph": "gitmesh.cli.graph:graph",
         "approve": "gitmesh.cli.approve:approve",
         "audit": "gitmesh.cli.audit:audit",
@@ -79,6 +83,8 @@ KEEP_PRIVATE = frozenset(
         "trust",
         "hand",
         "reveal",
+        "show",
+        "restart",
         "node",
     )
 )

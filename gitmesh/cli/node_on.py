@@ -11,13 +11,11 @@ import click
 from gitmesh.cli.genesis import root_digest
 from gitmesh.cli.main import Failure, Refused
 from gitmesh.cli.node_token import NodeFile, enrol_line, spelled
+from gitmesh.cli.on_node import HERE
 from gitmesh.cli.opened import Opened
 from gitmesh.cli.written import write
 from gitmesh.trust.enrolment import Token, fingerprint, from_line, next_epoch, open_enrolment
 from gitmesh.trust.refused import Refused as NotCounted
-
-HERE = "."
-"""The host that is this machine itself."""
 
 
 def enrol_on(opened: Opened, file: NodeFile, host: str) -> None:

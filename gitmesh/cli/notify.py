@@ -15,7 +15,7 @@ from gitmesh.cli.main import Failure
 from gitmesh.core import codec
 from gitmesh.core.model import Json
 from gitmesh.core.notices import Told, news
-from gitmesh.report.causes import PACE, Seen, message
+from gitmesh.report.notices import PACE, Seen, message
 
 _PATIENCE = 15
 """Seconds that a webhook may take."""

@@ -139,7 +139,7 @@ def _resolved(opened: Opened, resolution: Resolution, form: str) -> str:
 @repo_option
 @format_option
 def explain(code: str | None, repo: Path | None, form: str) -> None:
-    """Say what the CODE of a refusal means, or why an ASSIGNMENT's requirement has its answer.
+    """Say what the CODE of a refusal or a status means, or why an ASSIGNMENT's requirement has its answer.
 
     Of a code: what it means and what the ways out are; without one, list them all. Of a requirement: who
     answers, by which rule, who else could have, and what is recorded. A secret is never shown.
@@ -160,18 +160,20 @@ def _explain_code(code: str, form: str) -> None:
     known = [each.value for each in Code]
     if "." in code.strip("."):
         raise Misused(f"`{code}` is no code, and names no assignment", f"gitmesh explain MODULE@NODE.{code}")
-    if code not in known:
+    if code not in known and code not in pages.reasons():
+        known += pages.reasons()
         words = [each for each in known if code and code in each.split("-")]
         hint = nearest(code, known) or (
             f"; there is {', '.join(f'`{each}`' for each in words)}" if words else ""
         )
         raise Misused(f"no refusal has the code `{code}`{hint}", "gitmesh explain")
+    text = pages.page(code) if code in known else pages.reasons()[code]
     if form == "json":
-        click.echo(json.dumps({"v": 1, **_row(code), "page": pages.page(code)}))
+        click.echo(json.dumps({"v": 1, **(_row(code) if code in known else {"code": code}), "page": text}))
     elif colourful(sys.stdout):
-        page.show(pages.page(code), sys.stdout)
+        page.show(text, sys.stdout)
     else:
-        click.echo(pages.page(code), nl=False)
+        click.echo(text, nl=False)
 
 
 def _list(form: str) -> None:

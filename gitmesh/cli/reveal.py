@@ -12,6 +12,7 @@ import click
 
 from gitmesh.cli import complete
 from gitmesh.cli.main import Failure, Misused, missing, nearest
+from gitmesh.cli.on_node import HERE, as_node, host_of, in_a_clone, on_option, run_on, this_node
 from gitmesh.cli.options import credentials_option, format_option, repo_option
 from gitmesh.cli.told import told_as
 
@@ -24,8 +25,13 @@ if TYPE_CHECKING:
     from gitmesh.trust.secret import Secret
 
 
-@click.command(epilog="Example: gitmesh reveal gitea@athens.admin --to ~/.ssh/id_ed25519.pub")
+@click.command(epilog="Example: gitmesh reveal gitea@athens.admin --now")
 @click.argument("name", shell_complete=complete.secrets)
+@click.option(
+    "--now", is_flag=True, help="Show it at once, as root on the vault's node: here, or by your ssh."
+)
+@on_option
+@click.option("--root", type=click.Path(path_type=Path, file_okay=False), default="/", hidden=True)
 @click.option(
     "--to", metavar="KEY", help="An approver's ssh-ed25519 key or a recovery key: its file or line."
 )
@@ -39,7 +45,7 @@ if TYPE_CHECKING:
     type=click.Path(path_type=Path, dir_okay=False),
     help="With --open: the private key's file, without a passphrase.",
 )
-@click.option("--stdout", is_flag=True, help="With --open: print the value also where no terminal is.")
+@click.option("--stdout", is_flag=True, help="Print the value also where no terminal is.")
 @click.option(
     "--save",
     type=click.Path(path_type=Path, dir_okay=False),
@@ -51,6 +57,9 @@ if TYPE_CHECKING:
 @format_option
 def reveal(
     name: str,
+    now: bool,
+    on: str | None,
+    root: Path,
     to: str | None,
     done: bool,
     opens: bool,
@@ -62,14 +71,23 @@ def reveal(
     repo: Path | None,
     form: str,
 ) -> None:
-    """Ask the vault, in git, to reveal the secret NAME (as gitea@athens.admin) to a person, once.
+    """Show the secret NAME (as gitea@athens.admin) to a person.
 
-    Once the commit is approved and deployed, the vault seals the value to that key, which has to stand in the
-    mesh's root; --open shows it. Then take the line out with --done.
+    Whoever is root on the vault's node says --now, and the journal there keeps that it was shown.
+
+    Anybody else asks in git. Once the commit is approved and deployed, the vault seals the value to the key
+    named by --to, which has to stand in the mesh's root; --open shows it. Then take the line out with --done.
     """
     from gitmesh.cli.opened import open_mesh
 
     with told_as(form):
+        if now and (to or done or opens or key_file or save or mailbox):
+            raise Misused("--now needs no key, and asks for nothing in git")
+        if now:
+            _at_once(name, on, root, repo, credentials, stdout)
+            return
+        if on:
+            raise Misused("--on goes with --now")
         if sum((to is not None, done, opens)) > 1:
             raise Misused("--to, --done and --open are three things")
         if not opens and (key_file or stdout or save or mailbox or credentials):
@@ -82,6 +100,42 @@ def reveal(
             _take_out(opened, name, form)
         else:
             _ask(opened, name, to, form)
+
+
+# --- at once -------------------------------------------------------------------------------------------
+
+
+def _at_once(
+    name: str, on: str | None, root: Path, repo: Path | None, credentials: Path | None, stdout: bool
+) -> None:
+    import os
+    import syslog
+
+    from gitmesh.fsops import Root
+    from gitmesh.host.state import State
+    from gitmesh.vault.at_hand import NotHere, value_in_use
+    from gitmesh.vault.sops import SopsFailed, Unreadable
+
+    typed = f"gitmesh reveal {name} --now"
+    if not (stdout or sys.stdout.isatty()):
+        raise Misused("no terminal to show a secret on", f"{typed} --stdout")
+    # Without a clone to say where the vault is, it can only be meant to be here.
+    if on is None and root == Path("/") and (repo or in_a_clone() or not this_node(root)):
+        from gitmesh.cli.mesh_status import deployed
+
+        on = host_of(deployed(repo, credentials).head.trusted.root.roles.vault.node, root)
+    if on not in (None, HERE):
+        run_on(on, ["reveal", "--now", *["--stdout"] * stdout, "--", name])
+    try:
+        with as_node("reveal"), Root(root) as files:
+            value = value_in_use(root, State(files).accepted() or {}, name)
+    except NotHere as wrong:
+        raise Misused(f"{wrong}{nearest(name, wrong.known)}", "sudo gitmesh vault status") from None
+    except (Unreadable, SopsFailed) as wrong:
+        raise Failure(f"the vault's store: {wrong}", "sudo gitmesh doctor") from None
+    syslog.openlog("gitmesh", facility=syslog.LOG_AUTHPRIV)
+    syslog.syslog(syslog.LOG_NOTICE, f"revealed {name} to {os.environ.get('SUDO_USER', 'root')}")
+    _show(value, stdout, typed)
 
 
 # --- asking --------------------------------------------------------------------------------------------
@@ -181,10 +235,12 @@ def _open(
         raise Misused(f"{key_file} is not there") from None
     except Refused as wrong:
         raise Failure(f"{wrong.message}; it was revealed to {document.to}") from None
-    _show(name, value, stdout)
+    _show(value, stdout, f"gitmesh reveal {name} --open")
+    if not stdout:
+        click.echo(f"next: gitmesh reveal {name} --done", err=True)
 
 
-def _show(name: str, value: Secret, stdout: bool) -> None:
+def _show(value: Secret, stdout: bool, typed: str) -> None:
     raw = value.reveal()
     if stdout:
         sys.stdout.buffer.write(raw)
@@ -195,11 +251,8 @@ def _show(name: str, value: Secret, stdout: bool) -> None:
     except ValueError:
         controls, text = True, ""
     if controls:
-        raise Failure(
-            "a terminal would not show it as it is", f"gitmesh reveal {name} --open --stdout > FILE"
-        )
+        raise Failure("a terminal would not show it as it is", f"{typed} --stdout > FILE")
     click.echo(text, nl=not text.endswith("\n"))
-    click.echo(f"next: gitmesh reveal {name} --done", err=True)
 
 
 def _revealed(opened: Opened, name: str, mailbox: str | None, credentials: Path | None) -> Revealed:

@@ -106,10 +106,9 @@ def _check(secrets: Mapping[str, Secret], chosen: Iterable[str]) -> None:
 
 def _silent(repo: Path | None, chosen: Iterable[str]) -> dict[str, list[str]]:
     """By secret, the machine that reads it and of which nothing is known."""
-    from gitmesh.cli.operator_status import look
-    from gitmesh.report.reported import SILENT
+    from gitmesh.cli.mesh_status import look
 
-    gone = {each.node for each in look(repo).nodes if each.age is None or each.age > SILENT}
+    gone = {each.node for each in look(repo).nodes if each.age is None or each.silent}
     readers = {name: name.partition("@")[2].partition(".")[0] for name in chosen}
     return {name: [node] for name, node in readers.items() if node in gone}
 

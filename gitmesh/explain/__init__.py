@@ -1,4 +1,5 @@
-"""The page of each refusal code: what it means, the smallest mesh that shows it, the ways out."""
+"""The page of each refusal code: what it means, the smallest mesh that shows it, the ways out. And that of
+each reason in a status."""
 
 from __future__ import annotations
 
@@ -18,6 +19,13 @@ def page(code: str) -> str:
     if code not in [each.value for each in Code]:
         raise KeyError(code)
     return (_FOLDER / f"{code}.md").read_text("utf-8")
+
+
+@cache
+def reasons() -> dict[str, str]:
+    """By the reason that `gitmesh status` may give, its page."""
+    _, *sections = re.split(r"^## ", (_FOLDER / "reasons.md").read_text("utf-8"), flags=re.MULTILINE)
+    return {each.partition("\n")[0]: f"# {each.rstrip()}\n" for each in sections}
 
 
 def rule(code: str) -> str:

@@ -1,103 +1,263 @@
-"""What people are told of without asking: causes from the nodes' own reports, and the message that says them.
+"""The conditions of a whole mesh, each under the one that it follows from (G10). Pure.
 
-One cause is one message, however many wait for it: waiting is none (T35), and a machine that is dead is known
-by its silence.
+A database that is down makes its own condition, one at each consumer, and one at the edge for each site.
+People are told of the database.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 
-from gitmesh.core.model import Json
-from gitmesh.core.notices import News, Pace, Told
-from gitmesh.report.safe import safe
-from gitmesh.report.status import FAILED, FAILED_NOTE, MeshStatus, NodeStatus, in_utc
+from gitmesh.core.condition import Condition, Reason, Severity
+from gitmesh.core.heartbeat import SILENT
+from gitmesh.report.status import APPLIED, FAILED, STARTING, WAITING, MeshStatus, NodeStatus
+from gitmesh.report.uses import Use, lacking
+from gitmesh.report.wording import at, listed
 
-SILENT = 3 * 3600
-"""Seconds without a report: a node says something at least once an hour."""
-_EXPIRES = "expires: "
-PACE = Pace(again=86400, over=600, once=_EXPIRES)
-_MOST = 30
-"""So many lines of one message; the others are counted."""
-_LONGEST = 300
-_CALL = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
+_ABSENT = (Reason.NODE_REVOKED, Reason.NODE_SILENT, Reason.NODE_PAUSED, Reason.NODE_UNREPORTED)
+"""Nothing can be expected of such a node."""
+_UNREACHED = (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE)
+_SILENT_BACKEND = (Reason.BACKEND_DOWN, Reason.AWAITS_BACKEND)
+_WAITS = (Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT)
+_UNWELL = (Reason.CONTAINER_ENDED, Reason.UNHEALTHY, Reason.STARTING)
+"""What software does without its database, and on a full disk."""
+_DOWN = (
+    *(Reason.VAULT_FAILED, Reason.DATA_MISSING, Reason.IMAGE_UNAVAILABLE, Reason.PORT_TAKEN),
+    *(Reason.VALUE_WITHHELD, Reason.APPLY_FAILED, Reason.START_FAILED, Reason.PORT_BLOCKED),
+    *_UNWELL,
+    *_WAITS,
+)
+"""Why an assignment may serve nobody."""
+_OF_A_FULL_DISK = (
+    *(Reason.DEPLOY_REFUSED, Reason.PULL_FAILED, Reason.VAULT_FAILED, Reason.APPLY_FAILED),
+    *(Reason.AWAITS_PULL, Reason.CONTAINER_ENDED, Reason.UNHEALTHY, Reason.BACKEND_DOWN),
+)
+_NEXT_LOOK = 120
+"""Within so many seconds every node has pulled once more and reported it."""
+_RANK = {reason: rank for rank, reason in enumerate(Reason)}
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
-    """What stands that somebody has to look into, by a key that stays the same while it does.
+class Cause:
+    """A condition that follows from no other, those that `follow` from it, and what others lack for it, a
+    clause each. `alike` are other nodes on which the same module has the same."""
 
-    Each key begins with its node's name, or with a word and a colon. Of what begins with one of `unknown`
-    nothing is known now: what was told of it stands.
-    """
+    condition: Condition
+    follow: tuple[Condition, ...] = ()
+    effects: tuple[str, ...] = ()
+    affects: tuple[str, ...] = ()
+    """the assignments that those clauses name"""
+    alike: tuple[str, ...] = ()
 
-    causes: Mapping[str, str]
-    unknown: tuple[str, ...] = ()
-
-
-def unreadable(why: str) -> Seen:
-    """Where the mesh's status can't be had at all."""
-    return Seen({"status": why}, unknown=("",))
-
-
-def seen_in(status: MeshStatus, revoked: Container[str] = ()) -> Seen:
-    """The causes in a status; a revoked node owes nobody a report."""
-    nodes = [node for node in status.nodes if node.node not in revoked]
-    found = {
-        f"{_EXPIRES}{each.what}, {stage // 86400} days": str(each)
-        for each in status.expiries
-        for stage in each.reached(status.now)
-    }
-    if status.stale:
-        found["expired: "] = status.stale
-    for node in nodes:
-        found |= {f"{node.node} {key}": f"{node.node}: {text}" for key, text in _of_node(node)}
-    return Seen(found, tuple(f"{node.node} " for node in nodes if node.note))
+    @property
+    def concerns(self) -> set[str]:
+        """The nodes and assignments that are not well for it. An edge that can't reach one site is."""
+        followers = (each.subject for each in self.follow if each.reason not in _UNREACHED)
+        return {self.condition.subject, *self.alike, *self.affects, *followers}
 
 
-def _of_node(node: NodeStatus) -> Iterator[tuple[str, str]]:
-    if node.alarm:
-        yield "alarm", node.alarm
-    if node.age is not None and node.age >= SILENT:
-        yield "silent", f"no report for {node.age // 3600} h"
-    for assignment, state in node.assignments.items():
-        if state == FAILED:
-            yield (
-                f"failed {assignment}",
-                f"{assignment}: {'; '.join(node.why.get(assignment, ())) or 'failed'}",
-            )
-    for note in node.notes:
-        subject, failed, why = note.partition(FAILED_NOTE)
-        if failed:
-            yield f"failed {subject}", f"{subject}: {why}"
+def node_of(subject: str) -> str:
+    """The node of an assignment; a node itself."""
+    return subject.rpartition("@")[2]
 
 
-def message(mesh: str, news: News) -> dict[str, Json]:
-    """What a webhook is sent: `text` for a chat, and the same for programs."""
-    lines = [
-        *(each.text for each in news.new.values()),
-        *(f"still, since {in_utc(each.since)}: {each.text}" for each in news.again.values()),
-        *(f"over: {each.text}" for each in news.over.values()),
+def causes_of(status: MeshStatus) -> list[Cause]:
+    """What is wrong first, then what waits."""
+    found = list(dict.fromkeys(_conditions(status)))
+    links = _Links(found, status)
+    follow: dict[Condition, list[Condition]] = {}
+    for each in found:
+        root = links.root(each)
+        follow.setdefault(root, []).extend([each] * (each != root))
+    serves: dict[str, list[Use]] = {}
+    for use in status.uses:
+        for provider in (use.provider, node_of(use.provider)):
+            serves.setdefault(provider, []).append(use)
+    causes = [_cause(root, rest, serves.get(root.subject, ())) for root, rest in follow.items()]
+    order = list(Severity)
+    return sorted(
+        causes, key=lambda each: (order.index(each.condition.severity), _RANK[each.condition.reason])
+    )
+
+
+def folded(causes: Iterable[Cause]) -> list[Cause]:
+    """The same, with those as one that differ in their node alone."""
+    groups: dict[object, list[Cause]] = {}
+    for each in causes:
+        its = each.condition
+        words = re.sub(rf"\b{re.escape(node_of(its.subject))}\b|\b[\d.:-]{{5,}}\b", "", its.message)
+        same = (its.subject.rpartition("@")[0], its.reason, its.severity, words, each.effects)
+        groups.setdefault(same, []).append(each)
+    return [
+        replace(
+            first,
+            follow=tuple(one for each in (first, *rest) for one in each.follow),
+            alike=tuple(each.condition.subject for each in rest),
+        )
+        for first, *rest in groups.values()
     ]
-    lines = list(dict.fromkeys(lines))  # all that is told of one thing that expires says the same
-    more = [f"and {len(lines) - _MOST} more: gitmesh status"] if len(lines) > _MOST else []
-    text = "\n".join([f"{mesh}:", *map(_quiet, lines[:_MOST]), *more])
-    return {
-        "v": 1,
-        "mesh": mesh,
-        "text": text,
-        "new": _said(news.new),
-        "again": _said(news.again),
-        "over": _said(news.over),
-    }
 
 
-def _quiet(line: str) -> str:
-    """What a node says calls nobody and links nowhere: its words end in a chat that people trust."""
-    return _CALL.sub("@\u2060", safe(line[:_LONGEST]).replace("<", "‹").replace(">", "›"))
+# --- what there is -------------------------------------------------------------------------------------
 
 
-def _said(told: Mapping[str, Told]) -> list[Json]:
-    return [{"cause": key, "text": safe(each.text), "since": each.since} for key, each in told.items()]
+def _conditions(status: MeshStatus) -> Iterator[Condition]:
+    yield from status.conditions
+    states = {id_: state for node in status.nodes for id_, state in node.assignments.items()}
+    told = [each for node in status.nodes for each in node.conditions]
+    # What a provider says of a consumer that has not got this deploy may only be on its way there.
+    heard = (APPLIED, STARTING, WAITING, FAILED)
+    told = [e for e in told if e.reason is not Reason.PROVIDER_REFUSED or states.get(e.subject) in heard]
+    yield from told
+    nodes = {node.node: node for node in status.nodes}
+    witnesses: dict[str, list[Condition]] = {}
+    for each in told:
+        if each.reason in _UNREACHED and node_of(each.on) in nodes:
+            whom = node_of(each.on) if each.reason is Reason.NODE_UNREACHABLE else each.on
+            witnesses.setdefault(whom, []).append(each)
+    for whom, theirs in witnesses.items():
+        if not any(each.reason in _ABSENT for each in nodes[node_of(whom)].conditions):
+            yield _unreached(whom, theirs, nodes, status.now)
+
+
+def _unreached(
+    whom: str, witnesses: Sequence[Condition], nodes: Mapping[str, NodeStatus], now: int
+) -> Condition:
+    """That others can't reach an assignment, or a node which had reported in time."""
+    first, theirs = min(witnesses, key=lambda each: each.since), [node_of(each.subject) for each in witnesses]
+    age = nodes[node_of(whom)].age or 0
+    # It has just reported something, maybe that it is back, and they have not looked since.
+    back = age < _NEXT_LOOK and all(age < (nodes[each].age or 0) for each in theirs)
+    failed = any(each.severity.wrong for each in witnesses) and not back
+    message = f"can't be reached from {listed(theirs)}: {first.message.partition(': ')[2]}"
+    return Condition(
+        whom, first.reason, message, Severity.FAILED if failed else Severity.WAITING, first.since
+    )
+
+
+def silenced(nodes: Sequence[NodeStatus], now: int) -> Iterator[tuple[str, Condition]]:
+    """The nodes that others can't reach and that have said nothing since, each with its condition."""
+    witnesses: dict[str, list[Condition]] = {}
+    for each in (one for node in nodes for one in node.conditions if one.reason is Reason.NODE_UNREACHABLE):
+        witnesses.setdefault(node_of(each.on), []).append(each)
+    for node in nodes:
+        theirs = witnesses.get(node.node)
+        if theirs is None or node.age is None or node.paused:
+            continue
+        since, others = min(each.since for each in theirs), [node_of(each.subject) for each in theirs]
+        # Where the network between two is cut, each says so of the other, and one of them did so first.
+        cut = any(
+            each.reason is Reason.NODE_UNREACHABLE and node_of(each.on) in others for each in node.conditions
+        )
+        if now - node.age < since and not cut:
+            late = any(each.severity.wrong for each in theirs) or node.age > SILENT
+            message = f"has been silent since {at(now - node.age, now)}, and {listed(others)} can't reach it"
+            severity = Severity.FAILED if late else Severity.WAITING
+            yield node.node, Condition(node.node, Reason.NODE_SILENT, message, severity, since)
+
+
+# --- what follows from what ----------------------------------------------------------------------------
+
+
+class _Links:
+    """From each condition to the one that explains it."""
+
+    def __init__(self, conditions: Iterable[Condition], status: MeshStatus) -> None:
+        self._of: dict[str, list[Condition]] = {}
+        for each in sorted(conditions, key=lambda each: _RANK[each.reason]):
+            self._of.setdefault(each.subject, []).append(each)
+        self._needs: dict[str, list[str]] = {}
+        for use in status.uses:
+            if use.needed:
+                self._needs.setdefault(use.consumer, []).append(use.provider)
+        self._vault = status.vault
+        self._expired = next((each for each in status.conditions if each.reason is Reason.EXPIRED), None)
+
+    def root(self, condition: Condition) -> Condition:
+        """The last of the chain. Where two explain each other, the more telling one."""
+        chain = [condition]
+        while (following := next(filter(None, self._before(chain[-1])), None)) is not None:
+            if following in chain:
+                return min(
+                    chain[chain.index(following) :], key=lambda each: (_RANK[each.reason], each.subject)
+                )
+            chain.append(following)
+        return chain[-1]
+
+    def _find(self, subject: str, *reasons: Reason) -> Condition | None:
+        return next((each for each in self._of.get(subject, ()) if each.reason in reasons), None)
+
+    def _before(self, its: Condition) -> Iterator[Condition | None]:
+        """What may explain it, the likeliest first."""
+        subject, reason, node = its.subject, its.reason, node_of(its.subject)
+        if reason in _OF_A_FULL_DISK:
+            yield self._find(node, Reason.DISK_FULL)
+        if reason in (Reason.DEPLOY_REFUSED, Reason.AWAITS_PULL):
+            yield self._expired
+        if reason is Reason.AWAITS_PULL:
+            yield self._find(node, Reason.DEPLOY_REFUSED)
+        elif reason in _SILENT_BACKEND:
+            yield self._find(subject, *_DOWN)
+            yield from self._lacked(subject)
+        elif reason in _UNWELL:
+            yield from self._lacked(subject)
+            if reason is Reason.STARTING:
+                yield self._find(subject, Reason.ROLLED_BACK, Reason.CONTAINER_ENDED)
+        elif reason in _WAITS:
+            yield self._find(subject, Reason.PROVIDER_REFUSED)
+            yield from self._down(its.on)
+            yield from self._down(self._vault)
+            yield self._find(node_of(its.on), Reason.NODE_UNREACHABLE)
+        elif reason is Reason.NODE_UNREACHABLE and its.on:
+            yield self._find(node_of(its.on), *_ABSENT, Reason.NODE_UNREACHABLE)
+        elif reason is Reason.PORT_UNREACHABLE:
+            yield from self._down(its.on or subject)
+            yield next(
+                (each for each in self._of.get(its.on, ()) if each.reason is reason and not each.on), None
+            )
+
+    def _down(self, assignment: str) -> Iterator[Condition | None]:
+        """Why it may serve nobody."""
+        yield self._find(node_of(assignment), *_ABSENT)
+        yield self._find(assignment, *_DOWN, *_SILENT_BACKEND)
+        yield self._find(node_of(assignment), Reason.AWAITS_PULL)
+
+    def _lacked(self, consumer: str) -> Iterator[Condition | None]:
+        """That a provider which it can't run without does not answer."""
+        for provider in self._needs.get(consumer, ()):
+            yield self._find(provider, Reason.BACKEND_DOWN)
+            mine = self._of.get(consumer, ())
+            yield next((each for each in mine if each.reason in _UNREACHED and each.on == provider), None)
+
+
+def _cause(root: Condition, follow: Sequence[Condition], serves: Iterable[Use]) -> Cause:
+    """Only that is said to lack which somebody found lacking: a node may be silent while its services run."""
+    told = (root, *follow)
+    down = {each.subject for each in told if each.reason is Reason.BACKEND_DOWN}
+    cut = {(each.subject, each.on) for each in told if each.reason in _UNREACHED}
+    dead = root.reason is Reason.NODE_SILENT and bool(cut)
+    lacks = [
+        use
+        for use in serves
+        if use.provider in down or (use.consumer, use.provider) in cut or (dead and _is_lost(use))
+    ]
+    named = {root.subject, *(each.consumer for each in lacks)}
+    waiting = [each.subject for each in follow if each.reason in _WAITS and each.subject not in named]
+    sites = [each.on for each in follow if each.reason in _UNREACHED and each.on and not _among(each, lacks)]
+    sites = [each for each in sites if each not in named]
+    effects = list(lacking(lacks))
+    effects += [f"{listed(sites)} can't be reached"] * bool(sites)
+    effects += [f"{listed(waiting)} {'waits' if len(set(waiting)) == 1 else 'wait'} for it"] * bool(waiting)
+    affects = dict.fromkeys((*(each.consumer for each in lacks), *sites, *waiting))
+    return Cause(root, tuple(follow), tuple(effects), tuple(affects))
+
+
+def _is_lost(use: Use) -> bool:
+    """Whether a consumer elsewhere feels it that its provider's machine is dead."""
+    return (use.needed or use.route) and node_of(use.consumer) != node_of(use.provider)
+
+
+def _among(unreached: Condition, uses: Iterable[Use]) -> bool:
+    return any((each.consumer, each.provider) == (unreached.subject, unreached.on) for each in uses)

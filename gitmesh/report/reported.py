@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
+from gitmesh.core.condition import Condition, Reason, Severity, aged, awaited
+from gitmesh.core.heartbeat import SILENT
 from gitmesh.core.orphans import holds_any, said
 from gitmesh.core.record import Record
+from gitmesh.report.causes import silenced
 from gitmesh.report.status import (
     APPLIED,
     BEHIND,
@@ -19,12 +22,10 @@ from gitmesh.report.status import (
     STARTING,
     WAITING,
     NodeStatus,
-    in_utc,
 )
+from gitmesh.report.wording import at, in_utc
 from gitmesh.trust.documents import Pause, Report, Slice, State, Way, said_purged
 
-SILENT = 3 * 3600
-"""A node reports at least each hour: after so many seconds without a word nothing is known of it."""
 _APART = 86_400
 """So many seconds two clocks may be apart."""
 _SHOWN = {Way.STARTING: STARTING, Way.HELD: HELD}
@@ -38,6 +39,7 @@ class Reported:
     why: dict[str, list[str]] = field(default_factory=dict)
     remarks: list[str] = field(default_factory=list)
     paused: str = ""
+    conditions: list[Condition] = field(default_factory=list)
 
     def put(self, assignment: str, state: str, *why: str) -> None:
         """What it is now, in place of what it was; nothing of what this node does not have."""
@@ -65,16 +67,94 @@ def read_report(
     _read_waits(report, found)
     _read_failed(report, record.holders.get("mesh-vault", ""), found)
     _read_left(report, record, found)
+    found.conditions = [aged(each, report.issued) for each in _conditions(report, record, found)]
     pause = pause_of(report.paused, approved, now)
     if pause is not None:
         found.paused = said_pause(pause)
         for id_ in found.states:
             found.put(id_, PAUSED)
+        found.conditions = [paused(report.node, pause)]
     elif report.stale or now - report.issued > SILENT:
         why = report.stale or f"its node has said nothing since {in_utc(report.issued)}"
         for id_ in found.states:
             found.put(id_, STALE, why)
+    if pause is None and now - report.issued > SILENT:
+        message = f"has been silent since {at(report.issued, now)}"
+        found.conditions = [
+            Condition(report.node, Reason.NODE_SILENT, message, Severity.FAILED, report.issued)
+        ]
+    elif pause is None:
+        # A wait that the node has no more to say of grows overdue by this clock, a failure only by its own.
+        found.conditions = [_overdue(each, now) for each in found.conditions]
     return found
+
+
+def _overdue(condition: Condition, now: int) -> Condition:
+    later = aged(condition, now)
+    return later if later.severity is Severity.OVERDUE else condition
+
+
+def paused(node: str, pause: Pause) -> Condition:
+    """That a node is left as it is, whatever it reported before."""
+    return Condition(node, Reason.NODE_PAUSED, f"is {said_pause(pause)}", Severity.PAUSED)
+
+
+def _conditions(report: Report, record: Record, found: Reported) -> Iterator[Condition]:
+    told = _of_first_format(report, record) if report.conditions is None else report.conditions
+    for each in told:
+        providers = record.of(each.subject).providers.values()
+        serves = each.reason is Reason.PROVIDER_REFUSED and not found.states.keys().isdisjoint(providers)
+        if each.subject in found.states or each.subject == report.node or serves:
+            yield each
+        else:
+            # Of what is no longer declared, or is nothing of its own: a node blames nobody else.
+            yield replace(each, subject=report.node, message=f"says that {each.subject} {each.message}")
+    for stands in report.stands or ():
+        if stands.way is Way.HELD and stands.assignment in found.states:
+            yield Condition(stands.assignment, Reason.AWAITS_ROLLOUT, f"is held {stands.why}")
+
+
+def _of_first_format(report: Report, record: Record) -> Iterator[Condition]:
+    """What the lists say of a report that has no conditions. They tell no reason of a failure."""
+    back = {each.assignment for each in report.stands or () if each.way is Way.ROLLED_BACK}
+    for failed in report.failed:
+        subject, _, requirement = failed.subject.partition(".")
+        vault = record.holders.get("mesh-vault", "")
+        if subject == "vault" and vault.endswith(f"@{report.node}"):
+            yield Condition(vault, Reason.VAULT_FAILED, f"makes and seals no secrets: {failed.message}")
+        elif "@" not in subject:
+            yield Condition(report.node, Reason.PULL_FAILED, f"has trouble with {subject}: {failed.message}")
+        elif requirement:
+            yield Condition(
+                subject, Reason.PROVIDER_REFUSED, f"has trouble with {requirement}: {failed.message}"
+            )
+        else:
+            reason = Reason.ROLLED_BACK if subject in back else Reason.APPLY_FAILED
+            yield Condition(subject, reason, f"has failed: {failed.message}")
+    for wait in report.waiting:
+        one = awaited(wait.assignment, wait.on, wait.requirement)
+        if "@" not in wait.on and one.reason is Reason.AWAITS_PROVIDER:
+            one = Condition(wait.assignment, Reason.AWAITS_BACKEND, f"waits on {wait.on}")
+        yield replace(one, since=wait.since or 0)
+    for each in report.stands or ():
+        if each.way is Way.STARTING:
+            yield Condition(each.assignment, Reason.STARTING, "is starting", since=each.since or 0)
+
+
+def told_by_neighbours(nodes: Sequence[NodeStatus], now: int) -> list[NodeStatus]:
+    """The same, where nothing counts any more that a node said before it fell silent and out of reach."""
+    silent = dict(silenced(nodes, now))
+    return [
+        node
+        if (its := silent.get(node.node)) is None
+        else replace(
+            node,
+            assignments=dict.fromkeys(node.assignments, STALE),
+            why={id_: [f"its node {its.message}"] for id_ in node.assignments},
+            conditions=[its],
+        )
+        for node in nodes
+    ]
 
 
 def pause_of(reported: Pause | None, approved: Slice, now: int) -> Pause | None:

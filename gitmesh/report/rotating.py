@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from gitmesh.core.condition import Condition, Reason
 from gitmesh.core.rotation import ASKED, Phase
-from gitmesh.report.reported import SILENT
-from gitmesh.report.status import NodeStatus, Running, in_utc
+from gitmesh.report.status import NodeStatus, Running
+from gitmesh.report.wording import in_utc
 from gitmesh.trust.documents import SecretRole
 from gitmesh.trust.indexed import IndexSecret
 
@@ -31,15 +32,20 @@ def running(
         }
         asked = {reader} if phase in (Phase.MOVE, Phase.BACK) else appliers
         waits_on = {node: _why(by_name.get(node), secret, now) for node in sorted(asked)}
-        silent = any(each in by_name and (by_name[each].age or 0) > SILENT for each in asked)
+        silent = any(each in by_name and by_name[each].silent for each in asked)
         yield Running(secret, phase, entry.since or 0, waits_on, silent)
+
+
+def rotating(rotation: Running) -> Condition:
+    """A rotation as a condition of its secret."""
+    return Condition(rotation.secret, Reason.ROTATING, f"is being rotated: {rotation}", since=rotation.since)
 
 
 def _why(node: NodeStatus | None, secret: str, now: int) -> str:
     """What its node reports about the secret, or that it is silent."""
     if node is None or node.age is None:
         return "it has not reported" if node is None else node.note or "it has not reported"
-    if node.age > SILENT:
+    if node.silent:
         return f"silent since {in_utc(now - node.age)}"
     said = (why for texts in node.why.values() for why in texts if secret in why)
     return next(said, "")

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
 
+from gitmesh.core.condition import Condition, Reason
+from gitmesh.core.heartbeat import SILENT
 from gitmesh.core.model import Json
 from gitmesh.core.rotation import ASKED, Phase
 from gitmesh.report.expiry import DAY, Expiry, expired, soon
-from gitmesh.report.safe import safe
+from gitmesh.report.uses import Use
+from gitmesh.report.wording import in_utc
 
 APPLIED = "applied"
 STARTING = "starting"
@@ -33,13 +34,6 @@ REVOKED = "revoked"
 """The note of a node that is: what it had runs nowhere."""
 FAILED_NOTE = ": failed: "
 """Between whom a node's note is of, where that is none of its own assignments, and what failed."""
-_LAST = 253402300799
-"""The last second that a date can say; a node may have signed any number."""
-
-
-def in_utc(seconds: int) -> str:
-    """A time as people read it."""
-    return f"{datetime.fromtimestamp(min(seconds, _LAST), UTC):%Y-%m-%d %H:%M} UTC"
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +55,21 @@ class NodeStatus:
     why: Mapping[str, Sequence[str]] = field(default_factory=dict)
     remarks: Mapping[str, Sequence[str]] = field(default_factory=dict)
     notes: Sequence[str] = ()
+    conditions: Sequence[Condition] = ()
+    """those that it reports, and those of it that its report does not know"""
+    approved: bool = True
+    """whether the deploy has anything for it"""
+    renewed: bool = False
+    """whether all that it has not reported is a renewal, as nodes of a large mesh do only within the hour"""
+
+    @property
+    def silent(self) -> bool:
+        """Whether its last report is too old to go by."""
+        return (self.age or 0) > SILENT or any(each.reason is Reason.NODE_SILENT for each in self.conditions)
+
+    def has(self, seq: int) -> bool:
+        """Whether it has taken what the deploy of that number says."""
+        return self.seq == seq or self.renewed
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,9 +86,8 @@ class Running:
     leaves: str = ""
 
     def __str__(self) -> str:
-        since = f" since {in_utc(self.since)}" if self.since else ""
         nodes = [f"{node} ({why})" if why else node for node, why in self.waits_on.items()]
-        return f"{self.phase}{since}, waits on {', '.join(nodes) or 'the vault'} {ASKED[self.phase]}"
+        return f"{self.phase}, waits on {', '.join(nodes) or 'the vault'} {ASKED[self.phase]}"
 
     @property
     def ways(self) -> Sequence[str]:
@@ -108,15 +116,21 @@ class MeshStatus:
     expiries: Sequence[Expiry] = ()
     rotations: Sequence[Running] = ()
     now: int = 0
-    unpublished: str = ""
+    unpublished: Sequence[str] = ()
     signed: int = 0
+    approved: int = 0
+    """when the deploy's approval was made"""
+    conditions: Sequence[Condition] = ()
+    """those of no node: of main, of rotations, of what has expired"""
+    uses: Sequence[Use] = ()
+    vault: str = ""
+    """the assignment that holds `mesh-vault`"""
 
     @property
-    def warning(self) -> str:
-        """What operators have to do before something expires."""
+    def warnings(self) -> list[str]:
+        """What operators have to do before something expires, or before main is published."""
         clock = "" if self.stale else self.clock
-        said = [*map(str, soon(self.expiries, self.now)), clock, self.unpublished]
-        return "; ".join(each for each in said if each)
+        return list(filter(None, [*map(str, soon(self.expiries, self.now)), clock, *self.unpublished]))
 
     @property
     def clock(self) -> str:
@@ -141,29 +155,13 @@ class MeshStatus:
         """Whether every node runs this deploy, with nothing waiting and nothing failed. One that is revoked
         is to run nothing."""
         return all(
-            node.seq == self.seq
+            node.has(self.seq)
             and not node.note
             and not node.alarm
             and set(node.assignments.values()) <= {APPLIED}
             for node in self.nodes
             if node.note != REVOKED or node.assignments
         )
-
-    @property
-    def failed(self) -> bool:
-        """Whether an assignment or a node itself failed, or someone has to look into an alarm."""
-        return any(
-            node.alarm
-            or {FAILED, ROLLED_BACK} & {*node.assignments.values()}
-            # What is said of another node's assignment may only be on its way there.
-            or any(failed and "@" not in of for of, failed, _ in _notes(node))
-            for node in self.nodes
-        )
-
-
-def _notes(node: NodeStatus) -> Iterator[tuple[str, str, str]]:
-    """Whom each note is of, and what failed; the second is empty where nothing did."""
-    yield from (note.partition(FAILED_NOTE) for note in node.notes)
 
 
 def by_assignment(
@@ -190,25 +188,14 @@ def _once(texts: Sequence[str]) -> list[str]:
     ]
 
 
-def render(status: MeshStatus) -> str:
-    """The status as plain text, a node at a time; nothing in it that a terminal would obey (F6)."""
-    lines = [f"{status.mesh}: deploy {status.seq} of commit {status.commit[:12]}{_counted(status)}"]
-    lines += [f"warning: {status.warning}"] if status.warning else []
+def lines(status: MeshStatus) -> Iterator[str]:
+    """Each node with all that it says of each assignment."""
     for node in status.nodes:
-        lines.append(f"{node.node}: {_heading(status, node)}")
+        yield f"{node.node}: {_heading(status, node)}"
         if node.alarm:
-            lines.append(f"  alarm: {node.alarm}")
-        lines += _assignments(node)
-        lines += [f"  {note}" for note in _few(node.notes)]
-    for each in status.rotations:
-        lines += [f"rotation of {each.secret}: {each}", *(f"  {way}" for way in each.ways)]
-    return "\n".join(map(safe, lines)) + "\n"
-
-
-def _counted(status: MeshStatus) -> str:
-    counts = Counter(state for node in status.nodes for state in node.assignments.values())
-    said = [f"{counts[state]} {state}" for state in STATES if counts[state]]
-    return f": {', '.join(said)}" if said else ""
+            yield f"  alarm: {node.alarm}"
+        yield from _assignments(node)
+        yield from (f"  {note}" for note in few(node.notes))
 
 
 def _assignments(node: NodeStatus) -> Iterator[str]:
@@ -217,7 +204,7 @@ def _assignments(node: NodeStatus) -> Iterator[str]:
         first, *more = _together(node.why.get(assignment, ())) or ("",)
         yield f"  {assignment:<{width}}  {state} {first}".rstrip()
         yield from (f"  {assignment:<{width}}  {state} {why}" for why in more)
-        yield from (f"      {remark}" for remark in _few(node.remarks.get(assignment, ())))
+        yield from (f"      {remark}" for remark in few(node.remarks.get(assignment, ())))
 
 
 def _together(why: Sequence[str]) -> list[str]:
@@ -228,7 +215,7 @@ def _together(why: Sequence[str]) -> list[str]:
     return [alike[0] if len(alike) == 1 else f"{alike[0]} and {len(alike) - 1} more" for alike in by.values()]
 
 
-def _few(remarks: Sequence[str]) -> list[str]:
+def few(remarks: Sequence[str]) -> list[str]:
     """Remarks of one kind (`owner not set: …`) as one line from the third on; the JSON has them all."""
     kinds: dict[str, list[str]] = {}
     for remark in remarks:
@@ -242,7 +229,7 @@ def _few(remarks: Sequence[str]) -> list[str]:
 def _heading(status: MeshStatus, node: NodeStatus) -> str:
     if node.note:
         return node.note
-    behind = "" if node.seq == status.seq else f", still at deploy {node.seq}"
+    behind = "" if node.has(status.seq) else f", still at deploy {node.seq}"
     paused = f"{node.paused}; " if node.paused else ""
     return f"{paused}reported {_ago(node.age or 0)} ago{behind}"
 
@@ -262,7 +249,7 @@ def as_json(status: MeshStatus) -> Json:
         "deploy": status.seq,
         "commit": status.commit,
         "settled": status.settled,
-        "warning": status.warning,
+        "warning": "; ".join(status.warnings),
         "nodes": [
             {
                 "node": node.node,

@@ -12,7 +12,7 @@ from gitmesh.cli.main import cli
 from tests.real import PROJECT
 
 TEXT = (PROJECT / "docs/commands.md").read_text()
-ROW = re.compile(r"^\| `gitmesh ([a-z ]+)` \| [^|]+ \| ([0-9 ]+) \| ([^|]*)\|$", re.MULTILINE)
+ROW = re.compile(r"^\| `gitmesh ([a-z -]+)` \| [^|]+ \| ([0-9 ]+) \| ([^|]*)\|$", re.MULTILINE)
 ROWS = {name: (codes.split(), re.findall("`([a-z]+)`", forms)) for name, codes, forms in ROW.findall(TEXT)}
 CODES = re.findall(r"^\| ([0-9]+) \|", TEXT, re.MULTILINE)
 

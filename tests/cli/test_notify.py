@@ -13,7 +13,8 @@ from typing import Any
 
 import pytest
 
-from gitmesh.report.causes import PACE, SILENT
+from gitmesh.core.heartbeat import SILENT
+from gitmesh.report.notices import PACE
 from gitmesh.trust.documents import Failed
 from tests.cli.begun import gitmesh
 from tests.cli.test_status import Mail

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Mapping
 from dataclasses import replace
@@ -15,7 +16,7 @@ import pytest
 
 from gitmesh.assets import asset
 from gitmesh.report.expiry import Expiry
-from gitmesh.report.status import MeshStatus, NodeStatus, by_assignment, render
+from gitmesh.report.status import MeshStatus, NodeStatus, by_assignment, lines
 from gitmesh.trust.documents import Failed, Report, read_signed, signed
 from gitmesh.trust.keys import raw_sign
 from tests.cli.begun import NODES, Begun, gitmesh
@@ -53,13 +54,15 @@ def node(said: Any, name: str) -> Any:
 
 @pytest.mark.rule("G10", "B11")
 def test_it_says_who_runs_and_who_waits_on_whom(told: Begun) -> None:
-    done = told.status()
+    done = told.status(*NODES)
     assert done.exit_code == 0, "waiting is no failure"
     heading, *lines = done.output.splitlines()
+    assert heading == "hellas: nothing is wrong; waiting for athens and postgres@sparta"
     commit = git(told.mesh, "rev-parse", "HEAD")
-    assert heading == f"hellas: deploy 1 of commit {commit[:12]}: 2 applied, 1 waiting, 1 unknown"
-    assert lines[0] == "athens: has not reported yet"
-    assert lines[1] == "  gitea@athens  unknown would wait on postgres@sparta for database"
+    change = rf"deploy 1 of commit {commit[:12]}: approved .* UTC, taken by all but athens, running on delphi"
+    assert [each for each in lines if re.fullmatch(change, each)]
+    at = lines.index("athens: has not reported yet")
+    assert lines[at + 1] == "  gitea@athens  unknown would wait on postgres@sparta for database"
     port = json.loads(next(told.root("sparta").glob("var/lib/gitmesh/files/*/*.json")).read_text())
     address = f"10.7.0.12:{port['publish'][0]['port']}"
     wait = f"  postgres@sparta  waiting on postgres at {address} for gitea@athens.database since 20"
@@ -68,10 +71,10 @@ def test_it_says_who_runs_and_who_waits_on_whom(told: Begun) -> None:
 
 @pytest.mark.rule("G10")
 def test_a_remark_is_said_once_under_its_assignment(told: Begun) -> None:
-    lines = told.status().output.splitlines()
+    lines = told.status("delphi").output.splitlines()
     at = next(number for number, line in enumerate(lines) if line.startswith("  caddy@delphi"))
     assert lines[at].split() == ["caddy@delphi", "applied"]
-    assert len(lines) == len(set(lines))
+    assert len(lines[at:]) == len(set(lines[at:]))
 
 
 @pytest.mark.rule("G10")
@@ -97,10 +100,10 @@ class Mail:
         self.world = world
 
     def report(self, of: str) -> Report:
-        """A node's last report."""
+        """A node's last report as 0.1.0 would make it: without conditions, so that its lists count."""
         key = raw_sign(self.world.installed(of).sign().public_text)
         blob = self.world.files(f"refs/gitmesh/report/{of}")["report.json"]
-        return read_signed(Report, blob, self.world.trusted_root().mesh, [key])[0]
+        return replace(read_signed(Report, blob, self.world.trusted_root().mesh, [key])[0], conditions=None)
 
     def send(self, of: str, report: Report, by: str | None = None) -> None:
         """Put `report` in the place of a node's, signed by the node, or by another."""
@@ -215,7 +218,7 @@ def test_a_node_that_has_not_pulled_the_newest_is_behind(world: World) -> None:
     athens = node(said, "athens")
     assert (athens["deploy"], said["deploy"]) == (1, 2)
     assert athens["assignments"]["miniflux@athens"]["state"] == "behind"
-    assert ", still at deploy 1\n" in gitmesh("status", "--repo", world.mesh).output
+    assert ", still at deploy 1\n" in gitmesh("status", "athens", "--repo", world.mesh).output
 
 
 @pytest.mark.rule("G10", "G14")
@@ -239,7 +242,7 @@ def test_what_stands_on_a_revoked_node_runs_nowhere_whatever_it_said_last(world:
     assert done.exit_code == 0 and "which is revoked" in done.output
     world.commit_push()
     assert not world.deploy(world.pass_time(60)).refusals
-    assert "\nathens: revoked\n" in gitmesh("status", "--repo", world.mesh).output
+    assert "\nathens: revoked\n" in gitmesh("status", "athens", "--repo", world.mesh).output
     assert node(status(world), "athens")["assignments"] == {}
 
 
@@ -294,13 +297,13 @@ def test_a_mesh_file_that_is_refused(tmp_path: Path) -> None:
 @pytest.mark.rule("S4")
 def test_row_04_what_expired_is_stale_and_no_failure(told: Begun, monkeypatch: pytest.MonkeyPatch) -> None:
     later = time.time() + 20 * DAY
-    monkeypatch.setattr("gitmesh.cli.operator_status.time.time", lambda: later)
+    monkeypatch.setattr("gitmesh.cli.status.time.time", lambda: later)
     error = as_json(told, 75)["error"]
     stale, clock = error["message"].split("; this machine's clock says ")
     assert stale == "stale: deploy 1 has expired; the nodes keep running what they accepted"
     assert "if that is wrong, set it; if it is right: gitmesh deploy" in clock
     done = told.status()
-    assert "\nathens: has not reported yet\n" in done.output, "the nodes are shown all the same"
+    assert " athens has not reported yet\n" in done.output, "the nodes are shown all the same"
     assert done.output.endswith(f"\nerror: {error['message']}\n  try: sudo timedatectl set-ntp true\n")
 
 
@@ -312,7 +315,7 @@ def test_a_clock_that_is_wrong_is_named(
     told: Begun, monkeypatch: pytest.MonkeyPatch, days: int, said: str
 ) -> None:
     now = time.time() + days * DAY
-    monkeypatch.setattr("gitmesh.cli.operator_status.time.time", lambda: now)
+    monkeypatch.setattr("gitmesh.cli.status.time.time", lambda: now)
     done = told.status()
     assert f"this machine's clock says {datetime.fromtimestamp(now, UTC):%Y-%m-%d}" in done.output
     assert said in done.output and "try: gitmesh deploy" not in done.output
@@ -350,8 +353,7 @@ def test_everything_that_a_status_can_hold_is_said() -> None:
         notes=["a note"],
     )
     mesh = MeshStatus("hellas", 4, "0" * 40, [found])
-    assert render(mesh) == (
-        "hellas: deploy 4 of commit 000000000000: 1 applied, 1 waiting, 1 failed, 1 behind, 1 unknown\n"
+    assert "".join(f"{each}\n" for each in lines(mesh)) == (
         "athens: reported 2 h ago, still at deploy 3\n"
         "  alarm: two worlds\n"
         "  app0@athens  applied\n"
@@ -364,7 +366,7 @@ def test_everything_that_a_status_can_hold_is_said() -> None:
         "  app4@athens  unknown\n"
         "  a note\n"
     )
-    assert (mesh.settled, mesh.failed) == (False, True)
+    assert not mesh.settled
     assert MeshStatus("hellas", 4, "0" * 40, [NodeStatus("athens", 4, 1)]).settled
     gone = NodeStatus("sparta", note="revoked")
     assert MeshStatus("hellas", 4, "0" * 40, [gone]).settled, "nobody waits for it"

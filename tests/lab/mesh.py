@@ -118,6 +118,10 @@ class House:
         status: dict[str, Any] = json.loads(said[said.index("{") :])
         return status
 
+    def causes(self) -> dict[str, dict[str, Any]]:
+        """By subject, each cause that `gitmesh status` names."""
+        return {each["subject"]: each for each in self._status()["causes"]}
+
     def is_settled(self) -> bool:
         """Whether `gitmesh status` says that every node runs what was deployed last."""
         return bool(self._status().get("settled"))

@@ -7,9 +7,11 @@ from typing import Any
 
 import pytest
 
+from gitmesh.core.heartbeat import SILENT
 from gitmesh.core.record import EMPTY, Orphan, Record, Recorded
 from gitmesh.core.rotation import Phase
-from gitmesh.report.reported import SILENT, Reported, read_report, told_by_providers
+from gitmesh.report.overview import Overview
+from gitmesh.report.reported import Reported, read_report, told_by_providers
 from gitmesh.report.status import MeshStatus, NodeStatus, Running
 from gitmesh.trust.documents import Applied, Failed, Pause, Report, ReportedWait, Stands, State, Way
 from tests.trust import world
@@ -125,9 +127,9 @@ def test_a_vault_that_does_not_run_has_failed() -> None:
     ("subject", "fails"), [("vault", True), ("o3", True), ("gitea@sparta.database", False)]
 )
 def test_what_fails_of_a_node_itself_counts_too(subject: str, fails: bool) -> None:
-    note = read(replace(REPORT, failed=(Failed(subject, "no space"),))).remarks
-    node = NodeStatus("athens", 1, assignments={APP: "applied"}, notes=note)
-    assert MeshStatus("hellas", 1, "0" * 40, [node]).failed is fails
+    found = read(replace(REPORT, failed=(Failed(subject, "no space"),)))
+    node = NodeStatus("athens", 1, assignments={APP: "applied"}, conditions=found.conditions)
+    assert Overview.of(MeshStatus("hellas", 1, "0" * 40, [node])).wrong is fails
 
 
 @pytest.mark.rule("D3", "G10")

@@ -1,0 +1,158 @@
+"""Commands that work on a node, typed anywhere: away from it they run there, by the operator's own ssh."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, NoReturn
+
+import click
+
+from gitmesh.cli import complete
+from gitmesh.cli.main import Failure, Misused, nearest
+from gitmesh.cli.options import Command, credentials_option, repo_option
+
+if TYPE_CHECKING:
+    from gitmesh.core.declaration import Declaration
+
+HERE = "."
+"""The host that is this machine itself."""
+_AS_ROOT = '[ "$(id -u)" = 0 ] || set -- sudo "$@"; exec "$@"'
+"""Debian has no sudo where root signs in itself."""
+_SSH_FAILED, _NOT_FOUND = 255, 127
+
+on_option = click.option("--on", metavar="HOST", help="Where ssh reaches the node, if not by its name.")
+container_option = click.option("--container", metavar="NAME", help="One container or job alone.")
+
+
+def of_an_assignment(command: Command) -> Command:
+    """The argument and the options of a command that is about one assignment on its node."""
+    name = click.argument("name", shell_complete=complete.assignments_and_modules)
+    root = click.option("--root", type=click.Path(path_type=Path, file_okay=False), default="/", hidden=True)
+    for each in (root, credentials_option, repo_option, on_option, container_option, name):
+        command = each(command)
+    return command
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """An assignment, or a module of which its node knows the assignment, and the host to ask."""
+
+    name: str
+    host: str
+
+    @classmethod
+    def of(cls, name: str, on: str | None, root: Path, repo: Path | None, credentials: Path | None) -> Target:
+        """Where `name` runs. A module alone is looked up in what is deployed now, unless this is a node and
+        no clone. Raises Failure and `RepoError`."""
+        if on is not None or root != Path("/"):
+            return cls(name, on or HERE)
+        if "@" not in name and not (this_node(root) and repo is None and not in_a_clone()):
+            from gitmesh.cli.mesh_status import deployed
+
+            name = one_of(name, list(deployed(repo, credentials).record.assignments))
+        return cls(name, host_of(name.partition("@")[2], root) if "@" in name else HERE)
+
+    def go_there(self, command: str, *more: str | None) -> None:
+        """Unless it is here, run the command on its node and end as that does. None is left out."""
+        if self.host != HERE:
+            run_on(self.host, [command, *filter(None, more), "--", self.name])
+
+
+def this_node(root: Path) -> str:
+    """The node that this machine is; empty where it is none, or only root may know."""
+    from gitmesh.host.installed import NotInstalled, read_installed
+
+    try:
+        return read_installed(root).node
+    except (NotInstalled, OSError):
+        return ""
+
+
+def host_of(node: str, root: Path) -> str:
+    """How a node is reached where nobody says otherwise."""
+    return HERE if node == this_node(root) else node
+
+
+def in_a_clone() -> bool:
+    """Whether the current folder lies in a mesh repo."""
+    return any((each / "mesh.yaml").is_file() for each in (Path(), *Path().resolve().parents))
+
+
+def one_of(name: str, assignments: Sequence[str]) -> str:
+    """The one of these assignments that `name` means. Raises Misused."""
+    found = [each for each in assignments if name in (each, each.partition("@")[0])]
+    if not found:
+        known = [*assignments, *(each.partition("@")[0] for each in assignments)]
+        raise Misused(f"nothing that is deployed is called `{name}`{nearest(name, known)}", "gitmesh status")
+    if found[1:]:
+        from gitmesh.report.wording import listed
+
+        raise Misused(f"{name} runs on several nodes: say which of {listed(sorted(found))}")
+    return found[0]
+
+
+def run_on(host: str, arguments: Sequence[str]) -> NoReturn:
+    """Run gitmesh as root on another machine, and end as it does. Raises Failure."""
+    command, *rest = arguments
+    there = shlex.join(["sh", "-c", _AS_ROOT, "sh", "gitmesh", command, f"--on={HERE}", *rest])
+    # With a terminal sudo can ask, and Ctrl-C ends what follows a log. A pipe gets the bytes as they are.
+    terminal = ["-t", "-o", "LogLevel=ERROR"] if sys.stdin.isatty() and sys.stdout.isatty() else []
+    try:
+        code = subprocess.run(["ssh", *terminal, "--", host, there], check=False).returncode
+    except FileNotFoundError:
+        raise Failure("ssh is not on this machine", "apt-get install openssh-client") from None
+    if code == _SSH_FAILED:
+        raise Failure(f"ssh does not get into {host}", f"gitmesh {command} … --on USER@ADDRESS")
+    if code == _NOT_FOUND:
+        raise Failure(f"{host} has no gitmesh, or no sudo", f"gitmesh {command} … --on root@ADDRESS")
+    sys.exit(code)
+
+
+@contextmanager
+def as_node(command: str) -> Iterator[None]:
+    """Inside, what is wrong with this machine as a node is a Failure."""
+    from gitmesh.host.home import StateDamaged
+    from gitmesh.host.installed import NotInstalled
+    from gitmesh.host.runtimes.programs import RuntimeFailed
+    from gitmesh.trust.keys import KeyRefused
+
+    try:
+        yield
+    except PermissionError as wrong:
+        raise Failure(f"{wrong.filename}: only root may look there", f"sudo gitmesh {command} …") from None
+    except (NotInstalled, StateDamaged, KeyRefused, RuntimeFailed) as wrong:
+        raise Failure(str(wrong), "sudo gitmesh doctor") from None
+
+
+def declared_here(root: Path, name: str) -> tuple[Declaration, str]:
+    """What this node accepted last, and the assignment of it that `name` means. Raises as `as_node`
+    expects."""
+    from gitmesh.fsops import Root
+    from gitmesh.host.installed import read_installed
+    from gitmesh.host.state import State
+    from gitmesh.trust.declared import read_declaration
+
+    node = read_installed(root).node
+    with Root(root) as files:
+        blob = (State(files).accepted() or {}).get("declaration.json")
+    if blob is None:
+        raise Failure(f"{node} has taken no deploy yet", "sudo gitmesh pull")
+    declaration = read_declaration(blob)
+    if name.partition("@")[2] not in ("", node):
+        raise Misused(f"this machine is {node}, and {name} is not on it")
+    return declaration, one_of(name, list(declaration.assignments))
+
+
+def chosen(container: str | None, id_: str, names: Sequence[str]) -> Sequence[str]:
+    """The containers or jobs among `names` that --container means. Raises Misused."""
+    if not names:
+        raise Misused(f"{id_} has no container: the pull itself does its work", "journalctl --unit gitmesh")
+    if container is not None and container not in names:
+        raise Misused(f"{id_} has no `{container}`: there is {', '.join(names)}")
+    return names if container is None else [container]

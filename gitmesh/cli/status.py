@@ -1,0 +1,148 @@
+"""`gitmesh status`: whether anything is wrong, why, and what helps (G10)."""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from time import sleep
+from typing import TYPE_CHECKING, NoReturn
+
+import click
+
+from gitmesh.cli import complete
+from gitmesh.cli.main import Failure, Misused, nearest
+from gitmesh.cli.options import credentials_option, format_option, repo_option
+
+if TYPE_CHECKING:
+    from gitmesh.report.overview import Overview
+    from gitmesh.report.status import MeshStatus
+
+_PAUSE = 10
+"""Seconds between two looks of --watch. Each is two connections to git, and nodes report once a minute."""
+
+
+@click.command(epilog="Example: git push && gitmesh status --watch")
+@click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=complete.anything)
+@click.option("--watch", is_flag=True, help="Stay until all is well, or can't get there by itself.")
+@repo_option
+@click.option(
+    "--notify",
+    "memory",
+    metavar="FILE",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="Tell the webhooks of mesh.yaml what is new since the last time, which FILE remembers.",
+)
+@credentials_option
+@format_option
+def status(
+    names: Sequence[str],
+    watch: bool,
+    repo: Path | None,
+    memory: Path | None,
+    credentials: Path | None,
+    form: str,
+) -> None:
+    """Say whether anything is wrong, what it follows from, and what helps.
+
+    It goes by the nodes' own signed reports, in a clone that can reach origin. With the NAME of a node, a
+    module or an assignment it says all that is known of that.
+
+    Exit code 0: nothing is wrong, though something may wait; 1: something failed or is overdue, or origin
+    can't be read; 75: what stands on origin has expired or does not count.
+
+    With `--notify` on a timer, people are told each cause once, again daily, and when it is over.
+    """
+    from gitmesh.report.overview import as_json, render
+
+    shown = ""
+    while True:
+        found = _look(repo, credentials, form, memory)
+        _notify(repo, found, memory)
+        stale = _stale(found.status) if found.status.stale else None
+        found = _about(found, names, form) if names else found
+        if (text := render(found)) != shown:
+            said = json.dumps(as_json(found) | (_error(stale) if stale else {})) + "\n"
+            click.echo(said if form == "json" else "\n" * bool(shown) + text, nl=False)
+        shown = text
+        if stale and form != "json":
+            raise stale
+        if stale or not (watch and found.under_way):
+            sys.exit(stale.exit_code if stale else int(found.wrong))
+        sleep(_PAUSE)
+
+
+def _look(repo: Path | None, credentials: Path | None, form: str, memory: Path | None) -> Overview:
+    from gitmesh.cli.mesh_status import look
+    from gitmesh.repo.transport import RepoError
+    from gitmesh.report.overview import Overview
+    from gitmesh.trust.refused import Refused
+
+    try:
+        return Overview.of(look(repo, credentials))
+    except Failure as wrong:
+        _fail(wrong, form, repo, memory)
+    except RepoError as wrong:
+        _fail(Failure(wrong.message, wrong.command), form, repo, memory)
+    except Refused as wrong:
+        stale = f"stale: {wrong}; the nodes keep running what they accepted"
+        _fail(Stale(stale, "gitmesh deploy"), form, repo, memory)
+
+
+def _about(found: Overview, names: Sequence[str], form: str) -> Overview:
+    nodes = found.status.nodes
+    ids = [id_ for node in nodes for id_ in node.assignments]
+    known = [*(node.node for node in nodes), *ids, *(each.partition("@")[0] for each in ids)]
+    for name in names:
+        if name not in known:
+            said = f"nothing that is deployed is called `{name}`{nearest(name, known)}"
+            _fail(Misused(said, "gitmesh status"), form, None, None)
+    return found.about(names)
+
+
+def _stale(found: MeshStatus) -> Stale:
+    """What has expired and who renews it, or the clock by which it only seems so."""
+    from gitmesh.report.expiry import expired
+
+    expiry = expired(found.expiries, found.now)
+    command = expiry.command if expiry else None
+    if not found.clock:
+        return Stale(found.stale, command)
+    return Stale(f"{found.stale}; {found.clock}; if it is right: {command}", "sudo timedatectl set-ntp true")
+
+
+class Stale(Failure):
+    """What stands on origin does not count, or counts no more."""
+
+    exit_code = 75
+
+
+def _notify(repo: Path | None, found: Overview | Failure, memory: Path | None) -> None:
+    """Tell the mesh's webhooks, where `memory` is given; who was not told is named on standard error."""
+    if memory is None:
+        return
+    from gitmesh.cli.notify import notify
+    from gitmesh.cli.opened import open_mesh
+    from gitmesh.report.notices import seen_in, unreadable
+
+    mesh = open_mesh(repo).mesh
+    if not mesh.notify:
+        raise Failure("mesh.yaml names nobody to notify", "gitmesh schema mesh")
+    seen = unreadable(found.message) if isinstance(found, Failure) else seen_in(found)
+    for wrong in notify(mesh.name, mesh.notify, seen, memory, int(time.time())):
+        click.echo(wrong, err=True)
+
+
+def _fail(failure: Failure, form: str, repo: Path | None, memory: Path | None) -> NoReturn:
+    """End with the failure's exit code; for programs the reason is on standard output."""
+    _notify(repo, failure, memory)
+    if form != "json":
+        raise failure
+    click.echo(json.dumps({"v": 1} | _error(failure)))
+    sys.exit(failure.exit_code)
+
+
+def _error(failure: Failure) -> dict[str, dict[str, str | None]]:
+    return {"error": {"message": failure.message, "command": failure.command}}

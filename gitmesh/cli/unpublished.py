@@ -1,0 +1,144 @@
+"""What main says that no deploy has published, and why not: the first half of "where is my change?"."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+from gitmesh.cli.clone import pushed_at, seen_from, uncommitted
+from gitmesh.cli.main import Failure
+from gitmesh.cli.opened import Opened
+from gitmesh.cli.received import received_by_node
+from gitmesh.core.condition import Condition, Reason, Severity, aged
+from gitmesh.core.refusal import Code
+from gitmesh.deploy.agenda import Agenda, Looking, NotToBeSigned
+from gitmesh.deploy.awaited import awaited_by
+from gitmesh.deploy.content import SIGNED, content
+from gitmesh.deploy.standing import Standing, newest_root, waiting_root
+from gitmesh.repo.log import commits
+from gitmesh.repo.transport import RepoError
+from gitmesh.report.wording import counted
+from gitmesh.trust.refused import Refused
+from gitmesh.trust.succession import NEXT
+from gitmesh.trust.verify import Head
+
+MAIN = "main"
+_WORKFLOWS = ".github/workflows/"
+_A_RUNNER = 8 * 60
+"""Seconds more that a deploy may take where a workflow makes it: it waits for a runner, and installs
+gitmesh."""
+
+
+def unpublished(
+    opened: Opened, credentials: Path | None, head: Head, tip: str, revoked: Sequence[str], now: int
+) -> tuple[list[str], list[Condition]]:
+    """Warnings, and the condition of main, whose commit is `tip`. The clone may be behind it or ahead of it.
+
+    Main itself is looked at only where something may be the matter with it. Where that can't be done the
+    nodes' reports are shown all the same, as in a clone that can't be written; `gitmesh approve` says what is
+    wrong.
+    """
+    mine, stands = newest_root(opened.files).root.version, head.trusted.root.version
+    root = [f"root {mine} is on main, and no deploy has published it"] if mine > stands else []
+    warnings, conditions = [_unsigned(opened), *root], list[Condition]()
+    if tip != head.approval.source.commit or revoked or mine != stands:
+        with suppress(Failure, Refused, RepoError, OSError):
+            origin = seen_from(opened.folder, None, credentials, now, restored=False)
+            with origin.in_turn():
+                main = origin.look(readers=False)
+            agenda = None
+            if not main.trusted.root.roles.merges and main.commit != head.approval.source.commit:
+                with suppress(NotToBeSigned):
+                    agenda = Looking(origin).look()
+            warnings = [_unsigned(replace(opened, files=main.tree.files)), *(_signing(agenda) or root)]
+            if mine > main.trusted.root.version:
+                warnings = [f"root {mine} is in this clone and not on main: git add -A, commit and push"]
+            warnings += _not_put_out(opened, main, revoked)
+            conditions = _ahead(opened.folder, main, head, agenda, now)
+    return list(filter(None, [*warnings, *_uncommitted(opened)])), conditions
+
+
+def _unsigned(opened: Opened) -> str:
+    """The change of who is trusted that waits to be signed; empty where none does."""
+    waits = waiting_root(opened.files)
+    return f"{waits}: gitmesh trust sign --key FILE" if waits else ""
+
+
+def _uncommitted(opened: Opened) -> list[str]:
+    found = []
+    if opened.mesh.rotations and uncommitted(opened.folder, "rotations.yaml", "rotations.d"):
+        found.append("this clone asks for new secrets in files that are not committed")
+    if NEXT in opened.files and uncommitted(opened.folder, NEXT):
+        found.append(f"{NEXT} is not committed, so that nobody else can sign it")
+    return [f"{each}: git add -A, commit and push" for each in found]
+
+
+def _signing(agenda: Agenda | None) -> list[str]:
+    """What operators have to sign, or why they can't."""
+    if agenda is not None and agenda.all:
+        return [f"{_wanting(agenda)}: gitmesh approve"]
+    if agenda is not None and isinstance(agenda.refused, NotToBeSigned):
+        return [f"{agenda.refused.message}: {agenda.refused.command}"]
+    return []
+
+
+def _wanting(agenda: Agenda) -> str:
+    return ", ".join(
+        f"approval {each.approval.seq} waits for {each.wanting} more to sign it" for each in agenda.all
+    )
+
+
+def _not_put_out(opened: Opened, main: Standing, revoked: Sequence[str]) -> list[str]:
+    """Where main takes back a root or a revoke, or leaves `revoked` nodes secrets that work. The clone can't
+    tell: it may hold the very file that was not committed."""
+    for each in main.refused:
+        if each.code is Code.ROOT_BAD:
+            ways = [answer.text for answer in each.answers[:1]]
+            return [f"main is not deployed, and nodes keep their root: {each.message}", *ways]
+    awaited = None if main.refused else awaited_by(main)
+    if awaited is not None and awaited.refused:
+        return [f"main is not deployed: {awaited.message}"]
+    there = replace(opened, files=main.tree.files, mesh=main.mesh, refused=main.refused, record=main.record)
+    return [
+        f"main asks for no new values of what {name} received ({', '.join(kept)}): if somebody may have "
+        f"that machine, commit every file that this writes: gitmesh node revoke {name}"
+        for name, node in main.mesh.nodes.items()
+        if name in revoked and node.state == "revoked" and (kept := received_by_node(there, name).made)
+    ]
+
+
+def _ahead(folder: Path, main: Standing, head: Head, agenda: Agenda | None, now: int) -> list[Condition]:
+    """Why main is ahead of what is deployed; nothing where it says the same, whatever its commits changed."""
+    if main.commit == head.approval.source.commit:
+        return []
+    new = commits(main.cache, head.approval.source.commit, main.commit)
+    ahead = f"is {counted(len(new), 'commit')} ahead" if new else "is not what is deployed"
+    # A commit may be pushed long after it was made. Only the clone that pushed it knows when.
+    since = min(now, max([pushed_at(folder, main.commit), *(each.when for each in new[:1])]))
+
+    def said(reason: Reason, more: str) -> list[Condition]:
+        return [aged(Condition(MAIN, reason, f"{ahead} and {more}", since=since), now)]
+
+    resolution, refusals = main.resolve()
+    if refusals:
+        more = f" (and {counted(len(refusals) - 1, 'more refusal')})" if refusals[1:] else ""
+        return said(
+            Reason.MAIN_REFUSED, f"does not resolve: {refusals[0].subject}: {refusals[0].message}{more}"
+        )
+    if awaited := awaited_by(main):
+        reason = Reason.MAIN_REFUSED if awaited.refused else Reason.AWAITS_APPROVAL
+        return said(reason, f"is not deployed: {awaited.message}: {awaited.command}")
+    if agenda is not None and any(each.wanting for each in agenda.all[:1]):
+        return said(Reason.AWAITS_APPROVAL, f"is not approved: {_wanting(agenda)}")
+    if agenda is not None and isinstance(agenda.refused, NotToBeSigned):
+        return said(Reason.MAIN_REFUSED, f"can't be approved: {_signing(agenda)[0]}")
+    stands = {path: blob for path, blob in main.seen.files.items() if path not in SIGNED}
+    if not (agenda.all if agenda else stands != {**content(resolution, main.tree.files), **main.roots}):
+        return []
+    (waits,) = said(Reason.AWAITS_DEPLOY, "resolves, and no deploy has published it")
+    by_workflow = "github" in main.mesh.origin and any(
+        each.startswith(_WORKFLOWS) for each in main.tree.files
+    )
+    return [replace(waits, severity=Severity.WAITING) if by_workflow and now - since < _A_RUNNER else waits]

@@ -1,0 +1,102 @@
+"""What people are told of without asking: causes from the nodes' own reports, and the message that says them.
+
+One cause is one message, however many wait for it: waiting is none (T35), unless it is overdue.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from gitmesh.core.condition import Condition, Reason
+from gitmesh.core.model import Json
+from gitmesh.core.notices import News, Pace, Told
+from gitmesh.report.causes import node_of
+from gitmesh.report.overview import Overview, sentence
+from gitmesh.report.safe import safe
+from gitmesh.report.wording import in_utc
+
+_EXPIRES = "expires: "
+PACE = Pace(again=86400, over=600, once=_EXPIRES)
+_MOST = 30
+"""So many lines of one message; the others are counted."""
+_LONGEST = 300
+_CALL = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class Seen:
+    """What stands that somebody has to look into, by a key that stays the same while it does.
+
+    Each key begins with its node's name, or with a word and a colon. Of what begins with one of `unknown`
+    nothing is known now: what was told of it stands.
+    """
+
+    causes: Mapping[str, str]
+    unknown: tuple[str, ...] = ()
+
+
+def unreadable(why: str) -> Seen:
+    """Where the mesh's status can't be had at all."""
+    return Seen({"status": why}, unknown=("",))
+
+
+def seen_in(overview: Overview) -> Seen:
+    """The causes in a status. A revoked node is none: whoever revoked it knows."""
+    status = overview.status
+    found = {
+        f"{_EXPIRES}{each.what}, {stage // 86400} days": str(each)
+        for each in status.expiries
+        for stage in each.reached(status.now)
+    }
+    for cause in overview.causes:
+        if cause.condition.severity.wrong and cause.condition.reason is not Reason.NODE_REVOKED:
+            key = _key(cause.condition)
+            found[key] = "; ".join(filter(None, (found.get(key), sentence(cause))))
+    # What follows from another cause now, or stands on a node that says nothing, is not over for that.
+    hidden = [_key(each) for cause in overview.causes for each in cause.follow]
+    return Seen(found, (*hidden, *(f"{node.node} " for node in status.nodes if node.note or node.silent)))
+
+
+def _key(condition: Condition) -> str:
+    """One for an assignment, whose reason may change while it does not work."""
+    subject = condition.subject
+    if condition.reason is Reason.EXPIRED:
+        return "expired: "
+    if "@" in subject:
+        return f"{node_of(subject)} failed {subject}"
+    return f"{subject} {_WORDS.get(condition.reason, condition.reason)}"
+
+
+_WORDS = {Reason.NODE_SILENT: "silent", Reason.AWAITS_PULL: "silent", Reason.DEPLOY_REFUSED: "alarm"}
+"""A node that has not pulled is found silent later, and is told of once."""
+
+
+def message(mesh: str, news: News) -> dict[str, Json]:
+    """What a webhook is sent: `text` for a chat, and the same for programs."""
+    lines = [
+        *(each.text for each in news.new.values()),
+        *(f"still, since {in_utc(each.since)}: {each.text}" for each in news.again.values()),
+        *(f"over: {each.text}" for each in news.over.values()),
+    ]
+    lines = list(dict.fromkeys(lines))  # all that is told of one thing that expires says the same
+    more = [f"and {len(lines) - _MOST} more: gitmesh status"] if len(lines) > _MOST else []
+    text = "\n".join([f"{mesh}:", *map(_quiet, lines[:_MOST]), *more])
+    return {
+        "v": 1,
+        "mesh": mesh,
+        "text": text,
+        "new": _said(news.new),
+        "again": _said(news.again),
+        "over": _said(news.over),
+    }
+
+
+def _quiet(line: str) -> str:
+    """What a node says calls nobody and links nowhere: its words end in a chat that people trust."""
+    return _CALL.sub("@\u2060", safe(line[:_LONGEST]).replace("<", "‹").replace(">", "›"))
+
+
+def _said(told: Mapping[str, Told]) -> list[Json]:
+    return [{"cause": key, "text": safe(each.text), "since": each.since} for key, each in told.items()]

@@ -1,0 +1,279 @@
+"""A status as people read it: whether anything is wrong, then that by cause, and last what is well."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from gitmesh.core.condition import Condition, Reason, Severity
+from gitmesh.core.model import Json
+from gitmesh.report import status as by_node
+from gitmesh.report.causes import Cause, causes_of, folded, node_of
+from gitmesh.report.safe import safe
+from gitmesh.report.status import APPLIED, FAILED_NOTE, MeshStatus, NodeStatus, few
+from gitmesh.report.wording import at, counted, listed
+
+_LOGS = "gitmesh logs {subject}"
+_DOCTOR = "ssh {node} sudo gitmesh doctor"
+_VAULT = "ssh {vault} sudo gitmesh vault status"
+_HELPS: Mapping[Reason, Sequence[str]] = {
+    Reason.NODE_REVOKED: ("gitmesh what-if {node}",),
+    Reason.NODE_SILENT: (_DOCTOR, "gitmesh what-if {node}"),
+    Reason.NODE_UNREPORTED: (_DOCTOR,),
+    Reason.DISK_FULL: ("ssh {node} df -h",),
+    Reason.DEPLOY_REFUSED: (_DOCTOR,),
+    Reason.MAIN_REFUSED: ("git fetch && gitmesh check --revision origin/main",),
+    Reason.VAULT_FAILED: (_DOCTOR,),
+    Reason.PULL_FAILED: (_DOCTOR,),
+    Reason.IMAGE_UNAVAILABLE: ("gitmesh image pin {module}  # if it is the digest that is wrong",),
+    Reason.PORT_TAKEN: ("ssh {node} sudo ss -tulpn",),
+    Reason.VALUE_WITHHELD: ("gitmesh explain {subject}",),
+    Reason.ROLLED_BACK: (_LOGS, "ssh {node} sudo gitmesh pull --retry"),
+    Reason.APPLY_FAILED: (_DOCTOR,),
+    Reason.START_FAILED: ("gitmesh show {subject}",),
+    Reason.CONTAINER_ENDED: (_LOGS, "gitmesh show {subject}"),
+    Reason.UNHEALTHY: (_LOGS, "gitmesh restart {subject}"),
+    Reason.JOB_FAILED: (_LOGS,),
+    Reason.PORT_BLOCKED: (_DOCTOR,),
+    Reason.BACKEND_DOWN: (_LOGS, "gitmesh restart {subject}"),
+    Reason.NODE_UNREACHABLE: (_DOCTOR,),
+    Reason.PORT_UNREACHABLE: (_DOCTOR,),
+    Reason.AWAITS_BACKEND: (_LOGS,),
+    Reason.AWAITS_CERTIFICATE: (_LOGS,),
+    Reason.AWAITS_PROVIDER: (_VAULT,),
+    Reason.AWAITS_VAULT: (_VAULT,),
+    Reason.AWAITS_PULL: (_DOCTOR,),
+    Reason.AWAITS_DEPLOY: ("sudo gitmesh deploy  # on the controller; it says what stops it",),
+    Reason.AWAITS_APPROVAL: ("gitmesh approve",),
+    Reason.ROTATING: (_VAULT,),
+}
+"""What to type. The other reasons have that in their own words, or need nothing."""
+_MISSING = {
+    Reason.AWAITS_BACKEND: "nothing takes connections there",
+    Reason.AWAITS_CERTIFICATE: "no authority has issued it; the name has to lead to ports 80 and 443 here",
+    Reason.AWAITS_PROVIDER: "the provider has not confirmed it, or the vault has not passed that on",
+    Reason.AWAITS_VAULT: "the vault has not sealed it to this node",
+    Reason.AWAITS_PULL: "its timer does not run, or it can't reach git",
+    Reason.AWAITS_DEPLOY: "the controller has not run, or has failed",
+}
+"""What an overdue wait lacks."""
+_NOTES = 20
+"""So many notes are shown of a whole mesh; a node's own status has all of its."""
+_INDENT = " " * 9
+
+
+@dataclass(frozen=True, slots=True)
+class Overview:
+    """A status with its causes. `narrowed`: of some nodes or assignments alone."""
+
+    status: MeshStatus
+    causes: Sequence[Cause]
+    narrowed: bool = False
+
+    @classmethod
+    def of(cls, status: MeshStatus) -> Overview:
+        """Of the whole mesh."""
+        return cls(status, causes_of(status))
+
+    def about(self, names: Collection[str]) -> Overview:
+        """The same of these nodes, modules and assignments, with whatever keeps them from being well."""
+        nodes = [_only(node, names) for node in self.status.nodes]
+        nodes = [node for node in nodes if node.assignments or node.node in names]
+        chosen = {name for node in nodes for name in (node.node, *node.assignments)}
+        causes = [
+            each
+            for each in self.causes
+            if each.concerns & chosen
+            or (each.condition in self.status.conditions and each.condition.reason is not Reason.ROTATING)
+            or each.condition.subject.partition(".")[0] in chosen
+        ]
+        return Overview(replace(self.status, nodes=nodes), causes, narrowed=True)
+
+    def _of(self, *severities: Severity) -> list[Cause]:
+        return [each for each in self.causes if each.condition.severity in severities]
+
+    @property
+    def wrong(self) -> bool:
+        """Whether somebody has to look into something."""
+        return bool(self._of(Severity.FAILED, Severity.OVERDUE))
+
+    @property
+    def under_way(self) -> bool:
+        """Whether something goes on by itself, after which things may stand otherwise."""
+        return bool(self._of(Severity.WAITING))
+
+    @property
+    def summary(self) -> str:
+        """One sentence on whether anything is wrong."""
+        wrong = [each.condition.subject for each in self._of(Severity.FAILED, Severity.OVERDUE)]
+        waiting = [each.condition.subject for each in self._of(Severity.WAITING)]
+        paused = [each.condition.subject for each in self._of(Severity.PAUSED)]
+        if wrong:
+            return f"something is wrong with {listed(wrong)}"
+        if waiting:
+            return f"nothing is wrong; waiting for {listed(waiting)}"
+        return f"nothing is wrong; paused: {listed(paused)}" if paused else "all is well"
+
+
+def _only(node: NodeStatus, names: Collection[str]) -> NodeStatus:
+    if node.node in names:
+        return node
+    ids = [id_ for id_ in node.assignments if id_ in names or id_.partition("@")[0] in names]
+    return replace(node, assignments={id_: node.assignments[id_] for id_ in ids}, notes=())
+
+
+# --- one cause -----------------------------------------------------------------------------------------
+
+
+def sentence(cause: Cause) -> str:
+    """What is the matter, and what follows from it."""
+    its = cause.condition
+    said = f"{its.subject} {its.message}"
+    if its.reason is Reason.CONTAINER_ENDED and its.lines:
+        said += f": {its.lines[-1]}"
+    if its.severity is Severity.OVERDUE and its.reason in _MISSING:
+        said += f", for longer than usual: {_MISSING[its.reason]}"
+    if cause.effects:
+        said += f"{'; so' if ': ' in said else ':'} {'; '.join(cause.effects)}"
+    return said
+
+
+def commands(condition: Condition, status: MeshStatus) -> list[str]:
+    """What helps, the likeliest first. A wait needs nobody, unless it is for a person."""
+    subject = condition.subject
+    if condition.reason is Reason.ROTATING:
+        return [way for each in status.rotations if each.secret == subject for way in each.ways]
+    if not condition.severity.wrong and condition.reason is not Reason.AWAITS_APPROVAL:
+        return []
+    names = {"node": node_of(subject), "module": subject.partition("@")[0], "vault": node_of(status.vault)}
+    return [each.format(subject=subject, **names) for each in _HELPS.get(condition.reason, ())]
+
+
+def _told(cause: Cause, status: MeshStatus) -> Iterator[str]:
+    its = cause.condition
+    yield f"{its.severity:<8} {sentence(cause)}"
+    if cause.alike:
+        others = list(map(node_of, cause.alike))
+        yield f"{_INDENT}the same on {counted(len(others), 'more node')}: {listed(others)}"
+    if len(its.lines) > (its.reason is Reason.CONTAINER_ENDED):
+        yield from (f"{_INDENT}| {line}" for line in its.lines)
+    since = [f"since {at(its.since, status.now)}"] if its.since else []
+    page = [f"gitmesh explain {its.reason}"] if its.severity.wrong else []
+    yield from [f"{_INDENT}{'; '.join(since + page)}"] * bool(since or page)
+    yield from (f"{_INDENT}try: {each}" for each in commands(its, status))
+
+
+# --- the whole -----------------------------------------------------------------------------------------
+
+
+def render(overview: Overview) -> str:
+    """As plain text; nothing in it that a terminal would obey (F6)."""
+    status = overview.status
+    causes = [line for each in folded(overview.causes) for line in _told(each, status)]
+    told = "\n".join(causes)
+    notes = [f"warning  {each}" for each in status.warnings if each.partition(": ")[0] not in told]
+    notes += [] if overview.narrowed else _notes(status.nodes)
+    rest = list(by_node.lines(status)) if overview.narrowed else _well(overview)
+    parts = ([f"{status.mesh}: {overview.summary}"], causes, notes, [_change(overview), *rest])
+    return "\n\n".join("\n".join(map(safe, part)) for part in parts if part) + "\n"
+
+
+def _notes(nodes: Sequence[NodeStatus]) -> list[str]:
+    """Remarks of nodes and assignments, each once for all nodes that make it."""
+    alike: dict[str, list[tuple[str, str]]] = {}
+    for node in nodes:
+        said = [f"{id_}: {each}" for id_, remarks in node.remarks.items() for each in few(remarks)]
+        said += [f"{node.node}: {each}" for each in few(node.notes) if FAILED_NOTE not in each]
+        for each in said:
+            alike.setdefault(re.sub(rf"\b{re.escape(node.node)}\b", "", each), []).append((node.node, each))
+    lines = [
+        f"note     {first}" + (f" (the same on {listed(node for node, _ in rest)})" if rest else "")
+        for (_, first), *rest in alike.values()
+    ]
+    more = [f"note     and {len(lines) - _NOTES} more: gitmesh status NODE"] if len(lines) > _NOTES else []
+    return lines[:_NOTES] + more
+
+
+def _troubled(overview: Overview) -> set[str]:
+    return {name for each in overview.causes for name in each.concerns}
+
+
+def progress(overview: Overview) -> tuple[list[str], list[str], list[str]]:
+    """The nodes that the deploy is for, those that have taken it, and those on which all of it runs."""
+    nodes = [each for each in overview.status.nodes if each.approved]
+    taken, troubled = [each for each in nodes if each.has(overview.status.seq)], _troubled(overview)
+    running = [
+        each
+        for each in taken
+        if set(each.assignments.values()) <= {APPLIED} and troubled.isdisjoint((each.node, *each.assignments))
+    ]
+    return [each.node for each in nodes], [each.node for each in taken], [each.node for each in running]
+
+
+def _change(overview: Overview) -> str:
+    """Where the newest change is: approved, taken, running."""
+    status = overview.status
+    nodes, taken, running = progress(overview)
+    return (
+        f"deploy {status.seq} of commit {status.commit[:12]}: approved {at(status.approved, status.now)}, "
+        f"taken by {_among(taken, nodes)}, running on {_among(running, nodes)}"
+    )
+
+
+def _among(some: Sequence[str], nodes: Sequence[str]) -> str:
+    """By the names of whichever are fewer."""
+    others = [each for each in nodes if each not in set(some)]
+    if not some:
+        return "no node"
+    if not others and len(nodes) > 1:
+        return "all nodes"
+    return listed(some) if len(some) <= max(len(others), 1) else f"all but {listed(others)}"
+
+
+def _well(overview: Overview) -> list[str]:
+    troubled = _troubled(overview)
+    modules: dict[str, list[str]] = {}
+    for node in overview.status.nodes:
+        for id_, state in node.assignments.items():
+            if state == APPLIED and id_ not in troubled:
+                modules.setdefault(id_.partition("@")[0], []).append(id_)
+    said = [
+        ids[0] if len(ids) == 1 else f"{name} on {len(ids)} nodes" for name, ids in sorted(modules.items())
+    ]
+    return [f"well: {listed(said, 12)}"] if said else []
+
+
+def as_json(overview: Overview) -> Json:
+    """The same for programs, and whole: version 1 of schemas/status.json."""
+    status = overview.status
+    _, taken, running = progress(overview)
+    return by_node.as_json(status) | {
+        "summary": overview.summary,
+        "wrong": overview.wrong,
+        "approved": status.approved,
+        "taken": taken,
+        "running": running,
+        "causes": [
+            {
+                **_as_json(each.condition),
+                "text": sentence(each),
+                "commands": commands(each.condition, status),
+                "affects": list(each.affects),
+                "follow": list(map(_as_json, each.follow)),
+            }
+            for each in overview.causes
+        ],
+    }
+
+
+def _as_json(condition: Condition) -> dict[str, Json]:
+    return {
+        "subject": condition.subject,
+        "severity": str(condition.severity),
+        "reason": str(condition.reason),
+        "message": condition.message,
+        "since": condition.since,
+        "on": condition.on,
+        "lines": list(condition.lines),
+    }

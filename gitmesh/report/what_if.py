@@ -1,0 +1,161 @@
+"""What the loss of a node would mean, by the record and who uses whom. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from gitmesh.core.model import Json
+from gitmesh.core.record import Record
+from gitmesh.report.causes import node_of
+from gitmesh.report.safe import safe
+from gitmesh.report.uses import Use, lacking
+
+_SEATS = {
+    "mesh-vault": "new secrets, rotations and reveals, for the vault; all that has its secrets runs on",
+    "mesh-git": "every deploy and every report, for git; nodes run on with what they accepted",
+}
+"""What waits without the holder of a seat."""
+_PAGES = {
+    "mesh-vault": "the vault first, and the controller if it ran there: docs/trust.md",
+    "mesh-git": "the git repository first, from a backup or any clone: docs/gates.md",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Kept:
+    """Data of an assignment's requirement that the mesh has no copy of: a directory, or what a provider
+    made."""
+
+    assignment: str
+    requirement: str
+    where: str
+    directory: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    """Without `node`: the assignments that `stop`, the uses that others `lack` then, the `seats` that nobody
+    serves, and what is `kept` there alone. `to` is a node that could take its assignments."""
+
+    node: str
+    stop: Sequence[str]
+    lack: Sequence[Use]
+    seats: Mapping[str, str]
+    kept: Sequence[Kept]
+    to: str
+
+
+def loss_of(node: str, nodes: Sequence[str], record: Record, uses: Sequence[Use]) -> Loss:
+    """What the loss of one of `nodes` means."""
+    stop = sorted(id_ for id_ in record.assignments if node_of(id_) == node)
+    seats = {seat: holder for seat, holder in record.holders.items() if holder in stop and seat in _SEATS}
+    modules = {id_.partition("@")[0] for id_ in stop}
+    # A node has one assignment of a module at most.
+    free = [each for each in nodes if not any(f"{module}@{each}" in record.assignments for module in modules)]
+    kept = [each for each in _kept(node, record) if each.assignment != seats.get("mesh-vault")]
+    to = min((each for each in free if each != node), default="NODE")
+    return Loss(node, stop, _lack(stop, uses), seats, kept, to)
+
+
+def _lack(stop: Sequence[str], uses: Sequence[Use]) -> list[Use]:
+    """Who lacks a provider that it needs serves nobody either."""
+    served: dict[str, list[Use]] = {}
+    for each in uses:
+        served.setdefault(each.provider, []).append(each)
+    down, found = list(stop), []
+    known = set(stop)
+    for provider in down:
+        for each in served.get(provider, ()):
+            found += [each] * (each.consumer not in stop)
+            if each.needed and each.consumer not in known:
+                known.add(each.consumer)
+                down.append(each.consumer)
+    return found
+
+
+def _kept(node: str, record: Record) -> Iterator[Kept]:
+    for id_, its in sorted(record.assignments.items()):
+        for name, location in sorted(its.places.items()):
+            # Until a commit says that it has moved, data is where it was.
+            origin = its.moving.get(name)
+            if (origin.node if origin else node_of(id_)) == node:
+                yield Kept(id_, name, origin.location if origin else location, directory=True)
+        for name, resource in sorted(its.resources.items()):
+            provider = its.data_at.get(name) or its.providers.get(name, "")
+            if node_of(provider) == node:
+                yield Kept(id_, name, f"{resource.as_} at {provider}", directory=False)
+    for id_, orphan in record.orphans.items():
+        if orphan.node == node:
+            yield Kept(
+                orphan.assignment, orphan.requirement, f"{orphan.where} (orphan {id_})", directory=False
+            )
+
+
+def elsewhere(loss: Loss) -> list[str]:
+    """The commands that bring its assignments to another node. A line that begins with `#` is for a
+    person."""
+    moves = [each for each in loss.stop if each not in loss.seats.values()]
+    if not moves:
+        return []
+    said = [f"gitmesh node revoke {loss.node}", *(f"gitmesh move {each} {loss.to}" for each in moves)]
+    said.append(f"git add -A && git commit -m '{loss.node} is lost' && git push")
+    moved = {
+        each: [f"--moved {one.requirement}" for one in loss.kept if one.directory and one.assignment == each]
+        for each in moves
+    }
+    if any(moved.values()):
+        said.append("# once that is deployed, restore each directory where status says; then:")
+        said += [
+            f"gitmesh assign {id_.partition('@')[0]} {loss.to} {' '.join(its)}"
+            for id_, its in moved.items()
+            if its
+        ]
+        said.append("git commit -am 'The backups are there' && git push")
+    return said
+
+
+def _in_its_place(loss: Loss) -> list[str]:
+    return [f"gitmesh node replace {loss.node}"]
+
+
+def render(loss: Loss) -> str:
+    """As plain text."""
+    replace = (
+        f"{_in_its_place(loss)[0]}  # it says what follows; restore the directories before the first pull"
+    )
+    parts = {
+        "stops": list(loss.stop),
+        "others lack": list(lacking(loss.lack)),
+        "waits": [_SEATS[each] for each in loss.seats],
+        "only there, so that a backup has to have it": [
+            f"{each.assignment}.{each.requirement}: {each.where}" for each in loss.kept
+        ],
+        "to bring back": [_PAGES[each] for each in loss.seats],
+        "with another machine in its place": [replace],
+        f"or on {loss.to}" if loss.to != "NODE" else "or on a node of your choice": elsewhere(loss),
+    }
+    lines = [f"without {loss.node}:" if loss.stop else f"without {loss.node} nothing stops"]
+    for title, said in parts.items():
+        lines += ["", f"{title}:", *(f"  {each}" for each in said)] if said else []
+    return "\n".join(map(safe, lines)) + "\n"
+
+
+def as_json(loss: Loss) -> Json:
+    """The same for programs: version 1 of schemas/what-if.json."""
+    return {
+        "v": 1,
+        "node": loss.node,
+        "stops": list(loss.stop),
+        "lacks": [
+            {"assignment": each.consumer, "requirement": each.requirement, "provider": each.provider}
+            for each in loss.lack
+        ],
+        "seats": sorted(loss.seats),
+        "only-there": [
+            {"assignment": each.assignment, "requirement": each.requirement, "where": each.where}
+            for each in loss.kept
+        ],
+        "replace": _in_its_place(loss),
+        "move": elsewhere(loss),
+    }

@@ -1,0 +1,156 @@
+"""Where is my change, and a mesh in which nothing happens: `gitmesh status` under the test's clock."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from gitmesh.core.heartbeat import REPORT_EVERY
+from tests.cli.begun import gitmesh
+from tests.cli.test_json_schemas import fitting
+from tests.world import DAY, World, git
+
+pytestmark = pytest.mark.rule("G10")
+HELLO = "module: hello\ncontainers: {hello: {image: 'docker.io/library/hello:1@sha256:%s', env: {A: a}}}\n"
+
+
+def quiet(folder: Path, patch: pytest.MonkeyPatch, more: int = 0) -> World:
+    """The vault on delphi and hello on athens, all running; `more` nodes are only named."""
+    world = World.begin(folder, enrolled=("delphi", "athens"))
+    patch.setattr("time.time", lambda: float(world.now))
+    patch.setenv("GIT_COMMITTER_DATE", f"{world.now} +0000")
+    for each in ("assignments/sparta", "assignments/athens"):
+        shutil.rmtree(world.mesh / each)
+    (world.mesh / "assignments/delphi/caddy.yaml").unlink()
+    world.write("modules/hello/module.yaml", HELLO % ("0" * 64))
+    world.write("assignments/athens/hello.yaml", "")
+    for number in range(more):
+        world.write(f"nodes/more-{number}.yaml", f"address: 10.7.0.{50 + number}\n")
+    world.commit_push()
+    assert not world.deploy().refusals
+    world.round()
+    return world
+
+
+@pytest.fixture
+def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
+    return quiet(tmp_path, monkeypatch)
+
+
+def status(world: World, *more: str):
+    done = gitmesh("status", "--repo", world.mesh, "--format", "json", *more)
+    said = fitting("status", done) if done.exit_code else json.loads(done.stdout)
+    assert done.exit_code == said["wrong"]
+    return said
+
+
+def causes(world: World) -> list[tuple[str, str]]:
+    return [(each["severity"], each["text"]) for each in status(world)["causes"]]
+
+
+def change(world: World, patch: pytest.MonkeyPatch, value: str = "b") -> None:
+    patch.setenv("GIT_COMMITTER_DATE", f"{world.now} +0000")
+    world.edit("modules/hello/module.yaml", ["containers", "hello", "env", "A"], value)
+    world.commit_push()
+
+
+def test_a_change_is_followed_from_main_to_where_it_runs(world: World, monkeypatch) -> None:
+    world.write("README.md", "nothing that is deployed\n")
+    world.commit_push()
+    assert status(world)["summary"] == "all is well"
+    change(world, monkeypatch)
+    ahead = "main is 2 commits ahead and resolves, and no deploy has published it"
+    assert causes(world) == [("waiting", ahead)]
+    world.pass_time(100)
+    assert causes(world) == [
+        ("overdue", f"{ahead}, for longer than usual: the controller has not run, or has failed")
+    ]
+    world.deploy()
+    world.pull("delphi")
+    said = status(world)
+    assert (said["approved"], said["taken"], said["running"]) == (world.now, ["delphi"], ["delphi"])
+    assert causes(world) == [("waiting", "athens has not taken deploy 2")]
+    world.pass_time(601)
+    assert causes(world)[0][0] == "overdue"
+    world.pull("athens")
+    assert status(world)["running"] == ["athens", "delphi"]
+
+
+def test_a_commit_of_yesterday_is_not_overdue_when_it_is_pushed(world: World, monkeypatch) -> None:
+    world.edit("modules/hello/module.yaml", ["containers", "hello", "env", "A"], "b")
+    git(world.mesh, "commit", "-qam", "yesterday's")
+    monkeypatch.setenv("GIT_COMMITTER_DATE", f"{world.pass_time(3000)} +0000")
+    git(world.mesh, "push", "-q", "origin", "main")
+    assert [each[0] for each in causes(world)] == ["waiting"]
+
+
+def test_a_main_that_does_not_resolve_is_wrong_whatever_the_clone_says(world: World) -> None:
+    world.write("assignments/athens/nosuch.yaml", "")
+    world.commit_push()
+    git(world.mesh, "reset", "-q", "--hard", "HEAD^")
+    (cause,) = status(world)["causes"]
+    assert cause["text"].startswith("main is 1 commit ahead and does not resolve: nosuch@athens: ")
+    assert cause["commands"] == ["git fetch && gitmesh check --revision origin/main"]
+
+
+@pytest.mark.parametrize(
+    ("pulls", "code", "last"), [(True, 0, "all is well"), (False, 1, "something is wrong")]
+)
+def test_watch_stays_until_all_is_well_or_cannot_get_there(
+    world: World, monkeypatch, pulls, code, last
+) -> None:
+    def meanwhile(_: float) -> None:
+        world.pass_time(200)
+        if world.deploy().pushed or not pulls:
+            world.pull("delphi")
+        else:
+            world.round()
+
+    change(world, monkeypatch)
+    monkeypatch.setattr("gitmesh.cli.status.sleep", meanwhile)
+    done = gitmesh("status", "--watch", "--repo", world.mesh)
+    said = [line.removeprefix("hellas: ") for line in done.output.splitlines() if line.startswith("hellas: ")]
+    assert said[:2] == ["nothing is wrong; waiting for main", "nothing is wrong; waiting for athens"]
+    assert (done.exit_code, len(said)) == (code, 3) and said[2].startswith(last)
+
+
+def test_a_name_that_is_not_there(world: World) -> None:
+    done = gitmesh("status", "helo", "--repo", world.mesh)
+    assert done.exit_code == 2 and "did you mean `hello`?" in done.output
+    assert [each["node"] for each in status(world, "hello")["nodes"]] == ["athens"]
+
+
+def test_a_quiet_week_gives_no_false_word(world: World) -> None:
+    """Status is asked when reports are oldest, and just after each daily renewal. Pulls that would find
+    nothing to say are left out."""
+    words, renewals = [], 0
+    for hour in range(7 * 24):
+        world.pass_time(REPORT_EVERY + 59)
+        if hour % 24 == 23:
+            renewals += bool(world.deploy().pushed)
+        if hour % 24 == 23 or hour % 5 == 0:
+            words += [
+                each
+                for each in status(world)["causes"]
+                if each["reason"] != "awaits-pull" or each["severity"] != "waiting"
+            ]
+        assert not any(each.conditions for each in world.round().values())
+    assert (words, renewals) == ([], 7)
+
+
+def test_in_a_large_mesh_a_renewal_is_told_with_the_next_sign_of_life(tmp_path: Path, monkeypatch) -> None:
+    world = quiet(tmp_path, monkeypatch, more=5)
+    world.pass_time(DAY + 60)
+    world.round()
+    before = world.refs("refs/gitmesh/report/")
+    assert world.deploy(world.pass_time(1)).pushed
+    assert {each.seq for each in world.round().values()} == {2}
+    assert world.refs("refs/gitmesh/report/") == before
+    assert status(world)["summary"] == "all is well"
+    change(world, monkeypatch)
+    world.deploy(world.pass_time(1))
+    world.round()
+    assert not world.refs("refs/gitmesh/report/").items() & before.items(), "a change is told at once"

@@ -1,0 +1,186 @@
+"""What goes wrong on real machines, and what `gitmesh status` says of it: its cause, and nobody else.
+
+The mesh is that of docs/start.md. Each test mends what it broke, and the next goes on from there.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.lab.image import Image
+from tests.lab.lab import lab
+from tests.lab.mesh import FIRST, House, start_lines
+from tests.lab.network import MESH
+from tests.lab.registry import PLACE, Registry
+from tests.lab.software import images
+
+pytestmark = [pytest.mark.real, pytest.mark.rule("G10")]
+POSTGRES = "hellas.postgres.postgres"
+NO_AUTHORITY = f"acme_ca https://{MESH}.1:14000/directory"
+"""Nobody listens there."""
+NO_DATABASE = "gitea@delphi has no database"
+
+
+@contextmanager
+def begun(folder: Path) -> Iterator[House]:
+    """Deployed, with a Caddy that gets no certificate. `busybox` is an image for modules of one's own."""
+    with lab(folder, {"sparta": 12, FIRST: 13}, public=FIRST, quadlet=["sparta"]) as booted:
+        house, lines = House(booted), start_lines()
+        house.prepare()
+        with ThreadPoolExecutor() as beside:
+            wanted = images() | {"example/busybox:1": Image(changes=("ENV PATH=/usr/bin",))}
+            published = beside.submit(Registry(booted).publish_all, wanted)
+            house.sh("\n".join(lines[:-1]), folder="~")
+            for name, reference in published.result().items():
+                house.use_image(name, reference)
+        house.file("../busybox").write_text(published.result()["example/busybox:1"])
+        house.fit_caddy()
+        house.edit("modules/caddy/module.yaml", "local_certs", NO_AUTHORITY)
+        house.sh(lines[-1])
+        yield house
+
+
+@pytest.fixture(scope="module")
+def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
+    with begun(tmp_path_factory.mktemp("lab") / "machines") as house:
+        yield house
+
+
+def blames(house: House, reasons: dict[str, str]) -> dict[str, str]:
+    """Wait until these subjects are wrong for these reasons, and nobody else is or waits; their sentences."""
+    found = {}
+
+    def holds() -> bool:
+        found.clear()
+        found.update(house.causes())
+        told = {subject: each["reason"] for subject, each in found.items()}
+        return told == reasons and all(each["severity"] != "waiting" for each in found.values())
+
+    house.until(f"status blames {reasons or 'nobody'}", holds)
+    return {subject: each["text"] for subject, each in found.items()}
+
+
+def test_a_certificate_that_does_not_come(house: House) -> None:
+    said = blames(house, {"caddy@delphi": "awaits-certificate"})["caddy@delphi"]
+    assert "the certificate of git.example.org" in said and "ports 80 and 443" in said
+    house.edit("modules/caddy/module.yaml", NO_AUTHORITY, "local_certs")
+    house.deploy("an authority of its own")
+    blames(house, {})
+    assert house.sh("gitmesh status --watch").startswith("hellas: all is well\n")
+
+
+def test_looking_and_doing_from_another_machine(house: House) -> None:
+    password = house.sh("gitmesh reveal postgres@sparta.superuser --now --stdout")
+    there = house.lab["sparta"].run("podman", "exec", POSTGRES, "cat", "/run/secrets/postgres_password_file")
+    assert password == there.said
+    kept = "journalctl --sync; journalctl -q -t gitmesh -o cat --grep '^revealed'"
+    assert house.sh(kept) == "revealed postgres@sparta.superuser to root\n"
+    shown = house.sh("gitmesh show postgres")
+    assert "postgres_password_file  <-  ********" in shown and "/var/lib/mesh/postgres/data" in shown
+    assert password not in shown
+    before = house.sh("gitmesh logs postgres --since 1h").count("ready to accept connections")
+    assert house.sh("gitmesh restart postgres") == "postgres@sparta runs again: postgres\n"
+    here = house.lab["sparta"].run("gitmesh", "logs", "postgres", "--since", "1h").said
+    assert here.count("ready to accept connections") == before + 1 > 1
+    blames(house, {})
+    assert "drifted" not in house.sh("gitmesh status")
+
+
+def test_a_wrong_word_a_missing_image_and_a_taken_port(house: House) -> None:
+    image = house.file("../busybox").read_text()
+    serve = "command: [busybox, httpd, -f, -p, '8080'], publish: [http]"
+    port = "requires: {http: {host: port, listens: 8080, number: 8099}}\n"
+    modules = {
+        "hello": f"containers: {{hello: {{image: '{image}', command: [busybox, respnd]}}}}",
+        "absent": f"containers: {{absent: {{image: '{PLACE}/example/busybox:1@sha256:{'0' * 64}'}}}}",
+        "second": f"{port}containers: {{second: {{image: '{image}', {serve}}}}}",
+    }
+    house.lab["sparta"].run("systemd-run", "--unit=first", "busybox", "httpd", "-f", "-p", "8099")
+    for name, text in modules.items():
+        house.file(f"modules/{name}").mkdir()
+        house.file(f"modules/{name}/module.yaml").write_text(f"module: {name}\n{text}\n")
+        house.sh(f"gitmesh assign {name} sparta")
+    house.deploy("three mistakes")
+    wrong = {"hello@sparta": "container-ended", "absent@sparta": "image-unavailable"}
+    said = blames(house, wrong | {"second@sparta": "port-taken"})
+    assert said["hello@sparta"] == "hello@sparta ended with status 127: respnd: applet not found"
+    assert "manifest unknown" in said["absent@sparta"] and ":8099" in said["second@sparta"]
+    assert "drifted" not in house.sh("gitmesh status", check=False), "it ends by itself"
+
+    # The port has long been free when the same container fails for something else.
+    house.lab["sparta"].run("systemctl", "stop", "first")
+    house.edit("modules/second/module.yaml", "httpd, -f", "htpd, -f")
+    house.deploy("another mistake")
+    assert (
+        "htpd: applet not found"
+        in blames(house, wrong | {"second@sparta": "container-ended"})["second@sparta"]
+    )
+    house.sh("for each in hello absent second; do gitmesh unassign $each sparta --yes; done")
+    house.deploy("no mistakes")
+    blames(house, {})
+
+
+def test_a_database_that_is_down(house: House) -> None:
+    sparta, settings = house.lab["sparta"], "/var/lib/mesh/postgres/data/pgdata/postgresql.conf"
+    sparta.shell(f"echo nonsense = 1 >> {settings} && podman kill {POSTGRES}")
+    said = blames(house, {"postgres@sparta": "container-ended"})["postgres@sparta"]
+    assert "postgresql.conf" in said and said.endswith(NO_DATABASE)
+    sparta.shell(f"sed -i '$d' {settings}")
+    blames(house, {})
+
+
+@pytest.mark.rule("E3")
+def test_a_firewall_that_is_loaded_anew_and_one_that_drops(house: House) -> None:
+    sparta = house.lab["sparta"]
+    sparta.shell("iptables -t nat -F && iptables -t nat -X")
+    house.until(
+        "it is mended", lambda: "podman's rules in the firewall" in house.sh("gitmesh status || true")
+    )
+    assert "DNAT" in sparta.shell("iptables -t nat -S")
+    sparta.shell("iptables -I FORWARD -i mesh -j DROP")
+    said = blames(house, {"postgres@sparta": "port-unreachable"})["postgres@sparta"]
+    assert "from delphi: no answer at" in said and said.endswith(NO_DATABASE)
+    sparta.shell("iptables -D FORWARD -i mesh -j DROP")
+    blames(house, {})
+
+
+@pytest.mark.rule("E3")
+def test_an_image_that_is_gone_is_pulled_again(house: House) -> None:
+    sparta = house.lab["sparta"]
+    sparta.shell("podman rmi --all --force")
+    house.until("it runs", lambda: house.runs("sparta", POSTGRES))
+    blames(house, {})
+
+
+def test_a_full_disk(house: House) -> None:
+    with house.lab["sparta"].full_disk():
+        assert blames(house, {"sparta": "disk-full"})["sparta"].startswith("sparta has a full disk at /var/")
+    blames(house, {})
+
+
+def test_a_machine_that_is_killed_and_a_main_that_is_not_deployed(house: House) -> None:
+    house.edit("modules/postgres/module.yaml", "max_connections=300", "max_connections=200")
+    house.sh("git commit -qam 'nobody deploys this' && git push -q")
+    house.lab["sparta"].cut_power()
+    house.lab.network.cut("sparta")  # its namespace outlives it, and would go on answering
+    said = blames(house, {"sparta": "node-silent", "main": "awaits-deploy"})
+    assert said["sparta"].endswith(f", and delphi can't reach it: {NO_DATABASE}")
+    assert house.stands("postgres@sparta") == "stale"
+    lost = json.loads(house.sh("gitmesh what-if sparta --format json"))
+    assert [each["where"] for each in lost["only-there"]] == [
+        "gitea_delphi at postgres@sparta",
+        "/var/lib/mesh/postgres/data",
+    ]
+    house.sh("git rm -q assignments/sparta/postgres.yaml && git commit -qm 'a mistake' && git push -q")
+    said = blames(house, {"sparta": "node-silent", "main": "main-refused"})
+    assert said["main"].startswith("main is 2 commits ahead and does not resolve: ")
+    house.lab.network.restore("sparta")
+    house.lab["sparta"].boot()
+    house.sh("git revert --no-edit HEAD && git push -q && gitmesh deploy")
+    blames(house, {})

@@ -1,0 +1,187 @@
+"""From what nodes report to what people are told: one cause, and nobody else is blamed (G10)."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+
+import pytest
+
+from gitmesh import explain
+from gitmesh.core.condition import Condition, Reason, Severity, awaited
+from gitmesh.core.record import Record, Recorded
+from gitmesh.core.refusal import Code
+from gitmesh.report.notices import seen_in
+from gitmesh.report.overview import Overview, render, sentence
+from gitmesh.report.reported import read_report, told_by_neighbours
+from gitmesh.report.status import MeshStatus, NodeStatus
+from gitmesh.report.uses import Use
+from gitmesh.trust.documents import Applied, Pause, Report
+from tests.trust import world
+from tests.trust.world import MESH
+
+pytestmark = pytest.mark.rule("G10")
+NOW = 1_800_000_000 + 4 * 3600 + 40 * 60
+"""12:40 UTC"""
+DATABASE, EDGE, VAULT = "postgres@sparta", "caddy@delphi", "gitmesh-vault@delphi"
+APPS = ("gitea@athens", "miniflux@athens", "umami@athens")
+NODES = {"athens": APPS, "delphi": (EDGE, VAULT), "sparta": (DATABASE,)}
+USES = [
+    use
+    for app in APPS
+    for use in (Use(app, "database", DATABASE, needed=True), Use(app, "web", EDGE, route=True))
+]
+RECORD = Record({app: Recorded(app, providers={"database": DATABASE, "web": EDGE}) for app in APPS})
+NO_DATABASE = "gitea@athens, miniflux@athens and umami@athens have no database"
+
+
+def failed(subject: str, reason: Reason, message: str = "is broken", **more) -> Condition:
+    return Condition(subject, reason, message, Severity.FAILED, NOW - 90, **more)
+
+
+def cut_off(reason: Reason, who=APPS, whom: str = DATABASE) -> list[Condition]:
+    return [failed(each, reason, f"can't reach {whom}: no answer at 10.7.0.12:5432", on=whom) for each in who]
+
+
+def told(nodes=NODES, ages=None, paused=(), **conditions) -> Overview:
+    """Nodes that report these conditions, just now unless `ages` say otherwise; the others did at 12:38."""
+    found, approved = [], world.slice_of("athens")
+    for name, ids in nodes.items():
+        age = (ages or {}).get(name, 5 if name in conditions else 120)
+        report = Report(
+            MESH, NOW - age, name, 1, 1, 1, "a" * 64, (), (), (), (), "0.2.0",
+            applied=Applied(approved.declaration_sha256, "applied"),
+            conditions=tuple(conditions.get(name, ())),
+            paused=Pause("repair", NOW + 600) if name in paused else None,
+        )  # fmt: skip
+        its = read_report(report, approved, ids, RECORD, NOW)
+        found.append(
+            NodeStatus(name, 1, age, paused=its.paused, assignments=its.states, conditions=its.conditions)
+        )
+    nodes = told_by_neighbours(found, NOW)
+    return Overview.of(
+        MeshStatus("hellas", 1, "c" * 40, nodes, now=NOW, approved=NOW - 600, uses=USES, vault=VAULT)
+    )
+
+
+def sentences(overview: Overview) -> list[str]:
+    return [f"{each.condition.severity} {sentence(each)}" for each in overview.causes]
+
+
+def test_all_is_well_in_three_lines() -> None:
+    assert render(told()) == (
+        "hellas: all is well\n\n"
+        "deploy 1 of commit cccccccccccc: approved 12:30 UTC, taken by all nodes, running on all nodes\n"
+        "well: caddy@delphi, gitea@athens, gitmesh-vault@delphi, miniflux@athens, postgres@sparta "
+        "and umami@athens\n"
+    )
+
+
+def test_a_dead_machine_is_blamed_and_not_those_that_use_it() -> None:
+    sick = [failed(APPS[0], Reason.UNHEALTHY), failed(APPS[1], Reason.CONTAINER_ENDED)]
+    found = told(
+        athens=[*cut_off(Reason.NODE_UNREACHABLE), *sick],
+        delphi=cut_off(Reason.PORT_UNREACHABLE, [EDGE], APPS[1]),
+    )
+    assert render(found) == (
+        "hellas: something is wrong with sparta\n\n"
+        f"failed   sparta has been silent since 12:38 UTC, and athens can't reach it: {NO_DATABASE}\n"
+        "         since 12:38 UTC; gitmesh explain node-silent\n"
+        "         try: ssh sparta sudo gitmesh doctor\n"
+        "         try: gitmesh what-if sparta\n\n"
+        "deploy 1 of commit cccccccccccc: approved 12:30 UTC, taken by all nodes, running on delphi\n"
+        "well: caddy@delphi and gitmesh-vault@delphi\n"
+    )
+    assert list(seen_in(found).causes) == ["sparta silent"]
+    assert sentences(found.about(["umami"])) == sentences(found), "it is umami's cause too"
+    assert not found.about(["gitmesh-vault"]).causes
+
+
+def test_a_machine_that_reports_is_not_called_silent() -> None:
+    (said,) = sentences(told(athens=cut_off(Reason.NODE_UNREACHABLE), sparta=[], ages={"sparta": 30}))
+    assert (
+        said == f"failed sparta can't be reached from athens: no answer at 10.7.0.12:5432; so {NO_DATABASE}"
+    )
+
+
+def test_a_silent_machine_that_nobody_misses_is_said_to_take_nothing_away() -> None:
+    assert sentences(told(ages={"sparta": 7200})) == ["failed sparta has been silent since 10:40 UTC"]
+
+
+def test_a_machine_that_is_paused_for_repair_is_no_alarm() -> None:
+    found = told(athens=cut_off(Reason.NODE_UNREACHABLE), paused=["sparta"], ages={"sparta": 9 * 3600})
+    assert not found.wrong and not found.under_way and not seen_in(found).causes
+    assert sentences(found) == [
+        f"paused sparta is paused until 2027-01-15 12:50 UTC: repair; so {NO_DATABASE}"
+    ]
+
+
+def test_a_database_that_ended_is_told_with_its_last_line() -> None:
+    ended = failed(
+        DATABASE, Reason.CONTAINER_ENDED, "ended with status 1", lines=("starting", "FATAL: no space")
+    )
+    found = told(
+        sparta=[failed(DATABASE, Reason.BACKEND_DOWN), ended],
+        athens=[*cut_off(Reason.PORT_UNREACHABLE), failed(APPS[2], Reason.UNHEALTHY)],
+    )
+    assert sentences(found) == [
+        f"failed postgres@sparta ended with status 1: FATAL: no space; so {NO_DATABASE}"
+    ]
+    assert "         | starting\n         | FATAL: no space\n" in render(found)
+
+
+def test_a_full_disk_explains_what_ended_on_it() -> None:
+    theirs = [
+        failed("sparta", Reason.DISK_FULL, "has a full disk at /srv"),
+        failed(DATABASE, Reason.CONTAINER_ENDED),
+    ]
+    found = told(sparta=[*theirs, failed(DATABASE, Reason.BACKEND_DOWN)])
+    assert sentences(found) == [f"failed sparta has a full disk at /srv: {NO_DATABASE}"]
+
+
+def test_two_things_that_are_wrong_are_two_causes() -> None:
+    found = told(
+        sparta=[failed(DATABASE, Reason.JOB_FAILED)], athens=[failed(APPS[0], Reason.CONTAINER_ENDED)]
+    )
+    assert found.summary == "something is wrong with gitea@athens and postgres@sparta"
+
+
+def test_those_who_have_not_looked_again_do_not_keep_a_database_wrong() -> None:
+    stale = {"athens": cut_off(Reason.PORT_UNREACHABLE)}
+    assert told(**stale, ages={"athens": 40, "sparta": 900}).wrong
+    back = told(**stale, ages={"athens": 40, "sparta": 10})
+    assert back.under_way and not back.wrong
+
+
+def test_a_wait_is_no_failure_until_it_is_overdue_and_then_says_what_is_missing() -> None:
+    wait = awaited(APPS[0], "mesh-vault", f"{APPS[0]}.key")
+    soon, late = (told(athens=[replace(wait, since=NOW - each)]) for each in (300, 900))
+    assert sentences(soon) == ["waiting gitea@athens waits on the vault for key"] and "try:" not in render(
+        soon
+    )
+    assert late.wrong and sentences(late)[0].endswith("usual: the vault has not sealed it to this node")
+    assert "try: ssh delphi sudo gitmesh vault status" in render(late)
+    dead = told(athens=[replace(wait, since=NOW - 900)], ages={"delphi": 7200})
+    assert sentences(dead) == ["failed delphi has been silent since 10:40 UTC: gitea@athens waits for it"]
+
+
+def test_a_node_blames_nobody_that_it_does_not_serve() -> None:
+    lies = [failed(APPS[0], Reason.CONTAINER_ENDED), failed(VAULT, Reason.PROVIDER_REFUSED)]
+    assert {each.condition.subject for each in told(sparta=lies).causes} == {"sparta"}
+    assert told(sparta=[failed(APPS[0], Reason.PROVIDER_REFUSED)]).summary.endswith(APPS[0])
+
+
+def test_the_same_on_forty_nodes_is_said_once() -> None:
+    nodes = {f"n{number:02}": (f"exporter@n{number:02}", f"agent@n{number:02}") for number in range(40)}
+    ended = {
+        name: [failed(ids[0], Reason.CONTAINER_ENDED, "ended with status 2")] for name, ids in nodes.items()
+    }
+    text = render(told(nodes, **ended))
+    assert "the same on 39 more nodes: n01, n02, n03, n04, n05 and 34 more" in text
+    assert text.endswith("well: agent on 40 nodes\n") and len(text.splitlines()) <= 10
+
+
+def test_each_reason_has_its_page_in_order_and_none_is_a_refusals_code() -> None:
+    assert list(explain.reasons()) == list(Reason)
+    assert not set(Reason) & set(Code)
+    assert all(re.match(r"# \S+\n\n[A-Za-z].{60}", each, re.DOTALL) for each in explain.reasons().values())
