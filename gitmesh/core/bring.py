@@ -64,11 +64,13 @@ _PLAIN = re.compile(r"[A-Za-z0-9_./-]*", re.ASCII)
 """Text of a module that no shell reads as anything else."""
 
 
-def commands(mesh: str, specs: Mapping[str, AssignmentSpec], id_: str) -> dict[str, str]:
-    """By requirement of an assignment whose data is at another provider, the command that brings it over;
-    none where no program of the server does that. `mesh` is the mesh's name, `specs` are all assignments."""
+def commands(
+    mesh: str, specs: Mapping[str, AssignmentSpec], id_: str, origins: Mapping[str, str]
+) -> dict[str, str]:
+    """By requirement of an assignment, the command that brings its data from the provider in `origins`; none
+    where no program of the server does that. `mesh` is the mesh's name, `specs` are all assignments."""
     found = {}
-    for name, old in specs[id_].moving.items():
+    for name, old in origins.items():
         for new, contract, consumer in _served(specs, f"{id_}.{name}"):
             dump = _program(mesh, specs, old, contract, 0, consumer.as_)
             load = _program(mesh, specs, new, contract, 1, consumer.as_)

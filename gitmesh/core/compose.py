@@ -33,11 +33,11 @@ from gitmesh.core.identity import identity_of
 from gitmesh.core.model import Assignment, Json, Kind, Mesh, Module, Provision, Takes
 from gitmesh.core.orphans import moved_to
 from gitmesh.core.read import Reader, as_text
-from gitmesh.core.record import Orphan, Record
+from gitmesh.core.record import Orphan, Record, Recorded
 from gitmesh.core.registries import registries_of
 from gitmesh.core.release import V0_2, reads
 from gitmesh.core.resolve import Resolution, used, waits
-from gitmesh.core.settled import has_arrived, has_come
+from gitmesh.core.settled import has_arrived, has_come, is_doubted
 from gitmesh.core.upgrades import earlier_in, without_versions
 
 
@@ -50,11 +50,8 @@ def compose(resolution: Resolution) -> dict[str, Declaration]:
     revoked = _revoked(mesh)
     on_node: dict[str, dict[str, AssignmentSpec]] = {}
     for id_, spec in specs.items():
-        if spec.moving:
-            # Nobody copies from a machine that was stolen.
-            bring = commands(mesh.name, specs, id_).items()
-            there = {name: each for name, each in bring if spec.moving[name].partition("@")[2] not in revoked}
-            spec = replace(spec, bring=there)
+        if bring := _bring(resolution, specs, id_, revoked):
+            spec = replace(spec, bring=bring)
         for name, source in mesh.assignments[id_].awaited.items():
             command = (
                 None if source.node in revoked else from_outside(mesh.name, specs, f"{id_}.{name}", source)
@@ -70,6 +67,34 @@ def compose(resolution: Resolution) -> dict[str, Declaration]:
         bare = replace(bare, registries=registries, purging=_purging(resolution, name), gitmesh=mesh.gitmesh)
         declarations[name] = _with_holes(resolution, bare)
     return declarations
+
+
+def _bring(
+    resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_: str, revoked: Collection[str]
+) -> dict[str, str]:
+    """By requirement, the command that brings its data from another provider. `moved` may be said too early,
+    so each that it speaks of has an entry until it works there: an empty one where there is no command."""
+    kept = resolution.record.of(id_)
+    if not kept.leaving or not reads(resolution.formats, V0_2):
+        return {}
+    # A provider that has got another name since would be taken for the one before.
+    arrived = (name for name in kept.leaving if has_arrived(kept, name) and name not in kept.had)
+    contracts = resolution.mesh.contracts
+    said = {
+        name: kept.leaving[name]
+        for name in arrived
+        if name in kept.resources and contracts[kept.resources[name].contract].keeps_content
+    }
+    # Nobody copies from a machine that was stolen.
+    origins = {
+        name: at for name, at in {**said, **kept.data_at}.items() if at.partition("@")[2] not in revoked
+    }
+    return dict.fromkeys(said, "") | commands(resolution.mesh.name, specs, id_, origins)
+
+
+def _moving(kept: Recorded) -> dict[str, str]:
+    """By requirement, where its data was last known to be: at its own provider, if it may never have left."""
+    return {name: kept.providers[name] if is_doubted(kept, name) else at for name, at in kept.data_at.items()}
 
 
 def _purging(resolution: Resolution, node: str) -> dict[str, Orphan]:
@@ -131,7 +156,7 @@ def _assignment(
         },
         needs=tuple(sorted({each.by for each in mine if waits(mesh, each)} - {assignment.id})),
         checks=_checks(resolution, mine),
-        moving=resolution.record.of(assignment.id).data_at,
+        moving=_moving(resolution.record.of(assignment.id)),
     )
 
 

@@ -60,7 +60,8 @@ class Recorded:
     `secrets` are, by requirement, its own that last as long as its data, since it takes no other value.
     `had` are the requirements that had their resource before its provider got another machine or name, each
     with what `begun` was then: wherever that provider is now, it is to have them. So is its node of
-    the directories that it had on another machine.
+    the directories that it had on another machine, and the provider of one in `data_at` that it may never
+    have left.
     """
 
     as_: str

@@ -51,13 +51,15 @@ class Settling:
         moving = _moving(assignment, kept, now, id_ in self.followed)
         data_at = left_at(self.mesh, kept, now) if self.counts else {}
         arrived = {name for name in (*moving, *data_at) if assignment.has_moved(name) and name not in again}
+        data_at = {name: each for name, each in data_at.items() if name not in arrived}
+        had = self._had(kept, now) | _came(assignment, kept, now) | _doubted(kept, now, data_at)
         found = replace(
             now,
             leaving=_leaving(self.mesh, kept, now),
             moving={name: each for name, each in moving.items() if name not in arrived},
-            data_at={name: each for name, each in data_at.items() if name not in arrived},
+            data_at=data_at,
             moved=assignment.moved if self.counts else bool(assignment.moved),
-            had=self._had(kept, now) | _came(assignment, kept, now) if self.counts else {},
+            had=had if self.counts else {},
         )
         return self._counted(assignment, kept, found) if self.counts else replace(found, secrets={})
 
@@ -106,6 +108,27 @@ def _came(assignment: Assignment, kept: Recorded, now: Recorded) -> dict[str, in
     away = (name for name, origin in kept.moving.items() if origin.node != assignment.node)
     had = {**kept.had, **{name: kept.begun.get(name, 0) for name in away}}
     return {name: begun for name, begun in had.items() if name in now.places}
+
+
+def _doubted(kept: Recorded, now: Recorded, data_at: Mapping[str, str]) -> dict[str, int]:
+    """The resources whose move is taken back after `moved`, and before a deploy heard that it worked. The
+    word may have come too early, so that either provider may have the data: neither is to make it anew."""
+    found = {}
+    for name in now.resources:
+        provider = now.providers[name]
+        if has_arrived(kept, name):
+            doubted = name in data_at and provider == kept.leaving[name]
+        else:
+            stays = name in data_at and provider == kept.providers.get(name)
+            doubted = is_doubted(kept, name) and (stays or provider == kept.data_at[name])
+        if doubted:
+            found[name] = kept.begun.get(name, 0)
+    return found
+
+
+def is_doubted(kept: Recorded, name: str) -> bool:
+    """Whether a resource that is to come back to its provider may never have left it."""
+    return name in kept.data_at and name in kept.had
 
 
 def has_come(kept: Recorded, name: str) -> bool:

@@ -108,7 +108,10 @@ def fill(declaration: Declaration, values: Values) -> FilledDeclaration:
         found = filler.missing(id_, assignment_holes(spec))
         if spec.moving and not found:
             # Until the new provider is ready for it, it runs on with the one before.
-            resting[id_] = {name: _bring_over(id_, spec, name) for name in spec.moving}
+            resting[id_] = {name: _bring_over(declaration, id_, name) for name in spec.moving}
+            continue
+        if left := _left_behind(declaration, values, id_):
+            resting[id_] = left
             continue
         if not found:
             filled = filler.assignment(id_, spec)
@@ -124,9 +127,35 @@ def fill(declaration: Declaration, values: Values) -> FilledDeclaration:
 _COPY = "copy it to the new provider, or restore a backup of it there"
 
 
-def _bring_over(id_: str, spec: AssignmentSpec, name: str) -> str:
+def how_to_bring(spec: AssignmentSpec, name: str) -> str:
+    """How a person gets the data of a requirement to its provider."""
+    return f"bring it over: {spec.bring[name]}" if spec.bring.get(name) else _COPY
+
+
+def _left_behind(declaration: Declaration, values: Values, id_: str) -> dict[str, str]:
+    """By requirement that a commit says moved, and whose login still is that of the provider before, why the
+    assignment is stopped: what it wrote there would be missing from the copy."""
+    spec, found = declaration.assignments[id_], {}
+    for name in sorted(spec.bring.keys() - spec.moving.keys()):
+        secret, given = declaration.secrets.get(f"{id_}.{name}"), values.secrets.get(f"{id_}.{name}")
+        if secret is not None and given is not None and given.by not in (None, secret.by):
+            found[name] = (
+                f"it is stopped until {secret.by} has its data, which a commit says moved there; if that is "
+                f"still at {given.by}, {how_to_bring(spec, name)}; then it starts by itself"
+            )
+    return found
+
+
+def _bring_over(declaration: Declaration, id_: str, name: str) -> str:
     """What a person does about data that is at another provider, or outside the mesh."""
-    how = f"bring it over: {spec.bring[name]}" if name in spec.bring else _COPY
+    spec = declaration.assignments[id_]
+    how, secret = how_to_bring(spec, name), declaration.secrets.get(f"{id_}.{name}")
+    if secret is not None and secret.by == spec.moving[name]:
+        return (
+            f"it is stopped, since its move from {secret.by} was taken back; if it never ran with the other "
+            f"provider, its data is still at {secret.by}: say so: {assign(id_, f'--moved {name}')}; if it "
+            f"did, first {how}; then say the same"
+        )
     is_provider = "@" in spec.moving[name]
     back = "say that alone if you take back a move before anything was copied; " if is_provider else ""
     return (

@@ -334,8 +334,7 @@ class _Serving:
         module, _, node = assignment.partition("@")
         ways = f"restore it, or let it begin anew: gitmesh assign {module} {node} --fresh {requirement}"
         if arrives:
-            writes = f"{assignment} may still write to its earlier provider: keep it stopped while you copy"
-            self._fail(f"lacks {what}, which a commit says moved there ({writes}): {ways}")
+            self._fail(f"lacks {what}, which a commit says moved there: copy or {ways}")
         else:
             self._fail(f"had {what} for it, which is gone since {in_utc(since)}: {ways}")
 

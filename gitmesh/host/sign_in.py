@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from gitmesh.core.declaration import CheckSpec, Declaration
+from gitmesh.core.declaration import AssignmentSpec, CheckSpec, Declaration
 from gitmesh.core.rotation import Phase
 from gitmesh.core.waiting import Waiting
 from gitmesh.host.adapters.base import Down, Full, Gone, Rejected, Slow
 from gitmesh.host.authenticate import NoCheck, authenticate
-from gitmesh.host.fill import VAULT, Filler, SecretValue, Unfilled, Values
+from gitmesh.host.fill import VAULT, Filler, SecretValue, Unfilled, Values, how_to_bring
 from gitmesh.host.provide import LONGEST, Provided, is_of
 from gitmesh.trust.documents import Confirm
 
@@ -30,7 +30,7 @@ def authenticate_all(
     """
     filler = Filler(declaration, values)
     for id_, spec in sorted(declaration.assignments.items()):
-        for check in spec.checks.values():
+        for name, check in spec.checks.items():
             value = values.secrets.get(check.secret)
             if value is None or id_ not in running:
                 continue
@@ -54,13 +54,20 @@ def authenticate_all(
             except Full:
                 _confirm(provided, check.secret, value)
             except (Slow, Rejected, Unfilled) as wrong:
-                why = f"{wrong}; `gitmesh status` has since when" if isinstance(wrong, Gone) else wrong
+                why = f"{wrong}; {_if_gone(spec, name)}" if isinstance(wrong, Gone) else wrong
                 provided.failed.append((id_, f"could not sign in for {check.secret}: {why}"))
                 if value.phase is not Phase.CURRENT:
                     said = said or Confirm(value.slot, value.version)
                     provided.confirms[check.secret] = replace(said, wrong=str(wrong)[:LONGEST])
             else:
                 _confirm(provided, check.secret, value)
+
+
+def _if_gone(spec: AssignmentSpec, name: str) -> str:
+    """What helps where the resource is not there: a commit may have said `moved` before it was copied."""
+    if name in spec.bring:
+        return f"if its data was not copied yet, {how_to_bring(spec, name)}; then it signs in by itself"
+    return "`gitmesh status` has since when"
 
 
 def _sign_in(

@@ -268,3 +268,29 @@ def test_a_source_that_nobody_could_wait_for_or_a_shell_would_read_is_refused() 
     assert after(EMPTY, MESH, {APP: SAID + FROM.replace("{database:", "{data:")})[1] == {Code.KEY_UNKNOWN}
     for name in ('"db; id"', '"db\\n"', "--all"):
         assert after(EMPTY, MESH, {APP: SAID + FROM.replace("db-1", name)})[1]
+
+
+def said_to_have_moved() -> Resolution:
+    """Its database is pinned to delphi and said to be there, and no deploy has heard that it works."""
+    return after(deployed(BOTH, AT_SPARTA), BOTH, {APP: PINNED + "moved: [database]\n"})[0]
+
+
+@pytest.mark.rule("G8")
+def test_its_node_knows_of_moved_until_it_works_at_the_new_provider() -> None:
+    said = said_to_have_moved()
+    assert declared(said).assignments["app@athens"].bring.keys() == {"database"}
+    works = after(let_go(said.record, ["app@athens.database"]), BOTH, {APP: PINNED})[0]
+    assert not declared(works).assignments["app@athens"].bring
+
+
+@pytest.mark.rule("G8")
+def test_a_move_that_is_taken_back_before_it_worked_may_never_have_happened() -> None:
+    said = said_to_have_moved().record
+    back = after(said, BOTH, AT_SPARTA)[0]
+    assert declared(back).assignments["app@athens"].moving == {"database": "postgres@sparta"}
+    again = follows(back.record, BOTH, {APP: PINNED})
+    assert "database" in again.of("app@athens").had, "delphi makes no empty one"
+    here = follows(back.record, BOTH, {APP: AT_SPARTA[APP] + "moved: [database]\n"}).of("app@athens")
+    assert not here.data_at and not here.had
+    worked = after(let_go(said, ["app@athens.database"]), BOTH, AT_SPARTA)[0]
+    assert declared(worked).assignments["app@athens"].moving == {"database": "postgres@delphi"}

@@ -16,6 +16,7 @@ import pytest
 from gitmesh.core.bring import commands, from_outside
 from gitmesh.core.declaration import (
     AssignmentSpec,
+    CheckSpec,
     ConsumerSpec,
     ContainerSpec,
     FileSpec,
@@ -25,12 +26,14 @@ from gitmesh.core.declaration import (
     SecretHole,
 )
 from gitmesh.core.model import Source
-from gitmesh.host.adapters.base import Adapter, Backend
+from gitmesh.host import sign_in
+from gitmesh.host.adapters.base import Adapter, Backend, Gone
 from gitmesh.host.adapters.mariadb import MariaDB
 from gitmesh.host.adapters.mariadb_session import Session as MariaDBSession
 from gitmesh.host.adapters.postgres import Postgres
 from gitmesh.host.adapters.postgres_session import Session as PostgresSession
-from gitmesh.host.fill import Values
+from gitmesh.host.fill import Values, fill
+from gitmesh.host.provide import Provided
 from tests.host.benches import consumer, credential
 from tests.host.declared import ADMIN, DATABASE, DECLARATION, VALUES, with_assignment
 from tests.host.servers import ADMIN as PASSWORD
@@ -74,6 +77,43 @@ def test_until_its_new_provider_is_ready_it_runs_on_with_the_one_before(tmp_path
     node.runtime.take()
     node.settle(2, MOVING, 120, Values({ADMIN: VALUES.secrets[ADMIN]}))
     assert node.runtime.take() == [] and APP in node.runtime.running
+
+
+@pytest.mark.rule("G8")
+@pytest.mark.parametrize("command", [COMMAND, ""])
+def test_it_does_not_write_on_to_the_provider_that_a_commit_says_it_left(
+    tmp_path: Path, command: str
+) -> None:
+    node = Settling(tmp_path)
+    node.settle(1, DECLARATION, 60)
+    said = with_assignment(DECLARATION, APP, bring={"database": command})
+    old = replace(VALUES.secrets[DATABASE], by="store@sparta")
+    done = node.settle(2, said, 120, replace(VALUES, secrets={**VALUES.secrets, DATABASE: old}))
+    (app,) = (each for each in done.outcomes if each.assignment == APP)
+    assert not node.runtime.running[APP]
+    assert "still at store@sparta" in app.failed["database"] and command in app.failed["database"]
+    assert APP in node.settle(2, said, 180).works
+
+
+@pytest.mark.rule("G8")
+def test_who_finds_no_database_after_moved_is_told_how_to_copy_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    def finds_none(*_: object, **__: object) -> None:
+        raise Gone("no such database")
+
+    monkeypatch.setattr(sign_in, "authenticate", finds_none)
+    checks = {"database": CheckSpec("postgres", DATABASE)}
+    said, provided = with_assignment(DECLARATION, APP, bring={"database": COMMAND}, checks=checks), Provided()
+    sign_in.authenticate_all(said, [APP], VALUES, {}, provided)
+    ((_, why),) = provided.failed
+    assert f"bring it over: {COMMAND}" in why
+
+
+@pytest.mark.rule("G8")
+def test_of_a_move_that_was_taken_back_both_places_are_named() -> None:
+    own = str(DECLARATION.secrets[DATABASE].by)
+    says = fill(with_assignment(MOVING, APP, moving={"database": own}), VALUES).resting[APP]["database"]
+    assert f"its data is still at {own}: say so: gitmesh assign app athens --moved database" in says
+    assert f"if it did, first bring it over: {COMMAND}" in says
 
 
 # --- the commands --------------------------------------------------------------------------------------
@@ -160,7 +200,7 @@ def test_the_command_brings_everything_over(kind: str) -> None:
             given.secret,
             "CREATE TABLE since_dropped (n int, FOREIGN KEY (n) REFERENCES kept (n))",
         )
-        command = commands("hellas", specs, "app@athens")["database"]
+        command = commands("hellas", specs, APP, specs[APP].moving)["database"]
         # Both containers have one name, on two machines; here they are on one.
         first, pipe, second = command.partition(" | ")
         command = (
@@ -246,8 +286,9 @@ def kept_aside(server: Any, backend: Backend, as_: str) -> int:
 
 
 def test_what_no_program_copies_is_said_without_a_command() -> None:
-    assert commands("hellas", replace_adapter("redis"), "app@athens") == {}
-    assert list(commands("hellas", replace_adapter("postgres"), "app@athens")) == ["database"]
+    origins = replace_adapter("redis")[APP].moving
+    assert commands("hellas", replace_adapter("redis"), APP, origins) == {}
+    assert list(commands("hellas", replace_adapter("postgres"), APP, origins)) == ["database"]
 
 
 def test_a_login_that_a_shell_would_read_is_in_no_command() -> None:
@@ -255,7 +296,7 @@ def test_a_login_that_a_shell_would_read_is_in_no_command() -> None:
     for id_, spec in specs.items():
         provides = {name: replace(each, login='me"; id; "') for name, each in spec.provides.items()}
         specs[id_] = replace(spec, provides=provides)
-    assert commands("hellas", specs, "app@athens") == {}
+    assert commands("hellas", specs, APP, specs[APP].moving) == {}
 
 
 def replace_adapter(adapter: str) -> dict[str, AssignmentSpec]:

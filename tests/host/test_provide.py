@@ -196,7 +196,6 @@ def test_what_a_commit_says_is_there_is_not_made_where_it_is_not(its: FakeAdapte
         provided = provide(declared(moved=True), RUNNING, APPLYING, before, to_vault)
         ((to, why),) = provided.failed
         assert to == TO and "lacks the resource gitea_athens, which a commit says moved there" in why
-        assert "gitea@athens may still write to its earlier provider" in why
         assert "gitea_athens" not in its.server.resources and provided.confirms.keys() == {OTHER}
         before = said(provided)
     its.server.resources["gitea_athens"] = ["copied"]
