@@ -31,6 +31,10 @@ def follow(record: Record, names: Mapping[str, str]) -> Record:
         orphans=_with_providers(record.orphans, names),
         purging=_with_providers(record.purging, names),
         holders=_renamed(record.holders, names),
+        unassigned={
+            as_: replace(kept, data_at=_renamed(kept.data_at, names))
+            for as_, kept in record.unassigned.items()
+        },
     )
 
 
@@ -85,6 +89,9 @@ def under_new_nodes(mesh: Mesh, record: Record) -> Record:
         orphans=orphans,
         purging=purging,
         holders=all_of(record.holders),
+        unassigned={
+            as_: replace(kept, data_at=all_of(kept.data_at)) for as_, kept in record.unassigned.items()
+        },
         dropped=tuple(sorted(names.get(each, each) for each in record.dropped)),
     )
 

@@ -48,7 +48,7 @@ from gitmesh.core.seats import check_guarded, hold, kept_holders
 from gitmesh.core.settled import Settling, lasts
 from gitmesh.core.spread import once_for_a_spread
 from gitmesh.core.standing import check_unassigned, provider_changed, stands_on_gone
-from gitmesh.core.unassigned import follow_renames, with_returning, with_unassigned
+from gitmesh.core.unassigned import follow_renames, under_way, with_returning, with_unassigned
 from gitmesh.core.unique import check_names, check_places
 from gitmesh.core.unsaid import as_if_said, moves_unsaid, unsaid_machines, unsaid_moves
 from gitmesh.core.upgrades import with_versions
@@ -421,7 +421,10 @@ def _settle(
 ) -> tuple[Record, dict[str, TakenUp], list[Refusal]]:
     """The next record, what was taken up, and what is refused for the sake of what `before` holds."""
     mesh = settling.mesh
-    kept = {id_: settling.settled(id_, before.of(id_), each) for id_, each in now.items()}
+    kept = {
+        id_: settling.settled(id_, before.assignments.get(id_) or under_way(mesh, before, each), each)
+        for id_, each in now.items()
+    }
     standing = Record(
         kept,
         holders=kept_holders(before.holders, holders),

@@ -21,7 +21,9 @@ def with_unassigned(before: Record, now: Record) -> Record:
     if not reads(now.formats or FIRST, V0_2):
         return now
     left = {
-        kept.as_: Recorded(kept.as_, places=kept.places, was=kept.was, secrets=kept.secrets)
+        kept.as_: Recorded(
+            kept.as_, places=kept.places, was=kept.was, secrets=kept.secrets, data_at=kept.data_at
+        )
         for id_, kept in before.assignments.items()
         if id_ not in now.assignments
     }
@@ -49,6 +51,19 @@ def follow_renames(mesh: Mesh, record: Record) -> Record:
 
 def _called(orphan: Orphan, names: Mapping[str, str]) -> Orphan:
     return replace(orphan, requirement=names.get(orphan.requirement, orphan.requirement))
+
+
+def under_way(mesh: Mesh, record: Record, now: Recorded) -> Recorded:
+    """What an assignment that is new to `record` goes on with: where its data still is, if it left before
+    that was brought to another provider. That one would else make it an empty database."""
+    left = record.unassigned.get(now.as_, Recorded("")).data_at
+    there = {(each.where, each.as_) for each in record.orphans.values()}
+    data_at = {
+        name: at
+        for name, at in left.items()
+        if name in now.resources and at in mesh.assignments and (at, now.resources[name].as_) in there
+    }
+    return Recorded("", resources={name: now.resources[name] for name in data_at}, data_at=data_at)
 
 
 def with_returning(record: Record, assignments: Iterable[Assignment]) -> Record:

@@ -294,3 +294,12 @@ def test_a_move_that_is_taken_back_before_it_worked_may_never_have_happened() ->
     assert not here.data_at and not here.had
     worked = after(let_go(said, ["app@athens.database"]), BOTH, AT_SPARTA)[0]
     assert declared(worked).assignments["app@athens"].moving == {"database": "postgres@delphi"}
+
+
+@pytest.mark.rule("G8")
+def test_who_leaves_while_its_data_is_on_the_way_waits_for_it_when_it_is_back() -> None:
+    moving = follows(deployed(BOTH, AT_SPARTA), BOTH, {APP: PINNED})
+    away = follows(moving, BOTH, {APP: None, "mesh.yaml": f"{MESH['mesh.yaml']}allow: {{drop: [athens]}}\n"})
+    back = follows(away, BOTH, {APP: PINNED})
+    assert back.of("app@athens").data_at == {"database": "postgres@sparta"} and not back.orphans
+    assert not follows(away, BOTH, AT_SPARTA).of("app@athens").data_at
