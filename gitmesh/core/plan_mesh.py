@@ -108,11 +108,11 @@ def _same_secrets(old: Resolution, new: Resolution) -> dict[str, str]:
 
 
 def _come_back(old: Resolution, new: Resolution) -> Iterator[str]:
-    """The secrets that the vault has kept for an application which is assigned again (G8)."""
+    """The secrets that the vault has kept for an application which comes back or requires them again."""
     for id_ in new.secrets.keys() - old.secrets.keys():
         assignment, _, name = id_.partition(".")
         now = new.record.of(assignment)
-        had = old.record.unassigned.get(now.as_)
+        had = old.record.unassigned.get(now.as_) or old.record.assignments.get(assignment)
         if had is not None and name in had.secrets and now.begun.get(name) == had.begun.get(name):
             yield id_
 

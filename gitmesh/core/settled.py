@@ -61,7 +61,11 @@ class Settling:
             moved=assignment.moved if self.counts else bool(assignment.moved),
             had=had if self.counts else {},
         )
-        return self._counted(assignment, kept, found) if self.counts else replace(found, secrets={})
+        if not self.counts:
+            return replace(found, secrets={})
+        return _with_dropped(
+            self.mesh.modules[assignment.module], kept, self._counted(assignment, kept, found)
+        )
 
     def _had(self, kept: Recorded, now: Recorded) -> dict[str, int]:
         """What its providers have for it since before they got another machine or name: the one that is there
@@ -100,6 +104,18 @@ class Settling:
         is of its beginning, which no older record counted, and would else have its data lose the key."""
         counts = name not in now.secrets or name in kept.fresh or not kept.as_
         return assignment.begins_anew(name) and (counts or not isinstance(assignment.fresh, bool))
+
+
+def _with_dropped(module: Module, kept: Recorded, now: Recorded) -> Recorded:
+    """With what is known of requirements that it has no more, since their secrets and data are kept. One that
+    comes back needs its first name; a new secret may be an old one renamed over two commits."""
+    names = {*module.requires, *now.was.values()}
+    was = {name: first for name, first in kept.was.items() if names.isdisjoint((name, first))}
+    replaced = now.secrets.keys() - kept.secrets.keys()
+    secrets = {
+        name: made for name, made in kept.secrets.items() if not replaced and name not in module.requires
+    }
+    return replace(now, was={**was, **now.was}, secrets={**secrets, **now.secrets})
 
 
 def _came(assignment: Assignment, kept: Recorded, now: Recorded) -> dict[str, int]:

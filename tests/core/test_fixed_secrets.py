@@ -80,7 +80,7 @@ def test_what_only_goes_is_no_loss() -> None:
     text = MODULE.replace("  key:      {module: secret}\n", "").replace(
         "      KEY_FILE: {file: '${key:value}'}\n", ""
     )
-    assert not follows(record, MESH, {APP: text}).of(OWN).secrets
+    assert follows(record, MESH, {APP: text}).of(OWN).secrets == record.of(OWN).secrets
 
 
 def test_records_of_before_know_none() -> None:
@@ -118,3 +118,27 @@ def test_the_plan_names_a_key_that_is_made_anew() -> None:
     assert (planned.step.subject, planned.step.why[0]) == (f"{OWN}.key", "made anew")
     assert planned.restarts
     assert not plan_mesh(new, after(new.record, MESH, NEVER)[0]).secrets
+
+
+DROPPED = {APP: "".join(each for each in MODULE.splitlines(keepends=True) if "key:" not in each)}
+
+
+@pytest.mark.rule("G8", "D7")
+def test_a_rename_over_two_commits_is_noticed_as_one_in_a_single_commit_is() -> None:
+    record = follows(follows(Record(), MESH, NEVER), MESH, DROPPED)
+    assert after(record, MESH, module("takes: never", "signing"))[1] == {Code.MOVE_UNSAID}
+    said = follows(record, MESH, module("takes: never, was: key", "signing"))
+    assert said.known_as(f"{OWN}.signing") == "app_athens.key"
+    fresh = {"assignments/athens/app.yaml": SAID + "fresh: [signing]\n"}
+    assert follows(record, MESH, module("takes: never", "signing"), fresh).of(OWN).secrets.keys() == {
+        "signing"
+    }
+
+
+@pytest.mark.rule("G8", "D7")
+def test_a_renamed_one_that_was_dropped_comes_back_as_itself() -> None:
+    record = follows(follows(Record(), MESH, NEVER), MESH, module("takes: never, was: key", "signing"))
+    without = after(record, MESH, DROPPED)[0]
+    back = after(without.record, MESH, module("takes: never", "signing"))[0]
+    assert back.record.known_as(f"{OWN}.signing") == "app_athens.key"
+    assert "make-secret" not in str(plan_mesh(without, back).secrets).lower().replace("_", "-")
