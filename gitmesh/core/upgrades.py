@@ -318,6 +318,8 @@ def _refusal(group: list[VersionChange]) -> Refusal:
 def _answers(group: list[VersionChange]) -> Iterator[Answer]:
     for each in group[:_MOST]:
         yield _bring_over(each)
+        if each.manual and each.directory is not None and compare(each.new, each.old) < 0:
+            yield _never_brought(each)
     if len(group) > _MOST:
         yield Answer(f"and so on for {len(group) - _MOST} more")
     yield Answer(f"or stay with version {group[0].old}")
@@ -340,6 +342,18 @@ def _bring_over(change: VersionChange) -> Answer:
     said = f"if the data is of version {change.new}, as that of a backup is"
     moved = "".join(f" --moved {name}" for name in change.data)
     return Answer(said, f"gitmesh assign {change.assignment.module} {change.assignment.node}{moved}")
+
+
+def _never_brought(change: VersionChange) -> Answer:
+    """The way back from a commit that said `moved` of data which stayed as it was: the newer image does not
+    start on it, and so can't dump it."""
+    each = change.assignment
+    said = f"if the data of {each.id} was never brought over, and still is of version {change.new}"
+    moved = "".join(f" --moved {name}" for name in change.data)
+    return Answer(
+        f"{said}: deploy version {change.old} without `moved` in {each.at.file}, then this commit with "
+        f"`gitmesh assign {each.module} {each.node}{moved}`"
+    )
 
 
 # --- what a plan says ----------------------------------------------------------------------------------

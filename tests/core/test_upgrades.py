@@ -232,3 +232,13 @@ def test_its_node_is_told_where_a_copy_will_not_do(version: str, earlier: str | 
     on = follows(said.record, MESH, postgres(version), placed("/srv/next"))
     said, _ = after(on, MESH, postgres(version), placed("/srv/next", MOVED))
     assert declared(said, "sparta").assignments["postgres@sparta"].directories["data"].earlier is None
+
+
+@pytest.mark.rule("G8")
+def test_there_is_a_way_back_from_an_upgrade_that_was_only_said() -> None:
+    word = {STORE: f"{HELD}moved: [data]\n"}
+    said = follows(deployed(MESH, postgres("17.6")), MESH, postgres("18.1"), word)
+    ways = [each.text for each in refused(said, postgres("17.6")).answers]
+    assert any("never brought over" in each and "postgres sparta --moved data" in each for each in ways)
+    back = follows(follows(said, MESH, postgres("18.1")), MESH, postgres("17.6"), word)
+    assert back.of("postgres@sparta").versions == {"postgres": "17"}
