@@ -14,6 +14,7 @@ and another disk has another's. The node keeps what it expects to find:
 - Where a container runs on that very folder, whoever took the marker away took nothing else from it: it is
   marked again. Else it may be another disk, and a person has to say.
 - Another's marker, and one from before it began anew, waits.
+- Where its content comes back from another machine, the copy that stayed here has its marker too, and waits.
 - A commit that says `fresh` has it begin where there is nothing, or its marker alone; once, since `begun`
   counts. What is there stays, and is gone on with.
 """
@@ -21,7 +22,7 @@ and another disk has another's. The node keeps what it expects to find:
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from gitmesh.core.declaration import AssignmentSpec
@@ -30,12 +31,14 @@ from gitmesh.core.declaration import AssignmentSpec
 @dataclass(frozen=True, slots=True)
 class Marker:
     """Whose content it is: of the mesh with that id, of the identity `as_`, the `directory` by its first
-    name, and how often that began anew."""
+    name, and how often that began anew. `arrived` is when it last came from another machine, in seconds: it
+    tells two copies of the same directory apart, and is only ever compared for equality."""
 
     mesh: str
     as_: str
     directory: str
     begun: int = 0
+    arrived: int = field(default=0, compare=False)
 
 
 def marker_of(mesh: str, spec: AssignmentSpec, name: str) -> Marker | None:
@@ -51,9 +54,11 @@ def marker_of(mesh: str, spec: AssignmentSpec, name: str) -> Marker | None:
 
 @dataclass(frozen=True, slots=True)
 class Awaited:
-    """Its content is elsewhere, and to be brought here; `begun` as it was when that was said."""
+    """Its content is elsewhere, and to be brought here; `begun` as it was when that was said. `left` is
+    the `arrived` of the copy that stayed here when it moved away."""
 
     begun: int = 0
+    left: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +89,7 @@ class Whose(Enum):
     GONE = auto()
     ANOTHERS = auto()
     OLDER = auto()
+    LEFT = auto()
     DOUBTED = auto()
 
 
@@ -98,6 +104,8 @@ def whose(expected: Expected, wanted: Marker, lying: Lying, others: Collection[s
             return Whose.ANOTHERS
         if fresh and not lying.more:
             return Whose.BEGINS
+        if not fresh and expected == Awaited(marker.begun, marker.arrived):
+            return Whose.LEFT
         return Whose.OLDER if before is not None and marker.begun < before else Whose.GOES_ON
     if not lying.more:
         if before is None or fresh:

@@ -49,12 +49,14 @@ class ContentGone(OSError):
 @dataclass(frozen=True, slots=True)
 class _Folder:
     """A directory, or one below it that is mounted alone; `subs` are made in it, and `kept` is where what is
-    expected of it stands. `fresh` is the command that lets it begin anew, where a commit can say that."""
+    expected of it stands. `fresh` is the command that lets it begin anew, where a commit can say that.
+    `moved`: a commit said that it came from another machine."""
 
     location: str
     marker: Marker
     subs: tuple[str, ...]
     fresh: str
+    moved: bool = False
 
     @property
     def kept(self) -> str:
@@ -118,19 +120,38 @@ class Directories:
                 expect(self.root, folder.kept, Beginning())
             else:
                 begun = max(folder.marker.begun, 0 if marker is None else marker.begun)
-                self._mark(folder, replace(folder.marker, begun=begun), marker)
+                self._mark(folder, replace(folder.marker, begun=begun, arrived=self._arrived(each)), marker)
                 if marker is None and isinstance(each.expected, Marker):
                     yield f"{folder.location}/{MARKER}"
             waits_no_more(self.root, folder.kept)
+
+    def _arrived(self, each: Allowed) -> int:
+        """When its content last came from another machine."""
+        if isinstance(each.expected, Marker):
+            return each.expected.arrived
+        if isinstance(each.expected, Awaited) and each.folder.moved:
+            return self.now
+        return 0 if each.lying is None or each.lying.marker is None else each.lying.marker.arrived
 
     def await_content(self, name: str) -> None:
         """The directory's content is elsewhere, and expected here from now on."""
         each = self.filled.directories[name]
         folder = _folder(each)
         if folder is not None:
-            expect(self.root, folder.kept, Awaited(folder.marker.begun))
+            expect(self.root, folder.kept, Awaited(folder.marker.begun, self._left(each, folder)))
             for below in self._below(each):
                 self.root.remove_tree(below.kept)
+
+    def _left(self, each: FilledDirectory, folder: _Folder) -> int | None:
+        """The `arrived` of what it had here before it moved to another machine. Nothing is copied from one that
+        is lost, and any backup may take its place."""
+        before = expected_in(self.root, folder.kept)
+        if each.lost:
+            return None
+        if isinstance(before, Awaited):
+            return before.left
+        returns = each.moving is not None and each.moving.node != self.filled.id.partition("@")[2]
+        return before.arrived if returns and isinstance(before, Marker) else None
 
     def check_free(self, name: str) -> None:
         """Its content is to be copied here. Raises `ContentGone` where it would be mixed with another's."""
@@ -162,7 +183,7 @@ class Directories:
 
     def _mark(self, folder: _Folder, wanted: Marker, there: Marker | None) -> None:
         """Write the marker, then expect it: what a kill leaves of this is found again."""
-        if wanted != there:
+        if there is None or marker_blob(wanted) != marker_blob(there):
             try:
                 self.root.write(f"{folder.location}/{MARKER}", marker_blob(wanted), 0o444)
             except OSError as error:
@@ -291,12 +312,18 @@ class Directories:
             lies = "empty" if self.root.exists(folder.location) else "not there"
             bring = "copy" if isinstance(expected, Awaited) else "mount"
             return f"{lies} {since}, and {wanted} is expected: {bring} or restore it; {self._anew(folder)}"
+        there = shlex.quote(self.root.shown(f"{folder.location}/{MARKER}"))
+        if found is Whose.LEFT:
+            return (
+                f"holds the older copy that stayed here when it moved away, and waits {since} for {wanted} "
+                f"from its last machine (`gitmesh purge` lists it): copy that here, with {MARKER}; "
+                f"if it never ran there: rm {there}"
+            )
         holds = {
             Whose.ANOTHERS: "" if lying.marker is None else _named(lying.marker, folder.marker.mesh),
             Whose.OLDER: f"what {wanted} was before it began anew",
             Whose.DOUBTED: "something without a marker",
         }[found]
-        there = shlex.quote(self.root.shown(f"{folder.location}/{MARKER}"))
         if isinstance(expected, Marker):
             accept = f"if this is it: cp {shlex.quote(self.root.shown(folder.kept))}/expected {there}"
         else:
@@ -311,7 +338,11 @@ class Directories:
 
 def _folder(each: FilledDirectory) -> _Folder | None:
     """None for the vault's store, which knows by itself when it is lost."""
-    return None if each.marker is None else _Folder(each.location, each.marker, each.subs, each.fresh)
+    return (
+        None
+        if each.marker is None
+        else _Folder(each.location, each.marker, each.subs, each.fresh, each.moved)
+    )
 
 
 def _has(root: Root, location: str, marker: Marker) -> bool:

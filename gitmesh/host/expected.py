@@ -77,8 +77,8 @@ def expected_in(root: Root, folder: str) -> Expected | OnMount:
         return Beginning()
     if said.startswith(_MOUNTED):
         return OnMount(said.removeprefix(_MOUNTED))
-    begun = said.removeprefix(_AWAITED)
-    return Awaited(int(begun)) if begun.isdecimal() else _marker(said.encode())
+    numbers = said.removeprefix(_AWAITED).split(" ", 1)
+    return Awaited(*map(int, numbers)) if all(map(str.isdecimal, numbers)) else _marker(said.encode())
 
 
 def expect(root: Root, folder: str, expected: Marker | Awaited | Beginning | OnMount) -> None:
@@ -87,7 +87,8 @@ def expect(root: Root, folder: str, expected: Marker | Awaited | Beginning | OnM
         case Marker():
             blob = marker_blob(expected)
         case Awaited():
-            blob = f"{_AWAITED}{expected.begun}\n".encode()
+            left = "" if expected.left is None else f" {expected.left}"
+            blob = f"{_AWAITED}{expected.begun}{left}\n".encode()
         case Beginning():
             blob = b""
         case OnMount():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 from collections.abc import Iterator
 from dataclasses import replace
@@ -107,3 +108,38 @@ def test_nobody_is_told_to_copy_into_what_is_anothers(machine: Machine) -> None:
     says = machine.pull(with_assignment(NEWER, APP, directories={"data": place}))
     assert "holds `data` of vaultwarden_athens" in says and "rsync" not in says
     assert as_found(machine.data) == before
+
+
+def comes_back(machine: Machine, *, lost: bool = False) -> None:
+    """It worked here, moved away, and is to come back from delphi."""
+    assert machine.pull() == ""
+    (machine.data / "precious").write_text("old")
+    assert machine.pull() == ""
+    machine.runtime.running.clear()
+    place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", moving=Origin("delphi", "/srv/app"), lost=lost)
+    assert "delphi" in machine.pull(with_assignment(NEWER, APP, directories={"data": place}))
+    machine.runtime.take()
+
+
+def test_the_copy_that_stayed_behind_does_not_pass_for_the_one_that_comes_back(
+    machine: Machine, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    comes_back(machine)
+    assert "holds the older copy" in machine.pull(moved()) and "start web" not in machine.runtime.take()
+    delphi = Machine(tmp_path_factory.mktemp("delphi"))
+    shutil.copytree(machine.data, delphi.data)
+    assert delphi.pull(moved()) == ""
+    delphi.root.close()
+    (delphi.data / MARKER).replace(machine.data / MARKER)
+    assert machine.pull(moved()) == "" == machine.pull(moved())
+
+
+def test_the_copy_that_stayed_behind_is_taken_where_a_person_says_so(machine: Machine) -> None:
+    comes_back(machine)
+    subprocess.run(["sh", "-ec", machine.pull(moved()).split("if it never ran there: ")[1]], check=True)
+    assert machine.pull(moved()) == "" and (machine.data / "precious").exists()
+
+
+def test_any_backup_takes_the_place_of_what_was_on_a_stolen_machine(machine: Machine) -> None:
+    comes_back(machine, lost=True)
+    assert machine.pull(moved()) == ""
