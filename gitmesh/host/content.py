@@ -20,6 +20,7 @@ from gitmesh.host.expected import (
     MARKER,
     QUIET,
     OnMount,
+    broken_off_at,
     expect,
     expected_in,
     folder_of,
@@ -143,8 +144,8 @@ class Directories:
                 self.root.remove_tree(below.kept)
 
     def _left(self, each: FilledDirectory, folder: _Folder) -> int | None:
-        """The `arrived` of what it had here before it moved to another machine. Nothing is copied from one that
-        is lost, and any backup may take its place."""
+        """The `arrived` of what it had here before it moved to another machine. Nothing is copied from one
+        that is lost, and any backup may take its place."""
         before = expected_in(self.root, folder.kept)
         if each.lost:
             return None
@@ -274,8 +275,8 @@ class Directories:
         if marker is None and not lying.runs and isinstance(expected, Marker | Awaited):
             self._check_depth(folder)
         found = whose(expected, folder.marker, lying, self._others(folder))
-        if found is Whose.GOES_ON and self._is_being_restored(folder):
-            raise ContentGone(f"being restored: it starts once nothing was written there for {QUIET} seconds")
+        if found is Whose.GOES_ON:
+            self._check_restored(folder)
         if found in (Whose.BEGINS, Whose.GOES_ON, Whose.UNMARKED):
             return Allowed(folder, expected, lying, found)
         raise ContentGone(self._said(folder, expected, lying, found))
@@ -288,9 +289,19 @@ class Directories:
             if _has(self.root, below, folder.marker):
                 raise ContentGone(_move_it(self.root, below, folder.location, taken=False))
 
-    def _is_being_restored(self, folder: _Folder) -> bool:
+    def _check_restored(self, folder: _Folder) -> None:
+        """A restore may bring the marker first, and still go on or have broken off."""
         written = self.starts and is_being_restored(self.root, folder.location, folder.kept, self.now)
-        return written and not self.runs(folder.location)
+        last = None if written else broken_off_at(self.root, folder.location, folder.kept)
+        if not (written or last) or self.runs(folder.location):
+            return
+        if written:
+            raise ContentGone(f"being restored: it starts once nothing was written there for {QUIET} seconds")
+        marker = shlex.quote(self.root.shown(f"{folder.location}/{MARKER}"))
+        raise ContentGone(
+            f"its restore seems to have broken off at {str(last)!r}: run it again; "
+            f"if everything is there: touch {marker}"
+        )
 
     def _others(self, folder: _Folder) -> set[str]:
         tops = filter(None, map(_folder, self.filled.directories.values()))

@@ -9,8 +9,10 @@ from __future__ import annotations
 import errno
 import json
 import os
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
 from urllib.parse import quote
 
@@ -147,19 +149,40 @@ def marker_in(root: Root, location: str) -> Marker | None:
 def is_being_restored(root: Root, location: str, folder: str, now: int) -> bool:
     """Whether its marker was copied in while it was waited for, and something is still written there: rsync
     brings the marker first. A disk that is mounted again has its marker from before. Raises OSError."""
-    since, marker = root.stat(f"{folder}/since"), root.stat(f"{location}/{MARKER}")
-    if since is None or marker is None or marker.st_ctime_ns <= since.st_mtime_ns:
+    if _copied_marker(root, location, folder) is None:
         return False
+    try:
+        # `now` is when the pull began; what is much later was written by a wrong clock.
+        return any(now - QUIET < each.lstat().st_ctime < now + 3600 for each in _below(root, location))
+    except FileNotFoundError:
+        return True
+
+
+def broken_off_at(root: Root, location: str, folder: str) -> Path | None:
+    """Where a restore ended that did not finish. `rsync -a`, `cp -a` and `tar` give each file and folder its
+    old time once it is whole: if the marker has its old time, whatever came later without one is not. Raises
+    OSError."""
+    marker = _copied_marker(root, location, folder)
+    if marker is None or marker.st_mtime_ns == marker.st_ctime_ns:
+        return None
+    for each in chain(_below(root, location), [root.path / location.lstrip("/")]):
+        with suppress(FileNotFoundError):
+            found = each.lstat()
+            # A second later, since the marker's own arrival writes to its folder.
+            if found.st_mtime_ns == found.st_ctime_ns > marker.st_ctime_ns + 10**9:
+                return each
+    return None
+
+
+def _copied_marker(root: Root, location: str, folder: str) -> os.stat_result | None:
+    """A directory's marker, if that was copied in while it was waited for."""
+    since, marker = root.stat(f"{folder}/since"), root.stat(f"{location}/{MARKER}")
+    return None if since is None or marker is None or marker.st_ctime_ns <= since.st_mtime_ns else marker
+
+
+def _below(root: Root, location: str) -> Iterator[Path]:
     for above, folders, files in os.walk(root.path / location.lstrip("/")):
-        for name in (*folders, *files):
-            try:
-                changed = Path(above, name).lstat().st_ctime
-            except FileNotFoundError:
-                return True
-            # `now` is when the pull began; what is much later was written by a wrong clock.
-            if now - QUIET < changed < now + 3600:
-                return True
-    return False
+        yield from (Path(above, name) for name in (*folders, *files))
 
 
 def can_have_marker(root: Root, location: str) -> bool:

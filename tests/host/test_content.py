@@ -14,7 +14,7 @@ import pytest
 from gitmesh.core.declaration import Declaration, DirectorySpec, MountSpec
 from gitmesh.core.marker import Marker
 from gitmesh.core.record import Origin, Orphan
-from gitmesh.host.expected import MARKER, marker_blob, marker_in
+from gitmesh.host.expected import MARKER, broken_off_at, marker_blob, marker_in
 from gitmesh.host.filled import FilledAssignment
 from gitmesh.host.purge import purge
 from gitmesh.host.runtimes import may_start
@@ -375,3 +375,29 @@ def test_nothing_starts_while_a_backup_is_copied_in(
     (machine.path / "since").rename(since)
     assert machine.pull() == "" and machine.runtime.take() == ["start web"]
     assert may_start_says(machine) == "", "what it writes itself holds up nothing"
+
+
+@pytest.mark.rule("G8")
+def test_nothing_starts_on_a_restore_that_broke_off(machine: Machine) -> None:
+    backup = machine.data.rename(machine.path / "backup")
+    machine.data.mkdir()
+    assert "empty" in machine.pull()
+    time.sleep(0.02)  # the times of files are coarse
+    shutil.copy2(backup / MARKER, machine.data)
+    time.sleep(1.05)
+    (machine.data / "precious").write_text("da")
+    assert "broken off" in may_start_says(machine, quiet="1 second")
+    says = machine.pull()
+    assert f"broken off at '{machine.data}/precious'" in says and "start web" not in machine.runtime.take()
+
+    def is_whole() -> bool:
+        return broken_off_at(machine.root, DATA, KEPT) is None
+
+    shutil.copy2(backup / "precious", machine.data)
+    assert not is_whole(), "more may have been to come"
+    shutil.copystat(backup, machine.data)
+    assert is_whole()
+    (machine.data / "by-hand").write_text("")
+    assert not is_whole()
+    subprocess.run(["sh", "-ec", says.split("if everything is there: ")[1]], check=True)
+    assert is_whole() and may_start_says(machine, quiet="1 second") == "" == machine.pull()

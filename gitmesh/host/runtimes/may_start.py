@@ -32,6 +32,13 @@ restoring() {{
     test -n "$(find "$marker" -cnewer "$kept/since")" &&
         test -n "$(find "$folder/" -newerct '{QUIET} seconds ago' ! -newerct '1 hour' -print -quit)"
 }} 2> /dev/null
+# The copy gave the marker its old time, and ended before it gave something later its own.
+broken_off() {{
+    test -n "$(find "$marker" -cnewer "$kept/since")" &&
+        test "$(stat --format=%y "$marker")" != "$(stat --format=%z "$marker")" &&
+        find "$folder/" -newermt "$(stat --format=%z "$marker") + 1 second" -printf '%T@ %C@\\n' |
+        grep -qx '\\(.*\\) \\1'
+}} 2> /dev/null
 while test $# -ge 2; do
     folder=$1 kept=$2 marker=$1/{MARKER}
     shift 2
@@ -48,6 +55,10 @@ while test $# -ge 2; do
             if restoring; then
                 echo "Error: $folder: being restored:" \\
                     "it starts once nothing was written there for {QUIET} seconds"
+                exit 1
+            elif broken_off; then
+                echo "Error: $folder: its restore seems to have broken off: run it again;" \\
+                    "if everything is there: touch $marker"
                 exit 1
             fi
         elif test -s "$kept/expected"; then
