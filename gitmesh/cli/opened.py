@@ -11,7 +11,7 @@ import click
 
 from gitmesh.cli.main import Failure
 from gitmesh.core.model import Mesh
-from gitmesh.core.record import Record
+from gitmesh.core.record import EMPTY, Record
 from gitmesh.core.refusal import Refusal, ordered
 from gitmesh.core.resolve import Resolution, resolve
 from gitmesh.repo.cache import Cache
@@ -58,9 +58,24 @@ def open_mesh(repo: Path | None, revision: str | None = None, *, staged: bool = 
     mesh, refused = load(tree.files, cache, tree.refusals)
     cache.keep()
     record, where = last_record(folder, mesh.branch, mesh.id)
+    if record is EMPTY:
+        where += _unchecked(folder, mesh, tree.files)
     if revision is None and not staged:
         refused = [*refused, *map(one_sided, unmerged(folder))]
     return Opened(folder, tree.files, tree.commit, mesh, (*tree.refusals, *refused), record, where)
+
+
+def _unchecked(folder: Path, mesh: Mesh, files: Mapping[str, bytes]) -> str:
+    """What goes unseen without the record, in a clone of a mesh that may have been deployed. A clone of one
+    branch, as CI makes one, does not get it by a plain `git fetch`."""
+    if "trust/1.root.json" not in files or not (folder / ".git").exists():
+        return ""
+    from gitmesh.cli.clone import origin_of
+
+    if origin_of(folder) is None:
+        return ""
+    fetch = shlex.join(("git", "fetch", "origin", f"{mesh.branch}:refs/remotes/origin/{mesh.branch}"))
+    return f"; if the mesh is deployed, moves, renames and upgrades are not checked before you run `{fetch}`"
 
 
 def _top(repo: Path | None, revision: str | None) -> Path:

@@ -15,6 +15,7 @@ from gitmesh.core.record import EMPTY
 from gitmesh.repo.record import last_record
 from gitmesh.repo.transport import RepoError
 from tests.cli.small_mesh import FILES, SECOND, commit, deployed, git, make
+from tests.world import World
 
 MESH = "7f0c2b9e41d84a6fb3a1c05d9e2f6a10"
 RECORD = {
@@ -183,6 +184,16 @@ def test_without_a_deploy_branch_it_is_empty_and_says_so(tmp_path: Path) -> None
     commit(make(tmp_path))
     deployed(tmp_path, RECORD, "refs/heads/deploy")
     assert last_record(tmp_path) == (EMPTY, "empty, since no branch `deploy` of origin was fetched")
+
+
+def test_a_clone_without_the_deploy_branch_says_what_is_not_checked(tmp_path: Path) -> None:
+    world = World.begin(tmp_path)
+    world.deploy()
+    git(tmp_path, "clone", "-q", "--single-branch", world.origin, "single")
+    _, said, fetch, _ = check(tmp_path / "single").output.rsplit("`", 3)
+    assert "moves, renames and upgrades are not checked" in said
+    git(tmp_path / "single", *fetch.split()[1:])
+    assert "record: origin/deploy at" in check(tmp_path / "single").output
 
 
 @pytest.mark.parametrize(
