@@ -173,6 +173,23 @@ def test_after_a_flush_the_servers_own_rules_tell_whose_database_is_whose(real: 
     assert real.adapter.ensure(real.backend, first, credential(first)).answers == {"db": 1}
 
 
+@pytest.mark.rule("G8")
+def test_keys_that_went_while_their_users_stayed_are_named(real: RedisBench) -> None:
+    app = served(real)
+    with real.session("default", real.backend.admin) as session:
+        before = session.run("CONFIG", "GET", "save")[1]
+        session.run("FLUSHALL")
+        try:
+            # Another test may have left a save that failed.
+            session.run("CONFIG", "SET", "save", "3600 1", "stop-writes-on-bgsave-error", "no")
+            (said,) = real.adapter.inventory(real.backend).remarks
+            assert "has lost the keys of" in said and app.as_ in said
+            session.run(*said.rpartition("run there: ")[2].split())
+            assert not real.adapter.inventory(real.backend).remarks
+        finally:
+            session.run("CONFIG", "SET", "save", before, "stop-writes-on-bgsave-error", "yes")
+
+
 @pytest.mark.rule("C2")
 def test_a_server_that_gives_new_users_all_channels_gives_them_their_own(real: RedisBench) -> None:
     """As Redis 6 does, and the settings that people kept of it."""

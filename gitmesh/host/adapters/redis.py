@@ -71,10 +71,14 @@ class Redis:
         """As `Adapter.inventory`: by the rules of the server's users."""
         with self._administration(backend) as session:
             users, numbers = _users(session), _numbers(session)
+            used = {each.as_: each.number for each in users.values() if each.signs_in and each.number}
+            lost = {as_: number for as_, number in sorted(used.items()) if as_ not in numbers}
+            remarks = (_emptied(lost),) if lost and _persists(session) else ()
         return Inventory(
             frozenset(Login(each.as_, each.slot) for each in users.values() if each.signs_in),
             frozenset(Login(each.as_, each.slot) for each in users.values() if not each.signs_in),
             frozenset(numbers) | {each.as_ for each in users.values()},
+            remarks=remarks,
         )
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> Ensured:
@@ -277,6 +281,16 @@ def _numbers(session: Session) -> dict[str, int]:
     """By consumer the database that it has or had, as it stands beside the data."""
     said = session.run("HGETALL", NUMBERS)
     return {str(as_): int(number) for as_, number in said.items()}
+
+
+def _emptied(lost: Mapping[str, int]) -> str:
+    """The numbers of these consumers went with their keys, and their users stayed. They go on with what they
+    find, so nothing is gained by holding back their logins."""
+    said = " ".join(f"{as_} {number}" for as_, number in lost.items())
+    return (
+        f"it has lost the keys of {', '.join(lost)}, as after FLUSHALL: restore its data; "
+        f"if that was meant, run there: HSET {NUMBERS} {said}"
+    )
 
 
 def _free(session: Session, consumer: Consumer, numbers: Mapping[str, int]) -> int:
