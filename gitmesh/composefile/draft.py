@@ -478,6 +478,7 @@ def _why_handed(secret: Secret) -> str:
 
 
 def _drafted(scene: Scene, name: str, about: str) -> Drafted:
+    scene.secrets.keep("\n".join(scene.handed))
     for secret in scene.secrets.by_value.values():
         if secret.name not in scene.secrets.used or secret.name in scene.requires:
             continue

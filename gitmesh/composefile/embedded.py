@@ -20,6 +20,8 @@ _REST = r"""(?P<value>[^\s"']*[^\s"',;])"""
 WHOLE = tuple(
     re.compile(each, re.MULTILINE)
     for each in (
+        rf"""(?P<head>\b{_HINT}{_NAME} *= *(?P<quote>"{{3}}|'{{3}})\s*)(?P<value>\S[\s\S]*?)(?=\s*(?P=quote))""",
+        rf"""(?P<head>"{_HINT}{_NAME}":[ \r]*\n\s*{_QUOTE}){_QUOTED}""",
         rf"""(?P<head>\b{_HINT}{_NAME}(?! :')["']?\]?[ \t]*(?:=>|[:=])[ \t]*{_QUOTE}){_QUOTED}""",
         rf"""(?P<head>(?=--){_NAME}[ =]{_QUOTE}){_QUOTED}""",
         rf"""(?P<head>\bdefine\(\s*["']{_NAME}["']\s*,\s*{_QUOTE}){_QUOTED}""",
@@ -56,9 +58,10 @@ _WORD = r"""(?:\\?["'])?)(?P<value>(?![-<>])[^\s"'`;|&)\\]+)"""
 WORDS = (
     re.compile(rf"(?P<head>(?<![\w.-]){_HINT}{_NAME}=){_BARE}"),
     re.compile(
-        r"(?m)(?P<head>^[ \t]*(?P<name>requirepass|\w*password)[ \t]+\"?)"
+        r"(?m)(?P<head>^[ \t]*(?P<name>requirepass|masterauth|auth_pass|rootpw|bindpw|\w*passw(?:or)?d)[ \t]+\"?)"
         r"(?P<value>[^\s\"=:{][^\s\"]*)(?=\"?[ \r]*$)"
     ),
+    re.compile(rf"""(?P<head>["'](?=[Xx]-){_HINT}{_NAME}: ?){_BARE}"""),
 )
 """Settings whose value is one word."""
 ISSUED = tuple(
@@ -79,14 +82,34 @@ ISSUED = tuple(
             r"(?P<head>/api/webhooks/(?=[0-9])|hooks\.slack\.com/services/|hc-ping\.com/|telegram\.org/bot)"
             + _REST,
         ),
+        (
+            "token",
+            r"(?P<head>)(?P<value>(?<![\w-])(?:gh[pousr]_|github_pat_|glpat-|xox[abp]-|tskey-)[\w-]{16,})",
+        ),
+        ("claim", r"(?P<head>^)(?P<value>claim-[\w-]{10,}$)"),
         ("token", r"(?P<head>\bhttps?://)(?P<value>[\w-]{16,})(?=@)"),
         ("token", r"(?P<head>Authorization[\"':= ]+(?:Bearer|Basic|Token) )(?P<value>[\w.+/=~-]+)"),
     )
 )
 """What is secret by its form, with a name for it. No vault can make one."""
-LOGINS = tuple(
+ARGUMENTS = tuple(
+    re.compile(rf"(?P<head>\b{each} +{_WORD}")
+    for each in (
+        r"mc (?:alias set|config host add)(?: +-\S+)*(?: +[^\s;&|]+){3}",
+        r"htpasswd +-(?=\w*b)(?:\w*n\w*|(?!\w*n)\w+ +[^\s-]\S*) +[^\s;&|]+",
+        r"rabbitmqctl +(?:add_user|change_password) +[^\s;&|]+",
+    )
+)
+"""A password that a program takes by its place among the arguments."""
+LOGINS = ARGUMENTS + tuple(
     re.compile(each)
     for each in (
+        rf"(?i)(?P<head>\bIDENTIFIED (?:WITH \w+ )?BY {_QUOTE}){_QUOTED}",
+        r"(?m)(?P<head>^user \S+ (?:\S+ )*?>)(?P<value>\S+)",  # Redis
+        r"(?m)(?P<head>^[ \t]*stats auth [\w.-]+:)(?P<value>\S+)",  # HAProxy
+        r"(?m)(?P<head>^user=(?P<user>[A-Za-z][\w.-]*):)(?P<value>(?!(?P=user)\s*$)\S+)",  # coturn
+        r"""(?P<head>\becho ["']?[\w.-]+:)(?P<value>[^\s"']+)(?=["']? *\| *chpasswd)""",
+        r"(?P<head>jdbc:oracle:\w+:\w+/)(?P<value>[^\s@]+)(?=@)",
         r"(?P<head>(?<![\w.-])[\w.-]+:)(?P<value>[^\s/]\S*)(?=@(?:tcp|unix)\()",
         r"(?P<head>://[\w.+-]+@[\w.-]+:)(?P<value>[^\s/,]+)(?=@)",
         r"(?P<head>://[\w.-]*:)(?![0-9]+/)(?P<value>[\w+=]*/[\w+/=]*)(?=@)",
@@ -99,7 +122,7 @@ LOGINS = tuple(
     )
 )
 """A password behind its user where that is no proper address: Go's DSN, an `@` in the user, a `/` in the
-password, a program's option."""
+password, a program's option, a server's own list of users."""
 
 
 def is_setting_secret(name: str, value: str) -> bool:

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
+from gitmesh.composefile.account import NotTaken
 from gitmesh.composefile.forms import NEAR
+from gitmesh.composefile.keys import size
 from gitmesh.composefile.mounts import Source, source_in_use, source_of, text_of
 from gitmesh.composefile.scene import Scene, as_host
 from gitmesh.composefile.texts import spelt, swapped
 from gitmesh.composefile.value import END, UNSET, Place, Value, blank
 from gitmesh.composefile.variables import FILED
-from gitmesh.composefile.words import called, is_secret
+from gitmesh.composefile.words import LISTS, called, is_secret
 from gitmesh.core.definition_files import below
 from gitmesh.core.model import Json
 from gitmesh.core.reference import Text, references
@@ -21,12 +24,13 @@ from gitmesh.images import uncovered
 
 _KEY = re.compile(
     r"(?P<head>(?:^|[\s,{;&?\"'])(?P<name>[A-Za-z_][\w.-]*)(?! :')[\"']?[ \t]*[:=](?!>)[ \t]*[\"']?)"
-    r"(?P<value>[^\s\"'#,;{}\[\]]+)",
+    r"(?P<value>(?![|>][+-]?(?:\s|$))[^\s\"'#,;{}\[\]]+)",
     re.MULTILINE,
 )
 """`password: x`, `"secret" = "x"` or `token=x`, in whatever format a file has."""
 _PRIVATE = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY")
 _ROOT = "/run/secrets/"
+_OF_SETTINGS = ("", ".txt", ".yaml", ".yml", ".json", ".toml", ".ini", ".env")
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,8 +112,7 @@ def _put(scene: Scene, part: str, mount: Mount, into: dict[str, Json]) -> None:
         case "missing":
             account.leave(at, mount.about, f"{path} is not there: put it there, and import again")
         case "tmpfs":
-            into.setdefault("tmpfs", {})[mount.target] = "256m"
-            account.take(at, mount.about, "`tmpfs`")
+            _put_tmpfs(scene, mount, into)
         case "directory" | "volume" | "access" | "device":
             name = _requirement(scene, part, mount)
             into.setdefault("mounts", {})[mount.target] = (
@@ -118,6 +121,14 @@ def _put(scene: Scene, part: str, mount: Mount, into: dict[str, Json]) -> None:
             account.take(at, mount.about, f"`{name}`, {_KINDS[mount.source.kind]}")
         case _:
             account.leave(at, mount.about, f"a module mounts no {mount.source.kind}")
+
+
+def _put_tmpfs(scene: Scene, mount: Mount, into: dict[str, Json]) -> None:
+    sizes, said = into.setdefault("tmpfs", {}), mount.value.get("tmpfs", "size")
+    sizes[mount.target] = "256m"
+    with suppress(NotTaken):
+        sizes[mount.target] = size("" if said is None else said.text)
+    scene.account.take(mount.value.at, mount.about, f"`tmpfs`, of the size {sizes[mount.target]}")
 
 
 _NUMBERS = {"node": "1000", "nobody": "65534", "nonroot": "65532"}
@@ -225,19 +236,19 @@ def put_file(scene: Scene, part: str, target: str, path: Path, at: Place, into: 
     if text is None:
         scene.account.leave(at, about, f"{path} is too large, or no text: keep it in a directory")
         return
+    _ask_of_servers(scene, about, target, Value(text, at))
     if _PRIVATE.search(text) or _is_secret_file(scene.project.parts[part], target, text):
         name = scene.require(path.name, {"module": "secret", "source": "operator", "lines": "many"})
         scene.secrets.names.add(name)
+        scene.handed.append(text)
         files[target] = _as_readable(f"${{{name}:value}}", path)
-        scene.account.ask(at, about, f"{path} is a key: hand it over", f"gitmesh hand MODULE@NODE.{name}")
+        scene.account.ask(
+            at, about, f"{path} holds a key or logins: hand it over", f"gitmesh hand MODULE@NODE.{name}"
+        )
         return
     whole = Value(text, at)
     hidden = scene.secrets.without_doubts(without_secrets(scene, scene.secrets.hidden(whole), at), whole)
     hidden = scene.reached(hidden)
-    for server in scene.servers:
-        if as_host(host for host, name in scene.hosts.items() if name == scene.names[server]).search(text):
-            why = f"{target} names `{server}`, which is gone: write `${{database:host}}` and its login there"
-            scene.account.ask(at, about, why)
     if references(hidden):
         files[target] = _as_readable(spelt(hidden), path)
         scene.account.take(at, about, f"{target}, a file whose secrets the node fills in")
@@ -247,6 +258,15 @@ def put_file(scene: Scene, part: str, target: str, path: Path, at: Place, into: 
     scene.account.take(at, about, f"{name}, beside the module")
 
 
+def _ask_of_servers(scene: Scene, about: str, target: str, content: Value) -> None:
+    """Ask where a file names a server that became a requirement."""
+    for server in scene.servers:
+        hosts = (host for host, name in scene.hosts.items() if name == scene.names[server])
+        if as_host(hosts).search(content.text):
+            why = f"{target} names `{server}`, which is gone: write `${{database:host}}` and its login there"
+            scene.account.ask(content.at, about, why)
+
+
 def _as_readable(text: str, path: Path) -> Json:
     """A file with a secret, for those in the container who could read and run the one at `path`."""
     mode = path.stat().st_mode & 0o555
@@ -254,9 +274,12 @@ def _as_readable(text: str, path: Path) -> Json:
 
 
 def _is_secret_file(part: Value, target: str, text: str) -> bool:
-    """Whether all of a file is secret: by its place, or one word that its name or a variable calls so."""
+    """Whether all of a file is secret: by its place or its name, or one word that a variable calls so."""
+    file = PurePosixPath(target)
+    if file.stem.lstrip(".").lower() in LISTS["logins"] and file.suffix in _OF_SETTINGS and text[:2] != "#!":
+        return True
     names = [name for name, each in part.under("environment").items() if each.text == target]
-    bare = (re.sub(r"(?i)file|path", "", each) for each in (*names, PurePosixPath(target).name))
+    bare = (re.sub(r"(?i)file|path", "", each) for each in (*names, file.name))
     return target.startswith(_ROOT) or (len(text.split()) == 1 and any(is_secret(each, "x") for each in bare))
 
 

@@ -59,6 +59,8 @@ class Scene:
     """The requirement of each volume and folder, so that two services share one."""
     exported: dict[str, dict[str, Place]] = field(default_factory=dict)
     """By service, the secret variables that no `env-file` can hold: a shell reads each from its file."""
+    handed: list[str] = field(default_factory=list)
+    """The texts of the files that are handed over whole."""
 
     other_hosts: re.Pattern[str] | None = field(init=False)
 

@@ -21,6 +21,7 @@ from gitmesh.composefile.words import (
     LISTS,
     Kind,
     is_secret,
+    is_usual,
     kind,
     looks_made,
     takes,
@@ -39,6 +40,16 @@ _LOGIN = re.compile(
     r"(?P<head>(?:^|,)[\w.@+-]+:|^neo4j/)(?P<value>(?![0-9]+(?:,|$))[^\s:/]{3,})(?=$|,[\w.@+-]+:)"
 )
 """A user's name and password in one."""
+_ACCOUNT = re.compile(
+    r"(?P<head>(?:^| )[a-z_][\w.-]*(?P<between>[:;]))"
+    r"(?P<value>(?![0-9]+\b)[^\s:;/]{3,})(?=(?P=between)(?:[0-9]+|e|)(?:(?P=between)| |$)|(?<=[^:])$)"
+)
+"""The same as servers for SFTP and Samba take it: `ann:x:1001`, `ann;x`."""
+_WITH_UID = re.compile(
+    r"[a-z_][\w.-]*:[^\s:/]{3,}:(?:e:)?(?:[0-9]{4}|:)(?::\S*)?|[a-z_][\w.-]*;[^\s;/]{3,}(?:;\w*)*"
+)
+"""A word that is such an account, whatever holds it."""
+_OUTSIDE = re.compile(r"@(?!127\.)(?P<host>[\w-]+(?:\.[\w-]+)+)")
 _CALLED = r"[\w-]*(?:password|passwd|requirepass|secret|token|PASSWORD|PWD|SECRET|TOKEN)"
 _OPTION = re.compile(
     rf"(?P<head>(?:^|(?<=[\s\"']))(?:-p|-a\s+|-pw\s+|(?:--?|(?=[A-Z]))(?P<name>{_CALLED})[= ])[\"']?)"
@@ -138,6 +149,8 @@ class Secrets:
     """Whether data may depend on any of them, so that all are handed over as they are."""
     doubts: dict[str, tuple[str, Place]] = field(default_factory=dict)
     """The values that may be secret, each with its variable and place."""
+    called: str = ""
+    """The names of the project, its images and its variables, in lower case."""
 
     def add(self, variable: str, value: str, at: Place, who: Kind | None = None) -> Secret:
         """The secret with this value. Of two variables that share one, the vault's wins: a key that the
@@ -158,6 +171,27 @@ class Secrets:
         self.used.add(secret.name)
         return secret.text
 
+    def maker(self, login: re.Match[str]) -> Kind | None:
+        """Nothing tells a new password to a host outside the project."""
+        outside = _OUTSIDE.match(login.string, login.end())
+        return Kind.HANDED if outside and outside["host"] not in self.plain else None
+
+    def keep(self, text: str) -> None:
+        """Let the secrets keep their values that stand in `text`, which is handed over as it is."""
+        for value, secret in self.by_value.items():
+            # The padding of a key is written out already.
+            if len(secret.text) == 1 and re.search(rf"(?<!\w){re.escape(value)}(?!\w)", text):
+                secret.kind = Kind.HANDED
+
+    def without_words(self, text: Text, shortest: int) -> Text:
+        """The text without the passwords that are plain words, of `shortest` letters or more, where one stands
+        alone. One that means something else in the project stays: it is known by its place."""
+        for known in self.by_value:
+            is_word = known.isalpha() and len(known) >= shortest and known not in self.plain
+            if is_word and not is_usual(known) and known.lower() not in self.called:
+                text = self._without(text, known, r"[^\s\"';]")
+        return text
+
     def hidden(self, value: Value, variables: Variables = _NONE, variable: str = "") -> Text:
         """The text of `value` without any secret: neither in an address or behind an option, nor from a
         variable that is one, nor a known one anywhere in it."""
@@ -175,6 +209,8 @@ class Secrets:
             text = swapped(text, pattern, lambda found: self._behind(found, "password", at))
         if words(variable) & _LOGINS:
             text = swapped(text, _LOGIN, lambda found: self._behind(found, variable, at))
+        if words(variable) & {"USER", "USERS"} or _WITH_UID.fullmatch(value.text):
+            text = swapped(text, _ACCOUNT, partial(self._issued, "password", at))
         if variable:
             text = swapped(text, _MEMBER, lambda found: self._member(found, variable, at))
         for pattern in embedded.SEVERAL:
@@ -187,7 +223,7 @@ class Secrets:
                 text = self._without(text, known)
         for pattern in embedded.WORDS:
             text = swapped(text, pattern, partial(self._setting, variable, at))
-        return swapped(text, _TOKEN, lambda found: self._drawn(found[0], at))
+        return swapped(self.without_words(text, 8), _TOKEN, lambda found: self._drawn(found[0], at))
 
     def without_doubts(self, text: Text, of: Value) -> Text:
         """What is left `of` a value, without what may be secret. It comes last: a text in which something
@@ -204,17 +240,16 @@ class Secrets:
             self.add(variable, value, at, Kind.HANDED).in_doubt = True
         return self.read(self.by_value[value])
 
-    def _without(self, text: Text, known: str) -> Text:
-        pattern = re.compile(rf"(?<![A-Za-z0-9]){re.escape(known)}(?![A-Za-z0-9])")
+    def _without(self, text: Text, known: str, joins: str = "[A-Za-z0-9]") -> Text:
+        """`joins`: what makes it part of another word."""
+        pattern = re.compile(rf"(?<!{joins}){re.escape(known)}(?!{joins})")
         return swapped(text, pattern, lambda _: self.read(self.by_value[known]))
 
     def _behind(self, found: re.Match[str], name: str, at: Place) -> Text | None:
         if found["value"].startswith("$"):
             return None
-        return (
-            found["head"],
-            *self.read(self.by_value.get(found["value"]) or self.add(name, found["value"], at)),
-        )
+        secret = self.by_value.get(found["value"]) or self.add(name, found["value"], at, self.maker(found))
+        return (found["head"], *self.read(secret))
 
     def _member(self, found: re.Match[str], variable: str, at: Place) -> Text | None:
         """Such settings mostly hold logins elsewhere, so a value that no variable has is handed over."""
@@ -289,7 +324,7 @@ def _own_variable(value: str) -> str:
 def gathered(project: Project, plain: Collection[str], naming: Names) -> Secrets:
     """The secrets that variables are named for, or that look drawn."""
     parts, variables = project.parts, project.variables
-    found = Secrets(plain, naming, in_use=project.runs)
+    found = Secrets(plain, naming, in_use=project.runs, called=" ".join(_names(project)).lower())
     for part in parts.values():
         for variable, value in part.under("environment").items():
             if "://" not in value.text and (is_secret(variable, value.text) or looks_made(value.text)):
@@ -310,12 +345,22 @@ def gathered(project: Project, plain: Collection[str], naming: Names) -> Secrets
     given = [
         (part.map["image"].text, "\n".join(_texts(part))) for part in parts.values() if "image" in part.map
     ]
+    outside = {each["value"] for each in _ADDRESS.finditer(everywhere) if found.maker(each)}
     for secret in found.by_value.values():
         secret.images = {image for image, text in given if secret.value in text}
+        if secret.value in outside and len(secret.images) < 2:
+            secret.kind = Kind.HANDED
         is_unset = secret.kind is Kind.HANDED and bool(_own_variable(secret.value))
         secret.optional = is_unset and everywhere.count(secret.value) == alone[secret.value]
     _join_files(found, project)
     return found
+
+
+def _names(project: Project) -> Iterator[str]:
+    yield project.name
+    for part in project.parts.values():
+        yield from part.under("environment")
+        yield part.map["image"].text if "image" in part.map else ""
 
 
 def _join_files(found: Secrets, project: Project) -> None:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
 from gitmesh.composefile.account import NotTaken
-from gitmesh.composefile.embedded import PASSWORD_OPTIONS
+from gitmesh.composefile.embedded import ARGUMENTS, PASSWORD_OPTIONS
 from gitmesh.composefile.scene import Scene
 from gitmesh.composefile.texts import joined, spelt
 from gitmesh.composefile.value import END, UNSET, Value
@@ -264,9 +264,23 @@ def _words(scene: Scene, part: str, command: Value) -> list[Text]:
             scene.secrets.add("password", each.text, each.at, Kind.HANDED)
             break
     return [
-        _of_option(scene, before, each) or _reached(scene, part, each)
-        for before, each in pairwise((*command.items[:1], *command.items))
+        _of_place(scene, command.items[: index + 1])
+        or _of_option(scene, before, each)
+        or _reached(scene, part, each)
+        for index, (before, each) in enumerate(pairwise((*command.items[:1], *command.items)))
     ]
+
+
+def _of_place(scene: Scene, words: Sequence[Value]) -> Text | None:
+    """The last of a command's first `words` where the program takes a password at that place."""
+    line, last = " ".join(each.text for each in words), words[-1]
+    for found in (found for pattern in ARGUMENTS for found in pattern.finditer(line)):
+        if line[found.start("value") :] == last.text and not last.text.startswith("$"):
+            secret = scene.secrets.by_value.get(last.text) or scene.secrets.add(
+                "password", last.text, last.at
+            )
+            return scene.secrets.read(secret)
+    return None
 
 
 def _of_option(scene: Scene, before: Value, value: Value) -> Text | None:
@@ -283,7 +297,7 @@ def _of_option(scene: Scene, before: Value, value: Value) -> Text | None:
 
 
 def _reached(scene: Scene, part: str, value: Value) -> Text:
-    text = scene.text(value)
+    text = scene.secrets.without_words(scene.text(value), 6)
     for server in scene.servers.values():
         if part in server.users:
             text = server.rewritten(text)

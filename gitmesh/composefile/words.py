@@ -48,6 +48,8 @@ _ENDS = (
     "MASTERKEY",
     "PASS",
     "PSK",
+    "PASSWORDSALT",
+    "MASTERAUTH",
     "PW",
 )
 _PLAIN = LISTS["plain"]
@@ -83,6 +85,12 @@ def is_secret(name: str, value: str) -> bool:
     return named and (
         not said & _PLAIN or bool(said & _SURE and not said & {"FILE", "PATH", "LENGTH", "POLICY"})
     )
+
+
+def is_usual(value: str) -> bool:
+    """Whether a password is a word that compose files are full of, such as `secret` or `postgres`."""
+    lists = ("secret", "plain", "settings", "choices", "first", "workers")
+    return value.lower() in LISTS["stores"] or any(value.upper() in LISTS[each] for each in lists)
 
 
 def needs_value(name: str) -> bool:

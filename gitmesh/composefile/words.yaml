@@ -3,7 +3,7 @@
 # A variable with one of these in its name holds a secret,
 secret:
   [PASSWORD, PASSWD, PASS, PWD, PASSPHRASE, SECRET, SECRETS, TOKEN, KEY, KEYS, APIKEY, SALT, PEPPER,
-   CREDENTIAL, CREDENTIALS, PASSKEY, AUTHKEY, DSN]
+   CREDENTIAL, CREDENTIALS, PASSKEY, AUTHKEY, DSN, MNEMONIC]
 
 # unless one of these says what else it holds.
 plain:
@@ -30,6 +30,9 @@ choices:
 
 # A number under a name that ends in one of these may open something.
 codes: [PIN, CODE, PASSCODE]
+
+# A file that is called so holds nothing but logins and keys.
+logins: [userlist, credentials, creds, secrets, passwords, htpasswd, netrc, pgpass, auth, login]
 
 # Who issues keys besides the vault: with one of these a secret is handed over.
 others:

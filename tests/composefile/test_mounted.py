@@ -75,3 +75,8 @@ def test_what_still_speaks_of_a_server_that_became_a_requirement_is_asked(folder
     db = "image: postgres, command: -c fsync=off, environment: {POSTGRES_PASSWORD: GMCANARY1}"
     done = drafted(folder, project(web, db=db), a__conf="host: db")
     assert said(done, Outcome.ASKS).keys() >= {"web.volumes", "db.command"}
+
+
+def test_a_tmpfs_among_the_volumes_keeps_its_size(tmp_path):
+    text = "services: {a: {image: a/b:1, volumes: [{type: tmpfs, target: /a, tmpfs: {size: 1g}}]}}"
+    assert drafted(tmp_path, text).module["containers"]["a"]["tmpfs"] == {"/a": "1g"}

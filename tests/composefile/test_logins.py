@@ -1,0 +1,85 @@
+"""Logins as servers' own settings and commands spell them, and who has to make the password."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from gitmesh.composefile.layout import laid_out
+from tests.composefile.drafts import drafted
+from tests.composefile.test_embedded import filled, is_hidden
+from tests.composefile.test_homelab import project
+
+MOUNTED = project("volumes: ['./c:/c:ro']")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "CREATE USER 'a'@'%' IDENTIFIED BY '«red tulip»';",
+        "ALTER USER a IDENTIFIED WITH mysql_native_password BY '«tulip»';",
+        "user a on >«tulip» ~* +@all",
+        "  stats auth a:«tulip»",
+        "user=a:«tulip»\nuser=www-data:www-data",
+        "rootpw «tulip»\nmasterauth «rose»\nfastcgi_pass app",
+        "'passwordsalt' => '«tulip»',",
+        'secret = """\n«tulip»\n"""',
+        '{"password":\n  "«tulip»"}',
+        "token: >-\n  «tulip»",
+        "echo 'a:«tulip»' | chpasswd",
+        "htpasswd -bc /a ann «tulip»",
+        "rabbitmqctl add_user ann «tulip»",
+        "mc alias set a http://b:9000 ann «tulip»; mc mb a/c",
+        'curl -H "X-Api-Key:«tulip»" x',
+        "jdbc:oracle:thin:ann/«tulip»@x:1521/a",
+        "a «glpat-tuliptuliptuliptulip» b",
+    ],
+)
+def test_a_login_in_a_file(tmp_path, text):
+    written = drafted(tmp_path, MOUNTED, c=filled(text)).module["containers"]["web"]["files"]["/c"]
+    assert is_hidden(text, written.get("text", "")), written
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        "environment: {USER: 'ann;tulip'}",
+        "environment: {SFTP_USERS: 'ann:tulip:1001 bob:tulip2:::up'}",
+        "environment: {PLEX_CLAIM: claim-tuliptulip}",
+        "environment: {MNEMONIC: red tulip}",
+        "entrypoint: [a], command: 'ann:tulip:1001'",
+        "entrypoint: [a], command: '-u ann;tulip'",
+        "entrypoint: [mc, alias, set, a, 'http://b', ann, tulip]",
+        "environment: {PASSWORD: tulips}, entrypoint: [a, tulips]",
+        "environment: {PASSWORD: redtulips, START: 'login ann redtulips'}",
+    ],
+)
+def test_a_login_in_a_variable_or_a_command(tmp_path, keys):
+    done = drafted(tmp_path, project(keys))
+    assert b"tulip" not in laid_out(done.module) and not done.tells_secret
+
+
+@pytest.mark.parametrize("word", ["password", "postgres", "webmail"])
+def test_a_password_that_is_a_usual_word_stays_that_word_elsewhere(tmp_path, word):
+    text = project(f"environment: [PASSWORD={word}], entrypoint: [a, {word}]", b="image: a/webmail:1")
+    assert drafted(tmp_path, text).module["containers"]["web"]["entrypoint"] == ["a", word]
+
+
+@pytest.mark.parametrize("name", ["userlist.txt", "auth.txt", "secrets.yaml", ".netrc"])
+def test_a_file_of_logins_is_handed_over_with_the_passwords_that_it_repeats(tmp_path, name):
+    text = project(f"volumes: ['./c:/{name}:ro'], environment: [PASSWORD=rose]")
+    done = drafted(tmp_path, text, c="ann tulip\nbob rose\n")
+    assert not done.files
+    assert [done.module["requires"][each].get("source") for each in ("c", "password")] == ["operator"] * 2
+
+
+@pytest.mark.parametrize(
+    ("host", "source"), [("192.168.1.9", "operator"), ("a.net", "operator"), ("web", None)]
+)
+def test_no_vault_makes_the_password_of_a_machine_outside_the_project(tmp_path, host, source):
+    text = project(f"volumes: ['./c:/c:ro'], environment: [{json.dumps(f'A=rtsp://a:${{PW}}@{host}')}]")
+    requires = drafted(tmp_path, text, env="PW=rose", c=f"rtsp://a:tulip@{host}/b").module["requires"]
+    assert [each.get("source") for each in requires.values() if each.get("module") == "secret"] == [
+        source
+    ] * 2
