@@ -14,7 +14,7 @@ from gitmesh.composefile.load import Project
 from gitmesh.composefile.mounted import owner_of, put_mounts
 from gitmesh.composefile.names import Names, as_before
 from gitmesh.composefile.ports import put_ports
-from gitmesh.composefile.public import Public, is_web, public_parts, spoken_name
+from gitmesh.composefile.public import Public, is_web, public_parts, spoken_name, why_private
 from gitmesh.composefile.scene import Scene, container_names, host_names, image_of, is_store
 from gitmesh.composefile.sensitive import Secret, doubts_in, gathered
 from gitmesh.composefile.servers import Server, server, unfit
@@ -44,6 +44,7 @@ _OF_JOBS = (
     "files",
     "mounts",
 )
+"""The keys that a job has as a container does."""
 _ORDER = (
     *_OF_JOBS,
     "hostname",
@@ -60,6 +61,11 @@ _ORDER = (
 )
 """How a container's keys are ordered: what runs, what it is told, what it has, who reaches it."""
 _HOST = re.compile(r"(?m)(?://|@|-h\s*|--host[=\s]|^(?=[\w.-]+:[0-9]))([\w.-]+)")
+_ENDS = re.compile(
+    r"(?:^|-c)\s*(?:\S*/)?(?:chown|chmod|mkdir|cp|touch|curl|wget|exit|mc (?:mb|anonymous|policy))\s"
+    r"|[\s:](?:migrate|db:prepare|migrate deploy|upgrade head|collectstatic)(?: +-\S+)*\s*$"
+)
+_LOOPS = re.compile(r"\b(?:while (?:true|:)|exec|wait|sleep inf\w*|tail -[fF])(?![\w-])")
 _SCHEMES = {"postgres-database": "a PostgreSQL database", "mariadb-database": "a MariaDB database"}
 
 
@@ -206,11 +212,18 @@ def _find_public(scene: Scene) -> dict[str, Public]:
         each for name, value in parts.items() if name not in working for each in _used(scene, name, value)
     }
     found = public_parts(parts, stores, used, known, scene.project.name)
-    if found:
-        scene.public_name = next((each.name for each in found if each.name), None) or spoken_name(
-            parts, scene.hosts
-        )
-    return {each.part: each for each in found}
+    if not found:
+        return {}
+    name = next((each.name for each in found if each.name), None) or spoken_name(parts, scene.hosts)
+    is_whole = not any(each.is_syntax for each in scene.project.problems)
+    public = {}
+    for each in found:
+        own = each.name or (name if each is found[0] else None)
+        why = why_private(parts[each.part], each.port, own) or ("" if is_whole else "its file is broken")
+        public[each.part] = replace(each, name=own, private=why)
+    # Nothing may read the name of a route that is off, so variables keep the one that they have.
+    scene.public_name = None if public[found[0].part].private else name
+    return public
 
 
 def _known_port(scene: Scene, value: Value) -> int | None:
@@ -255,8 +268,17 @@ def _is_awaited(scene: Scene, part: str) -> bool:
 
 def _may_end(part: str, value: Value) -> bool:
     restart = value.map["restart"].text if "restart" in value.map else ""
-    is_called_so = bool(words(part) & LISTS["once"])
-    return restart == "no" or (is_called_so and restart not in ("always", "unless-stopped"))
+    seems_so = bool(words(part) & LISTS["once"]) or _has_last_command(value)
+    return restart == "no" or (seems_so and restart not in ("always", "unless-stopped"))
+
+
+def _has_last_command(value: Value) -> bool:
+    """Whether its command ends with one that is known to end."""
+    said = " ".join(
+        each.text for key in ("entrypoint", "command") for each in value.map.get(key, value).items
+    )
+    last = re.split(r"&&|[;\n]", said.rstrip("; \n"))[-1]
+    return _ENDS.search(last) is not None and _LOOPS.search(said) is None
 
 
 def _is_errand(scene: Scene, part: str) -> bool:

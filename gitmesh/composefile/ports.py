@@ -2,7 +2,16 @@
 
 from __future__ import annotations
 
-from gitmesh.composefile.public import Public, bound_to, is_guess, is_web, restrictions, scheme_of, was_public
+from gitmesh.composefile.public import (
+    Public,
+    bound_to,
+    is_at_home,
+    is_guess,
+    is_web,
+    restrictions,
+    scheme_of,
+    was_public,
+)
 from gitmesh.composefile.scene import Scene, is_store
 from gitmesh.composefile.value import Value
 from gitmesh.composefile.words import PORTS
@@ -58,7 +67,7 @@ def _put_route(scene: Scene, part: str, public: Public) -> str:
         name = "web"
         scene.requires[name] = asks
     for label, what in restrictions(value):
-        why = f"{what}: its route lets everybody in; if it has no login, take `{name}` out of the module"
+        why = f"{what}: a route lets everybody in; use `{name}` only if the application has a login"
         scene.account.leave(label.at, f"{part}.labels", why)
     if not public.sure:
         scene.account.ask(
@@ -69,21 +78,16 @@ def _put_route(scene: Scene, part: str, public: Public) -> str:
     elif is_guess(value, public.port) and scene.facts(value) is None:
         why = f"unless it speaks HTTP at {public.port}, change `{port}`, or take its route `{name}` out"
         scene.account.ask(value.at, f"{part}.ports", why)
+    said = public.name
+    if public.private:
+        scene.requires[name]["optional"] = True
+        why = f"{public.private}, so its route is off and the mesh's machines alone reach it; is it for everybody?"
+        named = f" --set {name}.name={said}" if said and _is_name(said) and not is_at_home(said) else ""
+        scene.account.ask(value.at, part, why, f"--use {name}{named}")
+        return port
     if not was_public(value):
-        bound = [
-            bound_to(each)
-            for each in value.under("ports").values()
-            if each.map["target"].text == str(public.port)
-        ]
-        # Variables that read the public name need the route.
-        if bound and all(bound) and scene.public_name is None:
-            scene.requires[name]["optional"] = True
-            why = "it was bound to one address, and now the mesh's machines reach it; is it for everybody?"
-            scene.account.ask(value.at, part, why, f"--use {name}")
-            return port
         why = f"its route lets everybody in; if it is for your own network, take `{name}` out of the module"
         scene.account.ask(value.at, part, why)
-    said = public.name or (scene.public_name if name == "web" else None)
     if said is not None and _is_name(said):
         scene.values[f"{name}.name"] = said
         scene.account.take(value.at, part, f"people reach it as {said}")

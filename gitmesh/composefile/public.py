@@ -22,6 +22,7 @@ _NARROWED = re.compile(r"\b(?:Path|ClientIP|Header|Method|Query)\w*\((?!`/`)")
 _HARMLESS = re.compile(r"traefik\.http\.middlewares\.([^.]+)\.(?:redirectscheme|compress|headers|buffering)")
 _USUAL_ENTRANCE = re.compile(r"(?i)(?<![\w-])(?:web|web-?secure|https?)(?![\w-])")
 _AT_HOME = re.compile(r"(?i)\.(?:lan|local|localhost|localdomain|home|internal|fritz\.box|ts\.net)(?:\.|$)")
+_LAN = re.compile(r"(?<![\w.])192\.168\.[0-9]+\.[0-9]+(?![\w/.])|//192\.168\.")
 _STRONG = LISTS["outside"]
 
 _PLACES = frozenset(("URL", "URI", "HOST"))
@@ -32,12 +33,13 @@ _WEB = (80, 3000, 8080, 8000, 5000, 8888, 9000, 3001, 4000, 5173, 8081, 8090, 13
 @dataclass(frozen=True, slots=True)
 class Public:
     """A service that people reach, the port that it answers at, and the name; `sure` where the file says
-    the port, and `name` None where it says none."""
+    the port, and `name` None where it says none. `private`: what tells that it is not for everybody."""
 
     part: str
     port: int
     sure: bool
     name: str | None
+    private: str = ""
 
 
 def public_parts(
@@ -75,12 +77,42 @@ def _labelled(part: Value) -> bool:
 
 def was_public(part: Value) -> bool:
     """Whether a proxy had it under a name of the internet, and at no entrance of its own."""
-    for name, value in part.under("labels").items():
-        if name.lower().endswith(".entrypoints") and not _USUAL_ENTRANCE.search(value.text):
-            return False
-        if name == "traefik.enable" and value.text == "false":
-            return False
-    return any("." in each and not _AT_HOME.search(each) for each in _names(part))
+    return not _is_hidden(part) and any("." in each and not is_at_home(each) for each in _names(part))
+
+
+def is_at_home(name: str) -> bool:
+    """Whether a host's name is none of the internet."""
+    return _AT_HOME.search(name) is not None
+
+
+def _is_hidden(part: Value) -> bool:
+    return any(
+        (name.lower().endswith(".entrypoints") and not _USUAL_ENTRANCE.search(value.text))
+        or (name == "traefik.enable" and value.text == "false")
+        for name, value in part.under("labels").items()
+    )
+
+
+def why_private(part: Value, port: int, name: str | None) -> str:
+    """What tells that a service, which answers at `port` under `name`, was not for everybody; else empty."""
+    if any(restrictions(part)) or (_labelled(part) and _is_hidden(part)):
+        return "its proxy may have kept people out"
+    if name is not None and not was_public(part) and is_at_home(name):
+        return "its name is one of a home network"
+    if name is not None:
+        return ""  # its variables need the route, or it had a name of the internet
+    bound = [bound_to(each) for each in part.under("ports").values() if each.map["target"].text == str(port)]
+    if bound and all(bound):
+        return "it was bound to one address"
+    if any(_LAN.search(each.text) for each in part.under("environment").values()):
+        return "it names an address of a home network"
+    return "it controls its machine or a device" if _reaches_machine(part) else ""
+
+
+def _reaches_machine(part: Value) -> bool:
+    sources = (each.map["source"].text for each in part.under("volumes").values() if "source" in each.map)
+    privileged = "privileged" in part.map and part.map["privileged"].text == "true"
+    return privileged or bool(part.under("devices")) or any(each.endswith(".sock") for each in sources)
 
 
 def bound_to(port: Value) -> str:

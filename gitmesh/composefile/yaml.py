@@ -23,6 +23,8 @@ _OCTAL = re.compile(r"[-+]?0[0-7]+")
 _MERGE = "<<"
 _SECTION = re.compile(r"(services|volumes|networks|configs|secrets|include|name|version|x-[\w.-]*):")
 _PART = re.compile(r"""( +)["']?([\w.-]+)["']?:\s*(?:$|[#&*{])""")
+_KEY = re.compile(r"([ \t]+)([a-z_]+|x-[\w.-]*|<<):(?:\s|$)")
+_CONFLICT = re.compile(r"<{7} |={7}\s*$|>{7} ")
 
 
 def documents(text: str, file: str, problems: list[Problem]) -> Iterator[Value]:
@@ -44,8 +46,8 @@ def _composed(text: str) -> list[Any]:
 
 
 def _nodes(text: str, file: str, problems: list[Problem]) -> list[Any]:
-    """The documents, without each service or section that is no YAML. A whole one goes, since nobody knows
-    what the lines around a broken one mean. Raises MarkedYAMLError where no service is left."""
+    """The documents, without each key of a service, or section, that is no YAML. A whole one goes, since nobody
+    knows what the lines around a broken one mean. Raises MarkedYAMLError where no service is left."""
     try:
         return _composed(text)
     except MarkedYAMLError:
@@ -53,19 +55,52 @@ def _nodes(text: str, file: str, problems: list[Problem]) -> list[Any]:
         anchors: set[str] = set()
         has_part = False
         for (start, name), (end, _) in pairwise((*_heads(lines), (len(lines), ""))):
+            is_part = lines[start].startswith(" ")
             try:
                 anchors |= _anchors("\n".join(lines[start:end]).rstrip(), anchors)
-                has_part |= lines[start].startswith(" ")
             except MarkedYAMLError as error:
                 if name == "services":
                     has_part = False
                     break
-                at, answer = Place(file, start + _line_of(error)), f"all of `{name}` is left out"
-                problems.append(Problem(at, _said(error), answer, is_syntax=True))
-                lines[start:end] = [""] * (end - start)
+                mended = _by_keys(lines[start:end], name, anchors) if is_part else None
+                lines[start:end], faults = mended or ([""] * (end - start), {name: error})
+                problems += [
+                    Problem(
+                        Place(file, start + _line_of(each)),
+                        _said(each),
+                        f"all of `{what}` is left out",
+                        is_syntax=True,
+                    )
+                    for what, each in faults.items()
+                ]
+            has_part |= is_part and bool(lines[start])
         if not has_part:
             raise
     return _composed("\n".join(lines))
+
+
+def _by_keys(
+    lines: list[str], name: str, anchors: set[str]
+) -> tuple[list[str], dict[str, MarkedYAMLError]] | None:
+    """A service's lines without its broken keys, and what is wrong with each; `anchors` gains those that stay.
+    None where nothing can be told of it: its image is among them, or git left two versions of it."""
+    keys = [(index, found) for index, line in enumerate(lines) if index and (found := _KEY.match(line))]
+    if not keys or any(map(_CONFLICT.match, lines)):
+        return None
+    indent = next((len(found[1]) for _, found in keys if "\t" not in found[1]), 0)
+    heads = [(index, found[2]) for index, found in keys if len(found[1]) <= indent]
+    kept, faults, known = lines[:1], {}, anchors
+    for (start, key), (end, _) in pairwise(((1, ""), *heads, (len(lines), ""))):
+        try:
+            known = _anchors("\n".join((*kept, *lines[start:end])).rstrip(), anchors)
+            kept += lines[start:end]
+        except MarkedYAMLError as error:
+            if key in ("", "image", "extends", "<<"):
+                return None
+            faults[f"{name}.{key}"] = error
+            kept += [""] * (end - start)
+    anchors |= known
+    return (kept, faults) if any(each.strip() for each in kept[1:]) else None
 
 
 def _heads(lines: list[str]) -> Iterator[tuple[int, str]]:

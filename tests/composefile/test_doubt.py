@@ -105,10 +105,70 @@ def test_what_runs_once_is_a_job_though_nobody_waits_for_it(folder):
     "line",
     ["    user: a: b", '    user: "a', "\tuser: a", "   user: a", " user: a", "    user: [a", "    user: *a"],
 )
-def test_broken_yaml_costs_the_service_that_it_stands_in(folder, line):
+def test_broken_yaml_costs_no_other_service(folder, line):
     text = "services:\n  a:\n    image: &i a/b:1\n"
     text += f'  b:\n    image: "b"\n{line}\n  c:\n    image: *i\n    user: "1"\n'
     done = drafted(folder, text)
-    assert list(done.module["containers"]) == ["a", "c"]
+    assert list(done.module["containers"]) == ["a", "b", "c"]
     (left,) = done.account.of(Outcome.LEFT)
-    assert left.at.line == 6 and "all of `b`" in left.said
+    assert left.at.line == 6 and "`b.user`" in left.said
+
+
+@pytest.mark.parametrize(
+    ("line", "left"),
+    [
+        ("    user: a: b", "user"),
+        ('    user: "a', "user"),
+        ("\tuser: a", "user"),
+        ("    ports:\n\t- 1", "ports"),
+    ],
+)
+def test_broken_yaml_costs_the_key_that_it_stands_in(folder, line, left):
+    done = drafted(folder, f'services:\n  a:\n    image: a/b:1\n{line}\n    command: "c"\n')
+    assert done.module["containers"]["a"]["command"] == ["c"]
+    (entry,) = done.account.of(Outcome.LEFT)
+    assert entry.at.line == 4 + line.count("\n") and f"`a.{left}`" in entry.said
+
+
+@pytest.mark.parametrize(
+    ("keys", "more"),
+    [
+        ("privileged: true", ""),
+        ("devices: [/dev/ttyUSB0]", ""),
+        ("volumes: ['/var/run/docker.sock:/var/run/docker.sock']", ""),
+        ("environment: {BROKER: 192.168.1.5}", ""),
+        ("environment: {BASE_URL: 'http://nas.lan'}", ""),
+        ("environment: {VIRTUAL_HOST: a.lan}", ""),
+        (f"labels: ['{RULE}', traefik.http.routers.a.entrypoints=lan]", " --set web.name=a.example.net"),
+        (
+            f"labels: ['{RULE}', traefik.http.routers.a.middlewares=sso], environment: [URL=https://a.example.net]",
+            " --set web.name=a.example.net",
+        ),
+    ],
+)
+def test_what_was_not_for_everybody_has_its_route_off(folder, keys, more):
+    done = drafted(folder, project(keys))
+    assert done.module["requires"]["web"]["optional"]
+    assert f"--use web{more}" in [each.command for each in done.account.of(Outcome.ASKS)]
+    assert not [each for each in refused(done) if not each.startswith("grant-missing")]
+
+
+def test_a_broken_line_may_have_kept_people_out(folder):
+    done = drafted(folder, "services:\n  a:\n    image: a/b:1\n    ports:\n\t- 127.0.0.1:80:80\n")
+    assert done.module["requires"]["web"]["optional"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "is_job"),
+    [
+        ("image: busybox, command: chown 1 /data", True),
+        ("image: a/c:1, command: ./manage.py migrate", True),
+        ("image: a/c:1, command: sh -c 'a; exit 0'", True),
+        ("image: busybox, command: sh -c 'while a; do b; done'", False),
+        ("image: busybox, command: tail -f /dev/null", False),
+        ("image: a/c:1, command: sh -c 'a migrate && a work'", False),
+        ("image: busybox, command: chown 1 /data, restart: always", False),
+    ],
+)
+def test_a_command_that_ends_is_a_job_whatever_its_service_is_called(folder, keys, is_job):
+    assert ("jobs" in drafted(folder, project("restart: always", other=keys)).module) == is_job

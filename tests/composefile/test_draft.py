@@ -269,6 +269,7 @@ services:
     assert (kinds["data"], kinds["media"], kinds["cache"]) == ("directory", "access", "volume")
     assert done.assignment["place"] == {"media": "/mnt/media", "docker-sock": "/var/run/docker.sock"}
     assert [each.command for each in done.account.of(Outcome.ASKS) if each.command] == [
+        "--use web",
         "--grant access:docker-sock",
     ]
     assert [each.said.split("/")[-1] for each in done.account.of(Outcome.LEFT)] == [
