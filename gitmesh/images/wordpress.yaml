@@ -1,5 +1,5 @@
 images: [docker.io/library/wordpress]
-source: 'docker-library/wordpress: wp-config-docker.php'
+source: 'docker-library/wordpress: wp-config-docker.php, Dockerfile.template'
 port: 80
 owner: '33:33'
 takes-file: ['*']
