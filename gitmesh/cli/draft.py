@@ -17,7 +17,7 @@ from gitmesh.repo.document import read
 from gitmesh.repo.edit import drop, put, put_apart
 from gitmesh.repo.load_assignments import PLACED
 
-_APART = ("pins", "values")
+_APART = ("pins", "values", "place")
 """What `pin` and `set` edit, often on two branches at once."""
 
 
@@ -56,11 +56,11 @@ class Draft:
             self._edit(keys, lambda blob: put(blob, keys, value))
 
     def _follower(self, section: str) -> str | None:
-        """The key that a new section goes before, so that it touches no line of the other one: pins come
-        first, and values last unless pins do."""
+        """The key that a new section goes before, so that it touches no line of another one: pins and
+        places come first, and values last unless pins do."""
         said, _ = read(self.path, self.blob)
         keys = list(said) if isinstance(said, dict) else []
-        if section == "pins":
+        if section != "values":
             return next(iter(keys), None)
         return "pins" if keys[-1:] == ["pins"] else None
 

@@ -51,11 +51,13 @@ def put_apart(blob: bytes, section: str, key: str, value: Json, before: str | No
     """As `put`, but a new `section` is a block, which stands `before` another key, else at the end.
 
     git merges two changes only where an unchanged line parts them, and the line that opens a block is one.
+    A `section` on one line becomes a block too when it changes, since that line conflicts anyway.
     """
     text, said = _opened(blob)
     root = parse(text).root
     if said is not None and (root is None or root.flow or root.kind != "map" or section in said):
-        return put(blob, [section, key], value)
+        changed = put(blob, [section, key], value)
+        return changed if changed == blob else _as_block(changed, section)
     eol, indent, start = _eol(text), "", len(text)
     if root is not None and said is not None:
         indent = " " * _column(text, root.entries[0][0].start)
@@ -70,6 +72,23 @@ def put_apart(blob: bytes, section: str, key: str, value: Json, before: str | No
     lines = f"{indent}{section}:{eol}{indent}  {_scalar(key)}: {render(value)}"
     lines = lines + eol if text[:start][-1:] in ("", "\n") else eol + lines
     return _closed(blob, text[:start] + lines + text[start:], _with(said, (section, key), value))
+
+
+def _as_block(blob: bytes, section: str) -> bytes:
+    """The file with a line for each entry of the map at `section`, where all of it stands on its key's."""
+    text, said = _opened(blob)
+    root = parse(text).root
+    if root is None or root.flow or (index := _index(root, section)) is None:
+        return blob
+    key, node = root.entries[index]
+    if not node.flow or "\n" in text[key.start : node.end]:
+        return blob
+    end, indent = _line_end(text, node.end), " " * (_column(text, key.start) + 2)
+    lines = "".join(f"{_eol(text)}{indent}{text[name.start : each.end]}" for name, each in node.entries)
+    try:
+        return _closed(blob, text[: node.start].rstrip() + text[node.end : end] + lines + text[end:], said)
+    except Uneditable:
+        return blob  # `{"a":1}` means something else in a block
 
 
 def drop(blob: bytes, keys: Sequence[str]) -> bytes:

@@ -12,6 +12,7 @@ from jsonschema import Draft202012Validator
 from gitmesh.core.record import Record
 from gitmesh.core.refusal import ordered
 from gitmesh.core.resolve import resolve
+from gitmesh.repo.document import read
 from gitmesh.repo.load import load
 from gitmesh.report.json import refused
 from tests.cases.test_cases import HERE, REFUSED, mesh_files, record_of
@@ -119,7 +120,8 @@ def test_it_is_mended_as_it_was_meant_and_nothing_else_changes(mesh, mistake):
     git(mesh, "commit", "-qm", mistake)
     assert check()
     mend()
-    assert not check() and file.read_text() == text.replace(old, right)
+    # A command makes a block of a map on one line.
+    assert not check() and read(path, file.read_bytes()) == read(path, text.replace(old, right).encode())
     assert git(mesh, "status", "--porcelain", "-uall").split()[1:] == [path]
 
 

@@ -89,6 +89,16 @@ def test_a_pin_beside_a_value(mesh: Path, begun: str | None) -> None:
     assert (after.pins["database"], after.values["web.name"]) == ("postgres@delphi", "code.example.org")
 
 
+@pytest.mark.parametrize("other", [PIN, SET])
+def test_a_map_on_one_line_conflicts_no_more_once_a_command_has_changed_it(mesh: Path, other: str) -> None:
+    file = mesh / "assignments/athens/gitea.yaml"
+    file.write_text("pins: {web: caddy@delphi} # ours\nvalues: {web.name: 'a.example.org'}\n")
+    for command in ("assign postgres delphi", PIN.replace("delphi", "sparta"), SET.replace("code", "b")):
+        run(mesh, command)
+    assert "pins: # ours\n  web: caddy@delphi\n" in file.read_text()
+    assert merged(mesh, "place gitea@athens data /srv/a", other).assignments["gitea@athens"].place
+
+
 @pytest.mark.parametrize("committed", [False, True])
 def test_two_new_modules_with_an_editor(mesh: Path, committed: bool) -> None:
     assert "out of git" not in run(mesh, "schema --write")
