@@ -83,7 +83,13 @@ def compose(
         if not dry_run and not waits:
             write(opened, {path: blob for path, blob in changes.items() if opened.files.get(path) != blob})
         shown = _Shown(
-            module=module, node=node, account=drafted.account, said=said, dry_run=dry_run, waits=waits
+            module=module,
+            project=project.name,
+            node=node,
+            account=drafted.account,
+            said=said,
+            dry_run=dry_run,
+            waits=waits,
         )
         if form == "json":
             _tell_program(opened, changes, shown)
@@ -106,6 +112,8 @@ def _project(files: Sequence[Path], profiles: Iterable[str]) -> Project:
         project = load(found, profiles)
     except Unreadable as wrong:
         raise Failure(str(wrong)) from None
+    if not project.parts and not project.asleep:
+        raise Failure(f"{found[0]}: it has no `services` that could be taken")
     if not project.parts:
         raise Failure(f"{found[0]}: no service of it is on", "gitmesh import compose … --profile NAME")
     return project
@@ -170,6 +178,7 @@ class _Shown:
     """What a person or a program is told of an import. `waits`: for --yes, since the module is there."""
 
     module: str
+    project: str
     node: str | None
     account: Account
     said: list[Change]
@@ -180,8 +189,11 @@ class _Shown:
     def adopting(self) -> str:
         """The next step for a project that has data."""
         node = self.node or "NODE"
+        # A node waits for a running project only where it has the module's name.
+        is_known = self.project.lower().replace("_", "-") == self.module
+        unknown = "" if is_known else f", and a node would start it empty beside `{safe(self.project)}`"
         return (
-            "its own directories are new; to go on with the data of what runs, before you commit: "
+            f"its own directories are new{unknown}; to go on with the data of what runs, before you commit: "
             f"ssh {node} 'docker inspect $(docker ps -q)' | gitmesh node adopt {node} --from -"
         )
 

@@ -17,7 +17,7 @@ from gitmesh.cli.draft import Draft, known_module, known_node, typed_value
 from gitmesh.cli.main import Failure, Misused, nearest
 from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.options import repo_option
-from gitmesh.cli.written import finish
+from gitmesh.cli.written import editing, finish
 from gitmesh.composefile.again import KEPT
 from gitmesh.core.adopt import Adoption, adopt
 from gitmesh.core.adopted import changes
@@ -28,6 +28,7 @@ from gitmesh.core.model import Json, Mesh, Source
 from gitmesh.core.recognize import Unrecognized, recognize
 from gitmesh.core.release import V0_2, reads
 from gitmesh.core.resolve import Resolution
+from gitmesh.repo.edit import put
 from gitmesh.report.safe import safe
 
 
@@ -69,6 +70,9 @@ def adopt_node(name: str, source: Path | None, said: tuple[str, ...], repo: Path
         finish(before, modules, [], "text")
         raise Failure("what was drafted is refused: mend it, and run this again", "gitmesh check")
     adoptions, rest = _adoptions(opened, name, running, matches)
+    if handing := _with_keys_handed(opened, name, adoptions):
+        modules, opened = modules | handing, opened.with_files(handing)
+        adoptions, rest = _adoptions(opened, name, running, matches)
     adopted = [each for each in adoptions if not each.against]
     drafts = {f"{each.module}@{name}": _draft(opened, name, each) for each in adopted}
     placed, _ = opened.with_files({draft.path: draft.blob for draft in drafts.values()}).resolve()
@@ -164,6 +168,23 @@ def _is_imported(opened: Opened, module: str) -> bool:
 
 
 # --- what is written -----------------------------------------------------------------------------------
+
+
+def _with_keys_handed(opened: Opened, node: str, adoptions: Iterable[Adoption]) -> dict[str, bytes]:
+    """The imported modules, saying that the secrets which their data needs are handed over: `check` then
+    refuses a commit without them. One that runs elsewhere too is left to a person, who knows those keys."""
+    files: dict[str, bytes] = {}
+    for each in adoptions:
+        nodes = {one.node for one in opened.mesh.assignments.values() if one.module == each.module}
+        if each.against or nodes - {node} or not _is_imported(opened, each.module):
+            continue
+        path = f"modules/{each.module}/module.yaml"
+        for name in each.needed:
+            with editing(path):
+                files[path] = put(
+                    files.get(path, opened.files[path]), ["requires", name, "source"], "operator"
+                )
+    return files
 
 
 def _draft(opened: Opened, node: str, adoption: Adoption) -> Draft:

@@ -39,6 +39,8 @@ class Adoption:
     """what a person has to do before the assignment is deployed"""
     notes: list[str] = field(default_factory=list)
     """what a person should know besides"""
+    needed: list[str] = field(default_factory=list)
+    """the secrets that the vault would make anew, while the data there needs the old ones"""
 
 
 def adopt(
@@ -207,6 +209,7 @@ def _secrets(adoption: Adoption, module: Module, node: str) -> None:
             adoption.first.append(f"hand over its `{name}`: {hand}")
         elif requirement.takes is Takes.NEVER or _is_login(adoption, module, requirement):
             why = "can never change" if requirement.takes is Takes.NEVER else "is known to its database"
+            adoption.needed.append(name)
             adoption.first.append(
                 f"its `{name}` {why}: say `source: operator` for it in "
                 f"modules/{module.name}/module.yaml, then {hand}"

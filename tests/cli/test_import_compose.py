@@ -167,7 +167,7 @@ def test_a_program_reads_the_same(mesh: Path, forge: Path) -> None:
 
 WRONG = [
     ("services: {web: {image: a}", 1, "compose.yaml:"),
-    ("services: {}\n", 1, "no service of it is on"),
+    ("services: {}\n", 1, "it has no `services`"),
     ("services:\n  a: {image: b, profiles: [x]}\n", 1, "no service of it is on"),
 ]
 
@@ -247,6 +247,28 @@ def test_adopting_it_lets_it_wait_for_a_copy_of_its_database(mesh: Path, forge: 
     assert gitmesh("assign", "--repo", mesh, "forge", "athens", "--moved", "database").exit_code == 0
     assert gitmesh("move", "--repo", mesh, "forge@athens", "delphi").exit_code == 0
     assert not open_mesh(mesh).mesh.assignments["forge@delphi"].awaited, "it is copied once"
+
+
+def test_adopting_it_lets_no_vault_make_a_key_that_its_data_depends_on(mesh: Path, forge: Path) -> None:
+    def change(there) -> None:
+        there["server"]["Config"] |= {
+            "Image": "example/forge:2",
+            "Env": ["ENCRYPTION_KEY=GMCANARY2", "DATABASE_URL=postgres://a:b@db/forge"],
+        }
+        there["server"]["Mounts"][0]["Destination"] = "/data"
+
+    (forge / "compose.yaml").write_text(
+        COMPOSE.replace("SITE_URL: https://git.forge.net", "ENCRYPTION_KEY: a")
+    )
+    shutil.rmtree(mesh / "assignments/athens")
+    imported(mesh, forge, "--node", "athens")
+    done = adopt(mesh, source=changed(mesh, change))
+    assert "first: hand over its `encryption-key`: ssh athens" in done.output
+    assert [each.subject for each in open_mesh(mesh).resolve()[1]] == ["forge@athens.encryption-key"]
+
+
+def test_under_another_name_it_says_that_the_node_will_not_wait(mesh: Path, forge: Path) -> None:
+    assert "would start it empty" in imported(mesh, forge, "--name", "other").output
 
 
 def test_utf_16_is_read_and_another_encoding_is_named_at_its_line(mesh: Path, forge: Path) -> None:
