@@ -20,7 +20,8 @@ _REST = r"""(?P<value>[^\s"']*[^\s"',;])"""
 WHOLE = tuple(
     re.compile(each, re.MULTILINE)
     for each in (
-        rf"""(?P<head>\b{_HINT}{_NAME} *= *(?P<quote>"{{3}}|'{{3}})\s*)(?P<value>\S[\s\S]*?)(?=\s*(?P=quote))""",
+        rf"""(?P<head>\b{_HINT}{_NAME} *= *(?P<quote>"{{3}}|'{{3}})\s*)"""
+        r"(?P<value>\S[\s\S]*?)(?=\s*(?P=quote))",
         rf"""(?P<head>"{_HINT}{_NAME}":[ \r]*\n\s*{_QUOTE}){_QUOTED}""",
         rf"""(?P<head>\b{_HINT}{_NAME}(?! :')["']?\]?[ \t]*(?:=>|[:=])[ \t]*{_QUOTE}){_QUOTED}""",
         rf"""(?P<head>(?=--){_NAME}[ =]{_QUOTE}){_QUOTED}""",
@@ -58,7 +59,8 @@ _WORD = r"""(?:\\?["'])?)(?P<value>(?![-<>])[^\s"'`;|&)\\]+)"""
 WORDS = (
     re.compile(rf"(?P<head>(?<![\w.-]){_HINT}{_NAME}=){_BARE}"),
     re.compile(
-        r"(?m)(?P<head>^[ \t]*(?P<name>requirepass|masterauth|auth_pass|rootpw|bindpw|\w*passw(?:or)?d)[ \t]+\"?)"
+        r"(?m)(?P<head>^[ \t]*(?P<name>requirepass|masterauth|auth_pass|rootpw|bindpw|\w*passw(?:or)?d)"
+        r"[ \t]+\"?)"
         r"(?P<value>[^\s\"=:{][^\s\"]*)(?=\"?[ \r]*$)"
     ),
     re.compile(rf"""(?P<head>["'](?=[Xx]-){_HINT}{_NAME}: ?){_BARE}"""),

@@ -81,7 +81,7 @@ def _put_route(scene: Scene, part: str, public: Public) -> str:
     said = public.name
     if public.private:
         scene.requires[name]["optional"] = True
-        why = f"{public.private}, so its route is off and the mesh's machines alone reach it; is it for everybody?"
+        why = f"{public.private}, so its route is off: the mesh's machines reach it; is it for everybody?"
         named = f" --set {name}.name={said}" if said and _is_name(said) and not is_at_home(said) else ""
         scene.account.ask(value.at, part, why, f"--use {name}{named}")
         return port

@@ -184,8 +184,8 @@ class Secrets:
                 secret.kind = Kind.HANDED
 
     def without_words(self, text: Text, shortest: int) -> Text:
-        """The text without the passwords that are plain words, of `shortest` letters or more, where one stands
-        alone. One that means something else in the project stays: it is known by its place."""
+        """The text without the passwords that are plain words, of `shortest` letters or more, where one
+        stands alone. One that means something else in the project stays: it is known by its place."""
         for known in self.by_value:
             is_word = known.isalpha() and len(known) >= shortest and known not in self.plain
             if is_word and not is_usual(known) and known.lower() not in self.called:

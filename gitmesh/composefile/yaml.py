@@ -46,8 +46,8 @@ def _composed(text: str) -> list[Any]:
 
 
 def _nodes(text: str, file: str, problems: list[Problem]) -> list[Any]:
-    """The documents, without each key of a service, or section, that is no YAML. A whole one goes, since nobody
-    knows what the lines around a broken one mean. Raises MarkedYAMLError where no service is left."""
+    """The documents, without each key of a service, or section, that is no YAML. A whole one goes, since
+    nobody knows what the lines around a broken one mean. Raises MarkedYAMLError where no service is left."""
     try:
         return _composed(text)
     except MarkedYAMLError:
@@ -82,7 +82,7 @@ def _nodes(text: str, file: str, problems: list[Problem]) -> list[Any]:
 def _by_keys(
     lines: list[str], name: str, anchors: set[str]
 ) -> tuple[list[str], dict[str, MarkedYAMLError]] | None:
-    """A service's lines without its broken keys, and what is wrong with each; `anchors` gains those that stay.
+    """A service's lines without its broken keys, and the fault of each; `anchors` gains those that stay.
     None where nothing can be told of it: its image is among them, or git left two versions of it."""
     keys = [(index, found) for index, line in enumerate(lines) if index and (found := _KEY.match(line))]
     if not keys or any(map(_CONFLICT.match, lines)):
