@@ -22,8 +22,9 @@ def as_merged(opened: Opened) -> Opened:
     changed one file, which is git's to merge, and RepoError."""
     if opened.refused:
         return opened  # its files are wrong as they are, whatever was deployed
-    deployed = approved_commit(opened.folder, opened.mesh.branch)
-    fork = None if deployed is None else fork_point(opened.folder, deployed)
+    # Before the first deploy a plan is held against main.
+    deployed = approved_commit(opened.folder, opened.mesh.branch) or "refs/remotes/origin/main"
+    fork = fork_point(opened.folder, deployed)
     if fork is None:
         return opened
     base, theirs = (open_tree(opened.folder, each).files for each in (fork, deployed))

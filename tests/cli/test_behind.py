@@ -80,3 +80,14 @@ def test_a_file_that_main_brought_is_mended_after_catching_up(world):
     (refusal,) = said(world, "check")["refusals"]
     assert refusal["subject"] == "gitea@delphi.title"
     assert refusal["answers"][0]["command"].startswith("git rebase")
+
+
+def test_before_the_first_deploy_main_counts(tmp_path):
+    world = World.begin(tmp_path)
+    git(world.mesh, "branch", "mine")
+    run(world, "move", "gitea@athens", "delphi")
+    git(world.mesh, "add", "-A")
+    git(world.mesh, "commit", "-qm", "theirs")
+    git(world.mesh, "push", "-q", "origin", "main")
+    git(world.mesh, "switch", "-q", "mine")
+    assert not said(world, "plan")["nodes"]
