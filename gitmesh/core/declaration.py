@@ -300,9 +300,11 @@ class AssignmentSpec:
     """by requirement: how this reader authenticates"""
     moving: Mapping[str, str] = field(default_factory=dict)
     """by requirement: the provider that its data still is at, until a commit says that it moved; nothing is
-    started on the new one before"""
+    started on the new one before. Its own provider, where a move is taken back that may never have
+    happened"""
     bring: Mapping[str, str] = field(default_factory=dict)
-    """by requirement of `moving`: the command that a person runs to bring it over, where there is one"""
+    """by requirement of `moving`: the command that a person runs to bring it over, where there is one. Also
+    by one that a commit says moved, until it works there; empty where there is no command"""
 
 
 @dataclass(frozen=True, slots=True)
