@@ -336,7 +336,7 @@ def _reported(
         remarks=told,
         notes=notes,
         conditions=found.conditions,
-        renewed=large and same and head.approval.issued <= report.issued <= head.deploy.issued,
+        unchanged=large and same and report.deploy_seq < head.deploy.seq,
     )
     if node.alarm:
         message = node.alarm.removeprefix("it ")

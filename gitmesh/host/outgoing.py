@@ -16,7 +16,7 @@ from gitmesh.host.home import CACHE
 from gitmesh.host.installed import Installed
 from gitmesh.host.mailbox import IN_MEMORY, Outbox, Sent, is_due, load_outbox, save_outbox, send
 from gitmesh.host.own_keys import OwnPairs
-from gitmesh.host.said import document, is_renewal, ref_of
+from gitmesh.host.said import document, ref_of, says_the_same
 from gitmesh.host.take import Taken
 from gitmesh.repo.transport import RepoError, init_bare
 
@@ -78,12 +78,14 @@ class Outgoing:
         return [name.partition(".")[0] for name in self.newest.declaration.hosts]
 
     def _can_wait(self, ref: str, said: Json, outbox: Outbox) -> bool:
-        """The controller renews its deploy daily, and every node would report that within the same minute. A
+        """Every node would report each deploy within the same minute, the daily renewal too. A
         rollout goes by the reports of each deploy."""
         last = outbox.of(ref)
         if ref != self._report or not spreads(self._nodes) or self.newest.verified.deploy.rollout is not None:
             return False
-        return last.pushed and is_renewal(last.said, said) and last.when <= self.now < self.again(last.when)
+        return (
+            last.pushed and says_the_same(last.said, said) and last.when <= self.now < self.again(last.when)
+        )
 
     def _send(self, cache: Path, due: Mapping[str, Sent]) -> None:
         verified, installed = self.newest.verified, self.installed

@@ -118,8 +118,8 @@ def said_now(
     return said
 
 
-def is_renewal(before: Json, report: Json) -> bool:
-    """Whether all that is new in a report is another deploy of the same approval."""
+def says_the_same(before: Json, report: Json) -> bool:
+    """Whether all that is new in a report is the number of a deploy that changed nothing for its node."""
     return bool({**before, **{key: report[key] for key in _OF_DEPLOY}} == report)
 
 
@@ -148,8 +148,6 @@ def _report(newest: Verified, taken: Taken | None, pulled: Pulled) -> Json:
         "stale": pulled.stale or None,
         # Another release is news, though it is the document that says which.
         "client": __version__,
-        # So is another approval, though the document says the deploy's number alone.
-        "approval": newest.approval.seq,
         "conditions": [encode(each) for each in pulled.conditions],
         "release": pulled.gitmesh,
     }

@@ -54,8 +54,8 @@ def seen_in(overview: Overview) -> Seen:
         if cause.condition.severity.wrong and cause.condition.reason is not Reason.NODE_REVOKED:
             key = _key(cause.condition)
             found[key] = "; ".join(filter(None, (found.get(key), sentence(cause))))
-    # What follows from another cause now, or stands on a node that says nothing, is not over for that.
-    hidden = [_key(each) for cause in overview.causes for each in cause.follow]
+    # What only waits now, follows from another cause, or stands on a node that says nothing, is not over.
+    hidden = [_key(each) for cause in overview.causes for each in (cause.condition, *cause.follow)]
     return Seen(found, (*hidden, *(f"{node.node} " for node in status.nodes if node.note or node.silent)))
 
 

@@ -59,8 +59,8 @@ class NodeStatus:
     """those that it reports, and those of it that its report does not know"""
     approved: bool = True
     """whether the deploy has anything for it"""
-    renewed: bool = False
-    """whether all that it has not reported is a renewal, as nodes of a large mesh do only within the hour"""
+    unchanged: bool = False
+    """whether the deploy changes nothing for it, which in a large mesh it reports only within the hour"""
 
     @property
     def silent(self) -> bool:
@@ -69,7 +69,7 @@ class NodeStatus:
 
     def has(self, seq: int) -> bool:
         """Whether it has taken what the deploy of that number says."""
-        return self.seq == seq or self.renewed
+        return self.seq == seq or self.unchanged
 
 
 @dataclass(frozen=True, slots=True)

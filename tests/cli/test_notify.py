@@ -15,7 +15,7 @@ import pytest
 
 from gitmesh.core.heartbeat import SILENT
 from gitmesh.report.notices import PACE
-from gitmesh.trust.documents import Failed
+from gitmesh.trust.documents import Failed, ReportedWait
 from tests.cli.begun import gitmesh
 from tests.cli.test_status import Mail
 from tests.deploy.test_root_expires import renew_root
@@ -75,6 +75,9 @@ def world(tmp_path: Path, webhook: Webhook) -> World:
     world.commit_push()
     world.deploy()
     world.round()
+    # Nobody plays its containers, and waits that never end would soon be told of.
+    for node in NODES:
+        Mail(world).send(node, replace(Mail(world).report(node), waiting=()))
     return world
 
 
@@ -94,12 +97,12 @@ def test_a_failure_is_told_once_then_daily_then_that_it_is_over(world: World, we
     mail = Mail(world)
     well = mail.report("sparta")
     look(world, code=0)
-    assert webhook.texts() == [], "what waits is nobody's to mend"
+    assert webhook.texts() == [], "nothing is wrong"
     mail.send("sparta", replace(well, failed=(FULL,)))
     for _ in range(3):
         look(world, MINUTE, code=1)
     assert [each["new"][0]["cause"] for each in webhook.heard] == ["sparta failed postgres@sparta"]
-    assert webhook.texts() == ["hellas:\nsparta: postgres@sparta: disk full"]
+    assert webhook.texts() == ["hellas:\npostgres@sparta has failed: disk full"]
     mail.send("sparta", replace(well, failed=(FULL,), issued=world.now + DAY))
     look(world, DAY)
     (again,) = [each for each in webhook.texts() if "disk full" in each]
@@ -108,7 +111,7 @@ def test_a_failure_is_told_once_then_daily_then_that_it_is_over(world: World, we
     look(world, MINUTE)
     assert webhook.texts() == [], "it may come back at once"
     look(world, PACE.over)
-    assert webhook.texts() == ["hellas:\nover: sparta: postgres@sparta: disk full"]
+    assert webhook.texts() == ["hellas:\nover: postgres@sparta has failed: disk full"]
 
 
 @pytest.mark.rule("G10")
@@ -116,10 +119,22 @@ def test_a_machine_that_is_dead_is_known_by_its_silence(world: World, webhook: W
     mail = Mail(world)
     for node in ("delphi", "athens"):
         mail.send(node, replace(mail.report(node), issued=world.now + SILENT))
-    look(world, SILENT)
-    assert webhook.texts() == ["hellas:\nsparta: no report for 3 h"]
+    look(world, SILENT + MINUTE)
+    (text,) = webhook.texts()
+    assert text.startswith("hellas:\nsparta has been silent since ") and text.count("\n") == 1
     look(world, MINUTE)
     assert webhook.texts() == []
+
+
+@pytest.mark.rule("G10")
+def test_a_wait_is_told_once_it_is_overdue(world: World, webhook: Webhook) -> None:
+    mail = Mail(world)
+    wait = ReportedWait("gitea@athens", "mesh-vault", "gitea@athens.key", world.now)
+    mail.send("athens", replace(mail.report("athens"), waiting=(wait,)))
+    look(world, 9 * MINUTE, code=0)
+    assert webhook.texts() == []
+    look(world, MINUTE, code=1)
+    assert "gitea@athens waits on the vault for key, for longer than usual" in webhook.texts()[0]
 
 
 def test_while_git_is_gone_nothing_else_is_over(world: World, webhook: Webhook) -> None:
@@ -234,12 +249,13 @@ def test_a_roots_expiry_is_told_a_year_a_month_and_a_week_before_and_then_daily(
     renew_root(world)
     world.deploy()
     for node, report in reports.items():
-        mail.send(node, replace(report, issued=world.now))
+        world.pull(node)
+        mail.send(node, replace(mail.report(node), waiting=report.waiting))
     look(world)
     look(world, PACE.over)
     (text,) = webhook.texts()
     assert text.splitlines()[1:] == [
-        "over: stale: root 1 has expired; the nodes keep running what they accepted",
+        "over: root 1 has expired, and nodes keep running what they accepted: gitmesh trust renew --key FILE",
         f"over: root 1 expires on {time.strftime('%Y-%m-%d', time.gmtime(root.expires))}: "
         "gitmesh trust renew --key FILE",
     ]

@@ -141,7 +141,9 @@ def test_a_quiet_week_gives_no_false_word(world: World) -> None:
     assert (words, renewals) == ([], 7)
 
 
-def test_in_a_large_mesh_a_renewal_is_told_with_the_next_sign_of_life(tmp_path: Path, monkeypatch) -> None:
+def test_in_a_large_mesh_a_deploy_that_changes_nothing_is_told_with_the_next_sign_of_life(
+    tmp_path: Path, monkeypatch
+) -> None:
     world = quiet(tmp_path, monkeypatch, more=5)
     world.pass_time(DAY + 60)
     world.round()
@@ -153,4 +155,5 @@ def test_in_a_large_mesh_a_renewal_is_told_with_the_next_sign_of_life(tmp_path: 
     change(world, monkeypatch)
     world.deploy(world.pass_time(1))
     world.round()
-    assert not world.refs("refs/gitmesh/report/").items() & before.items(), "a change is told at once"
+    after = world.refs("refs/gitmesh/report/")
+    assert [ref for ref in after if after[ref] != before[ref]] == ["refs/gitmesh/report/athens"]

@@ -111,12 +111,15 @@ def _container(said: Mapping[str, Json]) -> Container:
 
 def known_units(name: str) -> dict[str, Known]:
     """The units whose names begin with the mesh's `name`, by name. Raises `RuntimeFailed`."""
-    shown = systemctl("show", "--property=Id,ActiveState,NRestarts", f"{name}.*")
+    shown = systemctl("show", "--property=Id,ActiveState,NRestarts,Job", f"{name}.*")
     found = {}
     for block in shown.strip().split("\n\n"):
         said = dict(line.partition("=")[::2] for line in block.splitlines())
         if "Id" in said:
-            found[said["Id"]] = Known(said.get("ActiveState", ""), int(said.get("NRestarts") or 0))
+            # Between two tries a service is inactive while its start waits for that of its network.
+            queued = said.get("Job") and said.get("ActiveState") == "inactive"
+            active = "activating" if queued else said.get("ActiveState", "")
+            found[said["Id"]] = Known(active, int(said.get("NRestarts") or 0))
     return found
 
 
