@@ -57,6 +57,7 @@ def pytest_configure() -> None:
 
 SLOW = (
     "lab",
+    "years",
     "test_trust_doc.py",
     "runtimes",
     "rotation",

@@ -165,7 +165,7 @@ def taken_away(house: House) -> None:
 
 
 COMES_OF_IT: dict[str, Callable[[House], None]] = {
-    "Who runs, and who waits on whom": status,
+    "Is all well?": status,
     "Another machine": another_machine,
     "A machine is lost, and another takes its place": replaced,
     "A disk is missing, or is the wrong one": begun_anew,

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from gitmesh.host.adapters.base import Rejected
+from gitmesh.host.adapters.base import Down, Rejected
+from gitmesh.host.confined import may_reach
 from gitmesh.trust.secret import Secret
 
 CHECKS = ("postgres", "mariadb", "redis", "amqp", "none")
@@ -33,6 +34,9 @@ def authenticate(
     know. `none` does nothing: its reader confirms by being healthy (FORMATS "Contract"). Raises `Down`,
     `Slow`, `Rejected` with the backend's own message, and `NoCheck`.
     """
+    host = fields.get("host")
+    if check in CHECKS and check != "none" and host and not may_reach((hosts or {}).get(host, host)):
+        raise Down("this node is a folder, and connects to no other machine")
     match check:
         case "none":
             return

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from gitmesh.core.declaration import Declaration
+from gitmesh.host.confined import is_own
 from gitmesh.host.doctor import Check, Finding, Patient, ask, doubtful, ok, wrong
 from gitmesh.host.enrolled import SERVICE, TIMER, UNITS, program_in, unit_texts
 
@@ -175,7 +176,7 @@ def check_names(patient: Patient) -> Iterator[Finding]:
     declaration = patient.declaration()
     if declaration is None:
         return
-    if _is_own(declaration.address):
+    if is_own(declaration.address):
         yield ok("address", f"{declaration.address} is this machine's")
     else:
         yield wrong(
@@ -206,16 +207,6 @@ def _address(name: str) -> str | None:
         return str(socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)[0][4][0])
     except OSError:
         return None
-
-
-def _is_own(address: str) -> bool:
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    with socket.socket(family, socket.SOCK_STREAM) as probe:
-        try:
-            probe.bind((address, 0))
-        except OSError:
-            return False
-    return True
 
 
 CHECKS: Mapping[str, Check] = {

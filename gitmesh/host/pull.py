@@ -15,6 +15,7 @@ from gitmesh.core import codec
 from gitmesh.core.condition import Condition, Reason, dated
 from gitmesh.fsops import Root
 from gitmesh.host import clock, conditions
+from gitmesh.host.confined import confined
 from gitmesh.host.earlier import EarlierBundles
 from gitmesh.host.expected import MARKER, await_everything, can_have_marker
 from gitmesh.host.fetched import Fetched, fetch_documents
@@ -90,7 +91,7 @@ def pull(
     """
     home = installed.root / HOME
     fsops.make_directory(home, 0o755)
-    with alone(home), Root(installed.root) as root:
+    with alone(home), confined(installed.root), Root(installed.root) as root:
         if retry:
             forget_failures(State(root), now)
         if ending:

@@ -153,7 +153,8 @@ def test_while_git_is_gone_nothing_else_is_over(world: World, webhook: Webhook) 
     mail.world.send("refs/gitmesh/report/sparta", {"report.json": b"{"})
     look(world, MINUTE)
     look(world, PACE.over)
-    assert webhook.texts() == [], "a node whose report does not count has not recovered"
+    (text,) = webhook.texts()
+    assert "does not count" in text and "over: " not in text, "it has not recovered"
 
 
 @pytest.mark.parametrize("code", [500, 302])

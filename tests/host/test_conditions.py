@@ -13,12 +13,16 @@ import pytest
 
 from gitmesh.core.condition import Condition, Reason, Severity, dated
 from gitmesh.core.heartbeat import REPORT_EVERY, next_heartbeat
+from gitmesh.host.adapters.base import Down
+from gitmesh.host.authenticate import authenticate
+from gitmesh.host.confined import confined
 from gitmesh.host.fill import SecretValue, Values
 from gitmesh.host.knock import Reply, knock_all
 from gitmesh.host.redact import may_say, redacted
 from gitmesh.host.runtimes.last_run import ended
 from gitmesh.host.settings import SETTINGS_FILE
 from gitmesh.trust.secret import Secret
+from tests.cli.begun import Begun
 from tests.host.servers import ADDRESS, free_port
 
 pytestmark = pytest.mark.rule("G10")
@@ -132,3 +136,21 @@ def test_a_machine_may_keep_them_all_to_itself(tmp_path) -> None:
     for text in ("last-lines: off\n", "last-line: off\n"):
         (tmp_path / SETTINGS_FILE).write_text(text)
         assert may_say(tmp_path, ("a line",), taken) == ()
+
+
+def test_a_node_that_is_a_folder_connects_to_no_other_machine(tmp_path, monkeypatch) -> None:
+    tried = []
+
+    def connect(_, to) -> None:
+        tried.append(to)
+        raise ConnectionRefusedError
+
+    mesh = Begun.enrolled(tmp_path)
+    mesh.deploy()
+    monkeypatch.setattr(socket.socket, "connect", connect)
+    mesh.pull("delphi")
+    assert "waiting: postgres@sparta on postgres at 10.7.0.12" in mesh.pull("sparta").output
+    fields = {"host": "sparta", "port": "5432", "database": "a"}
+    with confined(tmp_path), pytest.raises(Down, match="is a folder"):
+        authenticate("postgres", fields, Secret("a"), "a", hosts={"sparta": "10.7.0.12"})
+    assert not [each for each in tried if not each[0].startswith("127.")]

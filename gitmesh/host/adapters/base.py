@@ -10,6 +10,7 @@ from typing import Literal, Protocol, runtime_checkable
 from gitmesh.core.identity import logins
 from gitmesh.core.model import Json
 from gitmesh.core.rotation import Slot
+from gitmesh.host.confined import may_reach
 from gitmesh.host.runtimes.inside import Enter
 from gitmesh.trust.secret import Secret
 
@@ -233,9 +234,12 @@ def needed(consumer: Consumer, credential: Credential | None) -> Credential:
 
 
 def reached(adapter: str, backend: Backend) -> tuple[str, int]:
-    """The address and the port of a server that an adapter reaches over the network. Raises `Rejected`."""
+    """The address and the port of a server that an adapter reaches over the network. Raises `Rejected` and
+    `Down`."""
     if backend.address is None or backend.port is None:
         raise Rejected(f"the adapter {adapter} needs `at:`, a port requirement")
+    if not may_reach(backend.address):
+        raise Down("this node is a folder, and connects to no other machine")
     return backend.address, backend.port
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from gitmesh.host.knock import Knock, as_before
-from gitmesh.host.runtimes.programs import podman, systemctl
+from gitmesh.host.runtimes.programs import podman, run, systemctl
 
 if TYPE_CHECKING:
     from gitmesh.core.model import Json
@@ -129,7 +129,8 @@ def addresses(containers: Iterable[Container]) -> dict[str, str]:
     if not ids:
         return {}
     found = {}
-    for each in json.loads(podman("container", "inspect", *ids)):
+    # It fails for one that has ended meanwhile, and tells of the others all the same.
+    for each in json.loads(run("podman", "container", "inspect", *ids).stdout or "[]"):
         networks = (each["NetworkSettings"].get("Networks") or {}).values()
         found[each["Id"]] = next((its["IPAddress"] for its in networks if its["IPAddress"]), "")
     return found

@@ -31,6 +31,14 @@ def outdated(pid: int) -> set[str]:
     return found
 
 
+def has_any(pid: int) -> bool:
+    """Whether that process still has mounts, which it loses as it ends."""
+    try:
+        return bool(Path(f"/proc/{pid}/mountinfo").read_bytes())
+    except OSError:
+        return False
+
+
 def _plain(path: str) -> str:
     """A path of mountinfo, which writes blanks and backslashes as octal numbers."""
     return re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), path)

@@ -289,10 +289,16 @@ class PodmanRuntime:
         there = self._find(filled.id, container)
         if there is None:
             return
-        outdated = mounts.outdated(there.pid)
-        for path, source in _sources(filled.id, container, filled.containers[container]).items():
-            if path in outdated:
-                mounts.renew(there.pid, self._root.path / source, path)
+        try:
+            outdated = mounts.outdated(there.pid)
+            for path, source in _sources(filled.id, container, filled.containers[container]).items():
+                if path in outdated:
+                    mounts.renew(there.pid, self._root.path / source, path)
+        except OSError:
+            # One that has ended meanwhile gets its files when it starts again, and its own reason is told.
+            if mounts.has_any(there.pid):
+                raise
+            self._forget()
 
     def reconnect(self, filled: FilledAssignment, container: str) -> bool:
         """Load the rules of all containers anew: those that publish nothing have lost their way out too. That
@@ -312,7 +318,8 @@ class PodmanRuntime:
         ports = published(spec, self._declaration.address)
         replies = knock_all(ports)
         self._published |= replies
-        if all(each is Reply.OPEN for each in replies.values()):
+        # podman takes the rules of a container that has just ended away before it gives up its ports.
+        if all(each is Reply.OPEN for each in replies.values()) or not mounts.has_any(there.pid):
             return []
         with self._looking:
             address = self._address(spec, 0, there)
