@@ -202,6 +202,8 @@ def look(repo: Path | None, credentials: Path | None = None) -> MeshStatus:
         conditions=conditions,
         uses=uses_of(declared.values(), there.record),
         vault=there.record.holders.get("mesh-vault", ""),
+        controller=there.record.holders.get("mesh-controller", ""),
+        issued=head.deploy.issued,
     )
 
 

@@ -11,7 +11,7 @@ from gitmesh.cli.clone import pushed_at, seen_from, uncommitted
 from gitmesh.cli.main import Failure
 from gitmesh.cli.opened import Opened
 from gitmesh.cli.received import received_by_node
-from gitmesh.core.condition import Condition, Reason, Severity, aged
+from gitmesh.core.condition import MAIN, Condition, Reason, aged
 from gitmesh.core.refusal import Code
 from gitmesh.deploy.agenda import Agenda, Looking, NotToBeSigned
 from gitmesh.deploy.awaited import awaited_by
@@ -23,12 +23,6 @@ from gitmesh.report.wording import counted
 from gitmesh.trust.refused import Refused
 from gitmesh.trust.succession import NEXT
 from gitmesh.trust.verify import Head
-
-MAIN = "main"
-_WORKFLOWS = ".github/workflows/"
-_A_RUNNER = 8 * 60
-"""Seconds more that a deploy may take where a workflow makes it: it waits for a runner, and installs
-gitmesh."""
 
 
 def unpublished(
@@ -137,8 +131,4 @@ def _ahead(folder: Path, main: Standing, head: Head, agenda: Agenda | None, now:
     stands = {path: blob for path, blob in main.seen.files.items() if path not in SIGNED}
     if not (agenda.all if agenda else stands != {**content(resolution, main.tree.files), **main.roots}):
         return []
-    (waits,) = said(Reason.AWAITS_DEPLOY, "resolves, and no deploy has published it")
-    by_workflow = "github" in main.mesh.origin and any(
-        each.startswith(_WORKFLOWS) for each in main.tree.files
-    )
-    return [replace(waits, severity=Severity.WAITING) if by_workflow and now - since < _A_RUNNER else waits]
+    return said(Reason.AWAITS_DEPLOY, "resolves, and no deploy has published it")

@@ -11,6 +11,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
+MAIN = "main"
+"""The subject of what is the matter with that branch."""
+
 
 class Severity(StrEnum):
     """Whether somebody has to look into it. What is `overdue` has waited for longer than is usual."""
@@ -88,7 +91,7 @@ _PATIENCE: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.AWAITS_PROVIDER: (_SOME_PULLS, Severity.OVERDUE),
     Reason.AWAITS_VAULT: (_SOME_PULLS, Severity.OVERDUE),
     Reason.AWAITS_PULL: (_SOME_PULLS, Severity.OVERDUE),
-    Reason.AWAITS_DEPLOY: (90, Severity.OVERDUE),
+    Reason.AWAITS_DEPLOY: (8 * 60, Severity.OVERDUE),  # a controller's timer may take five, a workflow too
     Reason.ROTATING: (3600, Severity.OVERDUE),
     # These end by a time that the mesh itself names, or when people get to it.
     Reason.STARTING: (None, Severity.WAITING),

@@ -41,7 +41,8 @@ def of_applying(settled: Settled) -> Iterator[Condition]:
         yield from (_of_look(id_, each, settled.starting.get(id_, 0), late=id_ in late) for each in looks)
     for id_, jobs in settled.failed_jobs.items():
         for name, why in jobs.items():
-            yield Condition(id_, Reason.JOB_FAILED, f"has trouble with its job {name}: {why}")
+            lines = settled.job_lines.get((id_, name), ())
+            yield Condition(id_, Reason.JOB_FAILED, f"has trouble with its job {name}: {why}", lines=lines)
 
 
 def _of_look(id_: str, look: Look, since: int, *, late: bool) -> Condition:

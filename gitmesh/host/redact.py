@@ -22,7 +22,7 @@ MASK = "********"
 _WIDTH = 200
 _COLOUR = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 _NAMED = re.compile(
-    r"""((?:pass(?:word|wd|phrase)?|pwd|secret|token|key|credentials?|authorization)["']?\s*(?:[=:]|\bis\b:?)\s*).+""",
+    r"""((?:pass(?:word|wd|phrase)?|pwd|secret|token|(?<!\.)key|credentials?|authorization)["']?\s*(?:[=:]|\bis\b:?)\s*).+""",
     re.IGNORECASE,
 )
 _IN_ADDRESS = re.compile(r"(?<=:)[^\s:/@]+(?=@)")

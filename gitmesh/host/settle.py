@@ -56,6 +56,8 @@ class Settled:
     works: Mapping[str, int] = field(default_factory=dict)
     failed_jobs: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """by assignment and job why, of those that failed when they ran last"""
+    job_lines: Mapping[tuple[str, str], tuple[str, ...]] = field(default_factory=dict, repr=False)
+    """by assignment and job what each of those wrote last"""
     unwell: Mapping[str, tuple[Look, ...]] = field(default_factory=dict)
     """by assignment, the containers that did not work when this pull looked"""
 
@@ -100,8 +102,13 @@ def settle(
             id_ for id_, each in tried.items() if _has_failed(each) and not _has_failed(before.get(id_))
         }
     jobs = {id_: found for id_, each in chosen.runs.items() if (found := _failed_jobs(runtime, each))}
+    lines = {}
+    with suppress(RuntimeFailed):
+        lines = {(id_, job): runtime.last_lines(chosen.runs[id_], job) for id_ in jobs for job in jobs[id_]}
     unwell = {id_: tuple(each for each in seen if not each.health.works) for id_, seen in looks.items()}
-    return replace(_settled(newest, chosen, outcomes, tried), failed_jobs=jobs, unwell=unwell)
+    return replace(
+        _settled(newest, chosen, outcomes, tried), failed_jobs=jobs, job_lines=lines, unwell=unwell
+    )
 
 
 def _has_failed(tried: Tried | None) -> bool:

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from gitmesh.core.condition import Condition, Reason, Severity
+from gitmesh.core.condition import MAIN, Condition, Reason, Severity
 from gitmesh.core.heartbeat import SILENT
 from gitmesh.report.status import APPLIED, FAILED, STARTING, WAITING, MeshStatus, NodeStatus
 from gitmesh.report.uses import Use, lacking
@@ -36,6 +36,8 @@ _OF_A_FULL_DISK = (
 )
 _NEXT_LOOK = 120
 """Within so many seconds every node has pulled once more and reported it."""
+_NEXT_RUN = 600
+"""Within so many the controller's job has run once more, and that is reported."""
 _RANK = {reason: rank for rank, reason in enumerate(Reason)}
 
 
@@ -110,6 +112,10 @@ def _conditions(status: MeshStatus) -> Iterator[Condition]:
     # What a provider says of a consumer that has not got this deploy may only be on its way there.
     heard = (APPLIED, STARTING, WAITING, FAILED)
     told = [e for e in told if e.reason is not Reason.PROVIDER_REFUSED or states.get(e.subject) in heard]
+    # The controller's job stays failed until it runs again, though a hook or a person has deployed since.
+    job = (status.controller, Reason.JOB_FAILED)
+    lately = status.now - status.issued < _NEXT_RUN
+    told = [e for e in told if not ((e.subject, e.reason) == job and lately and e.since <= status.issued)]
     yield from told
     nodes = {node.node: node for node in status.nodes}
     witnesses: dict[str, list[Condition]] = {}
@@ -172,7 +178,7 @@ class _Links:
         for use in status.uses:
             if use.needed:
                 self._needs.setdefault(use.consumer, []).append(use.provider)
-        self._vault = status.vault
+        self._vault, self._controller = status.vault, status.controller
         self._expired = next((each for each in status.conditions if each.reason is Reason.EXPIRED), None)
 
     def root(self, condition: Condition) -> Condition:
@@ -198,6 +204,10 @@ class _Links:
             yield self._expired
         if reason is Reason.AWAITS_PULL:
             yield self._find(node, Reason.DEPLOY_REFUSED)
+        elif reason is Reason.AWAITS_DEPLOY:
+            yield self._find(self._controller, Reason.JOB_FAILED)
+        elif reason is Reason.JOB_FAILED and subject == self._controller:
+            yield self._find(MAIN, Reason.MAIN_REFUSED)
         elif reason in _SILENT_BACKEND:
             yield self._find(subject, *_DOWN)
             yield from self._lacked(subject)
@@ -250,6 +260,7 @@ def _cause(root: Condition, follow: Sequence[Condition], serves: Iterable[Use]) 
     effects = list(lacking(lacks))
     effects += [f"{listed(sites)} can't be reached"] * bool(sites)
     effects += [f"{listed(waiting)} {'waits' if len(set(waiting)) == 1 else 'wait'} for it"] * bool(waiting)
+    effects += ["main is not deployed"] * any(each.reason is Reason.AWAITS_DEPLOY for each in follow)
     affects = dict.fromkeys((*(each.consumer for each in lacks), *sites, *waiting))
     return Cause(root, tuple(follow), tuple(effects), tuple(affects))
 

@@ -124,7 +124,10 @@ class MeshStatus:
     """those of no node: of main, of rotations, of what has expired"""
     uses: Sequence[Use] = ()
     vault: str = ""
-    """the assignment that holds `mesh-vault`"""
+    controller: str = ""
+    """the assignments that hold `mesh-vault` and `mesh-controller`"""
+    issued: int = 0
+    """when the deploy was made"""
 
     @property
     def warnings(self) -> list[str]:

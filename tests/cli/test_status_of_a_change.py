@@ -64,7 +64,7 @@ def test_a_change_is_followed_from_main_to_where_it_runs(world: World, monkeypat
     change(world, monkeypatch)
     ahead = "main is 2 commits ahead and resolves, and no deploy has published it"
     assert causes(world) == [("waiting", ahead)]
-    world.pass_time(100)
+    world.pass_time(500)
     assert causes(world) == [
         ("overdue", f"{ahead}, for longer than usual: the controller has not run, or has failed")
     ]

@@ -115,6 +115,7 @@ def test_the_reason_is_of_the_last_run_that_ended() -> None:
         ("\x1b[31munknown command `respnd`\x1b[0m", "unknown command `respnd`"),
         ("open /var/lib/gitea/conf/app.ini: permission denied", None),
         ('FATAL: password authentication failed for user "gitea_athens_a"', None),
+        ("/etc/tls/site.key: No such file or directory", None),
         ("could not use tiny/pw here", "could not use ******** here"),
         ("dial x/tiny%2Fpw", "dial x/********"),
         (f"Basic {base64.b64encode(b'tiny/pw').decode()}", "Basic ********"),

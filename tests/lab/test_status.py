@@ -164,12 +164,27 @@ def test_a_full_disk(house: House) -> None:
     blames(house, {})
 
 
-def test_a_machine_that_is_killed_and_a_main_that_is_not_deployed(house: House) -> None:
+def test_a_deploy_that_fails_and_a_main_that_does_not_resolve(house: House) -> None:
+    key, job = "/etc/gitmesh/controller/deploy.key", "systemctl start hellas.gitmesh-controller.deploy.job"
     house.edit("modules/postgres/module.yaml", "max_connections=300", "max_connections=200")
-    house.sh("git commit -qam 'nobody deploys this' && git push -q")
+    house.sh(f"mv {key} ~ && git commit -qam 'fewer connections' && git push -q; {job} || true")
+    controller = "gitmesh-controller@delphi"
+    assert blames(house, {controller: "job-failed"})[controller].endswith("main is not deployed")
+    assert key in "".join(house.causes()[controller]["lines"])
+    house.sh(
+        f"git rm -q assignments/sparta/postgres.yaml && git commit -qm wrong && git push -q; mv ~/*.key {key}"
+    )
+    assert blames(house, {"main": "main-refused"})["main"].startswith(
+        "main is 2 commits ahead and does not resolve: "
+    )
+    house.sh("git revert --no-edit HEAD && git push -q && gitmesh deploy")
+    blames(house, {})
+
+
+def test_a_machine_that_is_killed(house: House) -> None:
     house.lab["sparta"].cut_power()
     house.lab.network.cut("sparta")  # its namespace outlives it, and would go on answering
-    said = blames(house, {"sparta": "node-silent", "main": "awaits-deploy"})
+    said = blames(house, {"sparta": "node-silent"})
     assert said["sparta"].endswith(f", and delphi can't reach it: {NO_DATABASE}")
     assert house.stands("postgres@sparta") == "stale"
     lost = json.loads(house.sh("gitmesh what-if sparta --format json"))
@@ -177,10 +192,6 @@ def test_a_machine_that_is_killed_and_a_main_that_is_not_deployed(house: House) 
         "gitea_delphi at postgres@sparta",
         "/var/lib/mesh/postgres/data",
     ]
-    house.sh("git rm -q assignments/sparta/postgres.yaml && git commit -qm 'a mistake' && git push -q")
-    said = blames(house, {"sparta": "node-silent", "main": "main-refused"})
-    assert said["main"].startswith("main is 2 commits ahead and does not resolve: ")
     house.lab.network.restore("sparta")
     house.lab["sparta"].boot()
-    house.sh("git revert --no-edit HEAD && git push -q && gitmesh deploy")
     blames(house, {})

@@ -165,6 +165,16 @@ def test_a_wait_is_no_failure_until_it_is_overdue_and_then_says_what_is_missing(
     assert sentences(dead) == ["failed delphi has been silent since 10:40 UTC: gitea@athens waits for it"]
 
 
+def test_the_controller_is_blamed_for_its_own_failures_alone() -> None:
+    job = failed(VAULT, Reason.JOB_FAILED)
+    status = replace(told(delphi=[job]).status, controller=VAULT)
+    refused, waits = failed("main", Reason.MAIN_REFUSED), Condition("main", Reason.AWAITS_DEPLOY, "is ahead")
+    assert sentences(Overview.of(replace(status, conditions=[refused]))) == ["failed main is broken"]
+    (said,) = sentences(Overview.of(replace(status, conditions=[waits])))
+    assert said == f"failed {VAULT} is broken: main is not deployed"
+    assert not Overview.of(replace(status, issued=NOW - 5)).causes, "a hook has deployed since"
+
+
 def test_a_node_blames_nobody_that_it_does_not_serve() -> None:
     lies = [failed(APPS[0], Reason.CONTAINER_ENDED), failed(VAULT, Reason.PROVIDER_REFUSED)]
     assert {each.condition.subject for each in told(sparta=lies).causes} == {"sparta"}

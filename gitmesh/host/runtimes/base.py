@@ -100,6 +100,9 @@ class Runtime(Protocol):
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
         """The jobs that failed when they ran last, and why; each until it runs again."""
 
+    def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
+        """What a job that failed wrote last; it may hold anything."""
+
     def seen(self) -> Seen | None:
         """What this pull saw of what runs, where all of it works, so that the next one can tell whether it
         still is so. None where nothing runs that could change."""

@@ -119,6 +119,10 @@ class FilesRuntime:
         """None runs."""
         return {}
 
+    def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
+        """None runs."""
+        return ()
+
     def seen(self) -> None:
         """Nothing runs."""
 

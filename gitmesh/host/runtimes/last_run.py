@@ -33,10 +33,23 @@ _DATA_MISSING = re.compile(r": being restored: | is expected: mount or restore i
 
 def last_run(unit: str) -> Health:
     """Why the container of a service does not run. Raises `RuntimeFailed`."""
+    return ended(_journal(unit), unit)
+
+
+def last_lines(unit: str) -> tuple[str, ...]:
+    """What a job wrote last in its last run. Raises `RuntimeFailed`."""
+    return _lines(each for each in _last_ended(_journal(unit)) if each.get("_PID") != "1")
+
+
+def _lines(entries: Iterable[Entry]) -> tuple[str, ...]:
+    return tuple(filter(None, (_text(each).strip() for each in entries)))[-LINES:]
+
+
+def _journal(unit: str) -> list[Entry]:
     run("journalctl", "--sync")
     whose = matches([unit.removesuffix(".service")])
     said = run("journalctl", "--quiet", "--boot", f"--lines={_ENTRIES}", "--output=json", *whose).stdout
-    return ended(list(_entries(said)), unit)
+    return list(_entries(said))
 
 
 def matches(names: Iterable[str]) -> list[str]:
@@ -60,8 +73,7 @@ def ended(entries: Sequence[Entry], unit: str) -> Health:
     errors = [each.removeprefix(_ERROR) for each in own if each.startswith(_ERROR)]
     if errors:
         return Health(HealthState.UNHEALTHY, errors[-1], _reason_of(errors[-1]))
-    wrote = [_text(each).strip() for each in last if "CONTAINER_NAME" in each]
-    lines = tuple(filter(None, wrote))[-LINES:]
+    lines = _lines(each for each in last if "CONTAINER_NAME" in each)
     why = f"ended {_how(last)}" if last else f"does not run; see `journalctl --unit={unit}`"
     return Health(HealthState.UNHEALTHY, why, Reason.CONTAINER_ENDED, lines)
 

@@ -38,7 +38,7 @@ from gitmesh.host.runtimes.images import fetch, is_here, variables_of
 from gitmesh.host.runtimes.inside import EnterOf, in_podman
 from gitmesh.host.runtimes.installed_units import InstalledUnits
 from gitmesh.host.runtimes.jobs import job_files
-from gitmesh.host.runtimes.last_run import last_run
+from gitmesh.host.runtimes.last_run import last_lines, last_run
 from gitmesh.host.runtimes.on_disk import check_on_disk
 from gitmesh.host.runtimes.options import single_files
 from gitmesh.host.runtimes.ownership import Ownership, from_images, populate
@@ -382,6 +382,10 @@ class PodmanRuntime:
         with self._looking:
             failed = [name for name, unit in units.items() if self._units.has_failed(unit)]
         return {name: f"it failed; see `journalctl --unit={units[name]}`" for name in failed}
+
+    def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
+        """As the journal has them."""
+        return last_lines(job_unit(self._owned, filled.id, job))
 
     def seen(self) -> looks.Seen:
         """As `Runtime.seen`."""
