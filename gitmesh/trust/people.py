@@ -117,7 +117,7 @@ def spoken(key: str) -> str:
 
     Raises `KeyRefused`.
     """
-    if key.startswith(_AGE):
+    if key.startswith((_AGE, "x25519:")):
         return key
     found = verifying_key(key)
     return found.fingerprint if isinstance(found, SshKey) else key
