@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import shlex
+import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+
+import click
 
 from gitmesh import fsops
 from gitmesh.cli.clone import removed_roots
@@ -93,6 +96,8 @@ def begin(
     signer = None if root_key is None else signer_of(root_key)
     earlier = [each.root for each in removed_roots(opened.folder)]
     without_store = bool(earlier) and not _has_store(root)
+    if without_store and opened.record.assignments:
+        _agree_to_new_secrets(opened)
     making = _Making(root, taken_out(earlier))
     sign, seal = making.key(f"{KEYS}/sign", SigningKey), making.key(f"{KEYS}/seal", SealingKey)
     age, recovery = making.key(f"{KEYS}/age", AgeKey), making.key(RECOVERY_KEY, AgeKey)
@@ -136,6 +141,33 @@ def _has_store(root: Path) -> bool:
     except (FileNotFoundError, StateDamaged):
         place = None
     return is_recovered(root) or (place is not None and (place / STATE).exists())
+
+
+def _agree_to_new_secrets(opened: Opened) -> None:
+    """Ask before a mesh that was deployed gives up its secrets; the answer may come through a pipe. Raises
+    Failure, and Misused where none comes."""
+    secrets = opened.resolve()[0].secrets.values()
+    bound = sorted(each.id for each in secrets if each.takes in ("never", "apply") and each.kind == "made")
+    lines = [
+        "This machine lacks the vault's store. A new vault makes every secret anew, and its backup takes the "
+        "place of the old one.",
+        *([f"Data or servers still need the old values of: {', '.join(bound)}"] if bound else []),
+        "To keep them, answer no, and",
+        "  if the vault runs on another machine, begin anew there",
+        "  or, with the recovery key and a fresh clone: sudo gitmesh vault recover --key FILE --repo CLONE",
+        "  or go by docs/trust.md, The machine of genesis is gone with its root key and recovery key",
+    ]
+    click.echo("\n".join(lines), err=True)
+    try:
+        agreed = click.confirm("Begin anew without the secrets?", err=True)
+    except click.Abort as ended:
+        if sys.stdin.isatty() or not isinstance(ended.__context__, EOFError):
+            raise
+        click.echo(err=True)
+        message = "nothing was written: there is no terminal to ask at. Run it in one (ssh -t), or pipe a yes"
+        raise Misused(message, "echo y | sudo gitmesh genesis") from None
+    if not agreed:
+        raise Failure("nothing was written")
 
 
 def _refuse_again(folder: Path) -> None:
