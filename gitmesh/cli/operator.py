@@ -50,6 +50,7 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
         own = open_mesh(repo, revision, staged=staged)
         opened = _merged(own) if revision is None else own
     resolution, refusals = opened.resolve()
+    refusals = refusals or undone(opened, merged=opened is not own)
     if refusals:
         from gitmesh.cli.answers import for_branch, with_history
 
@@ -59,6 +60,15 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
     click.echo(_resolved(opened, resolution, form), nl=False)
     if form in ("text", "github"):
         _warn(opened)
+
+
+def undone(opened: Opened, *, merged: bool) -> tuple[Refusal, ...]:
+    """What files that resolve are refused for all the same, since they undo what no deploy takes back.
+    `merged`: they are a branch's, together with what was deployed since it left main."""
+    from gitmesh.deploy.undone import undone_in
+
+    tip = None if merged else opened.commit or "HEAD"
+    return undone_in(opened.folder, tip, opened.mesh, opened.files)
 
 
 def _warn(opened: Opened) -> None:

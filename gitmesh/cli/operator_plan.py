@@ -87,6 +87,7 @@ def _planned(
     """Both sides, and what lies between them. Raises `_Refused`, Failure and RepoError."""
     from gitmesh.cli.behind import as_merged
     from gitmesh.cli.opened import open_mesh
+    from gitmesh.cli.operator import undone
     from gitmesh.core.plan_mesh import plan_mesh
     from gitmesh.repo.approved import approved_commit, newest_main
 
@@ -95,8 +96,10 @@ def _planned(
     if base is None:
         say("fetching origin")
         new = _fetched(new)
+    own = new
     if base is None and head is None:
         new = as_merged(new)
+    merged = new is not own
     deployed = None if base else approved_commit(new.folder, new.mesh.branch)
     base = base or deployed or ("origin/main" if head else newest_main(new.folder))
     say("reading base")
@@ -109,6 +112,7 @@ def _planned(
     new = replace(new, record=was.record)
     say("resolving head")
     now, refusals = new.resolve()
+    refusals = refusals or undone(new, merged=merged)
     if refusals:
         raise _Refused("head", new, refusals)
     say("comparing")

@@ -12,10 +12,12 @@ from pathlib import Path
 from gitmesh import fsops
 from gitmesh.core.model import Mesh
 from gitmesh.core.record import EMPTY, Record
-from gitmesh.core.refusal import Answer, At, Code, Refusal, ordered
+from gitmesh.core.refusal import Code, Refusal, ordered
 from gitmesh.core.resolve import Resolution, resolve
 from gitmesh.deploy.content import approved_record, whole_record
 from gitmesh.deploy.publish import WHOLE, Branch, Seen, fetch_main, keep_last, look
+from gitmesh.deploy.undone import lacking_root, root_gone
+from gitmesh.repo.history import removed
 from gitmesh.repo.load import load
 from gitmesh.repo.objects import tree_of
 from gitmesh.repo.transport import Access, RepoError, without_credentials
@@ -204,11 +206,11 @@ class Origin:
         tree = open_tree(self.cache, commit)
         mesh, refused = load(tree.files, unread=tree.refusals)
         seen = look(self.cache, self.url, branch_of(mesh), self.access, readers=readers)
-        roots, wrong = self._roots(tree.files, seen.files)
+        roots, wrong = self._roots(commit, tree.files, seen.files)
         if wrong and all(each.code is not Code.ROOT_BAD for each in refused):
             # What .sops.yaml has to name follows from the roots: it is not what is wrong.
             refused = [each for each in refused if each.code is not Code.SOPS_RULES]
-            refused.append(_root_gone(wrong, roots, tree.files))
+            refused.append(root_gone(wrong, lacking_root(tree.files)[1]))
         trusted, counters = newest_root(roots), self._kept()
         against = Counters(root_version=1) if self.restored else counters
         if self.restored and began_anew(seen.files, roots):
@@ -237,7 +239,9 @@ class Origin:
             self.restored,
         )
 
-    def _roots(self, main: Mapping[str, bytes], stood: Mapping[str, bytes]) -> tuple[dict[str, bytes], str]:
+    def _roots(
+        self, tip: str, main: Mapping[str, bytes], stood: Mapping[str, bytes]
+    ) -> tuple[dict[str, bytes], str]:
         """Main's roots, by path. Where one was broken or taken away there: those that stand, and what is
         wrong with main's, since one bad merge freezes nothing (G5).
 
@@ -252,14 +256,22 @@ class Origin:
         else:
             chain = root_chain(main)
             anchor.check(chain)
+            wrong = Refused(Why.ROLLBACK, f"root {len(chain) + 1} was taken away")
+            if not self.restored and self._reverted(tip, len(chain), anchor) and _only_roots(stood):
+                # It may never have been published, so that fewer stand than were seen.
+                anchor.check(root_chain(stood))
+                return _only_roots(stood), wrong.message
             if self.restored or len(chain) >= len(root_chain(stood)):
                 anchor.hold(chain, restored=self.restored)
                 return _only_roots(main), ""
-            wrong = Refused(Why.ROLLBACK, f"root {len(chain) + 1} was taken away")
         if not _only_roots(stood):
             raise wrong
         anchor.hold(root_chain(stood), restored=self.restored)
         return _only_roots(stood), wrong.message
+
+    def _reverted(self, tip: str, version: int, anchor: Anchor) -> bool:
+        """Whether the root after `version` was seen, and a commit of main took it away: no backup does so."""
+        return version < anchor.count() and any(removed(self.cache, tip, f"trust/{version + 1}.root.json"))
 
     def keep(self, counters: Counters) -> None:
         """Keep what was seen, so that nothing older is taken again."""
@@ -294,13 +306,6 @@ def branch_of(mesh: Mesh) -> Branch:
 
 def _only_roots(files: Mapping[str, bytes]) -> dict[str, bytes]:
     return {path: blob for path, blob in files.items() if version_of(path)}
-
-
-def _root_gone(wrong: str, stand: Mapping[str, bytes], main: Mapping[str, bytes]) -> Refusal:
-    """That main lacks a root which stands."""
-    path = next((each for each in sorted(stand) if each not in main), "trust/1.root.json")
-    answer = Answer(f"bring it back: git checkout $(git rev-list -1 HEAD -- {path})^ -- {path}")
-    return Refusal(Code.ROOT_BAD, path, wrong, At(path), answers=(answer,))
 
 
 def verify_standing(seen: Seen, trusted: TrustedRoot, counters: Counters, now: int) -> Head | None:

@@ -1,0 +1,156 @@
+"""What no commit undoes, as a revert would: a root that main had, and the end of a node's keys (F3, G14).
+
+The controller asks what it has verified. A check asks what its clone has fetched, and verifies nothing: it
+only tells early what no deploy would take.
+"""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from itertools import chain, count
+from pathlib import Path
+
+from gitmesh.core.model import Mesh
+from gitmesh.core.refusal import Answer, At, Code, Refusal
+from gitmesh.repo.approved import approved_commit
+from gitmesh.repo.git import environment, in_repository
+from gitmesh.repo.history import files_at, removed
+from gitmesh.repo.transport import Damaged
+from gitmesh.trust.documents import Slice, State, read_slice
+from gitmesh.trust.refused import Refused
+
+_SLICES = "nodes/*/slice.json"
+_REVOKED = b'"revoked"'
+
+
+def undone_in(clone: Path, tip: str | None, mesh: Mesh, files: Mapping[str, bytes]) -> tuple[Refusal, ...]:
+    """What `files`, which go on from the commit `tip`, undo of origin as `clone` last fetched it. A commit
+    that is only older than what stands undoes nothing; None stands for the deployed one."""
+    deployed = approved_commit(clone, mesh.branch)
+    if deployed is None or not _descends(clone, tip or deployed, deployed):
+        return ()
+    try:
+        return _undone(clone, tip or deployed, mesh, files)
+    except Damaged:
+        return ()  # a clone whose history can't be read leaves it to the controller
+
+
+def _descends(clone: Path, tip: str, commit: str) -> bool:
+    """As `lies_on`, but `tip` may lie in the quarantine of a push."""
+    command = [*in_repository(clone), "merge-base", "--is-ancestor", commit, tip]
+    return subprocess.run(command, env=environment(None), capture_output=True, check=False).returncode == 0
+
+
+def _undone(clone: Path, tip: str, mesh: Mesh, files: Mapping[str, bytes]) -> tuple[Refusal, ...]:
+    branch = _fetched(clone, mesh.branch, "approval.json")
+    main = _fetched(clone, "main", "mesh.yaml")
+    had = [branch, main] if _descends(clone, tip, main) else [branch]
+    paths = [f"nodes/{name}/slice.json" for name in mesh.nodes]
+    blobs = files_at(clone, [f"{branch}:{path}" for path in paths])
+    slices = {path: blob for path, blob in zip(paths, blobs, strict=True) if blob is not None}
+    keys = (_keys_back(mesh, *each) for each in let_back_in(mesh, slices, clone, branch))
+    return (*_roots_taken_away(clone, had, files), *keys)
+
+
+def _fetched(clone: Path, branch: str, path: str) -> str:
+    """The ref of origin's `branch`, which has the file `path`; a bare repository is an origin itself."""
+    ref = f"refs/remotes/origin/{branch}"
+    (found,) = files_at(clone, [f"{ref}:{path}"])
+    return f"refs/heads/{branch}" if found is None else ref
+
+
+# --- roots -----------------------------------------------------------------------------------------------
+
+
+def lacking_root(files: Mapping[str, bytes]) -> tuple[int, str]:
+    """The number and the path of the first root that is not among `files`."""
+    return next((each, path) for each in count(1) if (path := f"trust/{each}.root.json") not in files)
+
+
+def root_gone(wrong: str, path: str) -> Refusal:
+    """That main lacks the root in `path`, which it had."""
+    answer = Answer(f"bring it back: git checkout $(git rev-list -1 HEAD -- {path})^ -- {path}")
+    return Refusal(Code.ROOT_BAD, path, wrong, At(path), answers=(answer,))
+
+
+def _roots_taken_away(clone: Path, had: list[str], files: Mapping[str, bytes]) -> Iterator[Refusal]:
+    """That one of the commits `had` has the root which `files` lack next; not where the mesh begins anew."""
+    first, (version, path) = "trust/1.root.json", lacking_root(files)
+    for commit in had if first in files else ():
+        began, following = files_at(clone, [f"{commit}:{first}", f"{commit}:{path}"])
+        if following is not None and began == files[first]:
+            yield root_gone(f"root {version} was taken away, and only the next root undoes one", path)
+            return
+
+
+# --- keys ------------------------------------------------------------------------------------------------
+
+
+def let_back_in(mesh: Mesh, stood: Mapping[str, bytes], repo: Path, deploy: str) -> Iterator[tuple[str, int]]:
+    """Each node that has keys again which were revoked or replaced, and the epoch with which they would
+    count. `stood` are files of the commit `deploy` of the deploy branch in `repo`, the nodes' slices among
+    them. No slice is verified: one that is forged lets nobody in. Raises RepoError."""
+    arriving = {
+        name: node.keys
+        for name, node in sorted(mesh.nodes.items())
+        if node.keys is not None and node.state != "revoked" and not _counts(stood, name, node.keys.sign)
+    }
+    revoked = list(_revoked(stood, repo, deploy)) if arriving else []
+    for name, keys in arriving.items():
+        ended = [each.epoch for each in revoked if each.sign == keys.sign and each.epoch >= keys.epoch]
+        if (own := slice_in(stood, name)) and own.epoch > keys.epoch:
+            ended.append(own.epoch)
+        if ended:
+            yield name, max(ended) + 1
+
+
+def said_back_in(node: str) -> str:
+    """What is wrong with the file of a node that is let back in."""
+    return (
+        f"nodes/{node}.yaml brings back keys that were revoked or replaced, and whoever has them would get "
+        "its secrets"
+    )
+
+
+def said_unless_stolen(epoch: int) -> str:
+    """How its keys count again all the same."""
+    return (
+        f"if nobody else ever had that machine and it has not renewed its keys since, write `epoch: {epoch}` "
+        "in its `keys`"
+    )
+
+
+def slice_in(files: Mapping[str, bytes], node: str) -> Slice | None:
+    """The slice of `node` among a deploy's files, not verified."""
+    try:
+        return read_slice(files.get(f"nodes/{node}/slice.json", b""))
+    except Refused:
+        return None
+
+
+def _keys_back(mesh: Mesh, node: str, epoch: int) -> Refusal:
+    answers = (
+        Answer(f"take that change back; this shows it: git log -p nodes/{node}.yaml"),
+        Answer(said_unless_stolen(epoch)),
+    )
+    return Refusal(
+        Code.KEY_HELD, node, said_back_in(node), mesh.nodes[node].at.child("keys"), answers=answers
+    )
+
+
+def _counts(stood: Mapping[str, bytes], node: str, key: str) -> bool:
+    """Whether `key` plainly stands as that of `node`: to open every slice of a large mesh takes seconds."""
+    blob = stood.get(f"nodes/{node}/slice.json", b"")
+    return key.encode() in blob and _REVOKED not in blob
+
+
+def _revoked(stood: Mapping[str, bytes], repo: Path, deploy: str) -> Iterator[Slice]:
+    """The slices of nodes that are revoked, or were when they left the mesh."""
+    standing = (blob for path, blob in stood.items() if fnmatchcase(path, _SLICES))
+    for blob in chain(standing, removed(repo, deploy, _SLICES)):
+        with suppress(Refused):
+            if _REVOKED in blob and (found := read_slice(blob)).state is State.REVOKED:
+                yield found
