@@ -182,6 +182,8 @@ def finish(
             "lacks": _lacks_json(waits),
             "void": list(void),
             "left": list(left),
+            "changes": _changes_json(standing, waits),
+            "beware": _beware(standing, waits),
         }
         click.echo(json.dumps(said))
     else:
@@ -343,12 +345,29 @@ def _show_change(standing: Standing, waits: Pending) -> None:
         click.echo(f"  {name}\n    was      {was}\n    will be  {will_be}")
     if not changes:
         click.echo("  the same")
-    if _ends_sooner(waits.root, before):
-        made = f"it was made by a clock that said {_day(waits.root.issued)}"
-        _show_weighed([f"it ends sooner than root {before.version} ({_day(before.expires)}): {made}"])
-    _show_weighed(list(let_back_in([each.root for each in standing.chain], waits.root, people)))
+    _show_weighed(_beware(standing, waits))
+
+
+def _beware(standing: Standing, waits: Pending) -> list[str]:
+    """What whoever signs should know of the root, and could not know of the one before."""
+    root, people = waits.root, standing.people
+    if standing.newest is None:
+        return list(weighed(root, people))
+    before, said = standing.newest.root, []
+    if _ends_sooner(root, before):
+        made = f"it was made by a clock that said {_day(root.issued)}"
+        said.append(f"it ends sooner than root {before.version} ({_day(before.expires)}): {made}")
+    said += let_back_in([each.root for each in standing.chain], root, people)
     known = weighed(before, people)
-    _show_weighed([each for each in weighed(waits.root, people) if each not in known])
+    return [*said, *(each for each in weighed(root, people) if each not in known)]
+
+
+def _changes_json(standing: Standing, waits: Pending) -> dict[str, dict[str, str]]:
+    """What a person is shown before signing: a program can't be asked, and has to be able to show it."""
+    if standing.newest is None:
+        return {}
+    changes = differences(standing.newest.root, waits.root, standing.people)
+    return {name: {"was": was, "will-be": will_be} for name, (was, will_be) in changes.items()}
 
 
 def _show_weighed(sentences: Sequence[str]) -> None:
