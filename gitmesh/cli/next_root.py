@@ -11,7 +11,7 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.clone import check_not_behind, roots_in, stage_with_rotations
+from gitmesh.cli.clone import check_not_behind, root_of, roots_in, seen_from, stage_with_rotations
 from gitmesh.cli.main import Failure, Misused
 from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.told import told_as
@@ -210,7 +210,7 @@ def without_vault_on(opened: Opened, node: str) -> tuple[Changes, list[str]]:
     """What takes a new vault on `node`, whose machine goes, out of the root that waits; and what to say of
     that. The root's other changes stay. Raises Failure."""
     if opened.mesh.next_vault != node:
-        return {}, []
+        return {}, _if_unpublished(opened) if opened.mesh.vault == node else []
     standing = standing_in(opened, keep=False)
     newest, waits = standing.newest, standing.waits
     if newest is None or waits is None or waits.root.roles.vault == newest.root.roles.vault:
@@ -227,6 +227,24 @@ def without_vault_on(opened: Opened, node: str) -> tuple[Changes, list[str]]:
         return {NEXT: None}, notes
     notes.append("its other changes have to be signed again: gitmesh trust sign --key FILE")
     return {NEXT: propose(newest, root).blob}, notes
+
+
+def _if_unpublished(opened: Opened) -> list[str]:
+    """What to say where the vault's machine goes before nodes go by the root that names it. That root is
+    signed by enough, so that only the next one undoes it."""
+    from gitmesh.deploy.awaited import NAME_VAULT, said_gone_vault
+    from gitmesh.repo.transport import RepoError
+
+    try:
+        origin = seen_from(opened.folder, None, None, int(time.time()), restored=False)
+        with origin.in_turn():
+            head = origin.look(readers=False).head
+        root = root_of(opened).root
+    except (Failure, RepoError, Refused):
+        return []  # the deploy says it
+    if head is None or head.trusted.root.roles.vault.node == root.roles.vault.node:
+        return []
+    return [f"nothing is deployed, since {said_gone_vault(root)}: {NAME_VAULT}"]
 
 
 def _say_written(

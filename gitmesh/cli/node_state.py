@@ -172,6 +172,8 @@ def replace(name: str, token_file: Path | None, repo: Path | None) -> None:
         root, notes = without_vault_on(opened, name)
         if root:
             write(opened, root)
-            click.echo("\n".join([*notes, "commit all of it: git add -A"]), err=token_file is None)
+            notes.append("commit all of it: git add -A")
+        for note in notes:
+            click.echo(note, err=token_file is None)
         said = "if somebody may have the old machine, ask for new secrets before you accept the new one:"
         click.echo(f"{said} {REVOKE} {name}", err=token_file is None)

@@ -3,22 +3,18 @@ vault that it needs is not named."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import dataclass
-from fnmatch import fnmatchcase
-from itertools import chain
 
 from gitmesh.core.seats import awaits_root
+from gitmesh.deploy.put_out import vault_is_gone
 from gitmesh.deploy.standing import Standing
-from gitmesh.repo.history import removed
-from gitmesh.trust.documents import Root, Slice, State, read_slice, shard_of
+from gitmesh.deploy.undone import let_back_in, said_back_in, said_unless_stolen
+from gitmesh.trust.documents import Root, Slice, shard_of
 from gitmesh.trust.refused import Refused
 from gitmesh.trust.succession import NEXT, pending
 from gitmesh.trust.verify import open_slice
 
-_SLICES = "nodes/*/slice.json"
-_REVOKED = b'"revoked"'
+NAME_VAULT = "gitmesh trust vault --node NODE --public FILE --key FILE"
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +29,7 @@ class Awaited:
 def awaited_by(there: Standing) -> Awaited | None:
     """What has to happen before this commit of main, which resolves, can be approved."""
     unsigned = awaits_root(there.mesh) or _rotates_too_early(there)
-    return Awaited(unsigned) if unsigned else _lets_back_in(there)
+    return Awaited(unsigned) if unsigned else _lets_back_in(there) or _names_gone_vault(there)
 
 
 def _rotates_too_early(there: Standing) -> str:
@@ -64,43 +60,28 @@ def _readers(root: Root) -> set[str]:
 
 def _lets_back_in(there: Standing) -> Awaited | None:
     """That a node has keys again which were revoked or replaced, as after a revert."""
-    arriving = {
-        name: node.keys
-        for name, node in sorted(there.mesh.nodes.items())
-        if node.keys is not None and node.state != "revoked" and not _counts(there, name, node.keys.sign)
-    }
-    revoked = list(_revoked(there)) if arriving else []
-    for name, keys in arriving.items():
-        ended = [each.epoch for each in revoked if each.sign == keys.sign and each.epoch >= keys.epoch]
-        if (stood := _slice(there, name)) and stood.epoch > keys.epoch:
-            ended.append(stood.epoch)
-        if ended:
-            return Awaited(
-                f"nodes/{name}.yaml brings back keys that were revoked or replaced, and whoever has them "
-                "would get its secrets: take that change back, or, if nobody else ever had that machine "
-                f"and it has not renewed its keys since, write `epoch: {max(ended) + 1}` in its `keys`",
-                f"git log -p nodes/{name}.yaml",
-                refused=True,
-            )
+    if there.seen.commit is None:
+        return None
+    for name, epoch in let_back_in(there.mesh, there.seen.files, there.cache, there.seen.commit):
+        message = f"{said_back_in(name)}: take that change back, or, {said_unless_stolen(epoch)}"
+        return Awaited(message, f"git log -p nodes/{name}.yaml", refused=True)
     return None
 
 
-def _counts(there: Standing, node: str, key: str) -> bool:
-    """Whether `key` plainly stands as that of `node`: to open every slice of a large mesh takes seconds."""
-    blob = there.seen.files.get(f"nodes/{node}/slice.json", b"")
-    return key.encode() in blob and _REVOKED not in blob
+def _names_gone_vault(there: Standing) -> Awaited | None:
+    """That every node would take its secrets from a machine which was put out."""
+    if not vault_is_gone(there):
+        return None
+    return Awaited(said_gone_vault(there.trusted.root), NAME_VAULT, refused=True)
 
 
-def _revoked(there: Standing) -> Iterator[Slice]:
-    """The slices of nodes that are revoked, or were when they left the mesh. They are not verified: one that
-    is forged lets nobody in."""
-    if there.seen.commit is None:
-        return
-    standing = (blob for path, blob in there.seen.files.items() if fnmatchcase(path, _SLICES))
-    for blob in chain(standing, removed(there.cache, there.seen.commit, _SLICES)):
-        with suppress(Refused):
-            if _REVOKED in blob and (found := read_slice(blob)).state is State.REVOKED:
-                yield found
+def said_gone_vault(root: Root) -> str:
+    """What is wrong with a root whose vault's machine was put out before it was published, and the way on."""
+    return (
+        f"root {root.version} would make a machine the vault that was revoked or replaced as "
+        f"{root.roles.vault.node}: name another vault, or the one that runs, in the next root, and move "
+        "the seat there (docs/trust.md, The vault is lost, or moves)"
+    )
 
 
 def _slice(there: Standing, node: str) -> Slice | None:

@@ -9,6 +9,7 @@ from gitmesh.core.record import EMPTY, Record
 from gitmesh.core.resolve import Resolution
 from gitmesh.deploy.content import RECORD, approved_files, bound, content, whole_record
 from gitmesh.deploy.pending import Pending, approval_of, open_pending, same_content, same_files, why_differs
+from gitmesh.deploy.put_out import given_too_late
 from gitmesh.deploy.standing import Standing
 from gitmesh.repo.log import commits, lies_on, taken_back
 from gitmesh.repo.transport import RepoError
@@ -124,6 +125,8 @@ def remake(stands: Standing, base: Base, waits: Pending, now: int) -> Remade:
         if refusals:
             raise Overtaken("is of a commit that does not resolve upon what stands now")
         files = bound(content(resolution, there.tree.files))
+        if whom := given_too_late(stands, there, base.files, files):
+            raise Overtaken(f"would give secrets to {whom}")
     expected = approval_of(files, said.source if renews else there.source, root, said.seq, said.prev, now)
     wrong = why_differs(said, expected, now, root.limits.approval_max_age)
     if wrong is not None:

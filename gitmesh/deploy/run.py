@@ -20,6 +20,7 @@ from gitmesh.deploy.content import RECORD, SIGNED, approved_files, bound, conten
 from gitmesh.deploy.learnt import with_reports
 from gitmesh.deploy.pending import approval_of, fetch_waiting
 from gitmesh.deploy.publish import publish
+from gitmesh.deploy.put_out import vault_is_gone
 from gitmesh.deploy.remade import Base, Differs, Overtaken, Remade, base_of, remake
 from gitmesh.deploy.reports import nodes_behind
 from gitmesh.deploy.restored import bring_back
@@ -190,6 +191,11 @@ class Controller:
         if not made and stands.head is not None:
             # One bad merge freezes nothing: what was approved last stays so while main is mended (G5).
             made, source = approved_files(stands.seen.files, stands.head), stands.head.approval.source
+            if vault_is_gone(stands):
+                # Main's roots are published even so, but not one that hands the vault to whoever was put out.
+                stands = stands.published
+                if _expired(stands) or not merge_approves(stands.trusted.root, self.key.public_text):
+                    return replace(done, seq=stands.last.deploy.seq)
         if source is None:
             return done
         if stands.head is not None and self._fresh(stands, made):
