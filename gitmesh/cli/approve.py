@@ -99,6 +99,10 @@ def approve(
         _show_root(seen)
     minutes = waits(wait, attended=not yes and sys.stdout.isatty())
     complete = [each for each in signed if each.complete]
+    if minutes and complete and form != "json":
+        # Where a person deploys by hand, nothing comes while they sit here.
+        said = f"waits up to {minutes} min for `gitmesh deploy` and the nodes; Ctrl-C leaves it signed"
+        click.echo(said, err=True)
     heard = None if minutes is None or not complete else _wait(seen, complete[-1], minutes)
     if form == "json":
         click.echo(json.dumps(_as_json(signed, heard)))
