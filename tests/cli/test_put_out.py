@@ -59,7 +59,9 @@ def test_a_stolen_vault_makes_nothing_and_the_next_one_is_asked_again(world: Wor
     deploy(world)
     if replaced:
         another_machine(world, "delphi")
-        deploy(world)
+    else:
+        run(world, "node", "replace", "delphi", "--token-file", world.folder / "token")
+    deploy(world)
     assert not world.pull("delphi").new
     assert world.refs("refs/gitmesh/backup") == saved
     # A thief's program may have made them all the same.
