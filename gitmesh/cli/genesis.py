@@ -155,7 +155,8 @@ def _agree_to_new_secrets(opened: Opened) -> None:
         "To keep them, answer no, and",
         "  if the vault runs on another machine, begin anew there",
         "  or, with the recovery key and a fresh clone: sudo gitmesh vault recover --key FILE --repo CLONE",
-        "  or go by docs/trust.md, The machine of genesis is gone with its root key and recovery key",
+        "If both are lost, answer yes and hand the old values over: docs/trust.md, The machine of genesis is "
+        "gone with its root key and recovery key",
     ]
     click.echo("\n".join(lines), err=True)
     try:
