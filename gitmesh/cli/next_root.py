@@ -11,7 +11,7 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.clone import check_not_behind, root_of, roots_in, seen_from, stage_with_rotations
+from gitmesh.cli.clone import check_not_behind, roots_in, seen_from, stage_with_rotations
 from gitmesh.cli.main import Failure, Misused
 from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.told import told_as
@@ -236,15 +236,17 @@ def _if_unpublished(opened: Opened) -> list[str]:
     from gitmesh.repo.transport import RepoError
 
     try:
+        roots = [each.root for each in roots_in(opened, keep=False)]
+        if len({each.roles.vault.node for each in roots}) < 2:
+            return []  # it never moved; and a clone that begins anew must not see origin's old roots
         origin = seen_from(opened.folder, None, None, int(time.time()), restored=False)
         with origin.in_turn():
             head = origin.look(readers=False).head
-        root = root_of(opened).root
     except (Failure, RepoError, Refused):
         return []  # the deploy says it
-    if head is None or head.trusted.root.roles.vault.node == root.roles.vault.node:
+    if head is None or head.trusted.root.roles.vault.node == roots[-1].roles.vault.node:
         return []
-    return [f"nothing is deployed, since {said_gone_vault(root)}: {NAME_VAULT}"]
+    return [f"nothing is deployed, since {said_gone_vault(roots[-1])}: {NAME_VAULT}"]
 
 
 def _say_written(
