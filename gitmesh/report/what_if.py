@@ -16,10 +16,12 @@ _SEATS = {
     "mesh-git": "every deploy and every report, for git; nodes run on with what they accepted",
 }
 """What waits without the holder of a seat."""
-_PAGES = {
-    "mesh-vault": "the vault first, and the controller if it ran there: docs/trust.md",
-    "mesh-git": "the git repository first, from a backup or any clone: docs/gates.md",
+_VAULT, _GIT, _CONTROLLER = _SEATS
+_FIRST = {
+    _GIT: "# first put the repository on another host, from a backup or any clone: docs/gates.md",
+    _CONTROLLER: "# the controller needs a new key: docs/trust.md, The controller's key is lost or stolen",
 }
+"""What no command of a clone does."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,37 +95,44 @@ def _kept(node: str, record: Record) -> Iterator[Kept]:
 
 
 def elsewhere(loss: Loss) -> list[str]:
-    """The commands that bring its assignments to another node. A line that begins with `#` is for a
-    person."""
-    moves = [each for each in loss.stop if each not in loss.seats.values()]
+    """The lines that bring its assignments to another node; one that begins with `#` is for a person."""
+    moves = [each for each in loss.stop if each != loss.seats.get(_GIT)]
     if not moves:
         return []
-    said = [f"gitmesh node revoke {loss.node}", *(f"gitmesh move {each} {loss.to}" for each in moves)]
+    said = [_FIRST[each] for each in _FIRST if each in loss.seats]
+    said += [f"gitmesh move {each} {loss.to}" for each in moves]
+    if _VAULT in loss.seats:
+        said.append(f"ssh {loss.to} sudo gitmesh vault keys --format json > ~/vault.json")
+        said.append(f"gitmesh trust vault --node {loss.to} --public ~/vault.json --key ROOT_KEY")
     said.append(f"git add -A && git commit -m '{loss.node} is lost' && git push")
-    moved = {
-        each: [f"--moved {one.requirement}" for one in loss.kept if one.directory and one.assignment == each]
-        for each in moves
-    }
-    if any(moved.values()):
-        said.append("# once that is deployed, restore each directory where status says; then:")
-        said += [
-            f"gitmesh assign {id_.partition('@')[0]} {loss.to} {' '.join(its)}"
-            for id_, its in moved.items()
-            if its
-        ]
-        said.append("git commit -am 'The backups are there' && git push")
-    return said
+    if _VAULT in loss.seats:
+        said.append(f"# once that is deployed, on {loss.to}: sudo gitmesh vault recover --key RECOVERY_KEY")
+    moved: dict[str, str] = {}
+    for each in loss.kept:
+        if each.directory and each.assignment in moves:
+            moved[each.assignment] = f"{moved.get(each.assignment, '')} --moved {each.requirement}"
+    if moved:
+        said.append(f"# once {loss.to} has pulled that, restore each directory where status says; then:")
+        said.append("git fetch")
+        said += [f"gitmesh assign {id_.partition('@')[0]} {loss.to}{its}" for id_, its in moved.items()]
+        said.append("git add -A && git commit -m 'The backups are there' && git push")
+    return [
+        *said,
+        f"# last: git rm nodes/{loss.node}.yaml, or, if somebody may have it, gitmesh node revoke {loss.node}",
+    ]
 
 
-def _in_its_place(loss: Loss) -> list[str]:
-    return [f"gitmesh node replace {loss.node}"]
+def in_its_place(loss: Loss) -> list[str]:
+    """The same for another machine under its name."""
+    page = "docs/operating.md, A machine is lost, and another takes its place"
+    if _VAULT in loss.seats:
+        page = "docs/trust.md, The machine of genesis is gone"
+    first = [_FIRST[each] for each in _FIRST if each in loss.seats]
+    return [*first, f"gitmesh node replace {loss.node}", f"# it says what follows; all of it: {page}"]
 
 
 def render(loss: Loss) -> str:
     """As plain text."""
-    replace = (
-        f"{_in_its_place(loss)[0]}  # it says what follows; restore the directories before the first pull"
-    )
     parts = {
         "stops": list(loss.stop),
         "others lack": list(lacking(loss.lack)),
@@ -131,8 +140,7 @@ def render(loss: Loss) -> str:
         "only there, so that a backup has to have it": [
             f"{each.assignment}.{each.requirement}: {each.where}" for each in loss.kept
         ],
-        "to bring back": [_PAGES[each] for each in loss.seats],
-        "with another machine in its place": [replace],
+        "to bring it back on another machine": in_its_place(loss),
         f"or on {loss.to}" if loss.to != "NODE" else "or on a node of your choice": elsewhere(loss),
     }
     lines = [f"without {loss.node}:" if loss.stop else f"without {loss.node} nothing stops"]
@@ -156,6 +164,6 @@ def as_json(loss: Loss) -> Json:
             {"assignment": each.assignment, "requirement": each.requirement, "where": each.where}
             for each in loss.kept
         ],
-        "replace": _in_its_place(loss),
+        "replace": in_its_place(loss),
         "move": elsewhere(loss),
     }
