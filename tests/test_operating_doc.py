@@ -41,7 +41,7 @@ def house(tmp_path: Path) -> House:
 
 
 def status(house: House) -> None:
-    assert re.search(r"^hellas: deploy 1 of commit ", house.said, re.MULTILINE)
+    assert re.search(r"^deploy 1 of commit ", house.said, re.MULTILINE)
     assert "caddy@delphi" in house.said
 
 
@@ -81,7 +81,7 @@ def adopted(house: House) -> None:
 
 def paused(house: House) -> None:
     house.pull("athens")
-    assert re.search(r"^athens: paused.*repair", house.status(), re.MULTILINE)
+    assert re.search(r"^paused +athens is paused.*repair", house.status(), re.MULTILINE)
 
 
 def reverted(house: House) -> None:
@@ -268,7 +268,7 @@ def served(house: House) -> Iterator[None]:
                 session.run("DROP DATABASE gitea_athens WITH (FORCE)")
             house.pull("sparta", "athens")
             gone = "postgres@sparta had the database gitea_athens for it, which is gone since"
-            assert re.search(f"gitea@athens +failed {gone}", house.status())
+            assert re.search(f"failed +gitea@athens .*{gone}", house.status())
             yield
 
 

@@ -298,7 +298,7 @@ def test_row_01_the_git_host_is_restored(team: House, copy: str) -> None:
         for each in (house.world.root("delphi") / "var/lib/gitmesh").glob("controller.*"):
             shutil.rmtree(each) if each.is_dir() else each.unlink()
     house.pull(*NODES)
-    assert house.status().count(RESTORED) == len(NODES)
+    assert RESTORED in house.status() and "the same on 2 more nodes" in house.said
     main, signed = SECTIONS["The git host was restored from a backup"]
     house.run(main)
     if copy == "no copy":

@@ -24,7 +24,7 @@ _PAUSE = 10
 """Seconds between two looks of --watch. Each is two connections to git, and nodes report once a minute."""
 
 
-@click.command(epilog="Example: git push && gitmesh status --watch")
+@click.command(epilog="Example: gitmesh status --watch")
 @click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=complete.anything)
 @click.option("--watch", is_flag=True, help="Stay until all is well, or can't get there by itself.")
 @repo_option

@@ -46,7 +46,6 @@ _HELPS: Mapping[Reason, Sequence[str]] = {
     Reason.AWAITS_PULL: (_DOCTOR,),
     Reason.AWAITS_DEPLOY: ("sudo gitmesh deploy  # on the controller; it says what stops it",),
     Reason.AWAITS_APPROVAL: ("gitmesh approve",),
-    Reason.ROTATING: (_VAULT,),
 }
 """What to type. The other reasons have that in their own words, or need nothing."""
 _MISSING = {
@@ -126,8 +125,9 @@ def _only(node: NodeStatus, names: Collection[str]) -> NodeStatus:
 # --- one cause -----------------------------------------------------------------------------------------
 
 
-def sentence(cause: Cause) -> str:
-    """What is the matter, and what follows from it."""
+def sentence(cause: Cause, then: str = "; ") -> str:
+    """What is the matter, and what follows from it. `then` stands between these where the first has parts of
+    its own, the last of which may be a command to be copied."""
     its = cause.condition
     said = f"{its.subject} {its.message}"
     if its.reason is Reason.CONTAINER_ENDED and its.lines:
@@ -135,7 +135,7 @@ def sentence(cause: Cause) -> str:
     if its.severity is Severity.OVERDUE and its.reason in _MISSING:
         said += f", for longer than usual: {_MISSING[its.reason]}"
     if cause.effects:
-        said += f"{'; so' if ': ' in said else ':'} {'; '.join(cause.effects)}"
+        said += f"{f'{then}so' if ': ' in said else ':'} {'; '.join(cause.effects)}"
     return said
 
 
@@ -143,16 +143,27 @@ def commands(condition: Condition, status: MeshStatus) -> list[str]:
     """What helps, the likeliest first. A wait needs nobody, unless it is for a person."""
     subject = condition.subject
     if condition.reason is Reason.ROTATING:
-        return [way for each in status.rotations if each.secret == subject for way in each.ways]
+        ways = (
+            way.partition(": ") for each in status.rotations if each.secret == subject for way in each.ways
+        )
+        return [f"{command}  # {what}" for what, _, command in ways]
     if not condition.severity.wrong and condition.reason is not Reason.AWAITS_APPROVAL:
         return []
     names = {"node": node_of(subject), "module": subject.partition("@")[0], "vault": node_of(status.vault)}
     return [each.format(subject=subject, **names) for each in _HELPS.get(condition.reason, ())]
 
 
+def _plain(condition: Condition) -> Condition:
+    """Without a line break, or anything else, that a node could have put into its words."""
+    subject, message, *lines = map(safe, (condition.subject, condition.message, *condition.lines))
+    return replace(condition, subject=subject, message=message, lines=tuple(lines))
+
+
 def _told(cause: Cause, status: MeshStatus) -> Iterator[str]:
     its = cause.condition
-    yield f"{its.severity:<8} {sentence(cause)}"
+    first, *effects = sentence(replace(cause, condition=_plain(its)), "\n").split("\n")
+    yield f"{its.severity:<8} {first}"
+    yield from (f"{_INDENT}{each}" for each in effects)
     if cause.alike:
         others = list(map(node_of, cause.alike))
         yield f"{_INDENT}the same on {counted(len(others), 'more node')}: {listed(others)}"
@@ -161,7 +172,8 @@ def _told(cause: Cause, status: MeshStatus) -> Iterator[str]:
     since = [f"since {at(its.since, status.now)}"] if its.since else []
     page = [f"gitmesh explain {its.reason}"] if its.severity.wrong else []
     yield from [f"{_INDENT}{'; '.join(since + page)}"] * bool(since or page)
-    yield from (f"{_INDENT}try: {each}" for each in commands(its, status))
+    word = "or" if its.reason is Reason.ROTATING and not its.severity.wrong else "try"
+    yield from (f"{_INDENT}{word}: {each}" for each in commands(its, status))
 
 
 # --- the whole -----------------------------------------------------------------------------------------

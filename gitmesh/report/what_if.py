@@ -11,12 +11,13 @@ from gitmesh.report.causes import node_of
 from gitmesh.report.safe import safe
 from gitmesh.report.uses import Use, lacking
 
+_VAULT, _GIT, _CONTROLLER = "mesh-vault", "mesh-git", "mesh-controller"
 _SEATS = {
-    "mesh-vault": "new secrets, rotations and reveals, for the vault; all that has its secrets runs on",
-    "mesh-git": "every deploy and every report, for git; nodes run on with what they accepted",
+    _VAULT: "new secrets, rotations and reveals, for the vault; all that has its secrets runs on",
+    _GIT: "every deploy and every report, for git; nodes run on with what they accepted",
+    _CONTROLLER: "renewals, and deploys that no hook or workflow makes, for the controller",
 }
 """What waits without the holder of a seat."""
-_VAULT, _GIT, _CONTROLLER = _SEATS
 _FIRST = {
     _GIT: "# first put the repository on another host, from a backup or any clone: docs/gates.md",
     _CONTROLLER: "# the controller needs a new key: docs/trust.md, The controller's key is lost or stolen",
@@ -55,7 +56,7 @@ def loss_of(node: str, nodes: Sequence[str], record: Record, uses: Sequence[Use]
     modules = {id_.partition("@")[0] for id_ in stop}
     # A node has one assignment of a module at most.
     free = [each for each in nodes if not any(f"{module}@{each}" in record.assignments for module in modules)]
-    kept = [each for each in _kept(node, record) if each.assignment != seats.get("mesh-vault")]
+    kept = [each for each in _kept(node, record) if each.assignment != seats.get(_VAULT)]
     to = min((each for each in free if each != node), default="NODE")
     return Loss(node, stop, _lack(stop, uses), seats, kept, to)
 
@@ -116,10 +117,8 @@ def elsewhere(loss: Loss) -> list[str]:
         said.append("git fetch")
         said += [f"gitmesh assign {id_.partition('@')[0]} {loss.to}{its}" for id_, its in moved.items()]
         said.append("git add -A && git commit -m 'The backups are there' && git push")
-    return [
-        *said,
-        f"# last: git rm nodes/{loss.node}.yaml, or, if somebody may have it, gitmesh node revoke {loss.node}",
-    ]
+    stolen = f"if somebody may have the machine: gitmesh node revoke {loss.node}"
+    return [*said, f"# once all runs: git rm nodes/{loss.node}.yaml; {stolen}"]
 
 
 def in_its_place(loss: Loss) -> list[str]:

@@ -163,8 +163,8 @@ def test_an_approval_that_expires_soon_is_told_by_deploy_and_status(
     monkeypatch.setattr("time.time", lambda: later)
     told = "the approval expires in 10 days"
     assert mesh.deploy().output.endswith(f"{told}\n  try: gitmesh approve --renew --key FILE\n")
-    warned = mesh.status().output.splitlines()[1]
-    assert warned.startswith("warning: approval 2 expires on 20")
+    warned = mesh.status().output.partition("\nwarning  ")[2].partition("\n")[0]
+    assert warned.startswith("approval 2 expires on 20")
     assert warned.endswith(": gitmesh approve --renew --key FILE")
     later += 10 * 86400 - 3600
     assert "the approval expires within a day" in mesh.deploy().output
@@ -189,7 +189,7 @@ def test_a_main_that_does_not_resolve_is_refused_with_its_refusals(mesh: Begun) 
 @pytest.mark.rule("S35")
 def test_the_second_signs_what_the_first_did_and_what_main_says_since(mesh: Begun) -> None:
     approve(mesh, "ada", "--yes")
-    assert "\nwarning: approval 2 waits for 1 more to sign it: gitmesh approve\n" in mesh.status().output
+    assert "is not approved: approval 2 waits for 1 more to sign it\n" in mesh.status().output
     said = mesh.mesh / "assignments/athens/gitea.yaml"
     said.write_text(said.read_text().replace("git.example.org", "code.example.org"))
     mesh.push()

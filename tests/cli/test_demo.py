@@ -59,7 +59,7 @@ def test_without_postgresql_it_shows_everything_up_to_the_login(
     assert "GITEA__database__HOST=(waiting)" in done.output
     assert "There is no server to log in to: apt-get install postgresql" in done.output
     assert "Logged in" not in done.output
-    assert done.output.count("gitea@athens  waiting on postgres@sparta for database") == 2
+    assert done.output.count("gitea@athens waits for it") == 2
     assert "deploy 1 stands; nothing is new" in done.output
     git(tmp_path / "hellas/mesh", "push")
 

@@ -35,7 +35,7 @@ def test_every_code_has_its_page(code: Code) -> None:
 
 def test_every_page_has_a_code() -> None:
     pages = {each.stem for each in (PROJECT / "gitmesh/explain").glob("*.md")}
-    assert pages == {code.value for code in Code}
+    assert pages == {"reasons", *(code.value for code in Code)}
 
 
 def test_every_rule_is_one() -> None:

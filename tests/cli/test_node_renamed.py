@@ -31,7 +31,7 @@ def test_both_ends_say_what_the_machine_is_to_be_told(tmp_path: Path) -> None:
     assert f"the mesh calls this machine `corinth` now\n{'':<8}    try: {way_out}" in doctor(world)
     said = gitmesh("status", "--repo", world.mesh).output
     assert (
-        f"corinth: has not reported yet under this name, which its machine has to be told: {way_out}" in said
+        f"corinth has not reported yet under this name, which its machine has to be told: {way_out}" in said
     )
 
     with Root(world.root("athens")) as root:

@@ -17,7 +17,7 @@ from gitmesh.host.metrics import FOLDER, NAME
 from gitmesh.host.settings import SETTINGS_FILE
 from tests.cli.begun import gitmesh
 from tests.host.settled import command, gone
-from tests.world import DAY, World
+from tests.world import DAY, NOW, World
 
 LINE = re.compile(r"<[345]>\S.*")
 SERVED = "waits on postgres at "
@@ -134,6 +134,8 @@ def test_metrics_say_what_runs(world: World, exporter: Path) -> None:
         "gitmesh_waiting": 1,
         "gitmesh_failed": 0,
         "gitmesh_assignment assignment=gitea@athens state=waiting": 1,
+        "gitmesh_condition_since_timestamp_seconds reason=awaits-provider severity=waiting "
+        "subject=gitea@athens": NOW,
     }
 
 

@@ -115,12 +115,12 @@ def test_an_emergency_names_whom_it_cuts_off_and_waits_for_the_others(
 def test_status_says_whom_a_rotation_waits_on(rotated: Rotated, monkeypatch: pytest.MonkeyPatch) -> None:
     world = rotated.world
     monkeypatch.setattr("time.time", lambda: world.now)
-    assert "rotation of" not in run(world, "status").output
+    assert "being rotated" not in run(world, "status").output
     rotated.ask(1)
     rotated.pull("delphi")
-    assert f"rotation of {DATABASE}: ensure" in (said := run(world, "status").output), said
+    assert f"{DATABASE} is being rotated: ensure" in (said := run(world, "status").output), said
     assert "waits on sparta to set the new login" in said
-    assert f"give it up: gitmesh rotate {DATABASE} --abandon" in said and "--emergency" not in said
+    assert f"or: gitmesh rotate {DATABASE} --abandon  # give it up" in said and "--emergency" not in said
     rotated.pull("sparta", "delphi")
     status = json.loads(run(world, "status", "--format", "json").output)
     schema = json.loads((asset("schemas") / "status.json").read_text())

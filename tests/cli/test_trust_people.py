@@ -291,8 +291,8 @@ def test_a_change_that_is_signed_by_half_is_spoken_of_until_it_counts(
     signed(begun, *[*people.values()][:2])
     begun.push()
     assert "root 2 waits" not in begun.deploy().output
-    said = gitmesh("status", "--repo", begun.mesh).output
-    assert "waits for 2 more to sign it: gitmesh approve" in said and "gitea@athens" in said, said
+    said = gitmesh("status", "athens", "--repo", begun.mesh).output
+    assert "waits for 2 more to sign it" in said and "gitea@athens" in said, said
 
 
 @pytest.fixture

@@ -62,6 +62,8 @@ def test_with_nothing_new_nothing_is_written_and_nothing_pushed(world: World, no
 
 @pytest.mark.rule("E1")
 def test_the_report_is_said_again_after_an_hour(world: World) -> None:
+    world.now += 600
+    world.pull("athens")  # it says that its wait is overdue
     said = world.refs()
     world.now += REPORT_EVERY - 120
     world.pull("athens")
