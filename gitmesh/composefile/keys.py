@@ -141,7 +141,7 @@ def _deploy(scene: Scene, part: str, value: Value, into: Container) -> str:
 
 def _ulimits(_scene: Scene, _part: str, value: Value, into: Container) -> str:
     said = value.get("nofile")
-    rest = sorted(set(value.map) - {"nofile", "memlock", "core"})
+    rest = sorted(set(value.map) - {"nofile"})
     if said is not None:
         hard = said.get("hard") or said
         into.setdefault("limits", {})["nofile"] = int(hard.text)

@@ -29,6 +29,7 @@ _KEY = re.compile(
 )
 """`password: x`, `"secret" = "x"` or `token=x`, in whatever format a file has."""
 _PRIVATE = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY")
+_LOGIN = re.compile(r"[A-Za-z_][\w.@-]*:(?![0-9]+$)[^\s:/]{3,}")
 _ROOT = "/run/secrets/"
 _OF_SETTINGS = ("", ".txt", ".yaml", ".yml", ".json", ".toml", ".ini", ".env")
 
@@ -170,6 +171,11 @@ def _requirement(scene: Scene, part: str, mount: Mount) -> str:
         where = Path(source.path).resolve()
         said = f"what is in {where} stays there: bring it along, or let `{name}` be there"
         scene.account.ask(at, mount.about, said, f"--place {name}={where}")
+    elif source.kind == "directory" and (mount.said.startswith("~") or UNSET in mount.said):
+        # Only the shell that ran compose knew where that is.
+        scene.finds_content = True
+        said = f"what is in its folder stays there: bring it along, or let `{name}` be there"
+        scene.account.ask(at, mount.about, said, f"--place {name}=PATH")
     return name
 
 
@@ -274,8 +280,12 @@ def _as_readable(text: str, path: Path) -> Json:
 
 
 def _is_secret_file(part: Value, target: str, text: str) -> bool:
-    """Whether all of a file is secret: by its place or its name, or one word that a variable calls so."""
+    """Whether all of a file is secret: by its place, its name or its lines, or one word that a variable
+    calls so."""
     file = PurePosixPath(target)
+    lines = [each.strip() for each in text.splitlines() if each.strip() and not each.startswith("#")]
+    if lines and all(map(_LOGIN.fullmatch, lines)):
+        return True
     if file.stem.lstrip(".").lower() in LISTS["logins"] and file.suffix in _OF_SETTINGS and text[:2] != "#!":
         return True
     names = [name for name, each in part.under("environment").items() if each.text == target]

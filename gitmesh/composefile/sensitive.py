@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -20,6 +20,7 @@ from gitmesh.composefile.words import (
     IN_ADDRESS,
     LISTS,
     Kind,
+    is_others_key,
     is_secret,
     is_usual,
     kind,
@@ -66,6 +67,10 @@ _TOKEN = re.compile(
     r"(?<![A-Za-z0-9:/.-])[A-Za-z0-9+_]{16,}={0,2}(?![A-Za-z0-9/.-])|(?<=[a-z]:)[A-Za-z0-9+_]{16,}={0,2}(?![A-Za-z0-9/.-])"
 )
 """A word in a text that could be a drawn value; no part of a path, a digest or a name."""
+_SCRAMBLED = re.compile(
+    r"""(?<![^\s"'=:])(?=[\w!@#$%^&*?~+-]*[!@#$%^&*?~])(?!\$)[\w!@#$%^&*?~+-]{17,}(?![^\s"',;])"""
+)
+"""A word as password managers draw them. Only a stretch of it may look drawn, and all of it is secret."""
 _HEX = re.compile(r"(?=.*[a-f])(?=.*[0-9])[0-9a-f]{16,512}")
 _BASE64 = re.compile(r"(?=.*[0-9])(?=.*[A-Z])(?=.*[a-z])([A-Za-z0-9+/]{16,512})(={1,2})")
 _NONE: Variables = {}
@@ -87,7 +92,7 @@ class Secret:
     aliases: set[str] = field(default_factory=set)
     """All variables that hold it."""
     images: set[str] = field(default_factory=set)
-    """Those of the services that are given it."""
+    """Those of the services that are each told it."""
     in_file: bool = False
     """Whether a file of the project has the value, for which `value` is only a mark."""
     in_doubt: bool = False
@@ -223,6 +228,7 @@ class Secrets:
                 text = self._without(text, known)
         for pattern in embedded.WORDS:
             text = swapped(text, pattern, partial(self._setting, variable, at))
+        text = swapped(text, _SCRAMBLED, partial(self._scrambled, variable, at))
         return swapped(self.without_words(text, 8), _TOKEN, lambda found: self._drawn(found[0], at))
 
     def without_doubts(self, text: Text, of: Value) -> Text:
@@ -300,6 +306,11 @@ class Secrets:
         """What looks drawn is a secret whose maker nobody knows, so that it is handed over as it is."""
         return self.read(self.add("token", text, at, Kind.HANDED)) if looks_made(text) else None
 
+    def _scrambled(self, variable: str, at: Place, found: re.Match[str]) -> Text | None:
+        if not any(map(looks_made, _TOKEN.findall(found[0]))):
+            return None
+        return self.read(self.add(variable or "token", found[0], at, Kind.HANDED))
+
     def _is_told(self, value: str) -> bool:
         """Whether a value, wherever it stands, is the secret, and no word that happens to be the same."""
         distinct = len(value) >= 12 or (len(value) >= 6 and not value.isalpha() and not value.isdigit())
@@ -342,18 +353,29 @@ def gathered(project: Project, plain: Collection[str], naming: Names) -> Secrets
             found.by_value[text].variable = name
     texts = [text for part in parts.values() for text in _texts(part)]
     everywhere, alone = "\n".join(texts), Counter(texts)
-    given = [
-        (part.map["image"].text, "\n".join(_texts(part))) for part in parts.values() if "image" in part.map
-    ]
+    given = [(part.map["image"].text, list(_values(part))) for part in parts.values() if "image" in part.map]
+    ours = " ".join((project.name, *parts, *(image for image, _ in given))).lower()
     outside = {each["value"] for each in _ADDRESS.finditer(everywhere) if found.maker(each)}
     for secret in found.by_value.values():
-        secret.images = {image for image, text in given if secret.value in text}
-        if secret.value in outside and len(secret.images) < 2:
+        secret.images = _told(secret.value, given)
+        is_issued = UNSET not in secret.value and all(is_others_key(each, ours) for each in secret.aliases)
+        if (is_issued or secret.value in outside) and len(secret.images) < 2:
             secret.kind = Kind.HANDED
         is_unset = secret.kind is Kind.HANDED and bool(_own_variable(secret.value))
         secret.optional = is_unset and everywhere.count(secret.value) == alone[secret.value]
     _join_files(found, project)
     return found
+
+
+def _told(secret: str, given: Iterable[tuple[str, list[Value]]]) -> set[str]:
+    """The images that are told a secret, each on a line of its own. One line that all of them get, of an
+    `env_file` or an anchor, does not show that more than one reads it."""
+    first: dict[Place, str] = {}
+    for image, values in given:
+        for each in values:
+            if secret in each.text:
+                first.setdefault(each.at, image)
+    return set(first.values())
 
 
 def _names(project: Project) -> Iterator[str]:
@@ -399,7 +421,11 @@ def _command(part: Value) -> Iterator[Value]:
 
 
 def _texts(value: Value) -> Iterator[str]:
+    return (each.text for each in _values(value))
+
+
+def _values(value: Value) -> Iterator[Value]:
     if isinstance(value.said, str):
-        yield value.said
+        yield value
     for each in (*value.map.values(), *value.items):
-        yield from _texts(each)
+        yield from _values(each)

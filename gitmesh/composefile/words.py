@@ -52,6 +52,9 @@ _ENDS = (
     "MASTERAUTH",
     "PW",
 )
+_PAIRS = ({"SNMP", "COMMUNITY"}, *({each, "TOKENS"} for each in ("API", "AUTH", "ACCESS", "BEARER", "ADMIN")))
+"""Words that make a name secret together. `TOKENS` alone are what language models count."""
+_SEVERAL = frozenset(("PASSWORDS", "APIKEYS", "TOKENS"))
 _PLAIN = LISTS["plain"]
 _SURE = frozenset(["PASSWORD", "PASSWD", "SECRET", "PASSPHRASE"])
 """These make a name secret beside any of the words before."""
@@ -79,9 +82,8 @@ def is_secret(name: str, value: str) -> bool:
         return False
     if is_last:
         said -= _WHOSE
-    named = (
-        bool(said & _SECRET) or said >= {"SNMP", "COMMUNITY"} or any(each.endswith(_ENDS) for each in said)
-    )
+    named = bool(said & _SECRET) or any(said >= each for each in _PAIRS)
+    named = named or any(each.endswith(_ENDS) for each in said)
     return named and (
         not said & _PLAIN or bool(said & _SURE and not said & {"FILE", "PATH", "LENGTH", "POLICY"})
     )
@@ -117,7 +119,18 @@ def kind(name: str) -> Kind:
     is_issued = said & _OTHERS or said & {"EMAIL", "SNMP"} or ("CLIENT" in said and said & {"ID", "SECRET"})
     # Nobody knows the password of a hash that was drawn.
     is_hash = said & {"PASSWORD", "PASS"} and said & _HASHES and not said & {"SALT", "PEPPER"}
-    return Kind.HANDED if is_issued or is_hash else Kind.MADE
+    # The vault draws single values, and two of those are no pair of keys.
+    is_half = "KEY" in said and said & {"PRIVATE", "PUBLIC"}
+    return Kind.HANDED if is_issued or is_hash or is_half or said & _SEVERAL else Kind.MADE
+
+
+def is_others_key(name: str, ours: str) -> bool:
+    """Whether a variable is the key to an API that is called as nothing in `ours`, a project's names in
+    lower case."""
+    said = words(name)
+    whose = said - LISTS["api"] - LISTS["own"] - LISTS["outside"] - _FIRST - _KEEPS - _PLAIN
+    is_key = "APIKEY" in said or ("API" in said and bool(said & {"KEY", "TOKEN"}))
+    return is_key and bool(whose) and not any(each.lower() in ours for each in whose)
 
 
 def takes(name: str) -> str | None:

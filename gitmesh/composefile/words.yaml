@@ -3,7 +3,7 @@
 # A variable with one of these in its name holds a secret,
 secret:
   [PASSWORD, PASSWD, PASS, PWD, PASSPHRASE, SECRET, SECRETS, TOKEN, KEY, KEYS, APIKEY, SALT, PEPPER,
-   CREDENTIAL, CREDENTIALS, PASSKEY, AUTHKEY, DSN, MNEMONIC]
+   CREDENTIAL, CREDENTIALS, PASSKEY, AUTHKEY, DSN, MNEMONIC, PASSWORDS, APIKEYS]
 
 # unless one of these says what else it holds.
 plain:
@@ -20,7 +20,8 @@ settings:
    CURRENCY, TITLE, DESCRIPTION, THEME, COLOR, DRIVER, ADAPTER, ENGINE, PROVIDER, BACKEND, PROTOCOL, TRANSPORT,
    MODEL, DB, DBNAME, DATABASE, SCHEMA, SCHEMAS, HOSTNAME, HOSTS, DOMAIN, SUBDOMAIN, SERVER, IP, NETWORK,
    INTERFACE, FROM, SENDER, ORG, GROUP, ROLE, UID, GID, PUID, PGID, TAG, IMAGE, IMAGES, EDITION, FOLDER,
-   DIRECTORY, LOCATION, CRON, SCHEDULE, TIME, RETENTION, SCOPE, SCOPES, PLUGINS, CHARSET, ENCODING]
+   DIRECTORY, LOCATION, CRON, SCHEDULE, TIME, RETENTION, SCOPE, SCOPES, PLUGINS, CHARSET, ENCODING,
+   CLASS, HANDLER, ORDER, PERIOD]
 
 # as does one with such a value.
 choices:
@@ -49,6 +50,9 @@ others:
 # A secret with one of these is the application's own: nobody else has to know it.
 own: [SESSION, COOKIE, CSRF, JWT, JWTSECRET, NEXTAUTH]
 
+# Beside these the name of an API's key tells whose API it is.
+api: [API, APIKEY, KEY, TOKEN, SECRET, ACCESS, AUTH, AUTHENTICATION, INTERNAL, REST, SERVICE, CLIENT, GLOBAL, BEARER]
+
 # Any secret with one of these has encrypted data.
 encrypts: [ENCRYPTION, PASSPHRASE, MASTERKEY, RESTIC, BORG]
 
@@ -58,7 +62,7 @@ first:
 
 # A key with one of these has encrypted data, and never changes.
 keeps:
-  [ENCRYPTION, ENCRYPT, CRYPT, CRYPTO, CIPHER, SALT, PEPPER, MASTER, BASE, APP, VAULT]
+  [ENCRYPTION, ENCRYPT, CRYPT, CRYPTO, CIPHER, SALT, PEPPER, MASTER, BASE, APP, VAULT, OTP]
 
 # A service with one of these in its name is reached by nobody.
 workers:

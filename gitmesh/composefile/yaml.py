@@ -12,6 +12,7 @@ from ruamel.yaml import YAML
 from ruamel.yaml.error import MarkedYAMLError, YAMLError
 from ruamel.yaml.events import AliasEvent, NodeEvent
 from ruamel.yaml.nodes import MappingNode, ScalarNode, SequenceNode
+from ruamel.yaml.scanner import Scanner
 
 from gitmesh.composefile.value import Place, Problem, Scalar, Unreadable, Value
 
@@ -34,15 +35,48 @@ def documents(text: str, file: str, problems: list[Problem]) -> Iterator[Value]:
             if node is not None:
                 yield _Reader(file, problems).value(node, node.start_mark.line + 1, 0)
     except MarkedYAMLError as error:
+        for number, line in enumerate(text.split("\n"), 1):
+            if line.startswith("<<<<<<< "):
+                said = "git has left two versions here: finish the merge"
+                raise Unreadable(Place(file, number), said) from None
         raise Unreadable(Place(file, _line_of(error)), _said(error)) from None
     except (YAMLError, ValueError, LookupError, TypeError, AttributeError, RecursionError):
         raise Unreadable(Place(file, 1), "this is no YAML") from None
 
 
+class _WithTabs(Scanner):
+    """YAML and compose take a tab wherever it indents nothing, as before a comment; ruamel takes none."""
+
+    def scan_to_next_token(self) -> None:
+        """Go on to the next token, over tabs too."""
+        super().scan_to_next_token()
+        while self.reader.peek() == "\t" and not self.allow_simple_key:
+            self.reader.forward()
+            super().scan_to_next_token()
+
+    def scan_plain_spaces(self, indent: Any, start_mark: Any) -> Any:
+        """The blanks between two words of a text without quotes."""
+        length = 0
+        while self.reader.peek(length) in " \t":
+            length += 1
+        blanks = self.reader.prefix(length)
+        self.reader.forward(length)
+        return super().scan_plain_spaces(indent, start_mark) if self._ends_line() or not blanks else [blanks]
+
+    def _ends_line(self) -> bool:
+        return self.reader.peek() in "\r\n\x85\u2028\u2029"
+
+
+def _parser() -> YAML:
+    parser = YAML(typ="safe", pure=True)
+    parser.Scanner = _WithTabs
+    return parser
+
+
 def _composed(text: str) -> list[Any]:
     with catch_warnings():
         simplefilter("ignore")  # an anchor may be used anew; the warning would quote the file
-        return list(YAML(typ="safe", pure=True).compose_all(text))
+        return list(_parser().compose_all(text))
 
 
 def _nodes(text: str, file: str, problems: list[Problem]) -> list[Any]:
@@ -119,7 +153,7 @@ def _heads(lines: list[str]) -> Iterator[tuple[int, str]]:
 def _anchors(text: str, known: set[str]) -> set[str]:
     """The anchors of a text that is YAML, given the `known` ones. Raises MarkedYAMLError."""
     found = set(known)
-    for event in YAML(typ="safe", pure=True).parse(text):
+    for event in _parser().parse(text):
         if isinstance(event, AliasEvent) and event.anchor not in found:
             raise MarkedYAMLError(problem="undefined alias", problem_mark=event.start_mark)
         if isinstance(event, NodeEvent) and event.anchor:

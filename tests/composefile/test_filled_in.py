@@ -1,0 +1,111 @@
+"""Compose files as people fill them in: keys of all sorts, one file of variables for all, tabs, `~`."""
+
+from __future__ import annotations
+
+import pytest
+
+from gitmesh.composefile.account import Outcome
+from gitmesh.composefile.layout import laid_out
+from gitmesh.composefile.value import Unreadable
+from tests.composefile.drafts import drafted, said
+from tests.composefile.test_homelab import project
+
+SCRAMBLED = "GMCANARY!@4aQ7zP49xw4kTr656bn#tail"
+
+
+@pytest.fixture
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("composefile")
+
+
+def written(done):
+    return b"".join((laid_out(done.module), *done.files.values())).decode()
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        f"environment: {{OTHER: '{SCRAMBLED}'}}",
+        f"command: [serve, '--sign={SCRAMBLED}']",
+        "volumes: ['./c:/c:ro']",
+    ],
+)
+def test_no_piece_of_a_drawn_password_with_symbols_stays(folder, keys):
+    text = written(drafted(folder, project(keys), c=f'sign = "{SCRAMBLED}"\n'))
+    assert "GMCANARY" not in text and "tail" not in text
+
+
+@pytest.mark.parametrize("name", ["API_TOKENS", "ADMIN_PASSWORDS", "B_APIKEYS"])
+def test_several_secrets_in_one_variable_are_handed_over(folder, name):
+    done = drafted(folder, project(f"environment: {{{name}: 'GMCANARYa,GMCANARYb', MAX_TOKENS: 4k}}"))
+    assert "GMCANARY" not in written(done) and "MAX_TOKENS: 4k" in written(done)
+    assert "source: operator" in written(done)
+
+
+def test_a_file_of_users_and_passwords_is_known_by_its_form(folder):
+    mounts = project("volumes: ['./c:/people.txt:ro', './d:/peers.txt:ro']")
+    done = drafted(folder, mounts, c="# who\nann:GMCANARYa\nbob:GMCANARYb\n", d="one:8080\ntwo:8080\n")
+    assert "GMCANARY" not in written(done) and list(done.files) == ["d"]
+
+
+@pytest.mark.parametrize(
+    ("name", "is_handed"),
+    [
+        ("VAPID_PRIVATE_KEY", True),
+        ("VAPID_PUBLIC_KEY", True),
+        ("FILMBASE__APIKEY", True),
+        ("WEATHER_API_TOKEN", True),
+        ("API_KEY", False),
+        ("ADMIN_API_KEY", False),
+        ("WEB_API_KEY", False),
+    ],
+)
+def test_the_vault_makes_no_half_of_a_pair_and_no_key_of_somebody_else(folder, name, is_handed):
+    both = project("env_file: .env", other="image: c/d:1, env_file: .env")
+    done = drafted(folder, both, __env=f"{name}=GMCANARY4aQ7zP49xw4k\n")
+    assert ("source: operator" in written(done)) is is_handed
+
+
+def test_a_key_that_two_services_are_each_told_is_their_own(folder):
+    told = "environment: {SEARCH_API_KEY: GMCANARY1}"
+    assert "source: operator" not in written(drafted(folder, project(told, other=f"image: c/d:1, {told}")))
+
+
+def test_one_file_of_variables_for_all_does_not_make_a_secret_their_own(folder):
+    both = project("env_file: .env", other="image: c/d:1, env_file: .env")
+    env = "SCRAPER_PASSWORD=GMCANARY1\nCAMERA=rtsp://a:GMCANARY2@192.0.2.1/\nOTP_SECRET=GMCANARY3\n"
+    done = drafted(folder, both, __env=env)
+    assert "knows the old one" in said(done, Outcome.ASKS)["SCRAPER_PASSWORD"]
+    assert done.module["requires"]["camera"]["source"] == "operator"
+    assert done.module["requires"]["otp-secret"]["takes"] == "never"
+
+
+def test_a_tab_that_indents_nothing_is_a_space(folder):
+    text = (
+        "services:\n  web:\t\n    image: a/b:1\t# x\n    environment:\n      A:\tb c\t\n      D: 'e'\t# f\n"
+    )
+    done = drafted(folder, text)
+    assert done.module["containers"]["web"]["env"] == {"A": "b c", "D": "e"}
+    assert not said(done, Outcome.LEFT)
+
+
+def test_an_open_merge_is_called_so(folder):
+    text = "services:\n  web:\n    image: a/b:1\n<<<<<<< HEAD\n    user: a\n=======\n    user: b\n>>>>>>> x\n"
+    with pytest.raises(Unreadable, match="merge"):
+        drafted(folder, text)
+
+
+def test_a_limit_that_no_module_has_is_left_out(folder):
+    done = drafted(folder, project("ulimits: {memlock: {soft: -1, hard: -1}}"))
+    assert "memlock" in said(done, Outcome.LEFT)["web.ulimits"]
+
+
+@pytest.mark.parametrize("source", ["~/app/saves", "${HOME}/app/saves"])
+def test_a_folder_in_the_home_is_asked_about(folder, source):
+    done = drafted(folder, project(f"volumes: ['{source}:/saves']"))
+    assert "--place saves=PATH" in [each.command for each in done.account.of(Outcome.ASKS)]
+
+
+def test_names_of_classes_and_periods_are_settings(folder):
+    env = "CLIENT_CLASS=a.b.Client\nLOCK_HANDLER=a.b.Lock\nRETENTION_PERIOD=31556952\n"
+    assert "secret" not in written(drafted(folder, project("env_file: .env"), __env=env))
