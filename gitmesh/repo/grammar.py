@@ -24,6 +24,11 @@ _HANDED = re.compile(rf"(?:{_NAME.pattern})(?:@{_NAME.pattern}\.{_NAME.pattern})
 _DROP_IN = re.compile(r"[a-z0-9][a-z0-9@.-]*", re.ASCII)
 _ASIDE = re.compile(r"\.yaml\.|\.(?:md|txt)$|^readme$")
 """A note, or a file that somebody has put aside: `a.yaml.orig`."""
+_OVERLOOKED = re.compile(
+    rf"(?P<stem>(?:contracts|nodes|spreads|values|assignments/{_NAME.pattern})/(?!readme$){_NAME.pattern})"
+    r"(?:\.(?:yam|ymal|yalm|yamll|json|ya?ml\.txt))?"
+)
+"""A document whose `.yaml` was forgotten or misspelt, or got a `.txt` from an editor."""
 _ROOT = re.compile(r"([1-9][0-9]{0,8}|next)\.root", re.ASCII)
 _TOP_FILES = ("mesh", "catalogue", "catalogue-ratchet", "seats", "rotations", "purges", "reveals")
 _YAML_FOLDERS = {"contracts": _NAME, "nodes": _NAME, "spreads": _NAME, "values": _NAME, "handed": _HANDED}
@@ -266,6 +271,23 @@ def judged(entries: Iterable[Entry]) -> tuple[dict[str, Entry], list[Refusal]]:
     refusals = [_refusal(path, fault, taken=seen) for path, fault in faults]
     refusals += _collisions(accepted)
     return accepted, refusals
+
+
+def overlooked(entries: Iterable[Entry]) -> tuple[Refusal, ...]:
+    """Warnings of the files that are not read, and look as if they were meant to be. A mesh may have them."""
+    shapes = {each.path: each.shape for each in entries}
+    found = (_OVERLOOKED.fullmatch(path) for path, shape in shapes.items() if shape is Shape.FILE)
+    return tuple(
+        Refusal(
+            Code.FILE_NAME,
+            each[0],
+            "this file is ignored, since its name does not end in .yaml",
+            At(each[0]),
+            answers=(Answer("if it is to count, rename it", f"mv {each[0]} {each['stem']}.yaml"),),
+        )
+        for each in found
+        if each is not None and f"{each['stem']}.yaml" not in shapes
+    )
 
 
 def _collisions(accepted: dict[str, Entry]) -> list[Refusal]:

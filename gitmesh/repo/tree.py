@@ -20,7 +20,7 @@ from typing import IO
 
 from gitmesh.core.refusal import Refusal
 from gitmesh.repo.git import RepoError, environment, in_repository, refuse_foreign
-from gitmesh.repo.grammar import LIMITS, TOP_FOLDERS, Entry, Place, Shape, judge, judged, shown
+from gitmesh.repo.grammar import LIMITS, TOP_FOLDERS, Entry, Place, Shape, judge, judged, overlooked, shown
 
 ENTRY_LIMIT = 1 << 20
 TOTAL_LIMIT = 512 << 20
@@ -30,13 +30,15 @@ TOTAL_LIMIT = 512 << 20
 class Tree:
     """The files of one commit (None: of a working tree) by path, and what was refused about others.
 
-    `ids` has the git id of each file's content where a commit was read.
+    `ids` has the git id of each file's content where a commit was read. `warnings` name files that are
+    ignored, and may have been meant to count.
     """
 
     files: Mapping[str, bytes]
     commit: str | None = None
     refusals: tuple[Refusal, ...] = ()
     ids: Mapping[str, str] = field(default_factory=dict)
+    warnings: tuple[Refusal, ...] = ()
 
 
 def open_tree(path: Path, revision: str | None = None) -> Tree:
@@ -72,6 +74,7 @@ def unmerged(path: Path) -> tuple[str, ...]:
 
 
 def _read(path: Path, listed: Iterable[Entry], commit: str | None) -> Tree:
+    listed = list(listed)
     entries, refusals = judged(listed)
     sizes = {entry.id: entry.size for entry in entries.values()}
     if sum(sizes.values()) > TOTAL_LIMIT:
@@ -79,7 +82,7 @@ def _read(path: Path, listed: Iterable[Entry], commit: str | None) -> Tree:
     contents = _contents(path, sizes.keys())
     files = {name: contents[entry.id] for name, entry in sorted(entries.items())}
     ids = {name: entry.id for name, entry in sorted(entries.items())}
-    return Tree(files, commit, tuple(refusals), ids)
+    return Tree(files, commit, tuple(refusals), ids, overlooked(listed))
 
 
 # --- a working tree ------------------------------------------------------------------------------------
@@ -102,7 +105,7 @@ class _Disk:
         self._folder(folder, "")
         accepted, refusals = judged(self.entries)
         files = {name: self.files[name] for name in sorted(accepted)}
-        return Tree(files | _as_committed(path, files), None, tuple(refusals))
+        return Tree(files | _as_committed(path, files), None, tuple(refusals), {}, overlooked(self.entries))
 
     def _folder(self, folder: int, prefix: str) -> None:
         """Read what counts in the folder that the descriptor `folder` is; closes it."""

@@ -511,3 +511,25 @@ def test_reading_leaves_no_trace(tmp_path: Path) -> None:
     )
     assert done.stdout == b""
     shutil.rmtree(tmp_path.parent / "copy")
+
+
+def test_a_file_that_lacks_its_extension_is_warned_of(tmp_path: Path) -> None:
+    forgotten = ["assignments/athens/redis", "nodes/corinth", "values/gitea"]
+    meant = [
+        "nodes/README",
+        "nodes/notes.md",
+        "nodes/a.yaml.orig",
+        "nodes/.keep",
+        "modules/a/run",
+        "modules/b",
+    ]
+    for name in (*forgotten, *meant, "values/a", "values/a.yaml", "spreads/a.yaml.txt", "mesh.yaml"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text("")
+    tree = open_tree(tmp_path)
+    assert not tree.refusals
+    commands = {each.answers[0].command for each in tree.warnings}
+    assert commands == {
+        "mv spreads/a.yaml.txt spreads/a.yaml",
+        *(f"mv {each} {each}.yaml" for each in forgotten),
+    }
