@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 import click
 
 from gitmesh.cli.main import Failure, Misused
-from gitmesh.composefile.account import Outcome
+from gitmesh.composefile.account import Outcome, in_clear
 from gitmesh.composefile.draft import draft
 from gitmesh.composefile.layout import laid_out
 from gitmesh.composefile.running import project_of
@@ -29,6 +29,7 @@ def drafted_module(mesh: Mesh, name: str, running: Sequence[Inspected]) -> bytes
         raise Failure(f"a secret of what runs would stand in the module `{name}`; nothing was written")
     click.echo(safe(f"the module `{name}` is drafted of {', '.join(each.name for each in running)}"))
     click.echo("  note: each image is what its tag names today, which may be later than what runs")
+    click.echo(f"  note: {in_clear(name, ['module.yaml'])}")
     for each in done.account.of(Outcome.LEFT):
         click.echo(safe(f"  left out: {each.about}: {each.said}"))
     return laid_out(done.module)

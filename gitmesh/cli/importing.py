@@ -17,7 +17,7 @@ from gitmesh.cli.operator_edit import name_routes, pin_all
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.told import told_as
 from gitmesh.cli.written import next_step, write
-from gitmesh.composefile.account import Account, Entry, Outcome
+from gitmesh.composefile.account import Account, Entry, Outcome, in_clear
 from gitmesh.composefile.again import KEPT, Change, again, drafted_before, first
 from gitmesh.composefile.draft import Drafted, draft
 from gitmesh.composefile.load import Project, load, usual_files
@@ -59,7 +59,8 @@ def compose(
     """Write a module for what a compose FILE runs. Several lie over each other; a folder has the usual ones.
 
     Everything in the files is in one of three lists, with its line: what is taken over, what only you know,
-    and what is left out. While something is left out, the exit code is 1. No password is written or shown.
+    and what is left out. While something is left out, the exit code is 1. What it recognises as a secret
+    is neither written nor shown; all else is written in clear, so read the module before you commit.
 
     Once more, it shows what the files say otherwise, and writes that with --yes; what you edited stays.
     """
@@ -215,6 +216,14 @@ def _actions(opened: Opened, changes: dict[str, bytes | None]) -> list[tuple[str
     return [(path, action(path, blob)) for path, blob in changes.items()]
 
 
+def _in_clear(shown: _Shown, actions: Iterable[tuple[str, str]]) -> list[str]:
+    """The warning for those of the module's files that were written, if any were."""
+    folder = f"modules/{shown.module}/"
+    written = (path for path, action in actions if action in ("added", "changed"))
+    names = [path.removeprefix(folder) for path in written if path.startswith(folder)]
+    return [in_clear(shown.module, names)] if names else []
+
+
 def _tell(opened: Opened, changes: dict[str, bytes | None], shown: _Shown) -> None:
     if shown.dry_run:
         module = changes[f"modules/{shown.module}/module.yaml"]
@@ -239,6 +248,8 @@ def _tell(opened: Opened, changes: dict[str, bytes | None], shown: _Shown) -> No
     elif not actions:
         click.echo(f"modules/{shown.module} says so already; nothing was written")
     elif not shown.dry_run:
+        for note in _in_clear(shown, actions):
+            click.echo(safe(note))
         click.echo(next_step(actions))
         if not shown.said:
             click.echo(shown.adopting)
@@ -260,7 +271,7 @@ def _tell_program(opened: Opened, changes: dict[str, bytes | None], shown: _Show
         for outcome in Outcome
     }
     differs = [{"where": each.where, "by_hand": each.by_hand} for each in shown.said]
-    notes = [] if unwritten or shown.said else [shown.adopting]
+    notes = _in_clear(shown, actions) + ([] if unwritten or shown.said else [shown.adopting])
     click.echo(
         as_json.dump({**edited(actions, refusals, after.files, notes), "lists": lists, "differs": differs})
     )

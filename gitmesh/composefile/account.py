@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import StrEnum
 
 from gitmesh.composefile.value import Place
+
+
+def in_clear(module: str, files: Iterable[str]) -> str:
+    """The warning that goes with the written `files` of a module: no rule finds every secret."""
+    return (
+        "values that were not recognised as secrets are written in clear: "
+        f"before you commit, read {', '.join(files)} in modules/{module}"
+    )
 
 
 class NotTaken(Exception):

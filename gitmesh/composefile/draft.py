@@ -66,6 +66,7 @@ _ENDS = re.compile(
     r"|[\s:](?:migrate|db:prepare|migrate deploy|upgrade head|collectstatic)(?: +-\S+)*\s*$"
 )
 _LOOPS = re.compile(r"\b(?:while (?:true|:)|exec|wait|sleep inf\w*|tail -[fF])(?![\w-])")
+_NONE: Mapping[str, str] = {}
 _SCHEMES = {"postgres-database": "a PostgreSQL database", "mariadb-database": "a MariaDB database"}
 
 
@@ -84,24 +85,31 @@ class Drafted:
 
 
 def draft(
-    project: Project, name: str, mesh: Mesh, images: Images, unasked: str = "", before: Json = None
+    project: Project,
+    name: str,
+    mesh: Mesh,
+    images: Images,
+    unseen: Mapping[str, str] = _NONE,
+    before: Json = None,
 ) -> Drafted:
     """The module `name` for what the project runs, in a mesh that has `mesh`'s contracts. `images` is what
-    registries said, and `unasked` why they weren't asked. Requirements keep the names that they had in the
-    module as it was drafted `before`."""
+    registries said, and `unseen` why they said nothing of others. Requirements keep the names that they had
+    in the module as it was drafted `before`."""
     if before is not None:
         # The first that people reach has the route `web`, and with it a public name.
         places = {each: index for index, each in enumerate(before.get("containers") or ())}
         order = sorted(project.parts, key=lambda part: places.get(called(part), len(places)))
         project = replace(project, parts={part: project.parts[part] for part in order})
     naming = Names()
-    done = _draft(project, name, mesh, images, unasked, naming)
+    done = _draft(project, name, mesh, images, unseen, naming)
     if before is None:
         return done
-    return _draft(project, name, mesh, images, unasked, Names(as_before(before, done.module, naming.given)))
+    return _draft(project, name, mesh, images, unseen, Names(as_before(before, done.module, naming.given)))
 
 
-def _draft(project: Project, name: str, mesh: Mesh, images: Images, unasked: str, naming: Names) -> Drafted:
+def _draft(
+    project: Project, name: str, mesh: Mesh, images: Images, unseen: Mapping[str, str], naming: Names
+) -> Drafted:
     account = Account()
     project = replace(project, parts={part: with_secrets_named(each) for part, each in project.parts.items()})
     names = container_names(project.parts)
@@ -109,7 +117,7 @@ def _draft(project: Project, name: str, mesh: Mesh, images: Images, unasked: str
     plain = {*hosts, *names.values(), *_plain(project)}
     secrets = gathered(project, plain, naming)
     secrets.doubts = doubts_in(project, plain)
-    scene = Scene(project, images, unasked, account, secrets, names, hosts, domain=mesh.domain)
+    scene = Scene(project, images, unseen, account, secrets, names, hosts, domain=mesh.domain)
     scene.says_owners = not reads(mesh.gitmesh or FIRST, V0_2)
     for problem in project.problems:
         account.leave(problem.at, "", f"{problem.said}; {problem.answer}" if problem.answer else problem.said)
@@ -356,7 +364,7 @@ def _image(scene: Scene, part: str, value: Value) -> str:
     scene.account.ask(
         image.at,
         f"{part}.image",
-        f"its digest: {scene.unasked or 'its registry did not answer'}",
+        f"its digest: {scene.unseen.get(name, 'its registry was not asked')}",
         "gitmesh image pin",
     )
     return name

@@ -35,7 +35,8 @@ class Scene:
 
     project: Project
     images: Images
-    unasked: str
+    unseen: Mapping[str, str]
+    """By image, why its registry said nothing of it."""
     account: Account
     secrets: Secrets
     names: dict[str, str]

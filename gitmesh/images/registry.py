@@ -68,24 +68,25 @@ def lacking() -> str:
     return "" if shutil.which(_PROGRAM) else f"{_PROGRAM} is not installed"
 
 
-def ask(images: Iterable[str], mirrors: Mapping[str, str]) -> tuple[dict[str, Seen], str]:
-    """What the registries say of `images`, whole names, and why they were not asked; empty where they were.
+def ask(images: Iterable[str], mirrors: Mapping[str, str]) -> tuple[dict[str, Seen], dict[str, str]]:
+    """What the registries say of `images`, whole names, and of each other one why nothing is known.
 
-    `mirrors` are what a registry is reached by. One that does not answer is not in the result.
+    `mirrors` are what a registry is reached by.
     """
 
-    def answer(name: str) -> Seen | None:
+    def answer(name: str) -> Seen | str:
         try:
             return inspect(name, mirrors)
-        except RegistryError:
-            return None
+        except RegistryError as error:
+            return f"{error}; try `{error.command}`" if error.command else str(error)
 
-    if why := lacking():
-        return {}, why
     names = sorted(set(images))
+    if why := lacking():
+        return {}, dict.fromkeys(names, why)
     with ThreadPoolExecutor(AT_ONCE) as pool:
-        found = pool.map(answer, names)
-        return {name: seen for name, seen in zip(names, found, strict=True) if seen is not None}, ""
+        found = dict(zip(names, pool.map(answer, names), strict=True))
+    seen = {name: each for name, each in found.items() if isinstance(each, Seen)}
+    return seen, {name: each for name, each in found.items() if isinstance(each, str)}
 
 
 def inspect(image: str, mirrors: Mapping[str, str]) -> Seen:

@@ -90,6 +90,7 @@ def test_the_options_that_it_prints_draft_what_runs_with_its_data_where_it_lies(
     done = adopt(mesh, *options.split(), source=source)
     assert done.exit_code == 0, done.output
     assert "left out: app.dns" in done.output
+    assert "in clear: before you commit, read module.yaml in modules/wiki" in done.output
     assert "docker exec wiki-db-1 printenv POSTGRES_PASSWORD | gitmesh hand wiki@athens." in done.output
     places = {"wiki-ini": "/srv/wiki/wiki.ini", "pages": "/srv/wiki/pages", "data": VOLUME}
     assert written(mesh) == {"wiki": {"place": places}}

@@ -72,7 +72,8 @@ def test_one_command_makes_a_module_that_resolves(mesh: Path, forge: Path) -> No
     lines = done.output.splitlines()
     assert [each.split(":")[0] for each in lines if not each.startswith(" ")] == [
         "taken over", "asks you", "left out", "wrote modules/forge/module.yaml",
-        "wrote modules/forge/imported.yaml", "wrote assignments/athens/forge.yaml", "next",
+        "wrote modules/forge/imported.yaml", "wrote assignments/athens/forge.yaml",
+        "values that were not recognised as secrets are written in clear", "next",
         "its own directories are new; to go on with the data of what runs, before you commit",
     ]  # fmt: skip
     assert f"  {forge}/compose.yaml:7  web.ports: its route reaches it" in lines
@@ -83,10 +84,21 @@ def test_one_command_makes_a_module_that_resolves(mesh: Path, forge: Path) -> No
     assert gitmesh("check", "--repo", mesh).exit_code == 0
 
 
-def test_without_an_answer_of_the_registry_the_digest_is_asked_for(mesh: Path, forge: Path) -> None:
+def test_it_says_where_to_look_for_a_secret_that_it_missed(mesh: Path, forge: Path) -> None:
+    (forge / "site.conf").write_text("word tulip\n")
+    (forge / "compose.yaml").write_text(COMPOSE.replace('"data:/data"', '"./site.conf:/site.conf:ro"'))
+    (note,) = (each for each in imported(mesh, forge).output.splitlines() if "in clear" in each)
+    assert "before you commit, read module.yaml, site.conf, imported.yaml in modules/forge" in note
+    assert "in clear" not in imported(mesh, forge).output
+    (forge / "site.conf").write_text("word rose\n")
+    notes = json.loads(imported(mesh, forge, "--yes", "--format", "json").output)["notes"]
+    assert "read site.conf, imported.yaml in" in notes[0]
+
+
+def test_an_image_that_its_registry_lacks_is_called_so(mesh: Path, forge: Path) -> None:
     (forge / "compose.yaml").write_text(COMPOSE.replace("example/forge:2", "example/gone:2"))
     done = imported(mesh, forge)
-    assert "web.image: its digest: its registry did not answer" in done.output
+    assert re.search(r"web.image: its digest: \S+/example/gone:2 is not there\n", done.output)
     assert "gitmesh image pin" in done.output
 
 
