@@ -35,6 +35,8 @@ class Opened:
     refused: tuple[Refusal, ...]
     record: Record
     where: str
+    warnings: tuple[Refusal, ...] = ()
+    """Of files that are ignored, and may have been meant to count."""
 
     def resolve(self) -> tuple[Resolution, tuple[Refusal, ...]]:
         """The resolution, and everything that the commit is refused for."""
@@ -46,7 +48,7 @@ class Opened:
         changed = {**self.files, **changes}
         files = {path: blob for path, blob in changed.items() if blob is not None}
         mesh, refused = load(files)
-        return Opened(self.folder, files, None, mesh, tuple(refused), self.record, self.where)
+        return Opened(self.folder, files, None, mesh, tuple(refused), self.record, self.where, self.warnings)
 
 
 def open_mesh(repo: Path | None, revision: str | None = None, *, staged: bool = False) -> Opened:
@@ -62,7 +64,8 @@ def open_mesh(repo: Path | None, revision: str | None = None, *, staged: bool = 
         where += _unchecked(folder, mesh, tree.files)
     if revision is None and not staged:
         refused = [*refused, *map(one_sided, unmerged(folder))]
-    return Opened(folder, tree.files, tree.commit, mesh, (*tree.refusals, *refused), record, where)
+    refusals = (*tree.refusals, *refused)
+    return Opened(folder, tree.files, tree.commit, mesh, refusals, record, where, tree.warnings)
 
 
 def _unchecked(folder: Path, mesh: Mesh, files: Mapping[str, bytes]) -> str:

@@ -56,6 +56,9 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
 
         refusals = tuple(for_branch(each, opened.files, own.files) for each in with_history(opened, refusals))
         click.echo(_refused(opened, refusals, form), nl=False)
+        if form in ("text", "github"):
+            # A file that is ignored may be the cause.
+            _tell_warnings(opened, opened.warnings)
         sys.exit(3)
     click.echo(_resolved(opened, resolution, form), nl=False)
     if form in ("text", "github"):
@@ -78,7 +81,12 @@ def _warn(opened: Opened) -> None:
     mesh = opened.mesh
     given, assigned = Given.of(mesh), {each.module for each in mesh.assignments.values()}
     own = (mesh.modules[name] for name in assigned if mesh.modules[name].at.file.startswith("modules/"))
-    if warnings := ordered([each for module in own for each in literal_warnings(module, given)]):
+    literals = (each for module in own for each in literal_warnings(module, given))
+    _tell_warnings(opened, ordered([*opened.warnings, *literals]))
+
+
+def _tell_warnings(opened: Opened, warnings: tuple[Refusal, ...]) -> None:
+    if warnings:
         from gitmesh.report.terminal import render_warnings
 
         click.echo(render_warnings(warnings, opened.files, colour=colourful(sys.stderr)), nl=False, err=True)

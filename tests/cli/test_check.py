@@ -221,6 +221,16 @@ def test_a_branch_without_a_record_fails(tmp_path: Path) -> None:
         last_record(tmp_path)
 
 
+def test_a_file_without_its_extension_is_warned_of(tmp_path: Path) -> None:
+    make(tmp_path)
+    (tmp_path / "nodes/corinth").write_text("address: 10.7.0.14\n")
+    done = check(tmp_path)
+    assert done.exit_code == 0 and "mv nodes/corinth nodes/corinth.yaml" in done.stderr
+    (tmp_path / "nodes/athens.yaml").rename(tmp_path / "nodes/athens")
+    done = check(tmp_path)
+    assert done.exit_code == 3 and "mv nodes/athens nodes/athens.yaml" in done.stderr
+
+
 def test_the_example_mesh_resolves(example_mesh: Path) -> None:
     done = check(example_mesh)
     assert done.output.startswith("resolved: 23 assignments on 3 nodes, "), done.output
