@@ -52,6 +52,9 @@ def check_node(name: str, file: str, said: Mapping[str, Json]) -> Iterator[Refus
         if key in said and not any(FORMATS[each][1](said[key]) for each in ("ipv4", "ipv6", "hostname")):
             message = STRAY if has_stray(said[key]) else "expected an IP address or a host name"
             yield _wrong(name, message, At(file, (key,), value=True), "such as 10.7.0.11")
+    if _is_no_address(address := said.get("address", "")):
+        message = f"no machine has the address {address}, and no port could be published at it"
+        yield _wrong(name, message, At(file, ("address",), value=True), "such as 10.7.0.11")
     if {"..", "."} & set(said.get("root", "/").split("/")):
         message = "expected an absolute path without `.` and `..`"
         yield _wrong(name, message, At(file, ("root",)), "such as /var/lib/mesh")
@@ -66,6 +69,14 @@ def check_node(name: str, file: str, said: Mapping[str, Json]) -> Iterator[Refus
     if ports is not None and ports["from"] > ports["to"]:
         message = "the range of ports ends before it begins"
         yield _wrong(name, message, At(file, ("ports",)), "such as {from: 31000, to: 31999}")
+
+
+def _is_no_address(text: str) -> bool:
+    """Numbers and dots pass for a host name, though `10.7.0.256` and `010.7.0.1` are neither that nor
+    more."""
+    if not FORMATS["ipv4"][1](text) and not FORMATS["ipv6"][1](text):
+        return bool(FORMATS["hostname"][1](text)) and text.replace(".", "").isdigit()
+    return ip_address(text).is_unspecified
 
 
 def check_addresses_differ(nodes: Iterable[Node]) -> Iterator[Refusal]:

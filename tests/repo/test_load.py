@@ -371,6 +371,9 @@ def test_a_spread_is_refused_once() -> None:
     ("text", "keys"),
     [
         ("address: 10.7.0.300 x", ("address",)),
+        ("address: 10.7.0.256", ("address",)),
+        ("address: '010.7.0.13'", ("address",)),
+        ("address: 0.0.0.0", ("address",)),
         ("address: 10.7.0.11\npublic: 'a b'", ("public",)),
         ("address: 10.7.0.11\nroot: /srv/../etc", ("root",)),
         ("address: 10.7.0.11\nports: {from: 200, to: 100}", ("ports",)),
