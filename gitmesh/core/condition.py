@@ -59,6 +59,7 @@ class Reason(StrEnum):
     BACKEND_DOWN = "backend-down"
     NODE_UNREACHABLE = "node-unreachable"
     PORT_UNREACHABLE = "port-unreachable"
+    AWAITS_IMAGE = "awaits-image"
     AWAITS_BACKEND = "awaits-backend"
     AWAITS_CERTIFICATE = "awaits-certificate"
     AWAITS_PROVIDER = "awaits-provider"
@@ -92,6 +93,7 @@ _PATIENCE: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.AWAITS_VAULT: (_SOME_PULLS, Severity.OVERDUE),
     Reason.AWAITS_PULL: (_SOME_PULLS, Severity.OVERDUE),
     Reason.AWAITS_DEPLOY: (8 * 60, Severity.OVERDUE),  # a controller's timer may take five, a workflow too
+    Reason.AWAITS_IMAGE: (3600, Severity.OVERDUE),
     Reason.ROTATING: (3600, Severity.OVERDUE),
     # These end by a time that the mesh itself names, or when people get to it.
     Reason.STARTING: (None, Severity.WAITING),

@@ -62,6 +62,7 @@ def _verb(reason: Reason) -> str:
     return {
         Reason.DATA_MISSING: "lacks its data",
         Reason.IMAGE_UNAVAILABLE: "can't get its image",
+        Reason.AWAITS_IMAGE: "waits for its image",
         Reason.PORT_TAKEN: "can't have its port",
         Reason.START_FAILED: "does not start",
         Reason.UNHEALTHY: "runs, and is not healthy",
@@ -125,6 +126,8 @@ def in_first_format(pulled: Pulled) -> None:
     for each in pulled.conditions:
         if each.reason in (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE):
             pulled.waiting.append(ReportedWait(each.subject, each.on, "a connection", each.since))
+        elif each.reason is Reason.AWAITS_IMAGE:
+            pulled.waiting.append(ReportedWait(each.subject, "its registry", "its image", each.since))
         elif each.severity is Severity.FAILED and each.subject not in failed and each.reason not in _LISTED:
             pulled.failed.append(Failed(each.subject, each.message))
 

@@ -559,7 +559,9 @@ class Puller:
         pulled.failed += [Failed(subject, message) for subject, message in provided.failed]
         for outcome in pulled.outcomes:
             pulled.failed += [
-                Failed(outcome.assignment, f"{what}: {why}") for what, why in outcome.failed.items()
+                Failed(outcome.assignment, f"{what}: {why}")
+                for what, why in outcome.failed.items()
+                if outcome.reasons.get(what) is not Reason.AWAITS_IMAGE
             ]
             pulled.remarks += [f"{outcome.assignment}: not run here: {each}" for each in outcome.not_run]
             pulled.remarks += [

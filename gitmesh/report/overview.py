@@ -39,6 +39,7 @@ _HELPS: Mapping[Reason, Sequence[str]] = {
     Reason.BACKEND_DOWN: (_LOGS, "gitmesh restart {subject}"),
     Reason.NODE_UNREACHABLE: (_DOCTOR,),
     Reason.PORT_UNREACHABLE: (_DOCTOR,),
+    Reason.AWAITS_IMAGE: ("ssh {node} systemctl status 'gitmesh-image-*'",),
     Reason.AWAITS_BACKEND: (_LOGS,),
     Reason.AWAITS_CERTIFICATE: (_LOGS,),
     Reason.AWAITS_PROVIDER: (_VAULT,),
@@ -49,6 +50,7 @@ _HELPS: Mapping[Reason, Sequence[str]] = {
 }
 """What to type. The other reasons have that in their own words, or need nothing."""
 _MISSING = {
+    Reason.AWAITS_IMAGE: "the way to its registry is slow, or hangs",
     Reason.AWAITS_BACKEND: "nothing takes connections there",
     Reason.AWAITS_CERTIFICATE: "no authority has issued it; the name has to lead to ports 80 and 443 here",
     Reason.AWAITS_PROVIDER: "the provider has not confirmed it, or the vault has not passed that on",

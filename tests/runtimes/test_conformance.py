@@ -379,7 +379,7 @@ def test_an_image_comes_from_the_mirror_with_its_credential(changed: Changed) ->
         raise NothingRuns
     assert changed.outcomes[PULLED].failed == {}
     assert "hellas.pulled.tool" in ids(changed.bench)
-    assert not (changed.bench.root / "run/gitmesh/registry.json").exists()
+    assert not changed.bench.machine("find", "/run/gitmesh/downloads", "-name", "*.json")
 
 
 # --- spoilt --------------------------------------------------------------------------------------------

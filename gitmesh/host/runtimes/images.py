@@ -12,18 +12,14 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
 from gitmesh.core import codec
-from gitmesh.core.condition import Reason
 from gitmesh.core.declaration import Declaration, RegistrySpec, qualified, registry_of
 from gitmesh.core.registries import MESH
 from gitmesh.fsops import Root
 from gitmesh.host.fill import Filler, Unfilled, Values
+from gitmesh.host.runtimes.download import download
 from gitmesh.host.runtimes.programs import RuntimeFailed, podman, run
 
-_LOGIN = "run/gitmesh/registry.json"
-"""What podman signs in with, for as long as a pull takes; in memory, and only root may read it."""
 _PULLED = "var/lib/gitmesh/images.json"
-_LIMIT = 3600
-"""How long a pull may take, in seconds."""
 KEPT = 14 * 86_400
 """How long an image is kept that nothing needs, in seconds."""
 
@@ -49,8 +45,9 @@ def is_here(image: str) -> bool:
     return run("podman", "image", "exists", qualified(image)).returncode == 0
 
 
-def fetch(root: Root, declaration: Declaration, values: Values, image: str, now: int) -> None:
-    """Have `image` here. Raises `RuntimeFailed`."""
+def fetch(root: Root, declaration: Declaration, values: Values, image: str, now: int, until: float) -> None:
+    """Have `image` here, by a time of the monotonic clock. Raises `RuntimeFailed`, also while it still
+    comes."""
     name = qualified(image)
     if is_here(image):
         return
@@ -65,13 +62,7 @@ def fetch(root: Root, declaration: Declaration, values: Values, image: str, now:
         names.append(f"{repository}:gitmesh-{digest[:16]}")
     # Remembered first, so that a killed pull leaves no image that nobody removes.
     _save(root, {**_pulled(root), name: Pulled(tuple(names), now)})
-    try:
-        root.write(_LOGIN, _login(declaration, values, there, registry), 0o600)
-        podman("pull", "--quiet", "--authfile", str(root.path / _LOGIN), names[0], limit=_LIMIT)
-    except RuntimeFailed as failed:
-        raise RuntimeFailed(str(failed), Reason.IMAGE_UNAVAILABLE) from None
-    finally:
-        root.remove(_LOGIN)
+    download(root, names[0], _login(declaration, values, there, registry), until)
     for more in names[1:]:
         podman("tag", names[0], more)
 

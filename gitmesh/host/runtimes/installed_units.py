@@ -11,9 +11,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property
 
 from gitmesh.fsops import Root
-from gitmesh.host.runtimes import looks, may_start
+from gitmesh.host.runtimes import boot_secrets, looks, may_start
 from gitmesh.host.runtimes.images import remove_unneeded
-from gitmesh.host.runtimes.programs import run, systemctl
+from gitmesh.host.runtimes.programs import RuntimeFailed, run, systemctl
 from gitmesh.host.runtimes.unit_text import words
 from gitmesh.host.runtimes.units import BOOT, BOOTED, QUADLETS, UNITS, Owned
 
@@ -34,7 +34,7 @@ ConditionPathExists=/etc/gitmesh/node.yaml
 [Service]
 Type=oneshot
 RemainAfterExit=yes
-ExecStart={program} boot
+ExecStart=/bin/sh /{script} {program}
 UMask=0077
 LimitCORE=0
 """
@@ -76,6 +76,35 @@ class InstalledUnits:
                     found[container] = identity
         return found
 
+    def check_ours(self, name: str) -> None:
+        """Raise `RuntimeFailed` where a person has masked the service of a container or put their own in its
+        place. Their word stands: started by that, the container would never be as declared, and each pull
+        would make it anew."""
+        unit = f"{name}.service"
+        shown = systemctl("show", "--property=LoadState,FragmentPath", unit)
+        said = dict(line.partition("=")[::2] for line in shown.splitlines())
+        if said.get("LoadState") == "masked":
+            raise RuntimeFailed(
+                f"somebody has masked it; to let it run, on its node: systemctl unmask {unit}"
+            )
+        plain, quadlet = _files(name)
+        if (
+            said.get("FragmentPath") == f"/{plain}"
+            and self._root.exists(quadlet)
+            and not self._is_marked(plain)
+        ):
+            raise RuntimeFailed(
+                f"somebody's /{plain} stands in the place of its unit; to go by gitmesh's, on its node: "
+                f"systemctl revert {unit}"
+            )
+
+    def _is_marked(self, path: str) -> bool:
+        """Whether gitmesh wrote that very file. Quadlet puts a line of its own before those that it
+        copies."""
+        return (
+            self._root.exists(path) and self._owned.mark.encode() in self._root.read(path).partition(b"\n")[0]
+        )
+
     def image_of(self, name: str) -> str | None:
         """The image that the unit of a container names."""
         return min(self._images(path for path in _files(name) if self._root.exists(path)), default=None)
@@ -96,9 +125,11 @@ class InstalledUnits:
 
         What it ran by a unit that left is ended, with the network or the volume that it made.
         """
-        for path, text in ((f"{UNITS}/{BOOT}", _boot()), (may_start.SCRIPT, may_start.TEXT.encode())):
+        scripts = {each.SCRIPT: each.TEXT.encode() for each in (may_start, boot_secrets)}
+        for path, text in {**scripts, f"{UNITS}/{BOOT}": _boot()}.items():
             if not self._root.exists(path) or self._root.read(path) != text:
                 self._root.write(path, text)
+        boot_secrets.keep_copy(self._root)
         before, now = self._read(), dict(self._marks())
         units = {_started(path) for path in now} - {""}
         if before != now:
@@ -137,12 +168,11 @@ class InstalledUnits:
     def _marks(self) -> Iterator[tuple[str, list[int]]]:
         """By path what changes with each file of this mesh's, and with the one that all have in common."""
         yield from self._mark(f"{UNITS}/{BOOT}")
-        head = self._owned.mark.encode()
         for folder in (UNITS, QUADLETS, BOOTED):
             for name in self._root.entries(folder):
                 for path, mark in self._mark(f"{folder}/{name}"):
                     mine = name.startswith(f"{self._owned.name}.")
-                    if mine and head in self._root.read(path).partition(b"\n")[0]:
+                    if mine and self._is_marked(path):
                         yield path, mark
 
     def _mark(self, path: str) -> Iterator[tuple[str, list[int]]]:
@@ -158,7 +188,9 @@ def _files(name: str) -> tuple[str, str]:
 
 def _boot() -> bytes:
     """The service that every container's waits for: it runs the gitmesh that runs now."""
-    return _BOOT.format(program=words([sys.executable, "-P", "-m", "gitmesh"])).encode()
+    return _BOOT.format(
+        script=boot_secrets.SCRIPT, program=words([sys.executable, "-P", "-m", "gitmesh"])
+    ).encode()
 
 
 def _started(path: str) -> str:

@@ -34,6 +34,7 @@ from gitmesh.host.knock import Address, Knock, Reply, knock_all
 from gitmesh.host.probe import probe
 from gitmesh.host.runtimes import looks, mounts
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Item, file_path, hosts_path, unit_of_job
+from gitmesh.host.runtimes.download import PATIENCE
 from gitmesh.host.runtimes.images import fetch, is_here, variables_of
 from gitmesh.host.runtimes.inside import EnterOf, in_podman
 from gitmesh.host.runtimes.installed_units import InstalledUnits
@@ -80,6 +81,7 @@ class PodmanRuntime:
         self._booting = not root.exists(APPLIED_SINCE_BOOT)
         self._answered: list[looks.Answered] = []
         self._published: dict[Address, Reply] = {}
+        self._images_until = 0.0
         self._strangers = Strangers(root, declaration.mesh)
         self._awaited: dict[tuple[str, str], float] = {}
         """by assignment and container, until when its health is waited for"""
@@ -125,7 +127,8 @@ class PodmanRuntime:
         """Pull its image, unless it is here, and see that it can go on with the data there is. Before its
         first start its data and ports have to be free."""
         image = filled.containers[container].spec.image
-        fetch(self._root, self._declaration, self._values, image, int(time.time()))
+        self._units.check_ours(self._owned.unit(filled.id, container))
+        self._fetch(image)
         self._fetch_for_jobs(filled)
         check_on_disk(self._root, filled, container, variables_of(image))
         if not self._units.has(self._owned.unit(filled.id, container)):
@@ -134,7 +137,11 @@ class PodmanRuntime:
     def _fetch_for_jobs(self, filled: FilledAssignment) -> None:
         for job in filled.jobs.values():
             if job.spec.where == "like" and job.spec.container is None:
-                fetch(self._root, self._declaration, self._values, job.spec.spec.image, int(time.time()))
+                self._fetch(job.spec.spec.image)
+
+    def _fetch(self, image: str) -> None:
+        self._images_until = self._images_until or time.monotonic() + PATIENCE
+        fetch(self._root, self._declaration, self._values, image, int(time.time()), self._images_until)
 
     def ownership(self, filled: FilledAssignment, location: str) -> Ownership:
         """As the files of its images tell."""

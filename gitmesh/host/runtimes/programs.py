@@ -43,7 +43,7 @@ def podman(*arguments: str, limit: int = _LIMIT) -> str:
     """Run podman; answers what it prints. Raises `RuntimeFailed` with its own last line."""
     done = run("podman", *arguments, limit=limit)
     if done.returncode:
-        raise RuntimeFailed(f"podman {arguments[0]}: {_last_line(done.stderr)}")
+        raise RuntimeFailed(f"podman {arguments[0]}: {last_line(done.stderr)}")
     return done.stdout
 
 
@@ -52,7 +52,7 @@ def systemctl(*arguments: str, missing_is_fine: bool = False) -> str:
     done = run("systemctl", *arguments)
     # 5 is a unit that is not there.
     if done.returncode and not (missing_is_fine and done.returncode == 5):
-        raise RuntimeFailed(f"systemctl {' '.join(arguments)}: {_last_line(done.stderr)}")
+        raise RuntimeFailed(f"systemctl {' '.join(arguments)}: {last_line(done.stderr)}")
     return done.stdout
 
 
@@ -104,6 +104,7 @@ def run(*command: str, limit: int = _LIMIT) -> subprocess.CompletedProcess[str]:
         raise RuntimeFailed(f"{command[0]} {command[1]} took more than {limit} s") from None
 
 
-def _last_line(text: str) -> str:
+def last_line(text: str) -> str:
+    """What podman or systemd said last, which is why they failed."""
     lines = text.strip().splitlines()
     return lines[-1].removeprefix(_ERROR) if lines else ""

@@ -1,0 +1,51 @@
+"""What brings secrets back at a boot where gitmesh itself does not start, as after an upgrade of Debian that
+took its Python away: a copy of them that tar and openssl open, and a few lines of shell.
+
+The copy is encrypted with the node's sealing key, which opens the same secrets in the accepted bundle beside
+it: who has the one can read no more than before.
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from contextlib import suppress
+
+from gitmesh.fsops import Root
+from gitmesh.host.glance import Files
+from gitmesh.host.home import ETC, HOME
+from gitmesh.host.runtimes.base import SECRETS
+
+SCRIPT = f"{HOME}/boot"
+COPY = f"{HOME}/secrets.tar.enc"
+_KEY = f"{ETC}/keys/seal"
+_COPIED = "run/gitmesh/copied.json"
+"""Of which files the copy was made. It goes with a boot, after which the copy is made once more."""
+_OPENSSL = ("openssl", "enc", "-aes-256-ctr", "-pbkdf2", "-pass", f"file:/{_KEY}")
+_ABOVE, _, _NAME = SECRETS.rpartition("/")
+
+TEXT = f"""\
+# gitmesh writes this file. At a boot systemd runs it with the gitmesh that pulled last.
+"$@" boot && exit
+echo "gitmesh did not put the secrets back, so they come from /{COPY}; mend it, or nothing is pulled"
+mkdir -p -m 755 /{_ABOVE}
+{" ".join(_OPENSSL)} -d -in /{COPY} | tar -C /{_ABOVE} -xp --numeric-owner --skip-old-files
+"""
+
+
+def keep_copy(root: Root) -> None:
+    """Make the copy anew where a secret or the key has changed. Without openssl, or without room, a boot
+    leans on gitmesh alone, and the next pull tries again."""
+    if not (root.exists(SECRETS) and root.exists(_KEY)):
+        return
+    with suppress(OSError, subprocess.CalledProcessError):
+        marks = json.dumps(Files.now(root, [SECRETS], [_KEY]).marks).encode()
+        if root.exists(_COPIED) and root.exists(COPY) and root.read(_COPIED) == marks:
+            return
+        packed = _piped(("tar", "-C", str(root.path / _ABOVE), "--numeric-owner", "-c", _NAME), b"")
+        root.write(COPY, _piped(_OPENSSL, packed), 0o600)
+        root.write(_COPIED, marks, 0o600)
+
+
+def _piped(command: tuple[str, ...], given: bytes) -> bytes:
+    return subprocess.run(command, input=given, capture_output=True, check=True).stdout
