@@ -105,18 +105,25 @@ def _of_other(wait: Waiting) -> Condition:
     return Condition(wait.assignment, Reason.AWAITS_CERTIFICATE, f"waits for {wait.on}")
 
 
-def of_documents(declaration: Declaration, refused: Iterable[tuple[str, str]]) -> Iterator[Condition]:
-    """What a pull was sent that does not count; that the vault did not run is said of its assignment."""
-    vaults = [
-        id_
-        for id_, spec in declaration.assignments.items()
-        if any(each.adapter == "vault" for each in spec.provides.values())
+def of_vault(declaration: Declaration, refused: Iterable[tuple[str, str]]) -> Iterator[Condition]:
+    """That the vault did not run, said of its assignment."""
+    for id_, spec in declaration.assignments.items():
+        if any(each.adapter == "vault" for each in spec.provides.values()):
+            whys = (why for subject, why in refused if subject == "vault")
+            yield from (
+                Condition(id_, Reason.VAULT_FAILED, f"makes and seals no secrets: {why}") for why in whys
+            )
+
+
+def of_the_rest(pulled: Pulled) -> list[Condition]:
+    """Whatever else failed is the node's own, so that no step's failure goes untold."""
+    told = {each.subject for each in pulled.conditions if "@" in each.subject}
+    told |= {"vault" for each in pulled.conditions if each.reason is Reason.VAULT_FAILED}
+    return [
+        Condition(pulled.node, Reason.PULL_FAILED, f"has trouble with {each.subject}: {each.message}")
+        for each in pulled.failed
+        if each.subject not in told and not any(each.message in one.message for one in pulled.conditions)
     ]
-    for subject, why in refused:
-        if subject == "vault" and vaults:
-            yield Condition(vaults[0], Reason.VAULT_FAILED, f"makes and seals no secrets: {why}")
-        else:
-            yield Condition(declaration.node, Reason.PULL_FAILED, f"has trouble with {subject}: {why}")
 
 
 def in_first_format(pulled: Pulled) -> None:

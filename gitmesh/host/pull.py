@@ -6,13 +6,13 @@ what drifted, and says so.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
 from gitmesh import __version__, fsops
 from gitmesh.core import codec
-from gitmesh.core.condition import Condition, Reason, dated
+from gitmesh.core.condition import Reason, dated
 from gitmesh.fsops import Root
 from gitmesh.host import clock, conditions
 from gitmesh.host.confined import confined
@@ -173,6 +173,7 @@ class Puller:
     def _conclude(self, taken: Taken | None, *, full: bool) -> None:
         """Say since when each condition stands, and so whether it has failed."""
         pulled, found = self.pulled, self.pulled.conditions
+        found += conditions.of_the_rest(pulled)
         if full and not any(each.reason is Reason.DISK_FULL for each in found):
             found.append(disk_full(self.node))
         found = [replace(each, lines=may_say(self.installed.root, each.lines, taken)) for each in found]
@@ -258,7 +259,7 @@ class Puller:
     def _apply(self, taken: Taken) -> Provided:
         self.pulled.seq = taken.verified.deploy.seq
         self.pulled.failed += [Failed(subject, message) for subject, message in taken.refused]
-        self.pulled.conditions += conditions.of_documents(taken.declaration, taken.refused)
+        self.pulled.conditions += conditions.of_vault(taken.declaration, taken.refused)
         taken = self._hold_back(taken)
         filled = self._fill(taken)
         runtime = runtime_of(self._root, taken.declaration, taken.values, self.installed.runtime)
@@ -339,7 +340,7 @@ class Puller:
         purged = purge(self._root, taken.declaration, self._state.applied(), self._state.purged(), awaited)
         self._state.save_purged(purged.ids)
         self.pulled.new += purged.done
-        self._fail(Failed(id_, message) for id_, message in purged.failed.items())
+        self.pulled.failed += [Failed(id_, message) for id_, message in purged.failed.items()]
         self.pulled.remarks += map(said_purged, [*purged.ids, *self._state.served().purged])
 
     def _tell_release(self, wanted: str | None) -> None:
@@ -349,15 +350,8 @@ class Puller:
             from gitmesh.host.release import standing  # here, since nearly every pull is the declared one's
 
             failed, remarks = standing(self._root, wanted)
-            self._fail(failed)
+            self.pulled.failed += failed
             self.pulled.remarks += remarks
-
-    def _fail(self, failed: Iterable[Failed]) -> None:
-        """What went wrong of the node itself."""
-        for each in failed:
-            self.pulled.failed.append(each)
-            message = f"has trouble with {each.subject}: {each.message}"
-            self.pulled.conditions.append(Condition(self.node, Reason.PULL_FAILED, message))
 
     def _fill(self, taken: Taken) -> FilledDeclaration:
         """Everything that can be applied and that this machine allows (SECURITY §1.6 step 8)."""

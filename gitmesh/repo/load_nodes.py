@@ -72,8 +72,7 @@ def check_node(name: str, file: str, said: Mapping[str, Json]) -> Iterator[Refus
 
 
 def _is_no_address(text: str) -> bool:
-    """Numbers and dots pass for a host name, though `10.7.0.256` and `010.7.0.1` are neither that nor
-    more."""
+    """Numbers and dots pass for a host name, though no machine is called `10.7.0.256`."""
     if not FORMATS["ipv4"][1](text) and not FORMATS["ipv6"][1](text):
         return bool(FORMATS["hostname"][1](text)) and text.replace(".", "").isdigit()
     return ip_address(text).is_unspecified

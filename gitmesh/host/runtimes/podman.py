@@ -168,11 +168,13 @@ class PodmanRuntime:
         found = [each for each in self._look() if each.assignment == assignment]
         lying = {each.container: "" for each in found if not each.runs}
         running = {each.container: self._identity(each) for each in found if each.runs}
+        # After a rename of the machine the same services run the containers of another assignment.
+        names = {each.name for each in self._look() if each.runs}
         # Without its image systemd tries in vain, since only a pull fetches one.
         starting = {
             name: identity
             for name, identity in self._units.starting(assignment).items()
-            if name not in running and self._has_image(assignment, name)
+            if self._owned.unit(assignment, name) not in names and self._has_image(assignment, name)
         }
         return lying | starting | running
 
