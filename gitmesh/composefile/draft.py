@@ -8,11 +8,12 @@ from dataclasses import dataclass, replace
 
 from gitmesh.composefile.account import Account, NotTaken
 from gitmesh.composefile.health import put_health
-from gitmesh.composefile.keys import DRAFTED, NEEDLESS, REFUSED, TAKES
+from gitmesh.composefile.keys import DRAFTED, NEEDLESS, REFUSED, TAKES, is_usual
 from gitmesh.composefile.layout import laid_out
 from gitmesh.composefile.load import Project
 from gitmesh.composefile.mounted import owner_of, put_mounts
 from gitmesh.composefile.names import Names, as_before
+from gitmesh.composefile.options import OF_PARTS, OF_SECTIONS, Known, unread
 from gitmesh.composefile.ports import put_ports
 from gitmesh.composefile.public import Public, is_web, public_parts, spoken_name, why_private
 from gitmesh.composefile.scene import Scene, container_names, host_names, image_of, is_store
@@ -66,6 +67,7 @@ _ENDS = re.compile(
     r"|[\s:](?:migrate|db:prepare|migrate deploy|upgrade head|collectstatic)(?: +-\S+)*\s*$"
 )
 _LOOPS = re.compile(r"\b(?:while (?:true|:)|exec|wait|sleep inf\w*|tail -[fF])(?![\w-])")
+_ANYWAY = "a mesh does so anyway"
 _NONE: Mapping[str, str] = {}
 _SCHEMES = {"postgres-database": "a PostgreSQL database", "mariadb-database": "a MariaDB database"}
 
@@ -193,7 +195,7 @@ def _wire(scene: Scene, found: Server) -> str:
         if texts:
             wired[part] = texts
     if not wired:
-        return "no other service names it"
+        return "no variable of another service names it"
     found.users |= set(wired)
     for part, texts in wired.items():
         scene.wired.setdefault(part, {}).update(texts)
@@ -231,6 +233,7 @@ def _find_public(scene: Scene) -> dict[str, Public]:
         public[each.part] = replace(each, name=own, private=why)
     # Nothing may read the name of a route that is off, so variables keep the one that they have.
     scene.public_name = None if public[found[0].part].private else name
+    scene.gets_new_name = name is None
     return public
 
 
@@ -327,7 +330,7 @@ def _put_container(scene: Scene, part: str, value: Value, public: Public | None,
     into: dict[str, Json] = {"image": _image(scene, part, value)}
     for key, said in value.map.items():
         if key in TAKES and said.said is not None and key not in ("command", "entrypoint"):
-            _take(scene, part, key, said, into)
+            _take_setting(scene, part, key, said, into)
     _put_user(scene, value, into)
     put_variables(scene, part, into)
     for key in ("entrypoint", "command"):
@@ -347,6 +350,23 @@ def _take(scene: Scene, part: str, key: str, said: Value, into: dict[str, Json])
         scene.account.take(said.at, f"{part}.{key}", TAKES[key](scene, part, said, into))
     except NotTaken as why:
         scene.account.leave(said.at, f"{part}.{key}", str(why))
+
+
+def _take_setting(scene: Scene, part: str, key: str, said: Value, into: dict[str, Json]) -> None:
+    """A key counts as taken over by what it wrote, or where a mesh does the same without it."""
+    about = f"{part}.{key}"
+    written: dict[str, Json] = {}
+    try:
+        how = "" if is_usual(key, said) else TAKES[key](scene, part, said, written)
+    except NotTaken as why:
+        scene.account.leave(said.at, about, str(why))
+    else:
+        if written:
+            scene.account.take(said.at, about, how)
+        elif not any(unread(OF_PARTS, key, said)):
+            scene.account.take(said.at, about, _ANYWAY)
+    for name, each in written.items():
+        into[name] = {**into.get(name, {}), **each} if isinstance(each, dict) else each
 
 
 def _image(scene: Scene, part: str, value: Value) -> str:
@@ -463,14 +483,7 @@ def _tell_rest(scene: Scene) -> None:
         if scene.names[part] not in scene.containers and scene.names[part] not in scene.jobs:
             continue  # it was told as a whole
         for key, said in value.map.items():
-            if key in NEEDLESS:
-                scene.account.take(said.at, f"{part}.{key}", NEEDLESS[key])
-            elif key in REFUSED:
-                scene.account.leave(said.at, f"{part}.{key}", REFUSED[key])
-            elif key.startswith("x-") and key != FILED:
-                scene.account.take(said.at, f"{part}.{key}", "compose does not read it either")
-            elif key not in TAKES and key not in DRAFTED and key != FILED:
-                scene.account.leave(said.at, f"{part}.{key}", "gitmesh knows no such key")
+            _tell_key(scene, f"{part}.{key}", key, said)
     for part, value in scene.project.asleep.items():
         scene.account.take(value.at, part, "its profile is not on, so that compose does not start it either")
     for key, said in scene.project.rest.items():
@@ -481,11 +494,32 @@ def _tell_rest(scene: Scene) -> None:
         )
     for section, entries in scene.project.sections.items():
         for name, said in entries.items():
-            if section == "volumes" and said.under("driver_opts"):
-                why = "a driver mounts it: let the node do that, and place the directory there"
-                scene.account.leave(said.at, f"{section}.{name}", why)
-            else:
+            if not _tell_options(scene, f"{section}.{name}", OF_SECTIONS, section, said):
                 scene.account.take(said.at, f"{section}.{name}", "it is where it is used")
+
+
+def _tell_key(scene: Scene, about: str, key: str, said: Value) -> None:
+    """What became of a key of a service, and of its options, unless drafting it has said so."""
+    if _tell_options(scene, about, OF_PARTS, key, said) or key in TAKES or key in DRAFTED or key == FILED:
+        return
+    if key in NEEDLESS:
+        scene.account.take(said.at, about, NEEDLESS[key])
+    elif key.startswith("x-"):
+        scene.account.take(said.at, about, "compose does not read it either")
+    elif is_usual(key, said):
+        scene.account.take(said.at, about, _ANYWAY)
+    else:
+        scene.account.leave(said.at, about, REFUSED.get(key, "gitmesh knows no such key"))
+
+
+def _tell_options(scene: Scene, about: str, known: Known, key: str, said: Value) -> bool:
+    """Tell the options that nothing reads; answers whether there are any."""
+    # Most networks only join a project to its proxy, which only a person knows.
+    tell = scene.account.ask if key == "networks" else scene.account.leave
+    found = list(unread(known, key, said))
+    for option, why in found:
+        tell(option.at, about, why)
+    return bool(found)
 
 
 def _doubt(scene: Scene, secret: Secret) -> str:

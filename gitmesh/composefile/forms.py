@@ -168,6 +168,8 @@ def _volume(value: Value, problems: Problems) -> Value | None:
         entry["source"] = value.of(source)
     if mode and "ro" in mode[0].split(","):
         entry["read_only"] = value.of(True)
+    if mode and (shared := re.search("r?(?:shared|slave)", mode[0])):
+        entry["bind"] = value.of({"propagation": value.of(shared[0])})
     return value.of(entry)
 
 

@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Mapping
 
 from gitmesh.composefile.account import NotTaken
+from gitmesh.composefile.options import is_off
 from gitmesh.composefile.scene import Scene
 from gitmesh.composefile.texts import spelt
 from gitmesh.composefile.value import UNSET, Value, written
@@ -86,16 +87,15 @@ def _user(scene: Scene, _part: str, value: Value, into: Container) -> str:
 
 
 def _hostname(_scene: Scene, _part: str, value: Value, into: Container) -> str:
-    if re.fullmatch(r"[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?", value.text):
-        into["hostname"] = value.text
-        return "`hostname`"
-    return "the container is called by its own name"
+    if not re.fullmatch(r"[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?", value.text):
+        raise NotTaken("no host name in lower case: the container is called by its own name")
+    into["hostname"] = value.text
+    return "`hostname`"
 
 
 def _limit(key: str) -> Take:
     def take(_scene: Scene, _part: str, value: Value, into: Container) -> str:
-        limits = into.setdefault("limits", {})
-        limits[key] = size(value.text) if key == "memory" else _number(value)
+        into.setdefault("limits", {})[key] = size(value.text) if key == "memory" else _number(value)
         return f"`limits: {{{key}}}`"
 
     return take
@@ -125,18 +125,11 @@ def _stop_signal(_scene: Scene, _part: str, value: Value, into: Container) -> st
 
 def _deploy(scene: Scene, part: str, value: Value, into: Container) -> str:
     """Of what is for a swarm the limits count on one machine too."""
-    replicas = value.get("replicas")
-    if replicas is not None and replicas.text not in ("", "1"):
-        raise NotTaken("several of one container: assign the module to several nodes")
-    if value.get("mode") is not None and value.map["mode"].text == "global":
-        raise NotTaken("one on each machine: a file in `spreads/` does that")
-    if value.get("resources", "reservations", "devices") is not None:
-        raise NotTaken("a device that a driver brings; require `{host: device}` and mount it")
-    for key, ours in (("memory", "memory"), ("cpus", "cpus")):
+    for key in ("memory", "cpus"):
         limit = value.get("resources", "limits", key)
-        if limit is not None and UNSET not in limit.text:
-            _limit(ours)(scene, part, limit, into)
-    return "its limits; the rest is a swarm's"
+        if limit is not None:
+            _limit(key)(scene, part, limit, into)
+    return "`limits`"
 
 
 def _ulimits(_scene: Scene, _part: str, value: Value, into: Container) -> str:
@@ -162,7 +155,7 @@ def _grant(scene: Scene, part: str, value: Value, grant: str, what: str) -> str:
 
 def _privileged(scene: Scene, part: str, value: Value, into: Container) -> str:
     if value.text != "true":
-        return "it is not"
+        raise NotTaken("neither true nor false")
     into["privileged"] = True
     return _grant(scene, part, value, "privileged", "privileged")
 
@@ -170,17 +163,13 @@ def _privileged(scene: Scene, part: str, value: Value, into: Container) -> str:
 def _capabilities(scene: Scene, part: str, value: Value, into: Container) -> str:
     names = [each.upper().removeprefix("CAP_") for each in value.map]
     into["capabilities"] = names
-    return (
-        "; ".join(_grant(scene, part, value, f"cap:{each}", "cap_add") for each in names) or "there are none"
-    )
+    return "; ".join(_grant(scene, part, value, f"cap:{each}", "cap_add") for each in names)
 
 
 def _network_mode(scene: Scene, part: str, value: Value, into: Container) -> str:
     if value.text == "host":
         into["network"] = "host"
         return _grant(scene, part, value, "host-network", "network_mode")
-    if value.text in ("bridge", "default", ""):
-        return "the containers of a module share a network"
     raise NotTaken("a module's containers share a network, and none is another's or without one")
 
 
@@ -196,36 +185,17 @@ def _tmpfs(_scene: Scene, _part: str, value: Value, into: Container) -> str:
         path, _, options = each.partition(":")
         found = re.search(r"size=([0-9]+[kmgKMG]?)", options)
         into.setdefault("tmpfs", {})[path] = size(found[1]) if found else "256m"
-    return "`tmpfs`"
+    if any(re.search(r"[:,]exec\b", each) for each in value.map):
+        raise NotTaken("its `tmpfs` is there, but a module can't say `exec` of one")
+    return f"`tmpfs`, of the size {', '.join(map(str, into['tmpfs'].values()))}"
 
 
-def _replicas(_scene: Scene, _part: str, value: Value, _into: Container) -> str:
-    if value.text not in ("", "1"):
-        raise NotTaken("several of one container: assign the module to several nodes")
-    return "one"
+def is_usual(key: str, value: Value) -> bool:
+    """Whether a key says what holds without it."""
+    return is_off(value) or (key, value.text) in _USUAL
 
 
-def _is_off(what: str) -> Take:
-    def take(_scene: Scene, _part: str, value: Value, _into: Container) -> str:
-        if value.text in ("", "false"):
-            return "it is not"
-        raise NotTaken(what)
-
-    return take
-
-
-def _security(_scene: Scene, _part: str, value: Value, _into: Container) -> str:
-    rest = [
-        each
-        for each in value.map
-        if not each.startswith(("no-new-privileges", "label", "apparmor", "seccomp"))
-    ]
-    if rest:
-        raise NotTaken("a module says no such option")
-    if any(each.startswith(("seccomp", "apparmor", "label")) and "unconfined" in each for each in value.map):
-        raise NotTaken("a container keeps the engine's own confinement")
-    return "containers get no new privileges that they weren't granted"
-
+_USUAL = frozenset((("scale", "1"), ("network_mode", "bridge"), ("network_mode", "default")))
 
 TAKES: Mapping[str, Take] = {
     "command": _command,
@@ -244,9 +214,6 @@ TAKES: Mapping[str, Take] = {
     "network_mode": _network_mode,
     "pid": _pid,
     "tmpfs": _tmpfs,
-    "scale": _replicas,
-    "read_only": _is_off("a module's container may write to its own layer"),
-    "security_opt": _security,
 }
 """What a container says in its own words."""
 
@@ -264,9 +231,7 @@ NEEDLESS: Mapping[str, str] = {
     "extends": "what it extends is in it",
     "profiles": "it is taken as it is on",
     "links": "the containers of a module reach each other",
-    "labels": "other programs read them",
-    "label_file": "other programs read them",
-    "annotations": "other programs read them",
+    "labels": "they are for a proxy, whose work a route does",
     "logging": "the node's journal has what it says",
     "pull_policy": "a digest never changes",
     "pull_refresh_after": "a digest never changes",
@@ -276,13 +241,11 @@ NEEDLESS: Mapping[str, str] = {
     "attach": "it is for who watches it in a terminal",
     "stdin_open": "nobody types into it",
     "tty": "nobody types into it",
-    "init": "the engine reaps what it leaves behind",
     "mem_reservation": "it is a wish, and no limit",
     "memswap_limit": "the limit of memory holds",
     "mem_swappiness": "it is the machine's to say",
     "cpu_shares": "it is a wish, and no limit",
     "oom_score_adj": "it is the machine's to say",
-    "cap_drop": "a container has the engine's few capabilities, and those that are granted",
 }
 """What makes no difference to what runs."""
 
@@ -300,6 +263,11 @@ REFUSED: Mapping[str, str] = {
         ("blkio_config", "pids_limit", "oom_kill_disable", "storage_opt"), "a module has no such limit"
     ),
     **dict.fromkeys(("post_start", "pre_stop"), "write a job `in` the container"),
+    **dict.fromkeys(("cap_drop", "security_opt"), "a container has the engine's usual confinement"),
+    **dict.fromkeys(("annotations", "label_file"), "a module's containers have no labels"),
+    "init": "if it leaves processes behind, begin its entrypoint with an init that the image has",
+    "read_only": "a module's container may write to its own layer",
+    "scale": "a module has one of each container: assign it to several nodes",
     "extra_hosts": "a module names no machine; require what is there",
     "external_links": "a module reaches others by what it requires of them",
     "working_dir": "begin its command with `cd`",

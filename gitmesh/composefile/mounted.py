@@ -111,7 +111,11 @@ def _put(scene: Scene, part: str, mount: Mount, into: dict[str, Json]) -> None:
                 inside = PurePosixPath(mount.target) / each.relative_to(path).as_posix()
                 put_file(scene, part, str(inside), each, at, into)
         case "missing":
-            account.leave(at, mount.about, f"{path} is not there: put it there, and import again")
+            account.leave(
+                at, mount.about, f"{path} is not there: put the file or folder there, and import again"
+            )
+        case "log":
+            account.leave(at, mount.about, f"{path.name} is a log: to keep it, mount a directory for it")
         case "tmpfs":
             _put_tmpfs(scene, mount, into)
         case "directory" | "volume" | "access" | "device":

@@ -26,7 +26,7 @@ LARGEST = 256 << 10
 @dataclass(frozen=True, slots=True)
 class Source:
     """What a service has mounted: `kind` is `directory`, `volume`, `access`, `device`, `file`, `folder` of
-    files, `clock` or `missing`; `path` is where it is on this machine."""
+    files, `log`, `clock` or `missing`; `path` is where it is on this machine."""
 
     kind: str
     path: str = ""
@@ -46,6 +46,8 @@ def source_of(kind: str, source: str, target: str, *, near: bool, read_only: boo
     if not near and source.startswith("/dev/"):
         return Source("device", source)
     path = Path(source)
+    if path.is_file() and path.suffix == ".log":
+        return Source("access" if read_only else "log", str(path.resolve()))
     if path.is_file():
         return Source("file", source)
     if not near and _is_system(source):

@@ -46,7 +46,8 @@ def put_ports(scene: Scene, part: str, value: Value, into: dict[str, Json], publ
         if public is not None and target == public.port and "tcp" in protocols:
             scene.account.take(port.at, f"{part}.ports", "its route reaches it")
         elif public is not None and target in (443, 8443) and protocols == {"tcp"} and number in ("443", ""):
-            scene.account.take(port.at, f"{part}.ports", "its route has TLS")
+            why = f"its route has TLS, and leads to {public.port}: does it answer there without a redirect?"
+            scene.account.ask(port.at, f"{part}.ports", why)
         else:
             ports.append(_put_port(scene, part, port, target, number, protocols))
     if not ports:

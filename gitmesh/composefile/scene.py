@@ -47,6 +47,8 @@ class Scene:
     finds_content: bool = False
     """Whether a directory has a folder of the user's behind it, which may be brought along."""
     public_name: str | None = None
+    gets_new_name: bool = False
+    """Whether it has a route, and nothing told under which name people came."""
     servers: dict[str, Server] = field(default_factory=dict)
     """The services that became requirements."""
     wired: dict[str, dict[str, Text]] = field(default_factory=dict)

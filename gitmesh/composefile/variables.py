@@ -12,7 +12,7 @@ from gitmesh.composefile.embedded import ARGUMENTS, PASSWORD_OPTIONS
 from gitmesh.composefile.scene import Scene
 from gitmesh.composefile.texts import joined, spelt
 from gitmesh.composefile.value import END, UNSET, Value
-from gitmesh.composefile.words import Kind, holds_public_name, is_secret, looks_made, needs_value
+from gitmesh.composefile.words import Kind, holds_public_name, is_secret, kind, looks_made, needs_value
 from gitmesh.core.definition_containers import named_paths
 from gitmesh.core.definition_files import below
 from gitmesh.core.definition_variables import shown
@@ -25,6 +25,7 @@ _SECRETS = "/run/secrets/"
 _SHELLS = frozenset(("sh", "bash", "ash", "/bin/sh", "/bin/bash", "/bin/ash", "/usr/bin/bash"))
 _AS_FILE = "; give it as a file"
 _IP = r"(?!0\.)[0-9]+(?:\.[0-9]+){3}(?![\w.])"
+_SITE = re.compile(r"https?://(?:localhost|(?:[\w-]+\.)+[a-z]+)(?::[0-9]+)?(?:/\S*)?")
 _IN_SINGLE_QUOTES = re.compile(r"""(?s)(?:(?<!\S)#[^\n]*|\\.|'[^']*'|"(?:\\.|[^"\\])*"|[^'"\\])*+'[^']*""")
 """A script up to a place at which a shell reads no variable."""
 _THERE = ("/run/secrets", "/dev")
@@ -60,16 +61,18 @@ def put_variables(scene: Scene, part: str, into: dict[str, Json]) -> None:
             )
             continue
         scene.account.take(said.at, about, taken)
-        if not scene.project.runs and (doubt := _doubt(name, shown(text))):
+        if not scene.project.runs and (doubt := _doubt(scene, name, shown(text))):
             scene.account.ask(said.at, about, doubt)
 
 
-def _doubt(name: str, text: str) -> str:
+def _doubt(scene: Scene, name: str, text: str) -> str:
     """Why a value that is taken as it is may not do; empty where nothing tells."""
     if not text and needs_value(name):
         return "it is empty; if it needs a value, give it one in your files, and import again"
     if re.match(f"https?://{_IP}", text) or (holds_public_name(name) and re.match(f"(?!127){_IP}", text)):
         return "it has an IP address; if people came by that, write its route's `${web:url}` or `${web:name}`"
+    if scene.gets_new_name and _SITE.fullmatch(text) and kind(name) is Kind.MADE:
+        return "it stays as it is, and the route gets a new name; if people came by it, write `${web:url}`"
     return ""
 
 

@@ -127,7 +127,7 @@ STAYS = [
     ),
     ("URL: 'postgres://u:GMCANARY1@db:5432/other'", "", "`URL` uses another database of it"),
     ("URL: 'postgres://u:GMCANARY1@db:5432/app'", SCRIPT, "it begins with data or scripts of its own"),
-    ("A: b", "", "no other service names it"),
+    ("A: b", "", "no variable of another service names it"),
 ]
 
 
@@ -273,7 +273,7 @@ services:
         "--grant access:docker-sock",
     ]
     assert [each.said.split("/")[-1] for each in done.account.of(Outcome.LEFT)] == [
-        "gone.conf is not there: put it there, and import again"
+        "gone.conf is not there: put the file or folder there, and import again"
     ]
 
 

@@ -1,0 +1,78 @@
+"""The options below a key of a compose file that a draft reads, or that make no difference in a mesh.
+
+Whatever is not listed here is told, so an option that nobody thought of can't pass as taken over. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
+
+from gitmesh.composefile.forms import NEAR
+from gitmesh.composefile.value import Value
+
+Known = Mapping[str, str]
+"""By key, the paths below it, with blanks between them: `a/b` with all below it, `a=x` with that value."""
+
+OF_PARTS: Known = {
+    "deploy": "replicas=1 mode=replicated restart_policy update_config rollback_config endpoint_mode "
+    "resources/limits/memory resources/limits/cpus resources/reservations/memory resources/reservations/cpus",
+    "labels": "traefik.http.* traefik.enable traefik.docker.* caddy caddy.* org.opencontainers.*",
+    "logging": "driver=json-file driver=local driver=journald driver=none options/max-* options/compress",
+    "networks": "*/aliases */priority",
+    "ports": "*/target */published */host_ip */protocol */mode */name */app_protocol",
+    "volumes": f"*/type */source */target */read_only */{NEAR} */consistency */tmpfs/size "
+    "*/bind/create_host_path */bind/selinux */bind/propagation=*private */volume/nocopy",
+    "configs": "*/source */target",
+    "secrets": "*/source */target",
+}
+OF_SECTIONS: Known = {
+    "networks": "name labels attachable driver=bridge driver=overlay",
+    "volumes": "name labels external driver=local",
+}
+
+_SEVERAL = "a module has one of each container: assign it to several nodes"
+_DRIVER = "a driver mounts it: let the node do that, and place the directory there"
+_INSTEAD = {
+    "deploy.replicas": _SEVERAL,
+    "deploy.mode": "one on each machine: a file in `spreads/` does that",
+    "deploy.resources.reservations.devices": "require `{host: device}`, and mount it",
+    "labels": "a module's containers have no labels, so a program that read it will miss it",
+    "logging": "the node's journal has what a container says",
+    "networks": "a module's containers share one ordinary network of their own: does it run without this?",
+    "volumes.driver": _DRIVER,
+    "volumes.driver_opts": _DRIVER,
+}
+
+
+def unread(known: Known, key: str, value: Value) -> Iterator[tuple[Value, str]]:
+    """The options in the `value` of `key` that are not `known`, each with what to say of it."""
+    if key not in known:
+        return
+    for path, option in _unknown([each.split("/") for each in known[key].split()], value, ()):
+        name = ".".join(path)
+        instead = _INSTEAD.get(f"{key}.{name}") or _INSTEAD.get(key, "a module has no such option")
+        yield option, f"`{name}`: {instead}"
+
+
+def _unknown(
+    paths: Sequence[Sequence[str]], value: Value, way: tuple[str, ...]
+) -> Iterator[tuple[tuple[str, ...], Value]]:
+    for name, option in value.map.items():
+        fitting = [path for path in paths if _fits(path[0], name, option)]
+        if is_off(option) or any(len(path) == 1 for path in fitting):
+            continue
+        if not fitting:
+            yield (*way, name), option
+        # The name of a mount or a port is left out of the way: its line tells which it is.
+        further = way if any(path[0] == "*" for path in fitting) else (*way, name)
+        yield from _unknown([path[1:] for path in fitting], option, further) if fitting else ()
+
+
+def _fits(step: str, name: str, option: Value) -> bool:
+    return fnmatchcase(f"{name}={option.text}" if "=" in step else name, step)
+
+
+def is_off(value: Value) -> bool:
+    """Whether it asks for nothing: it is empty or false."""
+    return value.text in ("", "false") and not value.map and not value.items

@@ -1,0 +1,90 @@
+"""What the three lists say is true: nothing counts as taken over that the module lacks."""
+
+from __future__ import annotations
+
+import pytest
+
+from gitmesh.composefile.account import Outcome
+from tests.composefile.drafts import drafted, said
+from tests.composefile.test_homelab import project
+
+
+@pytest.fixture
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("composefile")
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        "init: true",
+        "cap_drop: [ALL]",
+        "security_opt: ['no-new-privileges:true']",
+        "hostname: My_Host",
+        "logging: {driver: gelf}",
+        "labels: {nightly.command: /backup.sh}",
+        "deploy: {resources: {limits: {pids: 10}}}",
+        "tmpfs: ['/tmp:exec']",
+    ],
+)
+def test_what_is_not_written_is_not_taken_over(folder, keys):
+    done, about = drafted(folder, project(keys)), f"web.{keys.partition(':')[0]}"
+    assert about in said(done, Outcome.LEFT) and about not in said(done, Outcome.TAKEN)
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        "init: false, read_only: false, scale: 1, network_mode: bridge, cap_add: []",
+        "logging: {driver: json-file, options: {max-size: 1m}}",
+        "mem_limit: 1g, deploy: {replicas: 1, resources: {limits: {memory: 1g}}}",
+        "deploy: {restart_policy: {condition: any}}",
+    ],
+)
+def test_what_a_mesh_does_anyway_is_not_left_out(folder, keys):
+    assert not said(drafted(folder, project(keys)), Outcome.LEFT)
+
+
+@pytest.mark.parametrize(
+    ("keys", "option"),
+    [
+        ("volumes: [{type: volume, source: d, target: /d, volume: {subpath: a}}]", "volume.subpath"),
+        ("volumes: ['/mnt/a:/a:rw,rshared']", "bind.propagation"),
+        ("secrets: [{source: s, uid: '33'}]", "uid"),
+    ],
+)
+def test_an_option_that_nothing_reads_is_left_out(folder, keys, option):
+    done = drafted(folder, project(keys) + "secrets: {s: {environment: S}}\n")
+    assert f"`{option}`" in said(done, Outcome.LEFT)[f"web.{keys.partition(':')[0]}"]
+
+
+def test_limits_are_taken_beside_replicas(folder):
+    done = drafted(folder, project("deploy: {replicas: 3, resources: {limits: {memory: 1g}}}"))
+    assert done.module["containers"]["web"]["limits"] == {"memory": "1g"}
+    assert "several nodes" in said(done, Outcome.LEFT)["web.deploy"]
+
+
+def test_a_network_that_is_more_than_a_name_is_asked_about(folder):
+    networks = "networks: {a: {internal: true}, b: {driver: macvlan}, c: {driver: bridge}}\n"
+    done = drafted(folder, project("networks: {a: {ipv4_address: 10.0.0.2}}") + networks)
+    assert said(done, Outcome.ASKS).keys() == {"web", "web.networks", "networks.a", "networks.b"}
+    assert not said(done, Outcome.LEFT)
+
+
+def test_an_address_is_asked_about_where_the_route_gets_a_new_name(folder):
+    variables = "API_ENDPOINT: 'https://api.ada.net'"
+    assert "${web:url}" in said(drafted(folder, project(f"environment: {{{variables}}}")), Outcome.ASKS).get(
+        "web.environment.API_ENDPOINT", ""
+    )
+    named = drafted(folder, project(f"environment: {{{variables}, SITE_URL: 'https://ada.net'}}"))
+    assert "web.environment.API_ENDPOINT" not in said(named, Outcome.ASKS)
+
+
+def test_a_port_with_tls_that_goes_is_asked_about(folder):
+    done = drafted(folder, "services: {web: {image: a/b:1, ports: ['80:80', '443:443']}}")
+    assert "redirect" in said(done, Outcome.ASKS)["web.ports"]
+
+
+def test_a_log_is_not_copied_into_the_repo(folder):
+    done = drafted(folder, project("volumes: ['./e.log:/var/e.log']"), e__log="GET /?k=GMCANARY\n")
+    assert not done.files and "web.volumes" in said(done, Outcome.LEFT)
