@@ -1,7 +1,8 @@
 """Values that may be secret, though neither their name nor their form says so. Pure.
 
 What a person kept out of the compose file is in doubt unless it is plainly a setting; what stands in that
-file, only where it is written as passwords are. A false alarm costs a command; git forgets no secret.
+file, only where it is written or called as passwords are.
+A false alarm costs a command; git forgets no secret.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import re
 from collections.abc import Collection, Iterator
 
 from gitmesh.composefile.value import UNSET
-from gitmesh.composefile.words import LISTS, UUID, last_word
+from gitmesh.composefile.words import LISTS, UUID, is_secret, last_word, words
 
 _SHORTEST = 4
 _SETTING = re.compile(
@@ -37,8 +38,18 @@ def doubted(name: str, value: str, plain: Collection[str], *, is_apart: bool) ->
     is_code = (last_word(name) in LISTS["codes"] and value.isdecimal()) or (
         is_apart and UUID.fullmatch(value)
     )
-    if is_code or ((is_apart or _PASSWORD.fullmatch(value)) and not _is_setting(name, value, plain)):
+    may_be = is_apart or _PASSWORD.fullmatch(value) or _ends_as_secret(name, value)
+    if is_code or (may_be and not _is_setting(name, value, plain)):
         yield value
+
+
+def _ends_as_secret(name: str, value: str) -> bool:
+    """The last word says what a variable holds, whatever stands before it. A `KEY` is as often a field's
+    name, so it takes one more sign."""
+    last, said = last_word(name), words(name)
+    if last not in LISTS["secret"] or said & {"PUBLIC", "PUB"} or is_secret(name, value):
+        return False
+    return last not in ("KEY", "KEYS") or bool(said & LISTS["keeps"] or _OPAQUE.fullmatch(value))
 
 
 def _is_setting(name: str, value: str, plain: Collection[str]) -> bool:

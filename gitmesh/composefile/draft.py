@@ -527,6 +527,8 @@ def _doubt(scene: Scene, secret: Secret) -> str:
     writes = any(scene.requires[each].get("allow") == "write" for each in scene.place)
     if secret.takes and (writes or scene.finds_content):
         return "the data in your folders needs the old one"
+    if secret.encrypts:
+        return "data that you keep, or a backup, is encrypted with the old one"
     return "anything outside this project knows the old one" if secret.may_be_shared else ""
 
 

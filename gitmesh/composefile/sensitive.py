@@ -25,6 +25,7 @@ from gitmesh.composefile.words import (
     is_usual,
     kind,
     looks_made,
+    names_other,
     takes,
     words,
 )
@@ -95,6 +96,8 @@ class Secret:
     """Those of the services that are each told it."""
     in_file: bool = False
     """Whether a file of the project has the value, for which `value` is only a mark."""
+    names_other: bool = False
+    """Whether each of its variables has a word that may name something outside the project."""
     in_doubt: bool = False
     """Whether it may as well be a setting."""
 
@@ -109,7 +112,12 @@ class Secret:
     def may_be_shared(self) -> bool:
         """Whether something outside the project may know the value that it has now."""
         is_own = takes(self.variable) or words(self.variable) & LISTS["own"] or len(self.images) > 1
-        return self.in_file or (UNSET not in self.value and not is_own)
+        return self.in_file or self.names_other or (UNSET not in self.value and not is_own)
+
+    @property
+    def encrypts(self) -> bool:
+        """Whether data may be encrypted with the value that it has now, such as a backup far away."""
+        return any(words(each) & LISTS["encrypts"] for each in self.aliases)
 
     @property
     def requirement(self) -> dict[str, Json]:
@@ -358,6 +366,7 @@ def gathered(project: Project, plain: Collection[str], naming: Names) -> Secrets
     outside = {each["value"] for each in _ADDRESS.finditer(everywhere) if found.maker(each)}
     for secret in found.by_value.values():
         secret.images = _told(secret.value, given)
+        secret.names_other = all(names_other(each, ours) for each in secret.aliases)
         is_issued = UNSET not in secret.value and all(is_others_key(each, ours) for each in secret.aliases)
         if (is_issued or secret.value in outside) and len(secret.images) < 2:
             secret.kind = Kind.HANDED

@@ -50,6 +50,9 @@ others:
 # A secret with one of these is the application's own: nobody else has to know it.
 own: [SESSION, COOKIE, CSRF, JWT, JWTSECRET, NEXTAUTH]
 
+# These say what a secret is for, and name nobody.
+purpose: [DB, DATABASE, SQL, SIGNING, SIGN, HASH, REFRESH, SECURITY, SECURE, DATA]
+
 # Beside these the name of an API's key tells whose API it is.
 api: [API, APIKEY, KEY, TOKEN, SECRET, ACCESS, AUTH, AUTHENTICATION, INTERNAL, REST, SERVICE, CLIENT, GLOBAL, BEARER]
 
