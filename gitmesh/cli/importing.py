@@ -6,6 +6,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NoReturn
 
 import click
 
@@ -22,7 +23,7 @@ from gitmesh.composefile.again import KEPT, Change, again, drafted_before, first
 from gitmesh.composefile.draft import Drafted, draft
 from gitmesh.composefile.load import Project, load, usual_files
 from gitmesh.composefile.scene import image_of
-from gitmesh.composefile.value import Unreadable
+from gitmesh.composefile.value import Place, Problem, Unreadable
 from gitmesh.composefile.words import called
 from gitmesh.core.model import Json
 from gitmesh.images.registry import ask, mirrors_of
@@ -68,7 +69,7 @@ def compose(
         opened = open_mesh(repo)
         if node is not None:
             known_node(opened.mesh, node)
-        project = _project(files, profiles)
+        project = _project(files, profiles, form)
         module = called(name or project.name)
         if name is not None and name != module:
             raise Misused(f"`{name}` is no name of a module", f"gitmesh import compose … --name {module}")
@@ -77,6 +78,8 @@ def compose(
             # What can't be read would count as removed.
             raise Failure(f"{broken.at}: {broken.said}; modules/{module} stays as it is")
         drafted = _drafted(project, module, opened)
+        if not drafted.module["containers"] and "jobs" not in drafted.module:
+            _end_without_module(drafted.account, form)
         changes, said = _changes(opened, module, drafted)
         if node is not None:
             changes |= _assigned(opened, module, node, drafted, changes)
@@ -100,7 +103,7 @@ def compose(
         sys.exit(1)
 
 
-def _project(files: Sequence[Path], profiles: Iterable[str]) -> Project:
+def _project(files: Sequence[Path], profiles: Iterable[str], form: str) -> Project:
     found: list[Path] = []
     for each in files:
         usual = usual_files(each) if each.is_dir() else (each,)
@@ -112,9 +115,10 @@ def _project(files: Sequence[Path], profiles: Iterable[str]) -> Project:
     try:
         project = load(found, profiles)
     except Unreadable as wrong:
-        raise Failure(str(wrong)) from None
+        _end_unread([wrong.problem], form)
     if not project.parts and not project.asleep:
-        raise Failure(f"{found[0]}: it has no `services` that could be taken")
+        none = Problem(Place(str(found[0]), 1), "it has no `services` that could be taken")
+        _end_unread([*project.problems, none], form)
     if not project.parts:
         raise Failure(f"{found[0]}: no service of it is on", "gitmesh import compose … --profile NAME")
     return project
@@ -206,6 +210,25 @@ class _Shown:
         return f"gitmesh assign {self.module} {self.node or 'NODE'} {entry.command}"
 
 
+def _end_unread(problems: Iterable[Problem], form: str) -> NoReturn:
+    account = Account()
+    account.leave_all(problems)
+    _end_without_module(account, form)
+
+
+def _end_without_module(account: Account, form: str) -> NoReturn:
+    """The lists where no service is left: an empty module would only stand in the way of the next try."""
+    left = Account(dict.fromkeys(account.of(Outcome.LEFT)))
+    shown = _Shown(module="", project="", node=None, account=left, said=[], dry_run=False, waits=False)
+    note = "no service could be taken; nothing was written"
+    if form == "json":
+        click.echo(as_json.dump({**as_json.failed(note), "lists": _lists(shown)}))
+    else:
+        _tell_lists(shown)
+        click.echo(note)
+    sys.exit(1)
+
+
 def _actions(opened: Opened, changes: dict[str, bytes | None]) -> list[tuple[str, str]]:
     def action(path: str, blob: bytes | None) -> str:
         before = opened.files.get(path)
@@ -224,10 +247,7 @@ def _in_clear(shown: _Shown, actions: Iterable[tuple[str, str]]) -> list[str]:
     return [in_clear(shown.module, names)] if names else []
 
 
-def _tell(opened: Opened, changes: dict[str, bytes | None], shown: _Shown) -> None:
-    if shown.dry_run:
-        module = changes[f"modules/{shown.module}/module.yaml"]
-        click.echo((module or b"").decode())
+def _tell_lists(shown: _Shown) -> None:
     for outcome in Outcome:
         entries = shown.account.of(outcome)
         click.echo(f"{outcome.value}: {len(entries) or 'nothing'}")
@@ -236,6 +256,13 @@ def _tell(opened: Opened, changes: dict[str, bytes | None], shown: _Shown) -> No
             click.echo(safe(f"  {each.at}  {about}{each.said}"))
             if (command := shown.command(each)) is not None:
                 click.echo(safe(f"      {command}"))
+
+
+def _tell(opened: Opened, changes: dict[str, bytes | None], shown: _Shown) -> None:
+    if shown.dry_run:
+        module = changes[f"modules/{shown.module}/module.yaml"]
+        click.echo((module or b"").decode())
+    _tell_lists(shown)
     for change in shown.said:
         click.echo(safe(f"{change.where}: {change.outcome}"))
     did = ("would write", "would remove") if shown.dry_run or shown.waits else ("wrote", "removed")
@@ -266,15 +293,19 @@ def _tell_program(opened: Opened, changes: dict[str, bytes | None], shown: _Show
     ]
     unwritten = shown.dry_run or shown.waits
     actions = [(path, "unchanged") for path in changes] if unwritten else _actions(opened, changes)
-    lists: dict[str, Json] = {
-        outcome.name.lower(): [_entry(shown, each) for each in shown.account.of(outcome)]
-        for outcome in Outcome
-    }
+    lists = _lists(shown)
     differs = [{"where": each.where, "by_hand": each.by_hand} for each in shown.said]
     notes = _in_clear(shown, actions) + ([] if unwritten or shown.said else [shown.adopting])
     click.echo(
         as_json.dump({**edited(actions, refusals, after.files, notes), "lists": lists, "differs": differs})
     )
+
+
+def _lists(shown: _Shown) -> dict[str, Json]:
+    return {
+        outcome.name.lower(): [_entry(shown, each) for each in shown.account.of(outcome)]
+        for outcome in Outcome
+    }
 
 
 def _entry(shown: _Shown, entry: Entry) -> dict[str, Json]:

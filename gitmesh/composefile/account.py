@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from gitmesh.composefile.value import Place
+from gitmesh.composefile.value import Place, Problem
 
 
 def in_clear(module: str, files: Iterable[str]) -> str:
@@ -58,6 +58,11 @@ class Account:
     def leave(self, at: Place, about: str, said: str) -> None:
         """It is not in the module, and what runs may differ for it."""
         self._add(Entry(Outcome.LEFT, at, about, said))
+
+    def leave_all(self, problems: Iterable[Problem]) -> None:
+        """What could not be read is left out."""
+        for each in problems:
+            self.leave(each.at, "", f"{each.said}; {each.answer}" if each.answer else each.said)
 
     def _add(self, entry: Entry) -> None:
         self.entries[entry] = None

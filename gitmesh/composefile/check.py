@@ -15,6 +15,7 @@ from typing import Any
 from gitmesh.composefile.value import Problem, Unreadable, Value, at_keys, plain
 
 _TEXTS = frozenset(("environment", "labels", "annotations", "sysctls", "extra_hosts"))
+_OF_PARTS = frozenset(("image", "build", "extends"))
 Keys = tuple[str | int, ...]
 
 
@@ -36,10 +37,7 @@ def checked(document: Value, problems: list[Problem]) -> Value:
     it is no compose file at all."""
     if not isinstance(document.said, dict):
         raise Unreadable(document.at, "this is no compose file", "it begins with a map, such as `services:`")
-    if "services" not in document.map and "include" not in document.map and _is_first_version(document):
-        raise Unreadable(
-            document.at, "a file of compose's first version", "put everything in it under `services:`"
-        )
+    document = with_parts(document)
     for keys, said, answer in _faults(document):
         at = at_keys(document, keys).at
         problems.append(Problem(at, f"`{'.'.join(map(str, keys))}`: {said}", answer))
@@ -47,8 +45,21 @@ def checked(document: Value, problems: list[Problem]) -> Value:
     return document
 
 
-def _is_first_version(document: Value) -> bool:
-    return any({"image", "build"} & each.map.keys() for each in document.map.values())
+def with_parts(document: Value) -> Value:
+    """The document with its services under `services`. Compose's first version has them at the top, and so
+    has what people copy out of a larger file."""
+    own = {key for key in document.map if key in schema()["properties"] or key.startswith("x-")}
+    parts = {key: each for key, each in document.map.items() if key not in own}
+    if own & {"services", "include"} or not any(each.map.keys() & _OF_PARTS for each in parts.values()):
+        return document
+    rest = {key: each for key, each in document.map.items() if key in own}
+    return document.of({**rest, "services": document.of({name: _renamed(parts[name]) for name in parts})})
+
+
+def _renamed(part: Value) -> Value:
+    if "net" not in part.map:
+        return part
+    return part.of({"network_mode" if key == "net" else key: each for key, each in part.map.items()})
 
 
 @cache

@@ -67,6 +67,7 @@ _ENDS = re.compile(
     r"|[\s:](?:migrate|db:prepare|migrate deploy|upgrade head|collectstatic)(?: +-\S+)*\s*$"
 )
 _LOOPS = re.compile(r"\b(?:while (?:true|:)|exec|wait|sleep inf\w*|tail -[fF])(?![\w-])")
+_IMAGE = re.compile(r"[][A-Za-z0-9_./:@-]+")
 _ANYWAY = "a mesh does so anyway"
 _NONE: Mapping[str, str] = {}
 _SCHEMES = {"postgres-database": "a PostgreSQL database", "mariadb-database": "a MariaDB database"}
@@ -121,8 +122,7 @@ def _draft(
     secrets.doubts = doubts_in(project, plain)
     scene = Scene(project, images, unseen, account, secrets, names, hosts, domain=mesh.domain)
     scene.says_owners = not reads(mesh.gitmesh or FIRST, V0_2)
-    for problem in project.problems:
-        account.leave(problem.at, "", f"{problem.said}; {problem.answer}" if problem.answer else problem.said)
+    account.leave_all(project.problems)
     public = {}
     # What runs goes on as it is: its database where its data lies, and its ports where people reach them.
     if not project.runs:
@@ -326,6 +326,10 @@ def _put_container(scene: Scene, part: str, value: Value, public: Public | None,
             else "it has no image"
         )
         scene.account.leave(value.at, part, why)
+        return
+    if not _IMAGE.fullmatch(image_of(value)):
+        why = "no image is called so: look for curly quotes or a blank in its name"
+        scene.account.leave(value.map["image"].at, part, why)
         return
     into: dict[str, Json] = {"image": _image(scene, part, value)}
     for key, said in value.map.items():

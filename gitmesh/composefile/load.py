@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from gitmesh.composefile.check import checked
+from gitmesh.composefile.check import checked, with_parts
 from gitmesh.composefile.dotenv import read_variables
 from gitmesh.composefile.forms import long_form, pairs
 from gitmesh.composefile.interpolate import interpolate
@@ -222,7 +222,7 @@ def _extended(
         if document is None:
             return own
         base = path.parent
-        document = _long(interpolate(document, variables, problems), base, problems)
+        document = _long(with_parts(interpolate(document, variables, problems)), base, problems)
         parts = document.map["services"].map if "services" in document.map else {}
         way = (*way, path.resolve())
     step = Path(of)

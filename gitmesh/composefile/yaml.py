@@ -25,6 +25,7 @@ _MERGE = "<<"
 _SECTION = re.compile(r"(services|volumes|networks|configs|secrets|include|name|version|x-[\w.-]*):")
 _PART = re.compile(r"""( +)["']?([\w.-]+)["']?:\s*(?:$|[#&*{])""")
 _KEY = re.compile(r"([ \t]+)([a-z_]+|x-[\w.-]*|<<):(?:\s|$)")
+_IMAGE = re.compile(r""" +image: +(["']?)\w[\w./:@-]*\w\1(?:\s+#.*)?\s*""")
 _CONFLICT = re.compile(r"<{7} |={7}\s*$|>{7} ")
 
 
@@ -85,7 +86,8 @@ def _nodes(text: str, file: str, problems: list[Problem]) -> list[Any]:
     try:
         return _composed(text)
     except MarkedYAMLError:
-        lines = text.removeprefix("\ufeff").split("\n")
+        # The fence of a block of Markdown is often copied with it.
+        lines = ["" if each.startswith("```") else each for each in text.removeprefix("\ufeff").split("\n")]
         anchors: set[str] = set()
         has_part = False
         for (start, name), (end, _) in pairwise((*_heads(lines), (len(lines), ""))):
@@ -97,12 +99,12 @@ def _nodes(text: str, file: str, problems: list[Problem]) -> list[Any]:
                     has_part = False
                     break
                 mended = _by_keys(lines[start:end], name, anchors) if is_part else None
-                lines[start:end], faults = mended or ([""] * (end - start), {name: error})
+                lines[start:end], faults = mended or ([""] * (end - start), {f"all of `{name}`": error})
                 problems += [
                     Problem(
                         Place(file, start + _line_of(each)),
                         _said(each),
-                        f"all of `{what}` is left out",
+                        f"{what} is left out",
                         is_syntax=True,
                     )
                     for what, each in faults.items()
@@ -129,10 +131,12 @@ def _by_keys(
             known = _anchors("\n".join((*kept, *lines[start:end])).rstrip(), anchors)
             kept += lines[start:end]
         except MarkedYAMLError as error:
-            if key in ("", "image", "extends", "<<"):
+            # An image is one word: what stands below it is the next key, indented too far.
+            stays = [lines[start]] if _IMAGE.fullmatch(lines[start]) else []
+            if key in ("", "image", "extends", "<<") and not stays:
                 return None
-            faults[f"{name}.{key}"] = error
-            kept += [""] * (end - start)
+            faults[f"what stands below `{name}.image`" if stays else f"all of `{name}.{key}`"] = error
+            kept += stays + [""] * (end - start - len(stays))
     anchors |= known
     return (kept, faults) if any(each.strip() for each in kept[1:]) else None
 

@@ -285,7 +285,7 @@ def test_under_another_name_it_says_that_the_node_will_not_wait(mesh: Path, forg
 
 def test_utf_16_is_read_and_another_encoding_is_named_at_its_line(mesh: Path, forge: Path) -> None:
     (forge / "compose.yaml").write_text(f"\n# café\n{COMPOSE}", "latin-1")
-    assert "compose.yaml:2: this is no text in UTF-8; save" in imported(mesh, forge).output
+    assert "compose.yaml:2  this is no text in UTF-8; save" in imported(mesh, forge).output
     (forge / "compose.yaml").write_text(COMPOSE, "utf-16", newline="\r\n")
     assert imported(mesh, forge).exit_code == 0
 

@@ -47,7 +47,6 @@ BROKEN = [
     ("- a\n", "compose.yaml:1: this is no compose file; it begins with a map, such as `services:`"),
     ("a: 1\nb: c: d\n", "compose.yaml:2: a `: ` where no key can stand: quote the text that holds it"),
     ("services:\n  a: *b\n", "compose.yaml:2: an alias (`*`) of what no anchor (`&`) names before it"),
-    ("web:\n  image: nginx\n", "compose.yaml:1: a file of compose's first version; put everything in it"),
     (MANY, "too much, or too deep"),
 ]
 

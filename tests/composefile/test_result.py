@@ -1,0 +1,50 @@
+"""An import has a result whatever the file is like."""
+
+from __future__ import annotations
+
+import json
+import shutil
+
+import pytest
+
+from gitmesh.assets import asset
+from gitmesh.composefile.account import Outcome
+from tests.cli.begun import gitmesh
+from tests.composefile.drafts import drafted, said
+
+
+@pytest.fixture
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("composefile")
+
+
+def test_a_file_of_the_first_version_is_taken(folder):
+    text = "web:\n  extends: {file: base.yml, service: a}\n  net: host\n  log_driver: none\n"
+    done = drafted(folder, f"{text}db:\n  image: c/d:1\n", base__yml="a: {image: a/b:1}\n")
+    assert list(done.module["containers"]) == ["web", "db"]
+    assert done.module["containers"]["web"]["network"] == "host"
+    assert "log_driver" in said(done, Outcome.LEFT)[""]
+
+
+def test_an_image_is_taken_though_the_line_after_it_is_broken(folder):
+    done = drafted(folder, "services:\n  web:\n    image: a/b:1\n     ports: [80]\n    user: ann\n")
+    assert done.module["containers"]["web"]["user"] == "ann"
+    assert [each.at.line for each in done.account.of(Outcome.LEFT)] == [4]
+
+
+def test_a_fence_that_was_pasted_along_costs_nothing(folder):
+    assert drafted(folder, "```yaml\nservices:\n  web:\n    image: a/b:1\n```\n").module["containers"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "line"), [("image: a: b", 3), ("image: “a/b:1”", 3), ("build: .", 2), ("image: 'a/b:1", 3)]
+)
+def test_where_no_service_can_be_taken_the_lists_say_why_and_nothing_is_written(folder, keys, line):
+    mesh = shutil.copytree(asset("mesh-repo-template"), folder / "mesh")
+    (folder / "compose.yaml").write_text(f"services:\n  web:\n    {keys}\n")
+    command = ("import", "compose", folder, "--repo", mesh, "--name", "app", "--node", "athens")
+    done = gitmesh(*command)
+    assert done.exit_code == 1 and "left out: 1" in done.stdout and "nothing was written" in done.stdout
+    told = json.loads(gitmesh(*command, "--format", "json").stdout)
+    assert ([each["line"] for each in told["lists"]["left"]], told["result"]) == ([line], "failed")
+    assert not list(mesh.rglob("app*"))
