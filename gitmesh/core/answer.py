@@ -238,6 +238,9 @@ def value_type(
 ) -> Refusal | None:
     """The refusal of an operator's value, which stands at `at`, if it is outside its type."""
     wrong, key = check_value(schema, value), str(at.keys[-1])
+    if value == "VALUE" and schema.get("format") == "hostname":
+        # Any other text may be meant as the word.
+        wrong = "`VALUE` is a placeholder: write a host name such as git.example.org in its place"
     if wrong is None:
         return None
     return Refusal(

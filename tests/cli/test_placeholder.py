@@ -1,0 +1,13 @@
+"""The word that an answer has in place of a value, copied into a file."""
+
+from __future__ import annotations
+
+from gitmesh.assets import asset
+from gitmesh.cli.opened import open_mesh
+from gitmesh.core.refusal import Code
+
+
+def test_a_placeholder_is_no_public_name() -> None:
+    files = {"assignments/athens/gitea.yaml": b"values: {web.name: VALUE}\n"}
+    [refusal] = open_mesh(asset("mesh-repo-template")).with_files(files).resolve()[1]
+    assert refusal.code is Code.VALUE_TYPE and "placeholder" in refusal.message
