@@ -6,7 +6,7 @@ import contextlib
 import json
 import sys
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -228,14 +228,29 @@ def _show(seen: Origin, form: str) -> None:
 
 
 def _show_root(seen: Origin) -> bool:
-    """Say that a root waits on main, which no approval signs; whether one does."""
+    """Say that main's root has expired or that the next waits, which no approval mends; whether it is so."""
     from gitmesh.deploy.standing import waiting_root
     from gitmesh.repo.tree import open_tree
 
-    waits = waiting_root(open_tree(seen.cache, "refs/heads/main").files)
-    if waits:
-        click.echo(f"{waits}\n  try: git pull && gitmesh trust sign --key FILE")
-    return bool(waits)
+    files = open_tree(seen.cache, "refs/heads/main").files
+    waits = waiting_root(files)
+    lines = list(filter(None, [_expired_root(files, seen.now), waits]))
+    if lines:
+        click.echo("\n".join(lines))
+        click.echo(f"  try: git pull && gitmesh trust {'sign' if waits else 'renew'} --key FILE")
+    return bool(lines)
+
+
+def _expired_root(files: Mapping[str, bytes], now: int) -> str:
+    from gitmesh.deploy.standing import newest_root
+    from gitmesh.repo.transport import RepoError
+    from gitmesh.trust.refused import Refused as Untrusted
+
+    with contextlib.suppress(Untrusted, RepoError):  # `gitmesh check` says what is wrong with it
+        root = newest_root(files).root
+        if root.expires <= now:
+            return f"root {root.version} has expired: no approval is published until the next is on main"
+    return ""
 
 
 def _waiting(each: Proposed, people: People) -> Iterator[str]:

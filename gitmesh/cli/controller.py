@@ -91,7 +91,8 @@ def deploy(
             raise Failure(wrong.message, wrong.fix) from None
         except FileNotFoundError:
             raise Failure(
-                f"{key} is not there: genesis made the controller's key on the node that holds `mesh-vault`",
+                f"{key} is not there: genesis made the controller's key on the node that holds `mesh-vault`. "
+                "If it is gone, see docs/trust.md, The controller's key is lost or stolen",
                 "gitmesh deploy --key FILE",
             ) from None
         if not url:
@@ -187,7 +188,7 @@ def _operators(done: Deployed, now: int) -> Iterator[str]:
         yield f"{'refused: ' if done.held.refused else ''}{done.held.message}"
         yield f"  try: {done.held.command}"
     soon = expires_soon(done.expires, now) if done.expires else None
-    if soon:
+    if soon and done.expires > now:  # of one that has expired `held` has told
         yield soon
         yield "  try: gitmesh approve --renew --key FILE"
 

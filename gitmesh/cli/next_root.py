@@ -340,7 +340,8 @@ def show_root(root: Root, people: People) -> None:
     roles = root.roles
     click.echo(f"root {root.version}, until {_day(root.expires)}")
     if root.expires < time.time() + WARNED:
-        click.echo("  it expires soon: gitmesh trust renew --key FILE")
+        when = "has expired" if root.expires <= time.time() else "expires soon"
+        click.echo(f"  it {when}: gitmesh trust renew --key FILE")
     who = "a merge approves: the controller's key does" if roles.merges else "operators approve"
     for name, role in (("root", roles.root), ("approver", roles.approver)):
         said = f" ({who})" if name == "approver" else ""

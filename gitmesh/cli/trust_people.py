@@ -64,8 +64,10 @@ def join(
             known = ()  # whose they are is said, and nothing is replaced
         elif signs:
             _all_named(name, [key for key in nameless if key not in new])
-            if not known and form == "text":
-                click.echo(f"nobody was called `{name}`, so that no key is taken out")
+            if not known and people.keys and form == "text":
+                # A misspelt name would leave a stolen key in.
+                others = ", ".join(sorted(people.keys))
+                click.echo(f"{name} is new. To replace somebody's key instead, give their name: {others}")
         old = _replaced(known, new)
         left = _in_git(opened, name, [key for key in new if key not in known], old) if signs else []
         left += if_stolen(opened, old) if old else []

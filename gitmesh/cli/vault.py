@@ -112,7 +112,7 @@ def recover(key_file: Path, mailbox: str | None, repo: Path | None, root: Path, 
     except Refused as wrong:
         raise Failure(f"the backup does not count: {wrong.message}") from None
     except (Unreadable, SopsFailed) as wrong:
-        raise Failure(f"the backup could not be opened: {wrong}") from None
+        raise _not_opened(str(wrong), recovery, trusted.root) from None
     except OSError as wrong:
         raise Failure(f"{wrong.filename or root}: {wrong.strerror}", "sudo gitmesh vault recover …") from None
     role = trusted.root.roles.vault
@@ -266,6 +266,14 @@ def _keep_newer(root: Path, files: Mapping[str, bytes], mesh: str, signers: Coll
         f"{there}. The next pull saves it there again",
         "sudo gitmesh pull",
     )
+
+
+def _not_opened(why: str, recovery: str, root: Root) -> Failure:
+    message = f"the backup could not be opened: {why}"
+    if recovery in root.recovery.age:
+        return Failure(message)
+    other = f"root {root.version} no longer names this recovery key: take one that it names"
+    return Failure(f"{message}; {other}", "gitmesh trust show")
 
 
 def _say_whose(root: Path, trusted: Root) -> None:

@@ -259,8 +259,9 @@ class Looking:
         keys = root.roles.approver.keys
         if set(keys) <= set(root.roles.deployer.keys):
             raise NotToBeSigned(
-                "a merge approves in this mesh: the controller signs what main resolves to",
-                "gitmesh trust approvers --add FILE --threshold NUMBER --key FILE",
+                "a merge approves in this mesh: the controller signs what main resolves to. To change "
+                "that, see docs/trust.md, From a merge to k of n operators",
+                "gitmesh trust show",
             )
         if not self._may_sign(root.roles.approver):
             message = f"root {root.version} does not name {people.told(self.key)} as an approver"

@@ -32,16 +32,20 @@ def awaited_by(there: Standing) -> Awaited | None:
     return Awaited(unsigned) if unsigned else _lets_back_in(there) or _names_gone_vault(there)
 
 
+def following_root(there: Standing) -> Root | None:
+    """The root that waits to be signed in this commit of main, if any."""
+    if NEXT not in there.tree.files:
+        return None
+    try:
+        return pending(there.trusted, there.tree.files[NEXT]).root
+    except Refused:
+        return None  # it was signed or replaced since this commit
+
+
 def _rotates_too_early(there: Standing) -> str:
     """That new values would be stored for a key which the root that waits takes out; else empty."""
-    if NEXT not in there.tree.files:
-        return ""
-    try:
-        following = pending(there.trusted, there.tree.files[NEXT]).root
-    except Refused:
-        return ""  # it was signed or replaced since this commit
-    root = there.trusted.root
-    if _readers(root) <= _readers(following):
+    root, following = there.trusted.root, following_root(there)
+    if following is None or _readers(root) <= _readers(following):
         return ""
     vault = _slice(there, root.roles.vault.node)
     stood = {} if vault is None else {id_: each.generation for id_, each in vault.secrets.items()}

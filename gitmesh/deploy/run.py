@@ -15,7 +15,7 @@ from pathlib import Path
 from gitmesh.core.model import Mesh
 from gitmesh.core.refusal import Refusal
 from gitmesh.core.release import FIRST
-from gitmesh.deploy.awaited import awaited_by
+from gitmesh.deploy.awaited import awaited_by, following_root
 from gitmesh.deploy.content import RECORD, SIGNED, approved_files, bound, content
 from gitmesh.deploy.learnt import with_reports
 from gitmesh.deploy.pending import approval_of, fetch_waiting
@@ -25,7 +25,7 @@ from gitmesh.deploy.remade import Base, Differs, Overtaken, Remade, base_of, rem
 from gitmesh.deploy.reports import nodes_behind
 from gitmesh.deploy.restored import bring_back
 from gitmesh.deploy.rollout import left_of, rollout_of
-from gitmesh.deploy.standing import Origin, Standing
+from gitmesh.deploy.standing import Origin, Standing, waiting_root
 from gitmesh.repo.transport import Access, Damaged, Rejected, RepoError, rebuild
 from gitmesh.trust import canonical
 from gitmesh.trust.counters import Mark
@@ -37,6 +37,7 @@ DEPLOY_LIFE = 14 * 86400
 RENEW_AFTER = 86400
 ATTEMPTS = 5
 """How often a deploy resolves anew when another one was published meanwhile."""
+_SIGN = "gitmesh trust sign --key FILE"
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +125,7 @@ class Controller:
             return self._then(brought)
         stands = with_reports(self._seen, seen)
         root = stands.trusted.root
-        self._check_key(root, People.read(stands.tree.files))
+        self._check_key(stands)
         if stands.head is not None and self.now >= stands.last.newest + DEPLOY_LIFE:
             self._check_clock()
         if _expired(stands):
@@ -169,12 +170,19 @@ class Controller:
             refused=True,
         )
 
-    def _check_key(self, root: Root, people: People) -> None:
+    def _check_key(self, stands: Standing) -> None:
         """A deploy signed by a key without the role would be published, and every node would refuse it."""
-        if self.key.public_text not in root.roles.deployer.keys:
-            mine = people.told(self.key.public_text)
-            message = f"root {root.version} does not name {mine} as the controller's key"
-            raise RepoError(message, "gitmesh deploy --key FILE")
+        key, root = self.key.public_text, stands.trusted.root
+        if key in root.roles.deployer.keys:
+            return
+        mine = People.read(stands.tree.files).told(key)
+        message = f"root {root.version} does not name {mine} as the controller's key"
+        if (following := following_root(stands)) and key in following.roles.deployer.keys:
+            raise RepoError(f"{message}; {waiting_root(stands.tree.files)}", _SIGN)
+        raise RepoError(
+            f"{message}: give that one with --key. If it is lost and this one is new, name it in a clone",
+            f"gitmesh trust deployer --set {key} --key FILE",
+        )
 
     def _check_clock(self) -> None:
         """So long after the last deploy the clock itself may be what is wrong. Raises `ClockNotSet`."""
@@ -353,7 +361,7 @@ def _expired(stands: Standing) -> bool:
 def _under_expired_root(stands: Standing) -> Deployed:
     """What a deploy does then: nothing, since no node would take it."""
     message = f"root {stands.trusted.root.version} has expired, so that no node takes anything new"
-    held = Held(message, "gitmesh trust renew --key FILE", refused=True)
+    held = Held(message, _SIGN if following_root(stands) else "gitmesh trust renew --key FILE", refused=True)
     seq = 0 if stands.head is None else stands.head.deploy.seq
     return Deployed(stands.commit, seq, (), stands.tree.files, absent=_absent(stands.mesh), held=held)
 

@@ -1,0 +1,78 @@
+"""Whoever does what status, approve or deploy say next gets on, in whichever clone they ask."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import pytest
+
+from gitmesh.trust.keys import AgeKey
+from tests.cli.begun import gitmesh
+from tests.cli.test_overtaken import govern, trust
+from tests.cli.test_put_out import run, running, world
+from tests.deploy.operators import renew_root
+from tests.trust.people import operator
+from tests.world import World
+
+__all__ = ["running", "world"]
+DAY = 86400
+
+
+@pytest.fixture(autouse=True)
+def clock(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Commands and commits go by the world's time."""
+    monkeypatch.setattr(time, "time", lambda: float(world.now))
+    monkeypatch.setenv("GIT_COMMITTER_DATE", f"{world.now} +0000")
+
+
+def said(world: World, *arguments: str | Path) -> str:
+    return gitmesh(*arguments, "--repo", world.mesh).output
+
+
+def deployed(world: World) -> str:
+    return gitmesh("deploy", "--root", world.root("delphi"), "--origin", world.origin).output
+
+
+def test_an_expired_approval_has_one_way_on(world: World) -> None:
+    govern(world)
+    world.pass_time(91 * DAY)
+    assert deployed(world).count("try: ") == 1
+
+
+def test_an_expired_root_is_called_so_until_the_next_is_published(world: World) -> None:
+    govern(world)
+    world.now = world.trusted_root().expires + DAY
+    assert "it has expired" in said(world, "trust", "show")
+    assert "root 2 has expired" in said(world, "approve")
+    renew_root(world)
+    assert "has expired" not in said(world, "approve")
+
+
+def test_a_new_controllers_key_is_told_which_step_is_next(world: World) -> None:
+    key = world.root("delphi") / "etc/gitmesh/controller/deploy.key"
+    key.unlink()
+    assert "docs/trust.md" in deployed(world)
+    gitmesh("trust", "key", key)
+    command = next(line for line in deployed(world).splitlines() if "try: " in line).split()
+    assert command[1:5] == ["gitmesh", "trust", "deployer", "--set"]
+    run(world, *command[2:6])
+    world.commit_push()
+    assert deployed(world).endswith("try: gitmesh trust sign --key FILE\n")
+
+
+def test_a_recovery_key_that_was_taken_out_is_called_so(world: World) -> None:
+    (old,) = world.trusted_root().recovery.age
+    trust(world, "recovery", "--add", AgeKey.generate().public_text, "--remove", old)
+    world.commit_push()
+    world.deploy()
+    world.pull("delphi")
+    key = world.root("delphi") / "etc/gitmesh/recovery.age"
+    done = gitmesh("vault", "recover", "--root", world.root("athens"), "--key", key)
+    assert done.exit_code == 1 and "root 2 no longer names" in done.output
+
+
+def test_whoever_is_new_is_called_new(world: World) -> None:
+    first, second = (operator(world.folder, name).public_text for name in ("alice", "alise"))
+    assert "nobody was called" not in run(world, "trust", "join", "alice", first)
+    assert "give their name: alice" in run(world, "trust", "join", "alise", second)
