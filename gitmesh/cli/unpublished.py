@@ -16,7 +16,8 @@ from gitmesh.core.refusal import Code
 from gitmesh.deploy.agenda import Agenda, Looking, NotToBeSigned
 from gitmesh.deploy.awaited import awaited_by
 from gitmesh.deploy.content import SIGNED, content
-from gitmesh.deploy.standing import Standing, newest_root, waiting_root
+from gitmesh.deploy.standing import Origin, Standing, newest_root, waiting_root
+from gitmesh.deploy.undone import slice_in
 from gitmesh.repo.log import commits
 from gitmesh.repo.transport import RepoError
 from gitmesh.report.wording import counted
@@ -42,16 +43,26 @@ def unpublished(
             origin = seen_from(opened.folder, None, credentials, now, restored=False)
             with origin.in_turn():
                 main = origin.look(readers=False)
-            agenda = None
-            if not main.trusted.root.roles.merges and main.commit != head.approval.source.commit:
-                with suppress(NotToBeSigned):
-                    agenda = Looking(origin).look()
-            warnings = [_unsigned(replace(opened, files=main.tree.files)), *(_signing(agenda) or root)]
+            agenda = _agenda(origin, main) if main.commit != head.approval.source.commit else None
+            # A root that only lives longer needs a deploy, and nobody's approval.
+            if agenda is not None and (agenda.all or agenda.refused):
+                root = root if main.published.trusted.root.version == mine else []
+            warnings = [_unsigned(replace(opened, files=main.tree.files)), *_signing(agenda), *root]
             if mine > main.trusted.root.version:
                 warnings = [f"root {mine} is in this clone and not on main: git add -A, commit and push"]
-            warnings += _not_put_out(opened, main, revoked)
+            warnings += [*_not_put_out(opened, main, revoked), *_still_trusted(main, revoked)]
             conditions = _ahead(opened.folder, main, head, agenda, now)
     return list(filter(None, [*warnings, *_uncommitted(opened)])), conditions
+
+
+def _agenda(origin: Origin, main: Standing) -> Agenda | None:
+    """What operators have to sign; None where a merge approves."""
+    if main.trusted.root.roles.merges:
+        return None
+    try:
+        return Looking(origin).look()
+    except NotToBeSigned as refused:
+        return Agenda(main, "", (), refused=refused)
 
 
 def _unsigned(opened: Opened) -> str:
@@ -72,7 +83,7 @@ def _uncommitted(opened: Opened) -> list[str]:
 def _signing(agenda: Agenda | None) -> list[str]:
     """What operators have to sign, or why they can't."""
     if agenda is not None and agenda.all:
-        return [f"{_wanting(agenda)}: gitmesh approve"]
+        return [f"{wanting}: gitmesh approve"] if (wanting := _wanting(agenda)) else []
     if agenda is not None and isinstance(agenda.refused, NotToBeSigned):
         return [f"{agenda.refused.message}: {agenda.refused.command}"]
     return []
@@ -80,8 +91,19 @@ def _signing(agenda: Agenda | None) -> list[str]:
 
 def _wanting(agenda: Agenda) -> str:
     return ", ".join(
-        f"approval {each.approval.seq} waits for {each.wanting} more to sign it" for each in agenda.all
+        f"approval {each.approval.seq} waits for {each.wanting} more to sign it"
+        for each in agenda.all
+        if each.wanting
     )
+
+
+def _still_trusted(main: Standing, revoked: Sequence[str]) -> list[str]:
+    """The nodes that main revokes, and that are not among those `revoked` in what is deployed."""
+    return [
+        f"{name} is revoked on main, and is trusted until that is deployed: its keys and passwords work"
+        for name, node in main.mesh.nodes.items()
+        if node.state == "revoked" and name not in revoked and slice_in(main.seen.files, name)
+    ]
 
 
 def _not_put_out(opened: Opened, main: Standing, revoked: Sequence[str]) -> list[str]:
@@ -112,6 +134,10 @@ def _ahead(folder: Path, main: Standing, head: Head, agenda: Agenda | None, now:
     # A commit may be pushed long after it was made. Only the clone that pushed it knows when.
     since = min(now, max([pushed_at(folder, main.commit), *(each.when for each in new[:1])]))
 
+    if agenda is not None and agenda.all and not agenda.all[0].wanting:
+        # The controller could do nothing before the last signature, however long operators took.
+        since = min(now, max([since, *(each.when for each in commits(main.cache, "", agenda.over)[:1])]))
+
     def said(reason: Reason, more: str) -> list[Condition]:
         return [aged(Condition(MAIN, reason, f"{ahead} and {more}", since=since), now)]
 
@@ -126,8 +152,8 @@ def _ahead(folder: Path, main: Standing, head: Head, agenda: Agenda | None, now:
         return said(reason, f"is not deployed: {awaited.message}: {awaited.command}")
     if agenda is not None and any(each.wanting for each in agenda.all[:1]):
         return said(Reason.AWAITS_APPROVAL, f"is not approved: {_wanting(agenda)}")
-    if agenda is not None and isinstance(agenda.refused, NotToBeSigned):
-        return said(Reason.MAIN_REFUSED, f"can't be approved: {_signing(agenda)[0]}")
+    if agenda is not None and isinstance(refused := agenda.refused, NotToBeSigned):
+        return said(Reason.MAIN_REFUSED, f"can't be approved: {refused.message}: {refused.command}")
     stands = {path: blob for path, blob in main.seen.files.items() if path not in SIGNED}
     if not (agenda.all if agenda else stands != {**content(resolution, main.tree.files), **main.roots}):
         return []

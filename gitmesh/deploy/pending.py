@@ -154,7 +154,10 @@ def why_differs(said: Approval, expected: Approval, now: int, most: int) -> str 
     and its life are its own.
     """
     if not said.issued <= said.expires <= said.issued + most or said.issued > now + _AHEAD:
-        return "is valid for longer than the root allows, or from a day that has not come"
+        return (
+            "is valid for longer than the root allows, or from a day that has not come (check the clock "
+            "here, and that of whoever signed it first)"
+        )
     if said != replace(expected, issued=said.issued, expires=said.expires):
         return f"says that commit {said.source.commit[:12]} resolves to something else than it does here"
     return None
