@@ -22,7 +22,7 @@ from gitmesh.deploy.pending import (
     same_content,
 )
 from gitmesh.deploy.remade import Base, Differs, Overtaken, Remade, base_of, remake
-from gitmesh.deploy.standing import SKIPPED, Origin, Standing
+from gitmesh.deploy.standing import Origin, Standing
 from gitmesh.repo.log import lies_on
 from gitmesh.repo.transport import Damaged, rebuild
 from gitmesh.trust.counters import FAR
@@ -217,7 +217,8 @@ class Looking:
         """Whether what main says has to be signed again although it stands: for another term, or since origin
         was restored."""
         assert base.approval is not None
-        return (stands.restored and base.deploy > 0) or base.approval.expires <= self.origin.now + WARN_BEFORE
+        restored = stands.restored or stands.skipped > 0
+        return (restored and base.deploy > 0) or base.approval.expires <= self.origin.now + WARN_BEFORE
 
     def _renewed(self, stands: Standing, waits: Waiting, found: Sequence[Remade]) -> Agenda:
         """What stands, for another term; main is not read for it."""
@@ -252,7 +253,7 @@ class Looking:
     ) -> Approval:
         """A new approval, under a number that was signed for nothing else."""
         given = [each.approval.seq + 1 for each in waits.approvals if each.approval.seq < FAR]
-        number = max([base.number + SKIPPED * there.restored, *given])
+        number = max([base.number, there.next_approval if there.restored else 0, *given])
         return approval_of(files, source, there.trusted.root, number, base.digest, self.origin.now)
 
     def _check_key(self, root: Root, people: People) -> None:

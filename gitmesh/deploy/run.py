@@ -222,10 +222,11 @@ class Controller:
             # They were made upon what stands, which has to say the same until they are published.
             stands = replace(stands, confirmed=stands.head.deploy.confirmed or ())
         base = base_of(stands)
-        said = bool(made) and _says(base, stands, made) and not self.restored
+        restored = self.restored or stands.skipped > 0
+        said = bool(made) and _says(base, stands, made) and not restored
         # What does not resolve has to be mended first; nobody could approve it.
         awaited = Held(f"commit {stands.commit[:12]} of main waits for operators to approve it")
-        if self.restored:
+        if restored:
             message = "nodes may have seen a newer approval than the backup's: operators sign main once more"
             awaited = Held(message, "gitmesh approve --restored --key FILE")
         held = None if said or done.refusals else awaited

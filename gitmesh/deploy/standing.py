@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
+from itertools import groupby
 from pathlib import Path
 
 from gitmesh import fsops
@@ -17,7 +18,7 @@ from gitmesh.core.resolve import Resolution, resolve
 from gitmesh.deploy.content import approved_record, whole_record
 from gitmesh.deploy.publish import WHOLE, Branch, Seen, fetch_main, keep_last, look
 from gitmesh.deploy.undone import lacking_root, root_gone
-from gitmesh.repo.history import removed
+from gitmesh.repo.history import files_at, first_parents, names_at, removed
 from gitmesh.repo.load import load
 from gitmesh.repo.objects import tree_of
 from gitmesh.repo.transport import Access, RepoError, without_credentials
@@ -42,7 +43,8 @@ class Standing:
     """Main's tip `commit` as it was loaded, with what its files are refused for, and what stands on origin:
     the deploy's `head`, None before the first. `roots` are main's by path, without one that still waits to be
     signed, and `trusted` is the newest; `counters` are the newest that was ever seen here, which is more than
-    `head` where an origin was `restored`.
+    `head` where an origin was `restored`. `skipped` is how many numbers the next approval leaves out after
+    the one that stands, since nodes may have seen them before a restore.
 
     The controller alone has the rest, by `with_reports`: the `reports` of the nodes that it has to ask, why
     they are `unheard`, what they have `confirmed`, as `Deploy` says it, and the `time` that the next deploy
@@ -62,6 +64,7 @@ class Standing:
     head: Head | None
     counters: Counters
     restored: bool = False
+    skipped: int = 0
     reports: Mapping[str, Report] = field(default_factory=dict)
     unheard: RepoError | None = None
     confirmed: tuple[str, ...] = ()
@@ -127,11 +130,17 @@ class Standing:
     @property
     def next_approval(self) -> int:
         """The next approval's number. Raises RepoError where there is none left."""
-        return self.least_approval + SKIPPED * self.restored
+        return max(self.least_approval, self._after_approvals + SKIPPED * self.restored)
 
     @property
     def least_approval(self) -> int:
         """The least number that the next approval may have. Raises RepoError where there is none left."""
+        if self.head is None or not self.skipped:
+            return self._after_approvals
+        return max(self._after_approvals, self.head.approval.seq + 1 + self.skipped)
+
+    @property
+    def _after_approvals(self) -> int:
         merges = self.trusted.root.roles.merges
         change = "deployer --set KEY" if merges else "approvers --remove KEY --add FILE"
         return _after(self.last.approval, "approval", change)
@@ -237,7 +246,18 @@ class Origin:
             head,
             counters,
             self.restored,
+            self._skipped(seen, head),
         )
+
+    def _skipped(self, seen: Seen, head: Head | None) -> int:
+        """How many numbers deploys have left out since the approval that stands was published, or do now.
+
+        The controller is told of a restore once, and can't sign for operators: its leap tells everybody else.
+        """
+        if head is None or seen.commit is None or max(head.approval.seq, head.deploy.seq) >= FAR:
+            return 0
+        since = head.deploy.seq - first_deploy(self.cache, seen.commit) if head.deploy.seq > SKIPPED else 0
+        return SKIPPED * max(since // SKIPPED, self.restored)
 
     def _roots(
         self, tip: str, main: Mapping[str, bytes], stood: Mapping[str, bytes]
@@ -297,6 +317,20 @@ class Origin:
                 f"{self._file} is damaged, and with it what was seen of {without_credentials(self.url)}",
                 f"rm {shlex.quote(str(self._file))}",
             ) from None
+
+
+def first_deploy(cache: Path, tip: str) -> int:
+    """The number of the first deploy with the approval that the deploy branch has at `tip`. It is not
+    verified: a forged one costs operators a signature. Raises `Damaged`."""
+    history = first_parents(cache, tip)
+    _, first = next(groupby(names_at(cache, history, "approval.json")))
+    same = len(list(first))
+    (blob,) = files_at(cache, [f"{history[same - 1]}:deploy.json"])
+    try:
+        seq = read_unverified(blob or b"", Kind.DEPLOY).payload.get("seq")
+    except Refused:
+        return FAR
+    return seq if isinstance(seq, int) and seq > 0 else FAR
 
 
 def branch_of(mesh: Mesh) -> Branch:
