@@ -17,16 +17,17 @@ from gitmesh.core.refusal import Code, Refusal, ordered
 from gitmesh.core.resolve import Resolution, resolve
 from gitmesh.deploy.content import approved_record, whole_record
 from gitmesh.deploy.publish import WHOLE, Branch, Seen, fetch_main, keep_last, look
-from gitmesh.deploy.undone import lacking_root, root_gone
+from gitmesh.deploy.undone import follows, lacking_root, root_gone
 from gitmesh.repo.history import files_at, first_parents, names_at, removed
 from gitmesh.repo.load import load
+from gitmesh.repo.log import lies_on
 from gitmesh.repo.objects import tree_of
 from gitmesh.repo.transport import Access, RepoError, without_credentials
 from gitmesh.repo.tree import Tree, open_tree
 from gitmesh.trust import canonical
 from gitmesh.trust.anchor import Anchor, root_chain
 from gitmesh.trust.counters import FAR, Counters, Mark
-from gitmesh.trust.documents import Report, Source
+from gitmesh.trust.documents import Approval, Report, Source, from_payload
 from gitmesh.trust.envelope import Kind, read_unverified
 from gitmesh.trust.people import People
 from gitmesh.trust.refused import Refused, Why
@@ -277,7 +278,7 @@ class Origin:
             chain = root_chain(main)
             anchor.check(chain)
             wrong = Refused(Why.ROLLBACK, f"root {len(chain) + 1} was taken away")
-            if not self.restored and self._reverted(tip, len(chain), anchor) and _only_roots(stood):
+            if not self.restored and _only_roots(stood) and self._reverted(tip, main, stood, anchor):
                 # It may never have been published, so that fewer stand than were seen.
                 anchor.check(root_chain(stood))
                 return _only_roots(stood), wrong.message
@@ -289,9 +290,19 @@ class Origin:
         anchor.hold(root_chain(stood), restored=self.restored)
         return _only_roots(stood), wrong.message
 
-    def _reverted(self, tip: str, version: int, anchor: Anchor) -> bool:
-        """Whether the root after `version` was seen, and a commit of main took it away: no backup does so."""
-        return version < anchor.count() and any(removed(self.cache, tip, f"trust/{version + 1}.root.json"))
+    def _reverted(
+        self, tip: str, main: Mapping[str, bytes], stood: Mapping[str, bytes], anchor: Anchor
+    ) -> bool:
+        """Whether a commit of main took away the root that it lacks next, as no backup does: one that was
+        seen here, or any since the approved commit, so that the answer is the same for whoever looks."""
+        version, path = lacking_root(main)
+        if version <= anchor.count():
+            return any(removed(self.cache, tip, path))
+        approved = _approved_commit(stood)
+        if approved in ("", tip) or not lies_on(self.cache, approved, tip):
+            return False
+        gone = removed(self.cache, f"{approved}..{tip}", path)
+        return follows(main, [each for each in gone if each != main.get(NEXT)])  # that one waits again
 
     def keep(self, counters: Counters) -> None:
         """Keep what was seen, so that nothing older is taken again."""
@@ -317,6 +328,15 @@ class Origin:
                 f"{self._file} is damaged, and with it what was seen of {without_credentials(self.url)}",
                 f"rm {shlex.quote(str(self._file))}",
             ) from None
+
+
+def _approved_commit(stood: Mapping[str, bytes]) -> str:
+    """The commit of main that a deploy's files name, not verified; empty where they name none."""
+    try:
+        payload = read_unverified(stood.get("approval.json", b""), Kind.APPROVAL).payload
+        return from_payload(Approval, payload).source.commit
+    except Refused:
+        return ""
 
 
 def first_deploy(cache: Path, tip: str) -> int:

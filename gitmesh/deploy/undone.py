@@ -1,13 +1,13 @@
 """What no commit undoes, as a revert would: a root that main had, and the end of a node's keys (F3, G14).
 
-The controller asks what it has verified. A check asks what its clone has fetched, and verifies nothing: it
+The controller asks what it has verified. A check asks what its clone has fetched, and verifies no deploy: it
 only tells early what no deploy would take.
 """
 
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from itertools import chain, count
@@ -19,8 +19,10 @@ from gitmesh.repo.approved import approved_commit
 from gitmesh.repo.git import environment, in_repository
 from gitmesh.repo.history import files_at, removed
 from gitmesh.repo.transport import Damaged
+from gitmesh.trust.anchor import root_chain
 from gitmesh.trust.documents import Slice, State, read_slice
 from gitmesh.trust.refused import Refused
+from gitmesh.trust.succession import NEXT
 
 _SLICES = "nodes/*/slice.json"
 _REVOKED = b'"revoked"'
@@ -33,7 +35,7 @@ def undone_in(clone: Path, tip: str | None, mesh: Mesh, files: Mapping[str, byte
     if deployed is None or not _descends(clone, tip or deployed, deployed):
         return ()
     try:
-        return _undone(clone, tip or deployed, mesh, files)
+        return _undone(clone, deployed, tip or deployed, mesh, files)
     except Damaged:
         return ()  # a clone whose history can't be read leaves it to the controller
 
@@ -44,7 +46,9 @@ def _descends(clone: Path, tip: str, commit: str) -> bool:
     return subprocess.run(command, env=environment(None), capture_output=True, check=False).returncode == 0
 
 
-def _undone(clone: Path, tip: str, mesh: Mesh, files: Mapping[str, bytes]) -> tuple[Refusal, ...]:
+def _undone(
+    clone: Path, deployed: str, tip: str, mesh: Mesh, files: Mapping[str, bytes]
+) -> tuple[Refusal, ...]:
     branch = _fetched(clone, mesh.branch, "approval.json")
     main = _fetched(clone, "main", "mesh.yaml")
     had = [branch, main] if _descends(clone, tip, main) else [branch]
@@ -52,7 +56,7 @@ def _undone(clone: Path, tip: str, mesh: Mesh, files: Mapping[str, bytes]) -> tu
     blobs = files_at(clone, [f"{branch}:{path}" for path in paths])
     slices = {path: blob for path, blob in zip(paths, blobs, strict=True) if blob is not None}
     keys = (_keys_back(mesh, *each) for each in let_back_in(mesh, slices, clone, branch))
-    return (*_roots_taken_away(clone, had, files), *keys)
+    return (*_roots_taken_away(clone, had, [f"{deployed}..{each}" for each in (*had[1:], tip)], files), *keys)
 
 
 def _fetched(clone: Path, branch: str, path: str) -> str:
@@ -76,14 +80,27 @@ def root_gone(wrong: str, path: str) -> Refusal:
     return Refusal(Code.ROOT_BAD, path, wrong, At(path), answers=(answer,))
 
 
-def _roots_taken_away(clone: Path, had: list[str], files: Mapping[str, bytes]) -> Iterator[Refusal]:
-    """That one of the commits `had` has the root which `files` lack next; not where the mesh begins anew."""
-    first, (version, path) = "trust/1.root.json", lacking_root(files)
-    for commit in had if first in files else ():
-        began, following = files_at(clone, [f"{commit}:{first}", f"{commit}:{path}"])
-        if following is not None and began == files[first]:
-            yield root_gone(f"root {version} was taken away, and only the next root undoes one", path)
-            return
+def follows(files: Mapping[str, bytes], blobs: Iterable[bytes | None]) -> bool:
+    """Whether one of `blobs` is the root that `files` lack next, signed by enough: a broken file may go, and
+    so may the roots of a mesh that begins anew."""
+    version, path = lacking_root(files)
+    for blob in filter(None, blobs) if version > 1 else ():
+        with suppress(Refused):
+            return len(root_chain({**files, path: blob})) >= version
+    return False
+
+
+def _roots_taken_away(
+    clone: Path, had: list[str], spans: list[str], files: Mapping[str, bytes]
+) -> Iterator[Refusal]:
+    """That one of the commits `had` has the root which `files` lack next, or one in `spans` removed it."""
+    version, path = lacking_root(files)
+    blobs = list(files_at(clone, [f"{each}:{path}" for each in had]))
+    for span in spans:
+        with suppress(Damaged):  # it may end in the quarantine of a push
+            blobs += [each for each in removed(clone, span, path) if each != files.get(NEXT)]
+    if follows(files, blobs):
+        yield root_gone(f"root {version} was taken away, and only the next root undoes one", path)
 
 
 # --- keys ------------------------------------------------------------------------------------------------
