@@ -188,9 +188,10 @@ def _operators(done: Deployed, now: int) -> Iterator[str]:
         yield f"{'refused: ' if done.held.refused else ''}{done.held.message}"
         yield f"  try: {done.held.command}"
     soon = expires_soon(done.expires, now) if done.expires else None
-    if soon and done.expires > now:  # of one that has expired `held` has told
+    if soon:
         yield soon
-        yield "  try: gitmesh approve --renew --key FILE"
+        if done.expires > now:  # else `held` has named the command
+            yield "  try: gitmesh approve --renew --key FILE"
 
 
 def _said(seq: int, pushed: tuple[str, ...], refused: bool) -> str:
