@@ -24,7 +24,8 @@ from gitmesh.core.record import EMPTY, Record
 from gitmesh.deploy.content import approved_record
 from gitmesh.deploy.run import merge_approves
 from gitmesh.deploy.standing import as_it_counted, newest_root, standing_root
-from gitmesh.repo.git import Access, Unreachable
+from gitmesh.repo.approved import approved_commit
+from gitmesh.repo.git import Access, RepoError, Unreachable
 from gitmesh.repo.objects import Malformed, read_files
 from gitmesh.repo.transport import fetch, init_bare, without_credentials
 from gitmesh.report.expiry import Expiry, expired, shorter
@@ -109,10 +110,20 @@ class Published:
         }
 
 
+def open_readable(repo: Path | None) -> Opened:
+    """The clone, with the mesh that was deployed last where its own mesh.yaml can't be read: a bad merge is
+    not to silence what tells of it. Raises Failure and `RepoError`."""
+    opened = open_mesh(repo)
+    if not opened.mesh.id and (commit := approved_commit(opened.folder, opened.mesh.branch)):
+        with suppress(RepoError):
+            return replace(opened, mesh=open_mesh(repo, commit).mesh)
+    return opened
+
+
 def deployed(repo: Path | None, credentials: Path | None) -> Published:
     """What is deployed, without the mailbox. Where origin does not answer, which is when people ask most, it
     is what the clone fetched last, and that is said. Raises Failure and `RepoError`."""
-    opened = open_mesh(repo)
+    opened = open_readable(repo)
     try:
         try:
             return _published(opened, credentials, mail=False)
@@ -175,7 +186,7 @@ def _read(cache: Path, commit: str) -> Files:
 
 def look(repo: Path | None, credentials: Path | None = None) -> MeshStatus:
     """The mesh of a clone as it stands now. Raises Failure, `Refused` and `RepoError`."""
-    there = _published(open_mesh(repo), credentials, mail=True)
+    there = _published(open_readable(repo), credentials, mail=True)
     mesh, head, now, declared = there.opened.mesh, there.head, there.now, there.declarations()
     names = sorted({*mesh.nodes, *there.nodes()})
     nodes = [_node(name, mesh.nodes.get(name), declared.get(name), there) for name in names]
@@ -354,10 +365,15 @@ def _alarm(report: Report, head: Head) -> str:
     """What a node saw that this clone was not shown (S10), or what it was shown and refused."""
     seen, shown = report.deploy_seq, head.deploy.seq
     if seen == shown and report.deploy_sha256 != head.deploy_sha256:
-        return f"it took another deploy {seen} than the one shown here: somebody shows two worlds"
+        two = "somebody shows two worlds, or the git host was restored"
+        return f"it took another deploy {seen} than the one shown here: {two}: see {RESTORED}"
     if seen > shown:
         return f"it took deploy {seen}, and origin shows only {shown}: see {RESTORED}"
     if not report.stale:
         return ""
-    page = f": {RESTORED}" if f"({Why.ROLLBACK})" in report.stale else ""
+    page = (
+        f": {RESTORED}"
+        if any(f"({each})" in report.stale for each in (Why.ROLLBACK, Why.EQUIVOCATION))
+        else ""
+    )
     return f"it keeps running deploy {seen} and takes nothing new: {report.stale}{page}"

@@ -123,11 +123,11 @@ def _notify(repo: Path | None, found: Overview | Failure, memory: Path | None) -
     """Tell the mesh's webhooks, where `memory` is given; who was not told is named on standard error."""
     if memory is None:
         return
+    from gitmesh.cli.mesh_status import open_readable
     from gitmesh.cli.notify import notify
-    from gitmesh.cli.opened import open_mesh
     from gitmesh.report.notices import seen_in, unreadable
 
-    mesh = open_mesh(repo).mesh
+    mesh = open_readable(repo).mesh
     if not mesh.notify:
         raise Failure("mesh.yaml names nobody to notify", "gitmesh schema mesh")
     seen = unreadable(found.message) if isinstance(found, Failure) else seen_in(found)

@@ -139,7 +139,9 @@ def _ahead(folder: Path, main: Standing, head: Head, agenda: Agenda | None, now:
         since = min(now, max([since, *(each.when for each in commits(main.cache, "", agenda.over)[:1])]))
 
     def said(reason: Reason, more: str) -> list[Condition]:
-        return [aged(Condition(MAIN, reason, f"{ahead} and {more}", since=since), now)]
+        # What came before the approval that stands did not wait behind it. A refusal is older than renewals.
+        began = since if reason is Reason.MAIN_REFUSED else min(now, max(since, head.approval.issued))
+        return [aged(Condition(MAIN, reason, f"{ahead} and {more}", since=began), now)]
 
     resolution, refusals = main.resolve()
     if refusals:

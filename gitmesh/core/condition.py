@@ -95,10 +95,10 @@ _PATIENCE: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.AWAITS_DEPLOY: (8 * 60, Severity.OVERDUE),  # a controller's timer may take five, a workflow too
     Reason.AWAITS_IMAGE: (3600, Severity.OVERDUE),
     Reason.ROTATING: (3600, Severity.OVERDUE),
-    # These end by a time that the mesh itself names, or when people get to it.
+    Reason.AWAITS_APPROVAL: (3 * 86400, Severity.OVERDUE),  # a weekend
+    # These end by a time that the mesh itself names.
     Reason.STARTING: (None, Severity.WAITING),
     Reason.AWAITS_ROLLOUT: (None, Severity.WAITING),
-    Reason.AWAITS_APPROVAL: (None, Severity.WAITING),
 }
 """For how many seconds a reason is only a wait, and what it is after that. Any other has failed at once."""
 

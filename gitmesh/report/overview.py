@@ -56,6 +56,7 @@ _MISSING = {
     Reason.AWAITS_PROVIDER: "the provider has not confirmed it, or the vault has not passed that on",
     Reason.AWAITS_VAULT: "the vault has not sealed it to this node",
     Reason.AWAITS_PULL: "its timer does not run, or it can't reach git",
+    Reason.AWAITS_APPROVAL: "signatures have been missing for days",
     Reason.AWAITS_DEPLOY: "the controller has not run, or has failed",
 }
 """What an overdue wait lacks."""

@@ -20,7 +20,7 @@ from tests.cli.begun import gitmesh
 from tests.cli.test_status import Mail
 from tests.deploy.test_root_expires import renew_root
 from tests.host.settled import gone
-from tests.world import DAY, NODES, World
+from tests.world import DAY, NODES, World, git
 
 FULL = Failed("postgres@sparta", "disk full")
 MINUTE = 60
@@ -198,6 +198,16 @@ def test_what_a_node_says_calls_nobody_and_links_nowhere(world: World, webhook: 
     (text,) = webhook.texts()
     assert len(text.splitlines()) == 2
     assert not {"<", ">", "\x1b"} & set(text) and "@here" not in text
+
+
+def test_a_mesh_file_that_main_broke_is_told_by_the_one_that_is_deployed(
+    world: World, webhook: Webhook
+) -> None:
+    world.write("mesh.yaml", "mesh: [\n")
+    world.commit_push()
+    git(world.mesh, "fetch", "-q")
+    look(world, code=1)
+    assert "main is 1 commit ahead and does not resolve" in webhook.texts()[0]
 
 
 def test_a_mesh_that_names_nobody(world: World, tmp_path: Path) -> None:
