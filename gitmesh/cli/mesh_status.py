@@ -41,7 +41,7 @@ from gitmesh.report.rotating import rotating, running
 from gitmesh.report.safe import safe
 from gitmesh.report.status import FAILED, REVOKED, UNKNOWN, MeshStatus, NodeStatus, Running, by_assignment
 from gitmesh.report.uses import uses_of
-from gitmesh.report.wording import listed
+from gitmesh.report.wording import at, listed
 from gitmesh.trust import canonical
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.declared import read_declaration
@@ -355,7 +355,7 @@ def _reported(
         message = node.alarm.removeprefix("it ")
         found.conditions.append(Condition(node.node, Reason.DEPLOY_REFUSED, message, Severity.FAILED))
     elif not (node.paused or node.silent or (same and node.has(head.deploy.seq))):
-        message = f"has not taken deploy {head.deploy.seq}"
+        message = f"has not taken deploy {head.deploy.seq}, and reported last at {at(report.issued, now)}"
         waits = Condition(node.node, Reason.AWAITS_PULL, message, since=head.deploy.issued)
         found.conditions.append(aged(waits, now))
     return node

@@ -56,12 +56,23 @@ class Target:
             from gitmesh.cli.mesh_status import deployed
 
             name = one_of(name, list(deployed(repo, credentials).record.assignments))
+        elif "@" in name and (repo or in_a_clone()):
+            _check_node(name.partition("@")[2], repo)
         return cls(name, host_of(name.partition("@")[2], root) if "@" in name else HERE)
 
     def go_there(self, command: str, *more: str | None) -> None:
         """Unless it is here, run the command on its node and end as that does. None is left out."""
         if self.host != HERE:
             run_on(self.host, [command, *filter(None, more), "--", self.name])
+
+
+def _check_node(node: str, repo: Path | None) -> None:
+    """Raise Misused for what looks like a misspelt node; any other may only be newer than this clone."""
+    from gitmesh.cli.opened import open_mesh
+
+    nodes = list(open_mesh(repo).mesh.nodes)
+    if node not in nodes and (hint := nearest(node, nodes)):
+        raise Misused(f"no node is called `{node}`{hint}", f"gitmesh … --on {node}")
 
 
 def this_node(root: Path) -> str:
@@ -84,12 +95,13 @@ def in_a_clone() -> bool:
     return any((each / "mesh.yaml").is_file() for each in (Path(), *Path().resolve().parents))
 
 
-def one_of(name: str, assignments: Sequence[str]) -> str:
+def one_of(name: str, assignments: Sequence[str], where: str = "") -> str:
     """The one of these assignments that `name` means. Raises Misused."""
     found = [each for each in assignments if name in (each, each.partition("@")[0])]
     if not found:
         known = [*assignments, *(each.partition("@")[0] for each in assignments)]
-        raise Misused(f"nothing that is deployed is called `{name}`{nearest(name, known)}", "gitmesh status")
+        hint = nearest(name, known) or f"; for another node say {name.partition('@')[0]}@NODE" * bool(where)
+        raise Misused(f"nothing that is deployed{where} is called `{name}`{hint}", "gitmesh status")
     if found[1:]:
         from gitmesh.report.wording import listed
 
@@ -146,7 +158,7 @@ def declared_here(root: Path, name: str) -> tuple[Declaration, str]:
     declaration = read_declaration(blob)
     if name.partition("@")[2] not in ("", node):
         raise Misused(f"this machine is {node}, and {name} is not on it")
-    return declaration, one_of(name, list(declaration.assignments))
+    return declaration, one_of(name, list(declaration.assignments), f" to {node}")
 
 
 def chosen(container: str | None, id_: str, names: Sequence[str]) -> Sequence[str]:

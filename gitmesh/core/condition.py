@@ -81,6 +81,7 @@ _SOME_PULLS = 600
 _PATIENCE: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.NODE_PAUSED: (0, Severity.PAUSED),
     Reason.NODE_UNREPORTED: (_SOME_PULLS, Severity.OVERDUE),
+    Reason.START_FAILED: (_NEXT_PULL, Severity.FAILED),
     Reason.CONTAINER_ENDED: (_NEXT_PULL, Severity.FAILED),
     Reason.UNHEALTHY: (_NEXT_PULL, Severity.FAILED),
     Reason.PORT_BLOCKED: (_NEXT_PULL, Severity.FAILED),
@@ -91,7 +92,7 @@ _PATIENCE: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.AWAITS_BACKEND: (_SOME_PULLS, Severity.OVERDUE),
     Reason.AWAITS_PROVIDER: (_SOME_PULLS, Severity.OVERDUE),
     Reason.AWAITS_VAULT: (_SOME_PULLS, Severity.OVERDUE),
-    Reason.AWAITS_PULL: (_SOME_PULLS, Severity.OVERDUE),
+    Reason.AWAITS_PULL: (240, Severity.OVERDUE),  # a minute each for its turn, its images and its starts
     Reason.AWAITS_DEPLOY: (8 * 60, Severity.OVERDUE),  # a controller's timer may take five, a workflow too
     Reason.AWAITS_IMAGE: (3600, Severity.OVERDUE),
     Reason.ROTATING: (3600, Severity.OVERDUE),
@@ -134,7 +135,15 @@ def aged(condition: Condition, now: int) -> Condition:
 
 def dated(found: Iterable[Condition], before: Iterable[Condition], now: int) -> tuple[Condition, ...]:
     """What was `found` at `now`, each since when it has stood without a break, and so with its severity."""
-    known = {each.key: each for each in before}
+    before = list(before)
+    known, wrote = (
+        {each.key: each for each in before},
+        {each.subject: each.lines for each in before if each.lines},
+    )
+    # What ended is gone once it was put back, and its last lines are still why.
+    found = (
+        replace(e, lines=wrote.get(e.subject, ())) if e.reason is Reason.ROLLED_BACK else e for e in found
+    )
     return tuple(dict.fromkeys(aged(_going_on(each, known.get(each.key, each), now), now) for each in found))
 
 

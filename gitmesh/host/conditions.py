@@ -14,6 +14,7 @@ from gitmesh.host.fill import VAULT
 from gitmesh.host.filled import FilledDeclaration
 from gitmesh.host.provide import Provided
 from gitmesh.host.pulled import Pulled
+from gitmesh.host.runtimes.units import INIT
 from gitmesh.host.served import Served
 from gitmesh.host.settle import Settled
 from gitmesh.trust.documents import Failed, ReportedWait
@@ -28,7 +29,7 @@ def of_filling(filled: FilledDeclaration) -> Iterator[Condition]:
     yield from (awaited(each.assignment, each.on, each.requirement) for each in filled.waiting)
 
 
-def of_applying(settled: Settled) -> Iterator[Condition]:
+def of_applying(declaration: Declaration, settled: Settled) -> Iterator[Condition]:
     """What could not be applied, or does not work."""
     for outcome in settled.outcomes:
         yield from _of_outcome(outcome)
@@ -37,11 +38,26 @@ def of_applying(settled: Settled) -> Iterator[Condition]:
             message = f"did not work as of deploy {each.deploy}, and was put back: {each.why}"
             yield Condition(each.assignment, Reason.ROLLED_BACK, message, since=each.since)
     late = {each.assignment for each in settled.failing if not each.put_back}
+    jobs = [
+        each for id_ in settled.failed_jobs for each in _of_jobs(id_, declaration, settled, late=id_ in late)
+    ]
+    # A job that comes first says better why its containers do not start.
+    told = {(each.subject, each.reason) for each in jobs}
     for id_, looks in settled.unwell.items():
-        yield from (_of_look(id_, each, settled.starting.get(id_, 0), late=id_ in late) for each in looks)
-    for id_, jobs in settled.failed_jobs.items():
-        for name, why in jobs.items():
-            lines = settled.job_lines.get((id_, name), ())
+        found = (_of_look(id_, each, settled.starting.get(id_, 0), late=id_ in late) for each in looks)
+        yield from (each for each in found if (id_, each.reason) not in told)
+    yield from jobs
+
+
+def _of_jobs(id_: str, declaration: Declaration, settled: Settled, *, late: bool) -> Iterator[Condition]:
+    specs = declaration.assignments[id_].jobs
+    for name, why in settled.failed_jobs[id_].items():
+        lines = settled.job_lines.get((id_, name), ())
+        if name in specs and specs[name].schedule == INIT and settled.unwell.get(id_):
+            message = f"does not start: its job {name} comes first, and {why.removeprefix('it ')}"
+            severity = Severity.FAILED if late else Severity.WAITING
+            yield Condition(id_, Reason.START_FAILED, message, severity, lines=lines)
+        else:
             yield Condition(id_, Reason.JOB_FAILED, f"has trouble with its job {name}: {why}", lines=lines)
 
 
@@ -86,7 +102,11 @@ def of_providing(
     for subject, why in provided.failed:
         assignment, _, requirement = subject.partition(".")
         message = f"has trouble with its {requirement}: {why}" if requirement else f"has trouble: {why}"
-        yield Condition(assignment, Reason.PROVIDER_REFUSED, message)
+        its = declaration.assignments.get(subject)
+        if its and any(why == f"{said_where(each)} did not answer in time" for each in its.provides.values()):
+            yield Condition(subject, Reason.BACKEND_DOWN, f"hangs: {why}")
+        else:
+            yield Condition(assignment, Reason.PROVIDER_REFUSED, message)
     answered = {key.partition("/")[0] for key, each in served.items() if each.mark}
     for wait in provided.waiting:
         provisions = declaration.assignments[wait.assignment].provides.values()
@@ -126,13 +146,15 @@ def of_the_rest(pulled: Pulled) -> list[Condition]:
     ]
 
 
-def in_first_format(pulled: Pulled) -> None:
+def in_first_format(pulled: Pulled, declaration: Declaration | None) -> None:
     """Put among what waits and failed what only a condition says. The exit code goes by these lists, and so
     does a release that reads no conditions."""
     failed = {each.subject.partition(".")[0] for each in pulled.failed}
     for each in pulled.conditions:
         if each.reason in (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE):
-            pulled.waiting.append(ReportedWait(each.subject, each.on, "a connection", each.since))
+            # An edge that can't reach one site works all the same.
+            if declaration is not None and each.on in declaration.assignments[each.subject].needs:
+                pulled.waiting.append(ReportedWait(each.subject, each.on, "a connection", each.since))
         elif each.reason is Reason.AWAITS_IMAGE:
             pulled.waiting.append(ReportedWait(each.subject, "its registry", "its image", each.since))
         elif each.severity is Severity.FAILED and each.subject not in failed and each.reason not in _LISTED:

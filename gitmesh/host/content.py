@@ -418,7 +418,8 @@ def fetch_it(id_: str, name: str, origin: Origin, location: str, older: bool, lo
     copy = f"copy it, rsync -aHAX --numeric-ids {aside}{there} {here}"
     if older:
         return f"its data is on {origin.node}, and a copy is here: if that is today's, {said}; else {copy}"
-    return f"its data is on {origin.node}: {copy}, then {said}"
+    backup = f"if that machine is gone, restore a backup to {location}"
+    return f"its data is on {origin.node}: {backup}; else {copy}, then {said}"
 
 
 def _named(marker: Marker, mesh: str | None = None) -> str:

@@ -11,6 +11,12 @@ _LEAST = 1 << 20
 """Bytes. A disk is seldom full to the last block, since what did not fit was taken away again."""
 
 
+def has_room(path: Path, size: int) -> bool:
+    """Whether so many bytes fit on the disk of a folder. Raises OSError."""
+    room = os.statvfs(path)
+    return room.f_bavail * room.f_frsize >= size
+
+
 def full_disks(root: Path, folders: Iterable[str]) -> list[str]:
     """For each full disk the first of these folders below `root` that lies on it."""
     found: dict[int, str] = {}

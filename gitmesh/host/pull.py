@@ -36,7 +36,7 @@ from gitmesh.host.policy import POLICY_FILE, Policy, read_policy
 from gitmesh.host.provide import Before, Provided, ToVault, provide
 from gitmesh.host.pulled import Pulled
 from gitmesh.host.purge import purge
-from gitmesh.host.redact import may_say
+from gitmesh.host.redact import may_say, without_secrets
 from gitmesh.host.renamed import called_now
 from gitmesh.host.rolled import held_here, how_it_stands, said_failing
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, SECRETS, Runtime
@@ -57,7 +57,7 @@ from gitmesh.host.settle import Settled, forget_failures, settle
 from gitmesh.host.sign_in import authenticate_all
 from gitmesh.host.state import APPLIED, State
 from gitmesh.host.stopped import Reports
-from gitmesh.host.surroundings import Surroundings, disk_full, look_around
+from gitmesh.host.surroundings import Surroundings, disk_full, keep_room_for_git, look_around
 from gitmesh.host.take import Taken, take, without_vault
 from gitmesh.host.taken_over import let_end
 from gitmesh.host.trust_state import ROOT_FILE, follow_roots, load_counters, save_counters, trusted_root
@@ -176,14 +176,18 @@ class Puller:
         found += conditions.of_the_rest(pulled)
         if full and not any(each.reason is Reason.DISK_FULL for each in found):
             found.append(disk_full(self.node))
-        found = [replace(each, lines=may_say(self.installed.root, each.lines, taken)) for each in found]
+        found = [may_say(self.installed.root, each, taken) for each in found]
+        pulled.failed = [
+            replace(each, message=without_secrets(each.message, taken)) for each in pulled.failed
+        ]
         pulled.conditions = list(dated(found, said_conditions(load_outbox(self._root), self.node), self.now))
-        conditions.in_first_format(pulled)
+        conditions.in_first_format(pulled, None if taken is None else taken.declaration)
 
     def _report_full(self) -> None:
         """A pull that a full disk has ended still says so, with what it accepted last."""
         taken = self._take_again(self._accepted())
         if taken is not None:
+            keep_room_for_git(self._root, taken.declaration)
             self.pulled = Pulled(self.node, gitmesh=taken.declaration.gitmesh)
             self._conclude(taken, full=True)
             self._answer(taken, None, Provided(), full=True)
@@ -277,13 +281,13 @@ class Puller:
         self.pulled.failed += said_failing(settled)
         self.pulled.conditions += [
             *conditions.of_filling(filled),
-            *conditions.of_applying(settled),
+            *conditions.of_applying(taken.declaration, settled),
             *conditions.of_providing(taken.declaration, provided, self._state.served().consumers),
         ]
         # Where nothing is started, as below `--root`, nothing connects to anybody or fills a disk.
         if runtime.enter is not None:
             running = settled.running.intersection(self.pulled.runs)
-            self._around = look_around(self.installed.root, taken.declaration, running)
+            self._around = look_around(self._root, taken.declaration, running)
             self.pulled.conditions += self._around.conditions
         self._tell_release(taken.declaration.gitmesh)
         return provided

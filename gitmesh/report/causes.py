@@ -179,6 +179,7 @@ class _Links:
         for use in status.uses:
             if use.needed:
                 self._needs.setdefault(use.consumer, []).append(use.provider)
+        self._providers = {each.provider for each in status.uses}
         self._vault, self._controller = status.vault, status.controller
         self._expired = next((each for each in status.conditions if each.reason is Reason.EXPIRED), None)
 
@@ -209,11 +210,15 @@ class _Links:
             yield self._find(self._controller, Reason.JOB_FAILED)
         elif reason is Reason.JOB_FAILED and subject == self._controller:
             yield self._find(MAIN, Reason.MAIN_REFUSED)
+        elif reason in (Reason.START_FAILED, Reason.JOB_FAILED):
+            yield from self._lacked(subject)
         elif reason in _SILENT_BACKEND:
             yield self._find(subject, *_DOWN)
             yield from self._lacked(subject)
         elif reason in _UNWELL:
             yield from self._lacked(subject)
+            if subject not in self._providers:  # what a provider is refused may as well follow from its end
+                yield self._find(subject, Reason.PROVIDER_REFUSED)
             if reason is Reason.STARTING:
                 yield self._find(subject, Reason.ROLLED_BACK, Reason.CONTAINER_ENDED)
         elif reason in _WAITS:
@@ -238,7 +243,7 @@ class _Links:
     def _lacked(self, consumer: str) -> Iterator[Condition | None]:
         """That a provider which it can't run without does not answer."""
         for provider in self._needs.get(consumer, ()):
-            yield self._find(provider, Reason.BACKEND_DOWN)
+            yield self._find(provider, *_SILENT_BACKEND, Reason.DATA_MISSING)
             mine = self._of.get(consumer, ())
             yield next((each for each in mine if each.reason in _UNREACHED and each.on == provider), None)
 

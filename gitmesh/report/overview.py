@@ -15,31 +15,32 @@ from gitmesh.report.status import APPLIED, FAILED_NOTE, MeshStatus, NodeStatus, 
 from gitmesh.report.wording import at, counted, listed
 
 _LOGS = "gitmesh logs {subject}"
-_DOCTOR = "ssh {node} sudo gitmesh doctor"
-_VAULT = "ssh {vault} sudo gitmesh vault status"
+_DOCTOR = "gitmesh doctor  # as root on {node}"
+_VAULT = "gitmesh vault status  # as root on {vault}"
 _HELPS: Mapping[Reason, Sequence[str]] = {
     Reason.NODE_REVOKED: ("gitmesh what-if {node}",),
     Reason.NODE_SILENT: (_DOCTOR, "gitmesh what-if {node}"),
     Reason.NODE_UNREPORTED: (_DOCTOR,),
-    Reason.DISK_FULL: ("ssh {node} df -h",),
+    Reason.DISK_FULL: ("df -h  # as root on {node}",),
     Reason.DEPLOY_REFUSED: (_DOCTOR,),
     Reason.MAIN_REFUSED: ("git fetch && gitmesh check --revision origin/main",),
     Reason.VAULT_FAILED: (_DOCTOR,),
     Reason.PULL_FAILED: (_DOCTOR,),
     Reason.IMAGE_UNAVAILABLE: ("gitmesh image pin {module}  # if it is the digest that is wrong",),
-    Reason.PORT_TAKEN: ("ssh {node} sudo ss -tulpn",),
+    Reason.PORT_TAKEN: ("ss -tulpn  # as root on {node}",),
     Reason.VALUE_WITHHELD: ("gitmesh explain {subject}",),
-    Reason.ROLLED_BACK: (_LOGS, "ssh {node} sudo gitmesh pull --retry"),
+    Reason.ROLLED_BACK: (_LOGS, "gitmesh pull --retry  # as root on {node}"),
     Reason.APPLY_FAILED: (_DOCTOR,),
-    Reason.START_FAILED: ("gitmesh show {subject}",),
+    Reason.START_FAILED: (_LOGS, "gitmesh show {subject}"),
     Reason.CONTAINER_ENDED: (_LOGS, "gitmesh show {subject}"),
     Reason.UNHEALTHY: (_LOGS, "gitmesh restart {subject}"),
+    Reason.PROVIDER_REFUSED: (_LOGS,),
     Reason.JOB_FAILED: (_LOGS,),
     Reason.PORT_BLOCKED: (_DOCTOR,),
     Reason.BACKEND_DOWN: (_LOGS, "gitmesh restart {subject}"),
     Reason.NODE_UNREACHABLE: (_DOCTOR,),
     Reason.PORT_UNREACHABLE: (_DOCTOR,),
-    Reason.AWAITS_IMAGE: ("ssh {node} systemctl status 'gitmesh-image-*'",),
+    Reason.AWAITS_IMAGE: ("systemctl status 'gitmesh-image-*'  # as root on {node}",),
     Reason.AWAITS_BACKEND: (_LOGS,),
     Reason.AWAITS_CERTIFICATE: (_LOGS,),
     Reason.AWAITS_PROVIDER: (_VAULT,),
@@ -55,7 +56,7 @@ _MISSING = {
     Reason.AWAITS_CERTIFICATE: "no authority has issued it; the name has to lead to ports 80 and 443 here",
     Reason.AWAITS_PROVIDER: "the provider has not confirmed it, or the vault has not passed that on",
     Reason.AWAITS_VAULT: "the vault has not sealed it to this node",
-    Reason.AWAITS_PULL: "its timer does not run, or it can't reach git",
+    Reason.AWAITS_PULL: "it is off, its timer does not run, or it can't reach git",
     Reason.AWAITS_APPROVAL: "signatures have been missing for days",
     Reason.AWAITS_DEPLOY: "the controller has not run, or has failed",
 }

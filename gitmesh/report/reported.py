@@ -67,7 +67,7 @@ def read_report(
     _read_waits(report, found)
     _read_failed(report, record.holders.get("mesh-vault", ""), found)
     _read_left(report, record, found)
-    found.conditions = [aged(each, report.issued) for each in _conditions(report, record, found)]
+    found.conditions = [aged(each, report.issued) for each in _conditions(report, record, found, runs=runs)]
     pause = pause_of(report.paused, approved, now)
     if pause is not None:
         found.paused = said_pause(pause)
@@ -99,16 +99,18 @@ def paused(node: str, pause: Pause) -> Condition:
     return Condition(node, Reason.NODE_PAUSED, f"is {said_pause(pause)}", Severity.PAUSED)
 
 
-def _conditions(report: Report, record: Record, found: Reported) -> Iterator[Condition]:
+def _conditions(report: Report, record: Record, found: Reported, *, runs: bool) -> Iterator[Condition]:
     told = _of_first_format(report, record) if report.conditions is None else report.conditions
     for each in told:
         providers = record.of(each.subject).providers.values()
         serves = each.reason is Reason.PROVIDER_REFUSED and not found.states.keys().isdisjoint(providers)
         if each.subject in found.states or each.subject == report.node or serves:
             yield each
-        else:
-            # Of what is no longer declared, or is nothing of its own: a node blames nobody else.
-            yield replace(each, subject=report.node, message=f"says that {each.subject} {each.message}")
+        elif each.severity is Severity.FAILED and runs:
+            # Of what could not be taken away, or is nothing of its own: a node blames nobody else. One
+            # that is behind may speak of what the deploy has removed.
+            message = f"says that {each.subject} {each.message}"
+            yield Condition(report.node, Reason.PULL_FAILED, message, each.severity, each.since)
     for stands in report.stands or ():
         if stands.way is Way.HELD and stands.assignment in found.states:
             yield Condition(stands.assignment, Reason.AWAITS_ROLLOUT, f"is held {stands.why}")

@@ -103,7 +103,9 @@ def elsewhere(loss: Loss) -> list[str]:
     said = [_FIRST[each] for each in _FIRST if each in loss.seats]
     said += [f"gitmesh move {each} {loss.to}" for each in moves]
     if _VAULT in loss.seats:
-        said.append(f"ssh {loss.to} sudo gitmesh vault keys --format json > ~/vault.json")
+        said.append(
+            f"# as root on {loss.to}: gitmesh vault keys --format json > ~/vault.json; bring that here"
+        )
         said.append(f"gitmesh trust vault --node {loss.to} --public ~/vault.json --key ROOT_KEY")
     said.append(f"git add -A && git commit -m '{loss.node} is lost' && git push")
     if _VAULT in loss.seats:
@@ -113,7 +115,7 @@ def elsewhere(loss: Loss) -> list[str]:
         if each.directory and each.assignment in moves:
             moved[each.assignment] = f"{moved.get(each.assignment, '')} --moved {each.requirement}"
     if moved:
-        said.append(f"# once {loss.to} has pulled that, restore each directory where status says; then:")
+        said.append(f"# once {loss.to} has pulled that, restore each backup to where status says; then:")
         said.append("git fetch")
         said += [f"gitmesh assign {id_.partition('@')[0]} {loss.to}{its}" for id_, its in moved.items()]
         said.append("git add -A && git commit -m 'The backups are there' && git push")

@@ -72,7 +72,7 @@ def test_a_change_is_followed_from_main_to_where_it_runs(world: World, monkeypat
     world.pull("delphi")
     said = status(world)
     assert (said["approved"], said["taken"], said["running"]) == (world.now, ["delphi"], ["delphi"])
-    assert causes(world) == [("waiting", "athens has not taken deploy 2")]
+    assert causes(world) == [("waiting", "athens has not taken deploy 2, and reported last at 08:00 UTC")]
     world.pass_time(601)
     assert causes(world)[0][0] == "overdue"
     world.pull("athens")

@@ -116,6 +116,10 @@ def test_the_reason_is_of_the_last_run_that_ended() -> None:
         ("open /var/lib/gitea/conf/app.ini: permission denied", None),
         ('FATAL: password authentication failed for user "gitea_athens_a"', None),
         ("/etc/tls/site.key: No such file or directory", None),
+        ("missing key: server.port", None),
+        ("redis-server --requirepass hunter2", "redis-server --requirepass ********"),
+        ("STATEMENT: ALTER ROLE a PASSWORD 'hunter2'", "STATEMENT: ALTER ROLE a PASSWORD ********"),
+        ('{"got": "first half\\nsecond half"}', '{"got": "********"}'),
         ("could not use tiny/pw here", "could not use ******** here"),
         ("dial x/tiny%2Fpw", "dial x/********"),
         (f"Basic {base64.b64encode(b'tiny/pw').decode()}", "Basic ********"),
@@ -130,13 +134,21 @@ def test_last_lines_keep_what_helps_and_lose_what_may_be_secret(line: str, said:
     assert redacted([line], [Secret("tiny/pw"), Secret("first half\nsecond half")]) == (said or line,)
 
 
-def test_a_machine_may_keep_them_all_to_itself(tmp_path) -> None:
-    taken = SimpleNamespace(values=Values({"a@b.c": SecretValue("a", 1, Secret("tiny"))}), applying={})
-    assert may_say(tmp_path, ("a tiny line",), taken) == ("a ******** line",)
+def test_a_message_loses_secrets_too_and_a_machine_may_keep_all_lines_to_itself(tmp_path) -> None:
+    value = SecretValue("a", 1, Secret("a-secret-of-some-length"))
+    taken = SimpleNamespace(values=Values({"a@b.c": value}), applying={})
+    found = replace(DOWN, message="refused a-secret-of-some-length", lines=("a line",))
+    assert may_say(tmp_path, found, taken) == replace(found, message="refused ********")
     (tmp_path / SETTINGS_FILE).parent.mkdir(parents=True)
     for text in ("last-lines: off\n", "last-line: off\n"):
         (tmp_path / SETTINGS_FILE).write_text(text)
-        assert may_say(tmp_path, ("a line",), taken) == ()
+        assert may_say(tmp_path, found, taken).lines == ()
+
+
+def test_what_was_put_back_keeps_the_lines_that_it_ended_with() -> None:
+    ended_ = dated([Condition("a@b", Reason.CONTAINER_ENDED, "ended", lines=("no such flag",))], [], 1000)
+    back = [Condition("a@b", Reason.ROLLED_BACK, "was put back")]
+    assert dated(back, dated(back, ended_, 1060), 1120)[0].lines == ("no such flag",)
 
 
 def test_a_node_that_is_a_folder_connects_to_no_other_machine(tmp_path, monkeypatch) -> None:

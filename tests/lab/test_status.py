@@ -115,8 +115,10 @@ def test_a_wrong_word_a_missing_image_and_a_taken_port(house: House) -> None:
     assert "manifest unknown" in said["absent@sparta"] and ":8099" in said["second@sparta"]
     assert "drifted" not in house.sh("gitmesh status", check=False), "it ends by itself"
 
-    # The port has long been free when the same container fails for something else.
     house.lab["sparta"].run("systemctl", "stop", "first")
+    blames(house, wrong)
+
+    # The port has long been free when the same container fails for something else.
     house.edit("modules/second/module.yaml", "httpd, -f", "htpd, -f")
     house.deploy("another mistake")
     assert (
@@ -160,9 +162,10 @@ def test_an_image_that_is_gone_is_pulled_again(house: House) -> None:
     blames(house, {})
 
 
-def test_a_full_disk(house: House) -> None:
-    with house.lab["sparta"].full_disk():
-        assert blames(house, {"sparta": "disk-full"})["sparta"].startswith("sparta has a full disk at /var/")
+@pytest.mark.parametrize("node", ["sparta", FIRST])
+def test_a_full_disk_also_where_git_lies_on_it(house: House, node: str) -> None:
+    with house.lab[node].full_disk():
+        assert blames(house, {node: "disk-full"})[node].startswith(f"{node} has a full disk at /")
     blames(house, {})
 
 

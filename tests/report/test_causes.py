@@ -87,7 +87,7 @@ def test_a_dead_machine_is_blamed_and_not_those_that_use_it() -> None:
         "hellas: something is wrong with sparta\n\n"
         f"failed   sparta has been silent since 12:38 UTC, and athens can't reach it: {NO_DATABASE}\n"
         "         since 12:38 UTC; gitmesh explain node-silent\n"
-        "         try: ssh sparta sudo gitmesh doctor\n"
+        "         try: gitmesh doctor  # as root on sparta\n"
         "         try: gitmesh what-if sparta\n\n"
         "deploy 1 of commit cccccccccccc: approved 12:30 UTC, taken by all nodes, running on delphi\n"
         "well: caddy@delphi and gitmesh-vault@delphi\n"
@@ -130,6 +130,14 @@ def test_a_database_that_ended_is_told_with_its_last_line() -> None:
     assert "         | starting\n         | FATAL: no space\n" in render(found)
 
 
+def test_a_job_that_fails_without_its_database_is_no_cause() -> None:
+    jobs = [failed(APPS[0], Reason.START_FAILED), failed(APPS[1], Reason.JOB_FAILED)]
+    assert told(athens=[*cut_off(Reason.NODE_UNREACHABLE), *jobs]).summary == "something is wrong with sparta"
+    assert told(athens=jobs, sparta=[failed(DATABASE, Reason.DATA_MISSING)]).summary.endswith(
+        f"with {DATABASE}"
+    )
+
+
 def test_a_full_disk_explains_what_ended_on_it() -> None:
     theirs = [
         failed("sparta", Reason.DISK_FULL, "has a full disk at /srv"),
@@ -160,7 +168,7 @@ def test_a_wait_is_no_failure_until_it_is_overdue_and_then_says_what_is_missing(
         soon
     )
     assert late.wrong and sentences(late)[0].endswith("usual: the vault has not sealed it to this node")
-    assert "try: ssh delphi sudo gitmesh vault status" in render(late)
+    assert "try: gitmesh vault status  # as root on delphi" in render(late)
     dead = told(athens=[replace(wait, since=NOW - 900)], ages={"delphi": 7200})
     assert sentences(dead) == ["failed delphi has been silent since 10:40 UTC: gitea@athens waits for it"]
 
@@ -178,6 +186,7 @@ def test_the_controller_is_blamed_for_its_own_failures_alone() -> None:
 def test_a_node_blames_nobody_that_it_does_not_serve() -> None:
     lies = [failed(APPS[0], Reason.CONTAINER_ENDED), failed(VAULT, Reason.PROVIDER_REFUSED)]
     assert {each.condition.subject for each in told(sparta=lies).causes} == {"sparta"}
+    assert "gitmesh logs" not in render(told(sparta=lies))
     assert told(sparta=[failed(APPS[0], Reason.PROVIDER_REFUSED)]).summary.endswith(APPS[0])
 
 

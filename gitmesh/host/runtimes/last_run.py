@@ -25,6 +25,7 @@ _STARTING = "7d4958e842da4a758f6c1cdc7b36dcc5"
 _EXITED = "98e322203f7a4ed290d09fe03c09fe15"
 _SUCCEEDED = "7ad2d189f7e94e70a38c781354912448"
 _FAILED = "d9b373ed55a64feb8242e02dbe79a49c"
+_OVER = frozenset((_EXITED, _SUCCEEDED, _FAILED))
 _NO_MEMORY = "fe6faa94e7774663a0da52717891d8ef"
 _PORT_TAKEN = re.compile(r"address already in use|port is already allocated")
 _DATA_MISSING = re.compile(r": being restored: | is expected: mount or restore it")
@@ -34,6 +35,15 @@ _DATA_MISSING = re.compile(r": being restored: | is expected: mount or restore i
 def last_run(unit: str) -> Health:
     """Why the container of a service does not run. Raises `RuntimeFailed`."""
     return ended(_journal(unit), unit)
+
+
+def lasted(unit: str) -> int | None:
+    """For how many seconds its last run went on; None where that is not known. Raises `RuntimeFailed`."""
+    last = _last_ended(_journal(unit))
+    if not last or _id(last[0]) != _STARTING:
+        return None
+    end = next(each for each in last if _id(each) in _OVER)
+    return (int(end["__MONOTONIC_TIMESTAMP"]) - int(last[0]["__MONOTONIC_TIMESTAMP"])) // 1_000_000
 
 
 def last_lines(unit: str) -> tuple[str, ...]:
@@ -73,6 +83,8 @@ def ended(entries: Sequence[Entry], unit: str) -> Health:
     errors = [each.removeprefix(_ERROR) for each in own if each.startswith(_ERROR)]
     if errors:
         return Health(HealthState.UNHEALTHY, errors[-1], _reason_of(errors[-1]))
+    if any(_id(each) == _EXITED and each.get("COMMAND") == "ExecStartPre" for each in last):
+        return Health(HealthState.UNHEALTHY, "a job that comes first has not run well", Reason.START_FAILED)
     lines = _lines(each for each in last if "CONTAINER_NAME" in each)
     why = f"ended {_how(last)}" if last else f"does not run; see `journalctl --unit={unit}`"
     return Health(HealthState.UNHEALTHY, why, Reason.CONTAINER_ENDED, lines)
@@ -84,7 +96,7 @@ def _last_ended(entries: Sequence[Entry]) -> Sequence[Entry]:
         if _id(each) == _STARTING:
             runs.append([])
         runs[-1].append(each)
-    over = (each for each in reversed(runs) if {_EXITED, _SUCCEEDED, _FAILED} & set(map(_id, each)))
+    over = (each for each in reversed(runs) if _OVER & set(map(_id, each)))
     return next(over, ())
 
 

@@ -39,7 +39,7 @@ from gitmesh.host.runtimes.images import fetch, is_here, variables_of
 from gitmesh.host.runtimes.inside import EnterOf, in_podman
 from gitmesh.host.runtimes.installed_units import InstalledUnits
 from gitmesh.host.runtimes.jobs import job_files
-from gitmesh.host.runtimes.last_run import last_lines, last_run
+from gitmesh.host.runtimes.last_run import last_lines, last_run, lasted
 from gitmesh.host.runtimes.on_disk import check_on_disk
 from gitmesh.host.runtimes.options import single_files
 from gitmesh.host.runtimes.ownership import Ownership, from_images, populate
@@ -273,7 +273,7 @@ class PodmanRuntime:
             elif run("systemctl", "restart", unit).returncode:
                 self._first[unit] = f"a job that comes first failed; see `journalctl --unit={unit}`"
         if self._first[unit]:
-            raise RuntimeFailed(self._first[unit])
+            raise RuntimeFailed(self._first[unit], Reason.START_FAILED)
 
     def _comes_up(self, filled: FilledAssignment, container: str) -> bool:
         """Start a container that a job needs; whether it gets healthy soon."""
@@ -361,6 +361,9 @@ class PodmanRuntime:
         if there is None:
             return last_run(unit)
         up = int(time.time()) - there.since
+        before = lasted(unit) if restarts and SETTLED <= up < within_of(spec) else None
+        if before is not None and up > 2 * before:
+            restarts = 0  # it has long outlived its last try: what ended it is mended
         health = self._own_health(spec, there, up, restarts)
         if health.works:
             dead = ", ".join(f"{address}:{port}" for address, port in self._blocked(spec, there))

@@ -201,7 +201,8 @@ def _container(
             # A program that a signal ended was stopped, and has not failed.
             ("SuccessExitStatus", "137 143"),
         ),
-        Options((*labels, *run.options), run.image, run.command),
+        # Whatever the machine's default: `logs` reads the journal, where no container can play podman.
+        Options((*labels, ("log-driver", "journald"), *run.options), run.image, run.command),
         needs,
     )
 
