@@ -59,11 +59,13 @@ def _state(unit: str) -> str:
 
 def _begin(root: Root, unit: str, files: str, image: str, login: bytes) -> None:
     root.write(f"{files}.json", login, 0o600)
+    root.write(f"{files}.said", b"", 0o600)
     properties = {
         "Description": f"gitmesh: fetches {image.partition('@')[0]}",
         "Type": "oneshot",
         "TimeoutStartSec": _LONGEST,
-        "StandardError": f"truncate:/{files}.said",
+        # Not `truncate:`, which would empty it again for the command that follows.
+        "StandardError": f"append:/{files}.said",
         "ExecStopPost": f"/bin/rm -f /{files}.json",
     }
     done = run(
