@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.core.condition import Condition, Reason, Severity
 from gitmesh.core.heartbeat import REPORT_EVERY
 from tests.cli.begun import gitmesh
 from tests.cli.test_json_schemas import fitting
@@ -115,6 +116,17 @@ def test_watch_stays_until_all_is_well_or_cannot_get_there(
     said = [line.removeprefix("hellas: ") for line in done.output.splitlines() if line.startswith("hellas: ")]
     assert said[:2] == ["nothing is wrong; waiting for main", "nothing is wrong; waiting for athens"]
     assert (done.exit_code, len(said)) == (code, 3) and said[2].startswith(last)
+
+
+@pytest.mark.rule("C10")
+def test_no_line_reaches_a_report_as_it_was_written(world: World, monkeypatch) -> None:
+    lines = ("bad password=hunter2",)
+    wrote = Condition("hello@athens", Reason.CONTAINER_ENDED, "ended", Severity.FAILED, lines=lines)
+    monkeypatch.setattr("gitmesh.host.conditions.of_the_rest", lambda _: [wrote])
+    change(world, monkeypatch)
+    world.deploy()
+    world.pull("athens")
+    assert ("failed", "hello@athens ended: bad password=********") in causes(world)
 
 
 def test_a_name_that_is_not_there(world: World) -> None:

@@ -104,6 +104,22 @@ def test_a_machine_that_reports_is_not_called_silent() -> None:
     )
 
 
+def test_two_that_are_cut_off_from_each_other_are_both_alive() -> None:
+    nodes = {"athens": APPS, "sparta": (DATABASE, "caddy@sparta")}
+    found = told(
+        nodes,
+        athens=cut_off(Reason.NODE_UNREACHABLE),
+        sparta=cut_off(Reason.NODE_UNREACHABLE, ["caddy@sparta"], APPS[0]),
+        ages={"sparta": 100},
+    )
+    assert found.wrong and "silent" not in render(found)
+
+
+def test_one_witness_of_a_dead_machine_speaks_for_all_who_need_it() -> None:
+    (said,) = sentences(told(athens=cut_off(Reason.NODE_UNREACHABLE, APPS[:1])))
+    assert said.endswith(NO_DATABASE)
+
+
 def test_a_silent_machine_that_nobody_misses_is_said_to_take_nothing_away() -> None:
     assert sentences(told(ages={"sparta": 7200})) == ["failed sparta has been silent since 10:40 UTC"]
 
