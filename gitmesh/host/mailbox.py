@@ -80,6 +80,11 @@ def is_due(sent: Sent, said: Json, now: int, again: Callable[[int], int]) -> boo
     return sent.said != said or not sent.pushed or not sent.when <= now < again(sent.when)
 
 
+def committed(cache: Path, ref: str, files: Mapping[str, bytes], node: str, now: int) -> str:
+    """A ref's files as one commit without history. Raises `RepoError`."""
+    return write_commit(cache, files, (), ref.rpartition("/")[2], now, node)
+
+
 def send(
     cache: Path,
     mailbox: str,
@@ -90,7 +95,7 @@ def send(
 ) -> None:
     """Push each ref's files as one commit without history. Raises `RepoError`."""
     updates = [
-        Update(ref, write_commit(cache, held, (), ref.rpartition("/")[2], now, node), None, force=True)
+        Update(ref, committed(cache, ref, held, node, now), None, force=True)
         for ref, held in sorted(files.items())
     ]
     if updates:

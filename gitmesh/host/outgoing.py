@@ -12,9 +12,10 @@ from pathlib import Path
 from gitmesh.core.heartbeat import next_heartbeat, spreads
 from gitmesh.core.model import Json
 from gitmesh.fsops import Root
+from gitmesh.host.git_disk import lay_in, repositories
 from gitmesh.host.home import CACHE
 from gitmesh.host.installed import Installed
-from gitmesh.host.mailbox import IN_MEMORY, Outbox, Sent, is_due, load_outbox, save_outbox, send
+from gitmesh.host.mailbox import IN_MEMORY, Outbox, Sent, committed, is_due, load_outbox, save_outbox, send
 from gitmesh.host.own_keys import OwnPairs
 from gitmesh.host.said import document, ref_of, says_the_same
 from gitmesh.host.take import Taken
@@ -65,9 +66,24 @@ class Outgoing:
         sent = {ref: Sent(last.seq + 1, self.now, said[ref], pushed=True)}
         memory = (self.installed.root / IN_MEMORY).parent
         with suppress(OSError, RepoError), tempfile.TemporaryDirectory(dir=memory) as folder:
-            init_bare(Path(folder) / "git")
-            self._send(Path(folder) / "git", sent)
+            cache = Path(folder) / "git"
+            init_bare(cache)
+            try:
+                self._send(cache, sent)
+            except RepoError:
+                if not self._lay_in(cache, sent):
+                    raise
             save_outbox(self.root, Outbox(sent), IN_MEMORY)
+
+    def _lay_in(self, cache: Path, sent: Mapping[str, Sent]) -> bool:
+        """Write the report straight into the mailbox; answers whether this node holds it."""
+        installed, ref = self.installed, self._report
+        for folder in repositories(self.newest.declaration):
+            if installed.mailbox.endswith(folder):
+                commit = committed(cache, ref, self._signed(sent)[ref], installed.node, self.now)
+                lay_in(self.root, folder, cache, ref, commit)
+                return True
+        return False
 
     @property
     def _report(self) -> str:
@@ -87,8 +103,11 @@ class Outgoing:
             last.pushed and says_the_same(last.said, said) and last.when <= self.now < self.again(last.when)
         )
 
-    def _send(self, cache: Path, due: Mapping[str, Sent]) -> None:
-        verified, installed = self.newest.verified, self.installed
+    def _signed(self, due: Mapping[str, Sent]) -> dict[str, Mapping[str, bytes]]:
+        verified = self.newest.verified
         sign = self.own.signing(verified.slice.sign)
-        files = {ref: document(ref, sent, verified, sign) for ref, sent in due.items()}
-        send(cache, installed.mailbox, files, installed.node, self.now, installed.access())
+        return {ref: document(ref, sent, verified, sign) for ref, sent in due.items()}
+
+    def _send(self, cache: Path, due: Mapping[str, Sent]) -> None:
+        installed = self.installed
+        send(cache, installed.mailbox, self._signed(due), installed.node, self.now, installed.access())

@@ -21,6 +21,7 @@ from gitmesh.host.expected import MARKER, await_everything, can_have_marker
 from gitmesh.host.fetched import Fetched, fetch_documents
 from gitmesh.host.fill import fill
 from gitmesh.host.filled import FilledAssignment, FilledDeclaration, Withheld
+from gitmesh.host.git_disk import keep_room_for_git
 from gitmesh.host.glance import Files, Glance, note
 from gitmesh.host.granted import grant_accounts, grants_accounts
 from gitmesh.host.held_back import hold_back
@@ -57,7 +58,7 @@ from gitmesh.host.settle import Settled, forget_failures, settle
 from gitmesh.host.sign_in import authenticate_all
 from gitmesh.host.state import APPLIED, State
 from gitmesh.host.stopped import Reports
-from gitmesh.host.surroundings import Surroundings, disk_full, keep_room_for_git, look_around
+from gitmesh.host.surroundings import Surroundings, disk_full, look_around
 from gitmesh.host.take import Taken, take, without_vault
 from gitmesh.host.taken_over import let_end
 from gitmesh.host.trust_state import ROOT_FILE, follow_roots, load_counters, save_counters, trusted_root

@@ -7,21 +7,19 @@ with their next pull.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 
 from gitmesh.core.condition import Condition, Reason
 from gitmesh.core.declaration import AssignmentSpec, Declaration
-from gitmesh.fsops import Outside, Root
-from gitmesh.host.disks import full_disks, has_room
+from gitmesh.fsops import Root
+from gitmesh.host.disks import full_disks
+from gitmesh.host.git_disk import keep_room_for_git
 from gitmesh.host.home import HOME
 from gitmesh.host.knock import Address, Knock, Reply, knock_all
 
 _SSH = 22
 """Asked where a service's port stays silent, to tell a firewall from a dead machine: firewalls leave it open,
 and without one a machine at least refuses."""
-_RESERVE, _RESERVED = "gitmesh-reserve", 8 << 20
-"""Bytes enough for a thousand reports."""
 _IMAGES = "var/lib/containers"
 """Where podman keeps images and volumes, unless it is told otherwise."""
 
@@ -55,28 +53,6 @@ def look_around(root: Root, declaration: Declaration, running: Collection[str]) 
 def _one_a_disk(root: Root, folders: Iterable[str]) -> Iterable[str]:
     disks = {(root.path / each.lstrip("/")).stat().st_dev: each for each in reversed(list(folders))}
     return sorted(disks.values())
-
-
-def keep_room_for_git(root: Root, declaration: Declaration) -> list[str]:
-    """The mesh's repository, where this node has it and its disk is full. No report of any node would arrive
-    then, and status would go on saying that all is well: so a file holds some room, and goes to make way."""
-    full = []
-    for spec in declaration.assignments.values():
-        for folder in (each.location for each in spec.provides.values() if each.adapter == "git"):
-            with suppress(OSError, Outside):
-                if folder and not _keeps_room(root, folder):
-                    full.append(folder)
-    return full
-
-
-def _keeps_room(root: Root, folder: str) -> bool:
-    path = f"{folder}/{_RESERVE}"
-    if root.exists(path):
-        return not (full_disks(root.path, [folder]) and root.remove(path))
-    if not has_room(root.path / folder.lstrip("/"), 4 * _RESERVED):
-        return False
-    root.write(path, bytes(_RESERVED))
-    return True
 
 
 def disk_full(node: str, folder: str = f"/{HOME}") -> Condition:

@@ -169,6 +169,16 @@ def test_a_full_disk_also_where_git_lies_on_it(house: House, node: str) -> None:
     blames(house, {})
 
 
+def test_a_full_disk_on_which_root_alone_finds_room(house: House) -> None:
+    """As on ext4, which keeps a share for root. The lab's disks keep none, so git is told to refuse."""
+    delphi, config = house.lab[FIRST], "git config --file /srv/git/hellas.git/config"
+    delphi.shell(f"{config} receive.hideRefs refs/gitmesh")
+    with delphi.full_disk():
+        blames(house, {FIRST: "disk-full"})
+    delphi.shell(f"{config} --unset receive.hideRefs")
+    blames(house, {})
+
+
 def test_a_deploy_that_fails_and_a_main_that_does_not_resolve(house: House) -> None:
     key, job = "/etc/gitmesh/controller/deploy.key", "systemctl start hellas.gitmesh-controller.deploy.job"
     house.edit("modules/postgres/module.yaml", "max_connections=300", "max_connections=200")

@@ -1,0 +1,65 @@
+"""The node that holds the mesh's repository says so when that disk is full.
+
+No node's push arrives then, and status would go on saying that all is well. So a file holds some room and
+goes to make way. On ext4 that room may fall to root's share, which the account of git can't use: the node
+then lays its own report into the repository as root.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path, PurePosixPath
+
+from gitmesh.core.declaration import Declaration
+from gitmesh.fsops import Outside, Root
+from gitmesh.host.disks import full_disks, has_room
+
+_RESERVE, _RESERVED = "gitmesh-reserve", 8 << 20
+"""Bytes enough for a thousand reports."""
+
+
+def repositories(declaration: Declaration) -> Iterator[str]:
+    """The folders of the bare repositories that this node gives accounts on."""
+    for spec in declaration.assignments.values():
+        yield from (
+            each.location for each in spec.provides.values() if each.adapter == "git" and each.location
+        )
+
+
+def keep_room_for_git(root: Root, declaration: Declaration) -> list[str]:
+    """Hold the reserve or give it up; answers the repositories whose disk counts as full."""
+    full = []
+    for folder in repositories(declaration):
+        with suppress(OSError, Outside):
+            if not _keeps_room(root, folder):
+                full.append(folder)
+    return full
+
+
+def _keeps_room(root: Root, folder: str) -> bool:
+    path = f"{folder}/{_RESERVE}"
+    if root.exists(path):
+        return not (full_disks(root.path, [folder]) and root.remove(path))
+    if not has_room(root.path / folder.lstrip("/"), 4 * _RESERVED):
+        return False
+    root.write(path, os.urandom(_RESERVED))  # zeros take no room on a disk that compresses
+    return True
+
+
+def lay_in(root: Root, repository: str, source: Path, ref: str, commit: str) -> None:
+    """Copy the loose objects of `source` into a repository and point `ref` at `commit`. Raises OSError.
+
+    Not with git, which as root would run whatever the account has put into the repository's settings.
+    """
+    like = root.stat(f"{repository}/objects")
+    if like is None:
+        raise FileNotFoundError(root.shown(f"{repository}/objects"))
+    files = {str(each.relative_to(source)): each.read_bytes() for each in source.glob("objects/??/*")}
+    owner = (like.st_uid, like.st_gid)
+    for name, content in (*files.items(), (ref, f"{commit}\n".encode())):
+        for folder in reversed(PurePosixPath(name).parents):
+            if not root.exists(str(repository / folder)):
+                root.make_directory(str(repository / folder), like.st_mode & 0o7777, owner)
+        root.write(f"{repository}/{name}", content, like.st_mode & 0o666, owner)

@@ -1,0 +1,47 @@
+"""The node that holds the repository reports a disk on which the account of git has no room (G10)."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from gitmesh.fsops import Root
+from gitmesh.host.git_disk import lay_in
+from gitmesh.host.mailbox import committed
+from gitmesh.repo.transport import init_bare
+from tests.world import git
+
+pytestmark = pytest.mark.rule("G10")
+REF = "refs/gitmesh/report/delphi"
+ACCOUNT = 4711 if os.geteuid() == 0 else os.geteuid()
+
+
+def laid(tmp_path, said: bytes) -> None:
+    source = tmp_path / said.decode()
+    init_bare(source)
+    commit = committed(source, REF, {"report.json": said}, "delphi", 1000)
+    with Root(tmp_path) as root:
+        lay_in(root, "/mesh.git", source, REF, commit)
+
+
+def test_git_reads_what_was_laid_in_and_its_account_owns_it(tmp_path) -> None:
+    repo = tmp_path / "mesh.git"
+    init_bare(repo)
+    laid(tmp_path, b"first")
+    git(repo, "gc", "--quiet")
+    os.chown(repo / "objects", ACCOUNT, -1)
+    before = set(repo.rglob("*"))
+    laid(tmp_path, b"second")
+    assert git(repo, "show", f"{REF}:report.json") == "second"
+    git(repo, "fsck", "--strict")
+    assert {each.stat().st_uid for each in set(repo.rglob("*")) - before} == {ACCOUNT}
+
+
+def test_a_link_of_the_account_leads_root_nowhere(tmp_path) -> None:
+    init_bare(tmp_path / "mesh.git")
+    (tmp_path / "elsewhere").mkdir()
+    (tmp_path / "mesh.git/refs/gitmesh").symlink_to(tmp_path / "elsewhere")
+    with pytest.raises((OSError, ValueError)):
+        laid(tmp_path, b"first")
+    assert not list((tmp_path / "elsewhere").iterdir())
