@@ -72,7 +72,9 @@ def _check_node(node: str, repo: Path | None) -> None:
 
     nodes = list(open_mesh(repo).mesh.nodes)
     if node not in nodes and (hint := nearest(node, nodes)):
-        raise Misused(f"no node is called `{node}`{hint}", f"gitmesh … --on {node}")
+        raise Misused(
+            f"no node is called `{node}`{hint}", f"gitmesh … --on {node}  # if it is newer than this clone"
+        )
 
 
 def this_node(root: Path) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 import time
 from collections.abc import Sequence
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
 
 _PAUSE = 10
 """Seconds between two looks of --watch. Each is two connections to git, and nodes report once a minute."""
+_AGE = re.compile(r"reported \d+ \w+ ago")
+"""It changes with every look, and is no news."""
 
 
 @click.command(epilog="Example: gitmesh status --watch")
@@ -63,10 +66,11 @@ def status(
         _notify(repo, found, memory)
         stale = _stale(found.status) if found.status.stale else None
         found = _about(found, names, form) if names else found
-        if (text := render(found)) != shown:
+        text = render(found)
+        if (news := _AGE.sub("", text)) != shown:
             said = json.dumps(as_json(found) | (_error(stale) if stale else {})) + "\n"
             click.echo(said if form == "json" else "\n" * bool(shown) + text, nl=False)
-        shown = text
+        shown = news
         if stale and form != "json":
             raise stale
         if stale or not (watch and found.under_way):

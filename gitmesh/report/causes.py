@@ -219,8 +219,12 @@ class _Links:
             yield from self._lacked(subject)
             if subject not in self._providers:  # what a provider is refused may as well follow from its end
                 yield self._find(subject, Reason.PROVIDER_REFUSED)
+            back = self._find(subject, Reason.ROLLED_BACK)
+            # What ends after that is the one that was put back, and a cause of its own.
+            if back and (reason is Reason.STARTING or its.since <= back.since):
+                yield back
             if reason is Reason.STARTING:
-                yield self._find(subject, Reason.ROLLED_BACK, Reason.CONTAINER_ENDED)
+                yield self._find(subject, Reason.CONTAINER_ENDED)
         elif reason in _WAITS:
             yield self._find(subject, Reason.PROVIDER_REFUSED)
             yield from self._down(its.on)

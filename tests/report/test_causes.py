@@ -154,6 +154,14 @@ def test_a_job_that_fails_without_its_database_is_no_cause() -> None:
     )
 
 
+def test_what_ended_before_it_was_put_back_is_no_second_cause() -> None:
+    back, ended = failed(APPS[0], Reason.ROLLED_BACK, "was put back"), failed(APPS[0], Reason.CONTAINER_ENDED)
+    assert sentences(told(athens=[back, replace(ended, since=NOW - 200)])) == [
+        f"failed {APPS[0]} was put back"
+    ]
+    assert len(told(athens=[back, replace(ended, since=NOW - 10)]).causes) == 2
+
+
 def test_a_full_disk_explains_what_ended_on_it() -> None:
     theirs = [
         failed("sparta", Reason.DISK_FULL, "has a full disk at /srv"),
