@@ -7,7 +7,7 @@ then lays its own report into the repository as root.
 
 from __future__ import annotations
 
-import os
+import hashlib
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
@@ -44,7 +44,7 @@ def _keeps_room(root: Root, folder: str) -> bool:
         return not (full_disks(root.path, [folder]) and root.remove(path))
     if not has_room(root.path / folder.lstrip("/"), 4 * _RESERVED):
         return False
-    root.write(path, os.urandom(_RESERVED))  # zeros take no room on a disk that compresses
+    root.write(path, hashlib.shake_128().digest(_RESERVED))  # zeros take no room on a disk that compresses
     return True
 
 
