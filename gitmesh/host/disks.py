@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
+NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
 _LEAST = 1 << 20
 """Bytes. A disk is seldom full to the last block, since what did not fit was taken away again."""
 

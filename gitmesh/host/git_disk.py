@@ -1,7 +1,7 @@
 """The node that holds the mesh's repository says so when that disk is full.
 
-No node's push arrives then, and status would go on saying that all is well. So a file holds some room and
-goes to make way. On ext4 that room may fall to root's share, which the account of git can't use: the node
+No node's push arrives then, and status would go on saying that all is well. So a reserve holds some room
+and goes to make way. On ext4 that room may fall to root's share, which the account of git can't use: the node
 then lays its own report into the repository as root.
 """
 
@@ -14,10 +14,10 @@ from pathlib import Path, PurePosixPath
 
 from gitmesh.core.declaration import Declaration
 from gitmesh.fsops import Outside, Root
-from gitmesh.host.disks import full_disks, has_room
+from gitmesh.host.disks import NO_ROOM, full_disks, has_room
 
-_RESERVE, _RESERVED = "gitmesh-reserve", 8 << 20
-"""Bytes enough for a thousand reports."""
+_RESERVE, _PIECES, _PIECE = "gitmesh-reserve", 16, 512 << 10
+"""A folder of so many files of so many bytes: half for everybody's pushes, half for this node's report."""
 
 
 def repositories(declaration: Declaration) -> Iterator[str]:
@@ -39,20 +39,36 @@ def keep_room_for_git(root: Root, declaration: Declaration) -> list[str]:
 
 
 def _keeps_room(root: Root, folder: str) -> bool:
-    path = f"{folder}/{_RESERVE}"
-    if root.exists(path):
-        return not (full_disks(root.path, [folder]) and root.remove(path))
-    if not has_room(root.path / folder.lstrip("/"), 4 * _RESERVED):
+    held, full = root.entries(f"{folder}/{_RESERVE}"), full_disks(root.path, [folder])
+    if len(held) >= _PIECES and not full:
+        return True
+    if full or not has_room(root.path / folder.lstrip("/"), 4 * _PIECES * _PIECE):
+        for name in held[_PIECES // 2 :]:
+            root.remove(f"{folder}/{_RESERVE}/{name}")
         return False
-    root.write(path, hashlib.shake_128().digest(_RESERVED))  # zeros take no room on a disk that compresses
+    for name in map(str, range(_PIECES)):
+        # Zeros take no room on a disk that compresses.
+        root.write(f"{folder}/{_RESERVE}/{name}", hashlib.shake_128(name.encode()).digest(_PIECE))
     return True
 
 
 def lay_in(root: Root, repository: str, source: Path, ref: str, commit: str) -> None:
     """Copy the loose objects of `source` into a repository and point `ref` at `commit`. Raises OSError.
 
-    Not with git, which as root would run whatever the account has put into the repository's settings.
+    Whatever has filled the disk may go on writing, so a piece of the reserve goes only when it is needed.
     """
+    for name in root.entries(f"{repository}/{_RESERVE}"):
+        try:
+            return _copy(root, repository, source, ref, commit)
+        except OSError as wrong:
+            if wrong.errno not in NO_ROOM:
+                raise
+            root.remove(f"{repository}/{_RESERVE}/{name}")
+    return _copy(root, repository, source, ref, commit)
+
+
+def _copy(root: Root, repository: str, source: Path, ref: str, commit: str) -> None:
+    """Not with git, which as root would run whatever the account has put into the repository's settings."""
     like = root.stat(f"{repository}/objects")
     if like is None:
         raise FileNotFoundError(root.shown(f"{repository}/objects"))
@@ -62,4 +78,5 @@ def lay_in(root: Root, repository: str, source: Path, ref: str, commit: str) -> 
         for folder in reversed(PurePosixPath(name).parents):
             if not root.exists(str(repository / folder)):
                 root.make_directory(str(repository / folder), like.st_mode & 0o7777, owner)
-        root.write(f"{repository}/{name}", content, like.st_mode & 0o666, owner)
+        if name == ref or not root.exists(f"{repository}/{name}"):
+            root.write(f"{repository}/{name}", content, like.st_mode & 0o666, owner)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import tempfile
 from collections.abc import Mapping
 from contextlib import suppress
@@ -20,8 +19,6 @@ from gitmesh.host.own_keys import OwnPairs
 from gitmesh.host.said import document, ref_of, says_the_same
 from gitmesh.host.take import Taken
 from gitmesh.repo.transport import RepoError, init_bare
-
-NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
 
 
 @dataclass(frozen=True, slots=True)

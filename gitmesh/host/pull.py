@@ -16,6 +16,7 @@ from gitmesh.core.condition import Reason, dated
 from gitmesh.fsops import Root
 from gitmesh.host import clock, conditions
 from gitmesh.host.confined import confined
+from gitmesh.host.disks import NO_ROOM
 from gitmesh.host.earlier import EarlierBundles
 from gitmesh.host.expected import MARKER, await_everything, can_have_marker
 from gitmesh.host.fetched import Fetched, fetch_documents
@@ -30,7 +31,7 @@ from gitmesh.host.installed import Installed
 from gitmesh.host.leave import Leaving
 from gitmesh.host.mailbox import load_outbox
 from gitmesh.host.memory import on_disk
-from gitmesh.host.outgoing import NO_ROOM, Outgoing
+from gitmesh.host.outgoing import Outgoing
 from gitmesh.host.own_keys import OwnPairs
 from gitmesh.host.paused import paused_now
 from gitmesh.host.policy import POLICY_FILE, Policy, read_policy

@@ -29,7 +29,7 @@ _HELPS: Mapping[Reason, Sequence[str]] = {
     Reason.IMAGE_UNAVAILABLE: ("gitmesh image pin {module}  # if it is the digest that is wrong",),
     Reason.PORT_TAKEN: ("ss -tulpn  # as root on {node}",),
     Reason.VALUE_WITHHELD: ("gitmesh explain {subject}",),
-    Reason.ROLLED_BACK: (_LOGS, "gitmesh pull --retry  # as root on {node}"),
+    Reason.ROLLED_BACK: (_LOGS, "gitmesh pull --retry  # as root on {node}, unless a commit has to mend it"),
     Reason.APPLY_FAILED: (_DOCTOR,),
     Reason.START_FAILED: (_LOGS, "gitmesh show {subject}"),
     Reason.CONTAINER_ENDED: (_LOGS, "gitmesh show {subject}"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 
 import pytest
@@ -36,6 +37,24 @@ def test_git_reads_what_was_laid_in_and_its_account_owns_it(tmp_path) -> None:
     assert git(repo, "show", f"{REF}:report.json") == "second"
     git(repo, "fsck", "--strict")
     assert {each.stat().st_uid for each in set(repo.rglob("*")) - before} == {ACCOUNT}
+
+
+def test_the_reserve_goes_piece_by_piece_while_something_else_takes_the_room(tmp_path, monkeypatch) -> None:
+    repo, write = tmp_path / "mesh.git", Root.write
+    init_bare(repo)
+    (repo / "gitmesh-reserve").mkdir()
+    for name in "01234":
+        (repo / "gitmesh-reserve" / name).touch()
+
+    def crowded(*arguments):
+        if len(list(repo.glob("gitmesh-reserve/*"))) > 2:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return write(*arguments)
+
+    monkeypatch.setattr(Root, "write", crowded)
+    laid(tmp_path, b"full")
+    assert git(repo, "show", f"{REF}:report.json") == "full"
+    assert len(list(repo.glob("gitmesh-reserve/*"))) == 2
 
 
 def test_a_link_of_the_account_leads_root_nowhere(tmp_path) -> None:
