@@ -50,6 +50,7 @@ def test_memory_and_processors_are_limited(store: Path) -> None:
     declared = everything(IMAGE, bounded=box(IMAGE, command=("sh", "-c", _SEEN), plain=LIMITS))
     units = units_of(Owned(MESH, "hellas"), fill(declared, values()).assignments[APP])
     made = next(unit.made for unit in units if unit.whose == "bounded")
-    # Its /etc/hosts is written by an apply.
-    options = [f"--{name}={value}" for name, value in made.options if name not in ("volume", "no-hosts")]
+    # Its /etc/hosts is written by an apply, and this machine may have no journal.
+    left_out = ("volume", "no-hosts", "log-driver")
+    options = [f"--{name}={value}" for name, value in made.options if name not in left_out]
     assert run("run", "--rm", *options, made.image, *made.command).split() == [str(64 << 20), "50000"]
