@@ -13,10 +13,10 @@ _LEAST = 1 << 20
 """Bytes. A disk is seldom full to the last block, since what did not fit was taken away again."""
 
 
-def has_room(path: Path, size: int) -> bool:
-    """Whether so many bytes fit on the disk of a folder. Raises OSError."""
+def has_room(path: Path, size: int, files: int) -> bool:
+    """Whether so many bytes in so many files fit on the disk of a folder. Raises OSError."""
     room = os.statvfs(path)
-    return room.f_bavail * room.f_frsize >= size
+    return room.f_bavail * room.f_frsize >= size and (not room.f_files or room.f_favail >= files)
 
 
 def full_disks(root: Path, folders: Iterable[str]) -> list[str]:

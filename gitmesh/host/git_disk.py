@@ -42,7 +42,7 @@ def _keeps_room(root: Root, folder: str) -> bool:
     held, full = root.entries(f"{folder}/{_RESERVE}"), full_disks(root.path, [folder])
     if len(held) >= _PIECES and not full:
         return True
-    if full or not has_room(root.path / folder.lstrip("/"), 4 * _PIECES * _PIECE):
+    if full or not has_room(root.path / folder.lstrip("/"), 4 * _PIECES * _PIECE, 4 * _PIECES):
         for name in held[_PIECES // 2 :]:
             root.remove(f"{folder}/{_RESERVE}/{name}")
         return False

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import errno
 import os
+from types import SimpleNamespace
 
 import pytest
 
 from gitmesh.fsops import Root
+from gitmesh.host.disks import has_room
 from gitmesh.host.git_disk import lay_in
 from gitmesh.host.mailbox import committed
 from gitmesh.repo.transport import init_bare
@@ -55,6 +57,13 @@ def test_the_reserve_goes_piece_by_piece_while_something_else_takes_the_room(tmp
     laid(tmp_path, b"full")
     assert git(repo, "show", f"{REF}:report.json") == "full"
     assert len(list(repo.glob("gitmesh-reserve/*"))) == 2
+
+
+@pytest.mark.parametrize(("inodes", "free", "fits"), [(900, 64, True), (900, 8, False), (0, 0, True)])
+def test_room_is_inodes_too_where_a_disk_counts_them(tmp_path, monkeypatch, inodes, free, fits) -> None:
+    room = SimpleNamespace(f_bavail=100, f_frsize=4096, f_files=inodes, f_favail=free)
+    monkeypatch.setattr(os, "statvfs", lambda _: room)
+    assert has_room(tmp_path, 4096, 64) is fits
 
 
 def test_a_link_of_the_account_leads_root_nowhere(tmp_path) -> None:
