@@ -513,7 +513,7 @@ def _tell_key(scene: Scene, about: str, key: str, said: Value) -> None:
     elif is_usual(key, said):
         scene.account.take(said.at, about, _ANYWAY)
     else:
-        scene.account.leave(said.at, about, REFUSED.get(key, "gitmesh knows no such key"))
+        scene.account.leave(said.at, about, REFUSED.get(key, "no such key is known"))
 
 
 def _tell_options(scene: Scene, about: str, known: Known, key: str, said: Value) -> bool:
