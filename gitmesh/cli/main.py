@@ -147,6 +147,10 @@ def missing(said: str, refused: Collection[object], command: str | None = None) 
     return Misused(f"{said}; the mesh is refused now, and that may be why", "gitmesh check")
 
 
+_MEANT = {"remove": "unassign", "rm": "unassign", "delete": "unassign", "ps": "status"}
+"""Other tools' words, for which the nearest spelling would mislead."""
+
+
 class Commands(click.Group):
     """The group of all commands; a command's module is imported when it is used, or for the whole help."""
 
@@ -169,7 +173,8 @@ class Commands(click.Group):
         """As click does it, with the nearest name where there is no such command."""
         name = args[0]
         if name not in _WHERE and not ctx.resilient_parsing and not name.startswith("-"):
-            raise Misused(f"no command is called `{name}`{nearest(name, list(_WHERE))}", "gitmesh -h")
+            hint = f"; did you mean `{_MEANT[name]}`?" if name in _MEANT else nearest(name, list(_WHERE))
+            raise Misused(f"no command is called `{name}`{hint}", "gitmesh -h")
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
