@@ -105,6 +105,19 @@ def test_the_reason_is_of_the_last_run_that_ended() -> None:
     assert "does not run" in ended([], "a.service").why
 
 
+@pytest.mark.parametrize(
+    "said",
+    [
+        "empty since May, and `data` of a is expected: mount or restore it",
+        "being restored: it starts once nothing was written",
+        "its restore seems to have broken off: run it again; if everything is there: touch it",
+    ],
+)
+def test_what_the_guard_of_a_start_refuses_is_missing_data(said: str) -> None:
+    refused = [STARTS, {"_TRANSPORT": "stdout", "MESSAGE": f"Error: /srv/a: {said}"}, exits(1)]
+    assert ended(refused, "a.service").reason is Reason.DATA_MISSING
+
+
 # --- what a report keeps to itself ---------------------------------------------------------------------
 
 

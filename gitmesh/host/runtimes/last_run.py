@@ -11,7 +11,8 @@ from typing import Any
 
 from gitmesh.core.condition import Reason
 from gitmesh.core.health import Health, HealthState
-from gitmesh.host.runtimes.programs import run
+from gitmesh.host.runtimes import may_start
+from gitmesh.host.runtimes.programs import ERROR, run
 
 Entry = Mapping[str, Any]
 
@@ -19,7 +20,6 @@ LINES = 5
 """So many of the last lines of a container are told."""
 _ENTRIES = 200
 """Room for a run that has just begun and is talkative, behind the one that ended."""
-_ERROR = "Error: "
 # systemd's own messages, by their ids in its catalogue.
 _STARTING = "7d4958e842da4a758f6c1cdc7b36dcc5"
 _EXITED = "98e322203f7a4ed290d09fe03c09fe15"
@@ -28,8 +28,6 @@ _FAILED = "d9b373ed55a64feb8242e02dbe79a49c"
 _OVER = frozenset((_EXITED, _SUCCEEDED, _FAILED))
 _NO_MEMORY = "fe6faa94e7774663a0da52717891d8ef"
 _PORT_TAKEN = re.compile(r"address already in use|port is already allocated")
-_DATA_MISSING = re.compile(r": being restored: | is expected: mount or restore it")
-"""The words of `may_start`."""
 
 
 def last_run(unit: str) -> Health:
@@ -80,7 +78,7 @@ def ended(entries: Sequence[Entry], unit: str) -> Health:
     last = _last_ended(entries)
     # What a container writes does not come by the service's own output, so that it can't play podman.
     own = [_text(each) for each in last if each.get("_TRANSPORT") == "stdout"]
-    errors = [each.removeprefix(_ERROR) for each in own if each.startswith(_ERROR)]
+    errors = [each.removeprefix(ERROR) for each in own if each.startswith(ERROR)]
     if errors:
         return Health(HealthState.UNHEALTHY, errors[-1], _reason_of(errors[-1]))
     if any(_id(each) == _EXITED and each.get("COMMAND") == "ExecStartPre" for each in last):
@@ -108,7 +106,7 @@ def _id(entry: Entry) -> str:
 def _reason_of(error: str) -> Reason:
     if _PORT_TAKEN.search(error):
         return Reason.PORT_TAKEN
-    return Reason.DATA_MISSING if _DATA_MISSING.search(error) else Reason.START_FAILED
+    return Reason.DATA_MISSING if may_start.REFUSES.search(error) else Reason.START_FAILED
 
 
 def _how(last: Sequence[Entry]) -> str:

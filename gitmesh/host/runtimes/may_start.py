@@ -16,6 +16,10 @@ from gitmesh.host.runtimes.unit_text import words
 
 SCRIPT = f"{HOME}/may-start"
 """Where the lines are, below the root."""
+REFUSES = re.compile(
+    r" is expected: mount or restore it|: being restored: |: its restore seems to have broken"
+)
+"""Each way in which the script refuses a start."""
 TEXT = f"""\
 # gitmesh writes this file. Before a service starts, systemd runs it with each of its directories and
 # the folder of what is expected there. It works without gitmesh.

@@ -17,7 +17,7 @@ _LIMIT = 600
 _START = 90
 """How many seconds systemd gives a start by default."""
 
-_ERROR = "Error: "
+ERROR = "Error: "
 _GENERATOR = "usr/lib/systemd/system-generators/podman-system-generator"
 """Podman's, which has Quadlet from version 4.4 on."""
 
@@ -107,4 +107,4 @@ def run(*command: str, limit: int = _LIMIT) -> subprocess.CompletedProcess[str]:
 def last_line(text: str) -> str:
     """What podman or systemd said last, which is why they failed."""
     lines = text.strip().splitlines()
-    return lines[-1].removeprefix(_ERROR) if lines else ""
+    return lines[-1].removeprefix(ERROR) if lines else ""
