@@ -18,7 +18,7 @@ from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.unpublished import unpublished
 from gitmesh.core.condition import Condition, Reason, Severity, aged
 from gitmesh.core.declaration import Declaration
-from gitmesh.core.heartbeat import spreads
+from gitmesh.core.heartbeat import is_staggered
 from gitmesh.core.model import Node
 from gitmesh.core.record import EMPTY, Record
 from gitmesh.deploy.content import approved_record
@@ -279,7 +279,9 @@ def _node(name: str, known: Node | None, declaration: Declaration | None, there:
     except Refused as refused:
         why = f"does not count: {refused.message}"
         return _unreported(unknown, f"its report {why}", f"has sent a report that {why}", slice_, there)
-    return _reported(report, slice_, unknown, there, declaration is not None and spreads(declaration.hosts))
+    return _reported(
+        report, slice_, unknown, there, declaration is not None and is_staggered(declaration.hosts)
+    )
 
 
 def _unreported(node: NodeStatus, note: str, message: str, slice_: Slice, there: Published) -> NodeStatus:
@@ -298,11 +300,12 @@ def _revoked(name: str, assignments: Sequence[str], replaced: bool) -> NodeStatu
             return f"runs nowhere until another machine has enrolled as {name}"
         return f"runs nowhere: gitmesh move {id_} NODE, or gitmesh node replace {name}"
 
-    conditions = [
-        Condition(name, Reason.NODE_REVOKED, f"is revoked, and {first} {way(first)}{more}", Severity.FAILED)
-        for first in assignments[:1]
-        for more in [f"; the same for {listed(assignments[1:])}" if assignments[1:] else ""]
-    ]
+    conditions = []
+    if assignments:
+        first, *others = assignments
+        more = f"; the same for {listed(others)}" if others else ""
+        message = f"is revoked, and {first} {way(first)}{more}"
+        conditions.append(Condition(name, Reason.NODE_REVOKED, message, Severity.FAILED))
     return NodeStatus(
         name,
         note=REVOKED,

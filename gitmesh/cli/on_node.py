@@ -27,14 +27,16 @@ _AS_ROOT = '[ "$(id -u)" = 0 ] || set -- sudo "$@"; exec "$@"'
 _SSH_FAILED, _NOT_FOUND = 255, 127
 
 on_option = click.option("--on", metavar="HOST", help="Where ssh reaches the node, if not by its name.")
+hidden_root_option = click.option(
+    "--root", type=click.Path(path_type=Path, file_okay=False), default="/", hidden=True
+)
 container_option = click.option("--container", metavar="NAME", help="One container or job alone.")
 
 
 def of_an_assignment(command: Command) -> Command:
     """The argument and the options of a command that is about one assignment on its node."""
     name = click.argument("name", shell_complete=complete.assignments_and_modules)
-    root = click.option("--root", type=click.Path(path_type=Path, file_okay=False), default="/", hidden=True)
-    for each in (root, credentials_option, repo_option, on_option, container_option, name):
+    for each in (hidden_root_option, credentials_option, repo_option, on_option, container_option, name):
         command = each(command)
     return command
 

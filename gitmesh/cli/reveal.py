@@ -12,7 +12,16 @@ import click
 
 from gitmesh.cli import complete
 from gitmesh.cli.main import Failure, Misused, missing, nearest
-from gitmesh.cli.on_node import HERE, as_node, host_of, in_a_clone, on_option, run_on, this_node
+from gitmesh.cli.on_node import (
+    HERE,
+    as_node,
+    hidden_root_option,
+    host_of,
+    in_a_clone,
+    on_option,
+    run_on,
+    this_node,
+)
 from gitmesh.cli.options import credentials_option, format_option, repo_option
 from gitmesh.cli.told import told_as
 
@@ -31,7 +40,7 @@ if TYPE_CHECKING:
     "--now", is_flag=True, help="Show it at once, as root on the vault's node: here, or by your ssh."
 )
 @on_option
-@click.option("--root", type=click.Path(path_type=Path, file_okay=False), default="/", hidden=True)
+@hidden_root_option
 @click.option(
     "--to", metavar="KEY", help="An approver's ssh-ed25519 key or a recovery key: its file or line."
 )

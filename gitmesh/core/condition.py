@@ -136,10 +136,8 @@ def aged(condition: Condition, now: int) -> Condition:
 def dated(found: Iterable[Condition], before: Iterable[Condition], now: int) -> tuple[Condition, ...]:
     """What was `found` at `now`, each since when it has stood without a break, and so with its severity."""
     before = list(before)
-    known, wrote = (
-        {each.key: each for each in before},
-        {each.subject: each.lines for each in before if each.lines},
-    )
+    known = {each.key: each for each in before}
+    wrote = {each.subject: each.lines for each in before if each.lines}
     # What ended is gone once it was put back, and its last lines are still why.
     found = (
         replace(e, lines=wrote.get(e.subject, ())) if e.reason is Reason.ROLLED_BACK else e for e in found

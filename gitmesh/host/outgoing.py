@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from gitmesh.core.heartbeat import next_heartbeat, spreads
+from gitmesh.core.heartbeat import is_staggered, next_heartbeat
 from gitmesh.core.model import Json
 from gitmesh.fsops import Root
 from gitmesh.host.git_disk import lay_in, repositories
@@ -94,7 +94,11 @@ class Outgoing:
         """Every node would report each deploy within the same minute, the daily renewal too. A
         rollout goes by the reports of each deploy."""
         last = outbox.of(ref)
-        if ref != self._report or not spreads(self._nodes) or self.newest.verified.deploy.rollout is not None:
+        if (
+            ref != self._report
+            or not is_staggered(self._nodes)
+            or self.newest.verified.deploy.rollout is not None
+        ):
             return False
         return (
             last.pushed and says_the_same(last.said, said) and last.when <= self.now < self.again(last.when)
