@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 
 from gitmesh.core.checking import place_it, set_it
@@ -25,6 +25,7 @@ from gitmesh.core.model import (
 )
 from gitmesh.core.reference import references
 from gitmesh.core.refusal import Answer, At, Code, Put, Quote, Refusal, Related
+from gitmesh.core.release import V0_2, reads
 from gitmesh.core.schedule import seconds
 
 
@@ -154,6 +155,22 @@ def _directory(node: Node, assignment: Assignment, requirement: Requirement) -> 
         location = usual_place(node, assignment.module, requirement)
         return _answered(assignment, requirement, node.name, "own node", {"location": location})
     return _placed(node, assignment, requirement)
+
+
+def spelled_alike(directory: Answered, recorded: str | None, formats: str) -> Answered:
+    """A last slash makes no other place. What is `recorded` keeps its spelling, by which its node knows
+    it."""
+    location = str(directory.fields["location"])
+    bare = location.rstrip("/")
+    if recorded is not None and recorded.rstrip("/") == bare:
+        location = recorded
+    elif reads(formats, V0_2):
+        location = bare
+    return (
+        directory
+        if location == directory.fields["location"]
+        else replace(directory, fields={"location": location})
+    )
 
 
 def _placed(node: Node, assignment: Assignment, requirement: Requirement) -> Answered | Refusal:

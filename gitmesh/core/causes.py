@@ -14,6 +14,7 @@ from gitmesh.core.declaration import registry_of
 from gitmesh.core.model import Assignment, Json, Kind, Layers, Mesh, Requirement
 from gitmesh.core.refusal import At
 from gitmesh.core.resolve import Resolution, used
+from gitmesh.core.schedule import in_zone
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,7 +209,7 @@ def _mesh(old: Mesh, new: Mesh) -> Iterator[Cause]:
     for key, before, after in _facts(old, new):
         if before != after:
             facts = _requiring(old, new, _is_facts, lambda each: f"reads it in {each.name}")
-            yield _cause(f"mesh.yaml {key}", facts)
+            yield _cause(f"mesh.yaml {key}", [*facts, *(_on_a_calendar(new) if key == "timezone" else ())])
     for key in _OF_NO_ASSIGNMENT:
         if getattr(old, key) != getattr(new, key):
             yield Cause(f"mesh.yaml {'deploy' if key == 'branch' else key}", ())
@@ -239,6 +240,13 @@ _OF_NO_ASSIGNMENT = ("origin", "mailbox", "branch", "rollout", "notify", "gitmes
 
 def _facts(old: Mesh, new: Mesh) -> tuple[tuple[str, Json, Json], ...]:
     return (("domain", old.domain, new.domain), ("timezone", old.timezone, new.timezone))
+
+
+def _on_a_calendar(mesh: Mesh) -> Iterator[Touched]:
+    for each in mesh.assignments.values():
+        for job in mesh.modules[each.module].jobs.values():
+            if in_zone(job.schedule, mesh.timezone) != job.schedule:
+                yield Touched(each.id, f"its job {job.name} goes by it")
 
 
 def _is_facts(requirement: Requirement) -> bool:

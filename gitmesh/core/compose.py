@@ -37,6 +37,7 @@ from gitmesh.core.record import Orphan, Record, Recorded
 from gitmesh.core.registries import registries_of
 from gitmesh.core.release import V0_2, reads
 from gitmesh.core.resolve import Resolution, used, waits
+from gitmesh.core.schedule import in_zone
 from gitmesh.core.settled import has_arrived, has_come, is_doubted
 from gitmesh.core.upgrades import earlier_in, without_versions
 
@@ -124,7 +125,7 @@ def _assignment(
     containers = {name: composer.container(each) for name, each in module.containers.items()}
     jobs = {
         name: JobSpec(
-            each.schedule,
+            in_zone(each.schedule, mesh.timezone) if reads(resolution.formats, V0_2) else each.schedule,
             each.where,
             each.container,
             composer.container(each.spec),

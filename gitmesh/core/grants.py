@@ -10,14 +10,20 @@ from gitmesh.core.checking import readdress
 from gitmesh.core.model import Assignment, Container, Kind, Mesh, Module
 from gitmesh.core.refusal import Answer, At, Code, Cost, Put, Refusal, Related
 
+_GITMESH = ("/etc/gitmesh", "/var/lib/gitmesh", "/run/gitmesh", "/var/run/gitmesh")
+
 
 def check_grants(
     mesh: Mesh, assignments: Iterable[Assignment], answers: Mapping[tuple[str, str], Answered]
 ) -> list[Refusal]:
     """Refuse what reaches beyond a container without the assignment's grant."""
     refusals = []
+    directories: dict[str, list[Answered]] = {}
+    for each in answers.values():
+        if each.requirement.kind is Kind.HOST and each.requirement.contract == "directory":
+            directories.setdefault(each.consumer.node, []).append(each)
     for assignment in assignments:
-        for grant, at in _needed(mesh, assignment, answers):
+        for grant, at in _needed(mesh, assignment, answers, directories.get(assignment.node, ())):
             if grant not in assignment.grants:
                 refusals.append(
                     Refusal(
@@ -53,8 +59,12 @@ def possible_grants(module: Module) -> list[str]:
 
 
 def _needed(
-    mesh: Mesh, assignment: Assignment, answers: Mapping[tuple[str, str], Answered]
+    mesh: Mesh,
+    assignment: Assignment,
+    answers: Mapping[tuple[str, str], Answered],
+    directories: Iterable[Answered],
 ) -> Iterator[tuple[str, At]]:
+    """`directories` are those of its node."""
     module = mesh.modules[assignment.module]
     for container in (*module.containers.values(), *(job.spec for job in module.jobs.values())):
         yield from _of_container(container)
@@ -67,14 +77,26 @@ def _needed(
         if requirement.contract == "device":
             yield f"device:{requirement.name}", requirement.at
         location = str(answered.fields.get("location", ""))
-        if requirement.contract == "access" and _reaches_beyond(location):
+        writes = requirement.asks.get("allow") == "write"
+        others = (str(each.fields["location"]) for each in directories if each.consumer.id != assignment.id)
+        if requirement.contract == "access" and (
+            _reaches_beyond(location) or (writes and _meets(location, others))
+        ):
             yield f"access:{requirement.name}", requirement.at
 
 
 def _reaches_beyond(location: str) -> bool:
-    """Whether an access is to the whole machine, to a socket or to where the sockets of daemons lie."""
+    """Whether an access is to the whole machine, to a socket, to where the sockets of daemons lie, or to
+    gitmesh's keys, state and secrets."""
     path = location.rstrip("/")
-    return path in ("", "/run", "/var/run") or path.endswith((".sock", ".socket"))
+    return path in ("", "/run", "/var/run") or path.endswith((".sock", ".socket")) or _meets(path, _GITMESH)
+
+
+def _meets(location: str, folders: Iterable[str]) -> bool:
+    """Whether it is one of them, lies in one, or holds one."""
+    mine = f"{location.rstrip('/')}/"
+    theirs = (f"{each.rstrip('/')}/" for each in folders)
+    return any(mine.startswith(each) or each.startswith(mine) for each in theirs)
 
 
 def _of_container(container: Container) -> Iterator[tuple[str, At]]:

@@ -21,6 +21,7 @@ from gitmesh.core.answer import (
     layered,
     requirement_identity,
     secret_of,
+    spelled_alike,
 )
 from gitmesh.core.candidates import candidates_among, may_be_held, offers_of, stands_on_broken, whole
 from gitmesh.core.checking import hand_over
@@ -118,6 +119,10 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
         for requirement in requirements:
             if requirement.kind is not Kind.MODULE:
                 answered = answer_local(mesh, each, requirement, ports.get((each.id, requirement.name)))
+                if requirement.contract == "directory" and isinstance(answered, Answered):
+                    answered = spelled_alike(
+                        answered, known.of(each.id).places.get(requirement.name), formats
+                    )
                 _keep(answers, refusals, each, requirement, answered)
     _answer_by_modules(mesh, holders, record, needed, answers, refusals)
     reader = Reader(mesh, answers)

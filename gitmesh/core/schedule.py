@@ -1,12 +1,13 @@
 """When a job runs: `init`, `every 5m`, `daily`, or a calendar expression of systemd (FORMATS "Jobs").
 
-Of systemd.time(7) it is the normal form, `[WEEKDAYS] [YEAR-MONTH-DAY] [HOUR:MINUTE[:SECOND]] [UTC]`, with
+Of systemd.time(7) it is the normal form, `[WEEKDAYS] [YEAR-MONTH-DAY] [HOUR:MINUTE[:SECOND]] [ZONE]`, with
 lists, ranges, steps and `*`; and its words for a whole hour, day, week, month, quarter and year.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from difflib import get_close_matches
 
 WORDS = (
@@ -20,6 +21,7 @@ _LONG_DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday"
 _ITEM = re.compile(r"([0-9]{1,4})(?:\.\.([0-9]{1,4}))?(?:/([0-9]{1,4}))?", re.ASCII)
 _DATE = re.compile(r"(?:([^-~:]+)-)?([^-~:]+)([-~])([^-~:]+)")
 _TIME = re.compile(r"([^-~:]+):([^-~:]+)(?::([^-~:]+))?")
+_ZONE = re.compile(r"UTC|[A-Z][A-Za-z]+(?:/[A-Za-z][A-Za-z0-9_+-]*){1,2}", re.ASCII)
 _CRON = re.compile(r"\S+(?: \S+){4}")
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
 
@@ -29,9 +31,36 @@ def seconds(length: str) -> int:
     return int(length[:-1]) * _UNITS[length[-1]]
 
 
+def limit_of(at: str, said: Mapping[str, object]) -> str:
+    """After how long a job is ended: as its `within` says. Else one on a calendar, which is often a backup,
+    has half a day, and any other an hour or until its next turn."""
+    if "within" in said:
+        return str(said["within"])
+    if at.startswith("every "):
+        return max(at.removeprefix("every "), "1h", key=seconds)
+    return "1h" if at == "init" else "12h"
+
+
+def zone_of(at: str) -> str:
+    """The time zone that a calendar ends with; empty where it names none."""
+    before, _, last = at.rpartition(" ")
+    return last if before and _ZONE.fullmatch(last) else ""
+
+
+def in_zone(at: str, zone: str) -> str:
+    """The same with a zone, where it is a calendar that names none: systemd would take each machine's own."""
+    return at if at == "init" or at.startswith("every ") or zone_of(at) else f"{at} {zone}"
+
+
 def fault(text: str) -> str | None:
     """What is wrong with a job's `at`; None where it can be kept."""
-    if text == "init" or text in WORDS or _EVERY.fullmatch(text):
+    if text == "init" or _EVERY.fullmatch(text):
+        return None
+    if zone := zone_of(text):
+        text = text.removesuffix(f" {zone}")
+        if text == "init":
+            return "only a calendar has a time zone"
+    if text in WORDS:
         return None
     if text.startswith("every"):
         return "`every` is followed by one length of time: a number of s, m, h, d or w"
@@ -43,8 +72,6 @@ def fault(text: str) -> str | None:
 
 def _calendar_fault(text: str) -> str | None:
     parts = text.split(" ")
-    if parts[-1] == "UTC" and len(parts) > 1:
-        parts.pop()
     found = False
     for read in (_weekdays, _date, _time):
         if parts:

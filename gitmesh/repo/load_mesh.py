@@ -81,7 +81,7 @@ def check_alone(said: Mapping[str, Json]) -> Iterator[Refusal]:
     yield from _check_remotes(said)
     zone, domain = said.get("timezone", "UTC"), said.get("domain")
     if zone not in time_zones():
-        yield _value("timezone", f"`{zone}` is no time zone", _near_zone(zone))
+        yield _value("timezone", f"`{zone}` is no time zone", near_zone(zone))
     if domain is not None and not FORMATS["hostname"][1](domain):
         message = STRAY if has_stray(domain) else "expected a domain without scheme, port and path"
         yield _value("domain", message, "such as `example.org`")
@@ -103,7 +103,7 @@ def time_zones() -> frozenset[str]:
     return frozenset(files("tzdata").joinpath("zones").read_text(encoding="ascii").split())
 
 
-def _near_zone(zone: str) -> Answer:
+def near_zone(zone: str) -> Answer:
     """The zone that was meant: one of the same city, else the nearest spelling."""
     known = sorted(time_zones())
     city = zone.rpartition("/")[2].lower()

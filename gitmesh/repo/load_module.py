@@ -26,8 +26,10 @@ from gitmesh.core.model import (
 from gitmesh.core.reference import BadForm, Ref, Text, parse
 from gitmesh.core.refusal import Answer, At, Code, Refusal, as_answers
 from gitmesh.core.retired import RETIRED
+from gitmesh.core.schedule import zone_of
 from gitmesh.repo.load_http import expand_http, requirement_at
 from gitmesh.repo.load_like import merged
+from gitmesh.repo.load_mesh import near_zone, time_zones
 
 _FORMATS = ("text", "from", "ini", "env", "properties", "yaml", "json", "toml")
 _OPTIONS = ("module", "host", "narrow", "takes", "optional", "as", "was", "seat", "max-age")
@@ -43,6 +45,7 @@ _PLAIN = (
     "pid",
     "capabilities",
     "privileged",
+    "within",
 )
 _NOT_OF_A_JOB = ("after", "reload", "rollback")
 """What a job does not take over from the container that it is like."""
@@ -344,6 +347,8 @@ class _Reading:
             self.refuse(
                 Code.CONTAINER_UNKNOWN, message, at.child("image"), Answer("put it into a module with one")
             )
+        if (zone := zone_of(said["at"])) and zone not in time_zones():
+            self.refuse(Code.SCHEMA, f"`{zone}` is no time zone", at.child("at").of_value(), near_zone(zone))
         spec = self._container(name, said, at)
         other = containers.get(container or "")
         if other is not None and where == "like":

@@ -10,6 +10,7 @@ import pytest
 
 from gitmesh.core.refusal import Code
 from tests.cases.test_cases import mesh_files
+from tests.core.definitions import IMAGE
 from tests.core.test_resolve import APP, NOTHING, declarations, resolved
 from tests.real import PROJECT
 
@@ -37,7 +38,20 @@ def test_an_access_is_located_by_the_assignment_and_nothing_else(allow: str, rea
     assert spec.directories.keys() == {"data"}, "the host makes, owns and removes directories, and no access"
 
 
-@pytest.mark.parametrize("path", ["/", "/run/podman/podman.sock", "/run/", "/var/run", "/srv/x.sock/"])
+@pytest.mark.parametrize(
+    "path",
+    [
+        "/",
+        "/run/podman/podman.sock",
+        "/run/",
+        "/var/run",
+        "/srv/x.sock/",
+        "/run/gitmesh/secrets",
+        "/etc/gitmesh/",
+        "/var/lib/gitmesh",
+        "/etc",
+    ],
+)
 @pytest.mark.rule("B16", "S64")
 def test_row_64_an_access_to_everything_or_a_socket_is_granted(path: str) -> None:
     files = app("  inbox: {host: access, allow: write}\n", ", /inbox: inbox")
@@ -46,6 +60,27 @@ def test_row_64_an_access_to_everything_or_a_socket_is_granted(path: str) -> Non
     assert [each.code for each in refusals] == [Code.GRANT_MISSING]
     _, refusals = resolved({**files, APP: f"{said}grants: ['access:inbox']\n"})
     assert refusals == ()
+
+
+@pytest.mark.parametrize(
+    ("allow", "path", "granted"),
+    [
+        ("write", "/srv/theirs/books", True),
+        ("write", "/srv", True),
+        ("read", "/srv/theirs", False),
+        ("write", "/srv/theirs-too", False),
+        ("write", "/var/lib/mesh/app/data", False),
+    ],
+)
+def test_writing_into_another_modules_directory_is_granted(allow: str, path: str, granted: bool) -> None:
+    files = app(f"  inbox: {{host: access, allow: {allow}}}\n", ", /inbox: inbox")
+    files[APP] = f"values: {{{NAME}}}\nplace: {{inbox: {path}}}\n"
+    files["modules/theirs/module.yaml"] = (
+        "module: theirs\nrequires: {data: {host: directory, owner: '0:0', mode: '0755'}}\n"
+        f"containers: {{it: {{{IMAGE}, mounts: {{/data: data}}}}}}\n"
+    )
+    files["assignments/athens/theirs.yaml"] = "place: {data: /srv/theirs}\n"
+    assert [each.code for each in resolved(files)[1]] == [Code.GRANT_MISSING] * granted
 
 
 @pytest.mark.parametrize("path", ["/a/../b", "/a//b", "/a/./b", "/.."])

@@ -31,6 +31,13 @@ from tests.core.test_resolve import APP, NOTHING
 # --- moves (G8) ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize(("first", "then"), [("/srv/app", "/srv/app/"), ("/srv/app/", "/srv/app")])
+def test_a_last_slash_is_no_move(first: str, then: str) -> None:
+    before, _ = after(Record(), {APP: f"{SAID}place: {{data: {first}}}\n"})
+    found, codes = after(before.record, {APP: f"{SAID}place: {{data: {then}}}\n"})
+    assert not codes and compose(found) == compose(before)
+
+
 @pytest.mark.rule("G8")
 @pytest.mark.rule("B14")
 def test_an_assignment_that_moves_keeps_its_database_and_its_directory_waits() -> None:

@@ -8,8 +8,11 @@ import subprocess
 import pytest
 
 from gitmesh.core.refusal import Code
-from gitmesh.core.schedule import WORDS, fault
+from gitmesh.core.schedule import WORDS, fault, limit_of
+from tests.cases.test_cases import mesh_files
 from tests.core.definitions import IMAGE, refused_once
+from tests.core.test_host_answers import app
+from tests.core.test_resolve import NOTHING, declarations
 from tests.real import require
 
 CALENDARS = [
@@ -24,6 +27,8 @@ CALENDARS = [
     "*-*-01,07..15 12:00",
     "*-1..6-* 00/4:05",
     "*:0/15",
+    "daily Europe/Berlin",
+    "Mon 02:30 America/Argentina/Buenos_Aires",
 ]
 
 
@@ -63,7 +68,7 @@ def test_systemd_takes_it(text: str) -> None:
         ("*:x", "no minute of a calendar"),
         ("Mun 02:30", "no such day of the week"),
         ("02:30 Mon", "no time that a calendar has"),
-        ("02:30 Europe/Berlin", "no time that a calendar has"),
+        ("02:30 Berlin", "no time that a calendar has"),
         ("UTC", "no such day of the week"),
         ("at night", "no such day of the week"),
         ("", "no time that a calendar has"),
@@ -81,3 +86,37 @@ def test_it_is_refused_under_its_value() -> None:
     refusal = refused_once(text, Code.SCHEMA, "jobs", "it", "at")
     assert refusal.at.value
     assert "such as `Mon..Fri *-*-* 02:30`" in refusal.answers[0].text
+
+
+def test_a_zone_that_is_none_is_refused() -> None:
+    job = "{at: 02:30 Europe/Berln, in: app, command: [x]}"
+    text = f"module: app\ncontainers: {{app: {{{IMAGE}}}}}\njobs: {{it: {job}}}\n"
+    assert "`Europe/Berlin`" in refused_once(text, Code.SCHEMA, "jobs", "it", "at").answers[0].text
+
+
+@pytest.mark.parametrize(
+    ("release", "at", "declared"),
+    [
+        ("0.2.0", "02:30", "02:30 Asia/Tokyo"),
+        ("0.2.0", "daily", "daily Asia/Tokyo"),
+        ("0.2.0", "02:30 UTC", "02:30 UTC"),
+        ("0.2.0", "every 5m", "every 5m"),
+        ("0.1.0", "02:30", "02:30"),
+    ],
+)
+def test_a_calendar_goes_by_the_meshs_zone(release: str, at: str, declared: str) -> None:
+    files = app()
+    files["modules/app/module.yaml"] += f"jobs: {{it: {{at: '{at}', in: app, command: [x], within: 5m}}}}\n"
+    kept = [
+        each
+        for each in mesh_files(NOTHING)["mesh.yaml"].decode().splitlines()
+        if not each.startswith(("timezone", "gitmesh"))
+    ]
+    files["mesh.yaml"] = "\n".join([*kept, "timezone: Asia/Tokyo", f"gitmesh: '{release}'", ""])
+    job = declarations(files)["athens"].assignments["app@athens"].jobs["it"]
+    assert (job.schedule, limit_of(job.schedule, job.spec.plain)) == (declared, "5m")
+
+
+def test_every_job_has_a_limit() -> None:
+    limits = {"init": "1h", "every 5m": "1h", "every 2d": "2d", "daily UTC": "12h"}
+    assert {at: limit_of(at, {}) for at in limits} == limits
