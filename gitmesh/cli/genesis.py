@@ -309,6 +309,8 @@ def _otherwise(root: Path, said: dict[str, str]) -> str:
         "node": held.node, "origin": held.origin, "mailbox": held.mailbox, "root_sha256": held.root_sha256
     }  # fmt: skip
     other = [f"`{key}: {without_credentials(before[key])}`" for key in said if before[key] != said[key]]
+    if held.root_sha256 != said["root_sha256"]:
+        return f"{', '.join(other)}; a machine is in one mesh: remove it to enrol anew, or sudo gitmesh leave"
     return f"{', '.join(other) or 'the same in other words'}; remove it to enrol anew"
 
 

@@ -27,9 +27,13 @@ TOLD_FILE = "run/gitmesh/journal.json"
 _PACE = Pace(again=3600)
 
 
-def say(root: Path, did: Iterable[str], standing: Iterable[tuple[int, str]], now: int) -> None:
+def say(
+    root: Path, did: Iterable[str], standing: Iterable[tuple[int, str]], now: int, failed: bool = False
+) -> None:
     """Print what was done, and what is to be told at `now` of what stands, by priority; that is remembered as
-    told below `root`."""
+    told below `root`. Where the pull has `failed` systemd says so each time, and would bury why: that comes
+    last."""
+    standing = list(standing)
     path = root / TOLD_FILE
     before = _read(path)
     # Another text is another thing to read, so that the whole of it is the cause's key.
@@ -37,6 +41,9 @@ def say(root: Path, did: Iterable[str], standing: Iterable[tuple[int, str]], now
     lines = [line(NOTICE, each) for each in did]
     lines += [line(int(key[0]), each.text) for key, each in {**told.new, **told.again}.items()]
     lines += [line(NOTICE, f"over: {each.text}") for each in told.over.values()]
+    errors = [line(priority, text) for priority, text in standing if priority == ERROR]
+    if failed and errors:
+        lines = [each for each in lines if each != errors[0]] + errors[:1]
     for each in lines:
         print(each)
     if told.kept != before:

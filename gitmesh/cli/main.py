@@ -55,6 +55,7 @@ COMMANDS = {
         "pull": "gitmesh.cli.node:pull",
         "doctor": "gitmesh.cli.doctor:doctor",
         "boot": "gitmesh.cli.node_boot:boot",
+        "leave": "gitmesh.cli.leave:leave",
         "vault": "gitmesh.cli.vault:vault",
     },
     "For the controller": {
@@ -76,6 +77,7 @@ KEEP_PRIVATE = frozenset(
         "enrol",
         "pull",
         "boot",
+        "leave",
         "doctor",
         "vault",
         "deploy",

@@ -147,14 +147,14 @@ def pull(root: Path, retry: bool, ending: tuple[str, ...], form: str) -> None:
 
     A document that does not count changes nothing: what runs keeps running, and the exit code is 75. So it is
     where another pull is at work here. `--format journal` is for the service: it says what stands once an
-    hour, and with nothing new says nothing.
+    hour and why it failed each time, and with nothing new says nothing.
     """
     from gitmesh.repo.transport import RepoError
     from gitmesh.trust.refused import Refused
 
     now = int(time.time())
     try:
-        pulled = pull_once(root, retry, ending)
+        pulled = pull_once(root, retry, ending, timed=form == "journal")
     except (Refused, RepoError) as wrong:
         _end(root, Refusing(str(wrong), other_root(root, wrong)), form, now)
     except Failure as wrong:
@@ -211,7 +211,13 @@ def _end(root: Path, failure: Failure, form: str, now: int) -> NoReturn:
     measure(root, None, failure.exit_code, now)
     if form == "journal":
         attempt = f" (try: {failure.command})" if failure.command else ""
-        journal.say(root, (), [(journal.ERROR, f"{failure.word}: {failure.message}{attempt}")], now)
+        journal.say(
+            root,
+            (),
+            [(journal.ERROR, f"{failure.word}: {failure.message}{attempt}")],
+            now,
+            failure.exit_code == 1,
+        )
     elif form == "json" and isinstance(failure, Refusing):
         why = failure.why
         said = {"v": 1, "changed": False, "summary": f"refused: {why}", "deploy": 0, "stale": why}
@@ -226,7 +232,7 @@ def _now() -> int:
     return int(time.time())
 
 
-def pull_once(root: Path, retry: bool = False, ending: Collection[str] = ()) -> Pulled:
+def pull_once(root: Path, retry: bool = False, ending: Collection[str] = (), timed: bool = False) -> Pulled:
     """One pull of the node whose files are below `root`, after another one that is at work there. Raises
     Failure, and `Refused` or `RepoError` where nothing was ever accepted that it could go on with."""
     from gitmesh.fsops import in_turn
@@ -241,7 +247,7 @@ def pull_once(root: Path, retry: bool = False, ending: Collection[str] = ()) -> 
     try:
         while True:
             with suppress(Busy):
-                return pull_node(read_installed(root), _now(), retry, ending, _now)
+                return pull_node(read_installed(root), _now(), retry, ending, _now, timed)
             with in_turn(root / HOME, waits_for):
                 pass
     except NotInstalled as wrong:

@@ -16,6 +16,7 @@ from gitmesh.cli.main import Failure, Misused, Refused
 from gitmesh.cli.next_root import without_vault_on
 from gitmesh.cli.node import not_root, root_option
 from gitmesh.cli.node_token import NodeFile, give_token, token_file_option
+from gitmesh.cli.on_node import Target, as_node, declared_here, on_option
 from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.received import Received, asked_anew, received_by_node, told
@@ -25,8 +26,9 @@ from gitmesh.core.model import Node
 from gitmesh.fsops import Root
 from gitmesh.host.home import StateDamaged
 from gitmesh.host.installed import NotInstalled, read_installed
-from gitmesh.host.paused import pause_here, resume_here
+from gitmesh.host.paused import pause_assignment, pause_here, resume_here
 from gitmesh.repo.load_nodes import moment
+from gitmesh.trust.documents import Pause
 
 REVOKE = "gitmesh node revoke"
 
@@ -43,15 +45,27 @@ def _standing(opened: Opened, name: str) -> tuple[Node, NodeFile]:
 @click.argument("name", required=False, shell_complete=complete.nodes)
 @click.option("--reason", required=True, help="Why, for whoever reads it later.")
 @click.option("--until", required=True, metavar="DATE", help="A day, or a time in UTC: 2027-01-31T18:00:00Z.")
+@on_option
 @root_option
 @repo_option
 @format_option
-def pause(name: str | None, reason: str, until: str, root: Path, repo: Path | None, form: str) -> None:
+def pause(
+    name: str | None, reason: str, until: str, on: str | None, root: Path, repo: Path | None, form: str
+) -> None:
     """Leave the node NAME as it is until a day or time: nothing new is applied, and nothing repaired.
 
-    Without NAME it is this machine, at once, whatever git says. Either way it ends by itself, or with
+    Without NAME it is this machine, at once, whatever git says. With an assignment, such as gitea@athens, it
+    is that alone, at once: away from its node it goes there by your own ssh. A pause ends by itself, or with
     `gitmesh node resume`.
     """
+    if name is not None and "@" in name:
+        ends = _end(until)
+        Target.of(name, on, root, repo, None).go_there("node pause", f"--reason={reason}", f"--until={until}")
+        with as_node("node pause"), Root(root) as files:
+            id_ = declared_here(root, name)[1]
+            pause_assignment(files, id_, Pause(reason, ends, here=True), int(time.time()))
+        click.echo(f"{id_} is paused until {until}: {reason}")
+        return
     if name is None:
         with _here(root) as files:
             pause_here(files, reason, _end(until))
@@ -94,11 +108,25 @@ def _here(root: Path) -> Iterator[Root]:
 
 @click.command(epilog="Example: gitmesh node resume athens")
 @click.argument("name", required=False, shell_complete=complete.nodes)
+@on_option
 @root_option
 @repo_option
 @format_option
-def resume(name: str | None, root: Path, repo: Path | None, form: str) -> None:
-    """Let the paused node NAME go on; without NAME this machine, where it was paused on itself."""
+def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form: str) -> None:
+    """Let the paused node NAME go on; without NAME this machine, where it was paused on itself.
+
+    With an assignment, such as gitea@athens, that one goes on, also where somebody stopped it by systemctl.
+    """
+    if name is not None and "@" in name:
+        from gitmesh.host.restart import resume as resume_assignment
+
+        Target.of(name, on, root, repo, None).go_there("node resume")
+        with as_node("node resume"):
+            declaration, id_ = declared_here(root, name)
+            if why := resume_assignment(read_installed(root), declaration, id_, int(time.time())):
+                raise Failure(f"{id_} is still left alone, on its node: {why}")
+        click.echo(f"{id_} goes on with the next pull")
+        return
     if name is None:
         with _here(root) as files:
             ended = resume_here(files)

@@ -116,7 +116,7 @@ def one_of(name: str, assignments: Sequence[str], where: str = "") -> str:
 def run_on(host: str, arguments: Sequence[str]) -> NoReturn:
     """Run gitmesh as root on another machine, and end as it does. Raises Failure."""
     command, *rest = arguments
-    there = shlex.join(["sh", "-c", _AS_ROOT, "sh", "gitmesh", command, f"--on={HERE}", *rest])
+    there = shlex.join(["sh", "-c", _AS_ROOT, "sh", "gitmesh", *command.split(), f"--on={HERE}", *rest])
     # With a terminal sudo can ask, and Ctrl-C ends what follows a log. A pipe gets the bytes as they are.
     terminal = ["-t", "-o", "LogLevel=ERROR"] if sys.stdin.isatty() and sys.stdout.isatty() else []
     try:

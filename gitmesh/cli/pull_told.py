@@ -31,7 +31,7 @@ def tell(root: Path, pulled: Pulled, form: str, now: int) -> int:
     if form == "journal":
         from gitmesh.cli import journal  # here, since it is the service's alone
 
-        journal.say(root, pulled.new, journal.standing(pulled), now)
+        journal.say(root, pulled.new, journal.standing(pulled), now, code == 1)
     else:
         print(as_json(pulled) if form == "json" else as_text(pulled))
     return code

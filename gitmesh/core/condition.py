@@ -43,6 +43,10 @@ class Reason(StrEnum):
     EXPIRED = "expired"
     VAULT_FAILED = "vault-failed"
     PULL_FAILED = "pull-failed"
+    ASSIGNMENT_PAUSED = "assignment-paused"
+    FIREWALL_DROPS = "firewall-drops"
+    NAMES_UNRESOLVED = "names-unresolved"
+    ADDRESS_MISSING = "address-missing"
     DATA_MISSING = "data-missing"
     IMAGE_UNAVAILABLE = "image-unavailable"
     PORT_TAKEN = "port-taken"
@@ -60,6 +64,7 @@ class Reason(StrEnum):
     NODE_UNREACHABLE = "node-unreachable"
     PORT_UNREACHABLE = "port-unreachable"
     AWAITS_IMAGE = "awaits-image"
+    AWAITS_JOB = "awaits-job"
     AWAITS_BACKEND = "awaits-backend"
     AWAITS_CERTIFICATE = "awaits-certificate"
     AWAITS_PROVIDER = "awaits-provider"
@@ -71,6 +76,8 @@ class Reason(StrEnum):
     ROTATING = "rotating"
 
 
+UNDER_WAY = (Reason.AWAITS_IMAGE, Reason.AWAITS_JOB)
+"""What goes on beside the pull, and has not failed."""
 _DIGITS = re.compile(r"[0-9]+")
 _NEXT_PULL = 30
 """Less than the minute between two pulls, and more than a restart takes: the second pull that finds the same
@@ -80,6 +87,10 @@ _SOME_PULLS = 600
 
 _PATIENCE: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.NODE_PAUSED: (0, Severity.PAUSED),
+    Reason.ASSIGNMENT_PAUSED: (0, Severity.PAUSED),
+    Reason.NAMES_UNRESOLVED: (_NEXT_PULL, Severity.FAILED),
+    Reason.ADDRESS_MISSING: (_NEXT_PULL, Severity.FAILED),
+    Reason.AWAITS_JOB: (_SOME_PULLS, Severity.OVERDUE),
     Reason.NODE_UNREPORTED: (_SOME_PULLS, Severity.OVERDUE),
     Reason.START_FAILED: (_NEXT_PULL, Severity.FAILED),
     Reason.CONTAINER_ENDED: (_NEXT_PULL, Severity.FAILED),

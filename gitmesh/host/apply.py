@@ -298,8 +298,8 @@ class _Run:
         match self._decisions[name].fate:
             case Fate.KEEP:
                 self._runtime.refresh(self._filled, name)
-                if self._runtime.reconnect(self._filled, name):
-                    self._placed.drifted.append("podman's rules in the firewall")
+                if lost := self._runtime.reconnect(self._filled, name):
+                    self._placed.drifted.append(lost)
             case Fate.RELOAD:
                 how = self._filled.containers[name].spec.plain["reload"]
                 self._runtime.reload(self._filled, name, how)

@@ -12,6 +12,9 @@ from gitmesh.core.declaration import Declaration
 from gitmesh.host.confined import is_own
 from gitmesh.host.doctor import Check, Finding, Patient, ask, doubtful, ok, wrong
 from gitmesh.host.enrolled import SERVICE, TIMER, UNITS, program_in, unit_texts
+from gitmesh.host.firewall import dropping, letting_names_in
+from gitmesh.host.runtimes import looks
+from gitmesh.host.runtimes.names import Trouble, troubles
 
 GENERATORS = tuple(
     Path(folder) / "systemd/system-generators/podman-system-generator"
@@ -20,11 +23,12 @@ GENERATORS = tuple(
 """Quadlet, where podman has it: from 4.4 on."""
 CGROUP = Path("/sys/fs/cgroup")
 _WANTED = ("cpu", "memory", "pids")
-_OLDEST = (4, 0)
+SELINUX = Path("/sys/fs/selinux/enforce")
+_OLDEST = (4, 3)
+_RELOAD = "podman network reload --all"
+_NAME_SERVER = "sudo apt-get install netavark aardvark-dns  # then restart the containers"
 _MOST_NAMES = 5
 _ANEW = "sudo gitmesh enrol --timer"
-_LET_IN = "iptables -I DOCKER-USER -o podman+ -m conntrack --ctstate DNAT -j ACCEPT"
-"""Lets through what is sent to a port that podman has published, and nothing else."""
 
 
 def check_time(_: Patient) -> Iterator[Finding]:
@@ -71,10 +75,12 @@ def _last_pull() -> Iterator[Finding]:
     last = _shown(SERVICE, "Result", "ExecMainStatus", "ExecMainExitTimestamp")
     if last is None or not last["ExecMainExitTimestamp"]:
         return
-    log = f"journalctl -u {SERVICE} -n 20"
+    log = "journalctl -t gitmesh -n 20"  # the unit's has mostly systemd's own words
     when, status = last["ExecMainExitTimestamp"], last["ExecMainStatus"]
     if last["Result"] != "success":
-        yield wrong("last pull", f"it failed ({last['Result']}, exit code {status}), {when}", log)
+        why = ask("journalctl", "--quiet", "--boot", "--lines=1", "--output=cat", "--identifier=gitmesh").out
+        how = f"it failed ({last['Result']}, exit code {status}), {when}"
+        yield wrong("last pull", f"{how}: {why}" if why else how, log)
     elif status != "0":
         yield doubtful("last pull", f"it took nothing new (exit code {status}), {when}", log)
     else:
@@ -104,7 +110,8 @@ def check_units(patient: Patient) -> Iterator[Finding]:
     ours = ("gitmesh", *([] if declaration is None else [f"{declaration.name}."]))
     failed = [line.split()[0] for line in said.out.splitlines() if line.startswith(ours)]
     for unit in failed:
-        yield wrong("units", f"{unit} failed", f"journalctl -u {unit} -n 20")
+        if unit != SERVICE:  # which has its own line
+            yield wrong("units", f"{unit} failed", f"journalctl -u {unit} -n 20")
     if not failed:
         yield ok("units", "none of the mesh's has failed")
 
@@ -129,27 +136,50 @@ def check_podman(patient: Patient) -> Iterator[Finding]:
     quadlet = any(each.exists() for each in GENERATORS)
     how = "with Quadlet" if quadlet else "without Quadlet, so that containers run as plain units"
     if (int(version[1]), int(version[2])) < _OLDEST:
-        yield wrong("podman", f"{said.out} is too old: 4.0 is the least", "apt-get install podman")
+        yield wrong("podman", f"{said.out} is too old: 4.3 is the least", "apt-get install podman")
     else:
         yield ok("podman", f"{said.out}, {how}")
 
 
-def check_firewall(_: Patient) -> Iterator[Finding]:
-    """Whether Docker keeps other machines from podman's ports. From this one they answer all the same, so
-    that no health check tells."""
-    rules = ask("iptables", "--wait", "--list-rules").out.splitlines()
-    if not {"-P FORWARD DROP", "-N DOCKER-USER"} <= set(rules):
+def check_firewall(patient: Patient) -> Iterator[Finding]:
+    """Whether it keeps other machines from podman's ports."""
+    declaration = patient.declaration()
+    specs = () if declaration is None else declaration.assignments.values()
+    ports = [port for each in specs for one in each.containers.values() for port in one.publish]
+    say = wrong if any(each.reach != "local" for each in ports) else doubtful
+    found = dropping()
+    for each in found:
+        yield say("firewall", f"{each.whose} drops what other machines send to podman's ports", each.command)
+    if not found:
+        yield ok("firewall", "no rule is sure to drop what other machines send to podman's ports")
+
+
+def check_name_server(patient: Patient) -> Iterator[Finding]:
+    """Whether containers find each other, and the rest of the world."""
+    declaration = patient.declaration()
+    if declaration is None or shutil.which("podman") is None:
         return
-    if any("-o podman" in each and each.endswith("-j ACCEPT") for each in rules):
-        yield ok("firewall", "Docker's lets other machines reach podman's ports")
-        return
-    yield doubtful(
-        "firewall",
-        "Docker's drops what other machines send to podman's ports, unless a rule of yours lets it in",
-        f"sudo {_LET_IN} && printf '[Service]\\nExecStartPost=-{_LET_IN}\\n' | "
-        "sudo install -D -m 644 /dev/stdin /etc/systemd/system/docker.service.d/podman.conf && "
-        "sudo systemctl daemon-reload",
-    )
+    running = [each for each in looks.containers(declaration.mesh) if each.runs]
+    found = troubles(looks.lookups(running, looks.inspected(running)).values())
+    if not looks.has_name_server():
+        message = "podman has none, so that no container finds another by its name"
+        yield (wrong if found else doubtful)("name server", message, _NAME_SERVER)
+    elif Trouble.FOREIGN in found.values():
+        message = "another program answers at port 53 of podman's networks: let it listen elsewhere"
+        yield wrong("name server", message, f"ss -ulpn 'sport = :53'  # afterwards: sudo {_RELOAD}")
+    elif found and ask("pgrep", "-x", "aardvark-dns").code == 1:
+        yield wrong("name server", "podman's has ended, or can't have port 53", f"sudo {_RELOAD}")
+    elif found:
+        yield wrong("name server", "the firewall drops what containers ask podman's", letting_names_in())
+    else:
+        yield ok("name server", "containers find names")
+
+
+def check_selinux(_: Patient) -> Iterator[Finding]:
+    """Debian has none. It would need a label on all that is mounted, which nothing sets."""
+    if _text(SELINUX).strip() == "1":
+        message = "it is enforced, and keeps containers from their files: gitmesh is made for Debian"
+        yield wrong("SELinux", message, "sudo setenforce permissive")
 
 
 def check_limits(_: Patient) -> Iterator[Finding]:
@@ -215,6 +245,8 @@ CHECKS: Mapping[str, Check] = {
     "units": check_units,
     "podman": check_podman,
     "firewall": check_firewall,
+    "name server": check_name_server,
+    "SELinux": check_selinux,
     "limits": check_limits,
     "address": check_names,
 }

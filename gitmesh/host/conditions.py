@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
-from gitmesh.core.condition import Condition, Reason, Severity, awaited
+from gitmesh.core.condition import UNDER_WAY, Condition, Reason, Severity, awaited
 from gitmesh.core.declaration import Declaration
 from gitmesh.core.health import Look
 from gitmesh.core.waiting import Waiting
@@ -47,6 +47,9 @@ def of_applying(declaration: Declaration, settled: Settled) -> Iterator[Conditio
         found = (_of_look(id_, each, settled.starting.get(id_, 0), late=id_ in late) for each in looks)
         yield from (each for each in found if (id_, each.reason) not in told)
     yield from jobs
+    for id_, why in settled.paused.items():
+        yield Condition(id_, Reason.ASSIGNMENT_PAUSED, f"is {why}")
+    yield from settled.obstacles
 
 
 def _of_jobs(id_: str, declaration: Declaration, settled: Settled, *, late: bool) -> Iterator[Condition]:
@@ -70,7 +73,7 @@ def _of_look(id_: str, look: Look, since: int, *, late: bool) -> Condition:
     said = {Reason.STARTING: "is starting", Reason.CONTAINER_ENDED: why}.get(
         reason, f"{_verb(reason)}: {why}"
     )
-    severity = Severity.FAILED if late else Severity.WAITING
+    severity = Severity.FAILED if late and reason not in UNDER_WAY else Severity.WAITING
     return Condition(id_, reason, f"{whose}{said}", severity, since, lines=health.lines)
 
 
@@ -79,6 +82,8 @@ def _verb(reason: Reason) -> str:
         Reason.DATA_MISSING: "lacks its data",
         Reason.IMAGE_UNAVAILABLE: "can't get its image",
         Reason.AWAITS_IMAGE: "waits for its image",
+        Reason.AWAITS_JOB: "waits for a job",
+        Reason.ADDRESS_MISSING: "does not start",
         Reason.PORT_TAKEN: "can't have its port",
         Reason.START_FAILED: "does not start",
         Reason.UNHEALTHY: "runs, and is not healthy",
@@ -135,6 +140,17 @@ def of_vault(declaration: Declaration, refused: Iterable[tuple[str, str]]) -> It
             )
 
 
+def leave_alone(pulled: Pulled, paused: Collection[str]) -> None:
+    """Nothing is wrong with what a person has paused: its server may be down on purpose."""
+    pulled.conditions = [
+        each
+        for each in pulled.conditions
+        if each.subject not in paused or each.reason is Reason.ASSIGNMENT_PAUSED
+    ]
+    pulled.waiting = [each for each in pulled.waiting if each.assignment not in paused]
+    pulled.failed = [each for each in pulled.failed if each.subject not in paused]
+
+
 def of_the_rest(pulled: Pulled) -> list[Condition]:
     """Whatever else failed is the node's own, so that no step's failure goes untold."""
     told = {each.subject for each in pulled.conditions if "@" in each.subject}
@@ -157,6 +173,10 @@ def in_first_format(pulled: Pulled, declaration: Declaration | None) -> None:
                 pulled.waiting.append(ReportedWait(each.subject, each.on, "a connection", each.since))
         elif each.reason is Reason.AWAITS_IMAGE:
             pulled.waiting.append(ReportedWait(each.subject, "its registry", "its image", each.since))
+        elif each.reason is Reason.AWAITS_JOB:
+            pulled.waiting.append(ReportedWait(each.subject, "a job", "its start", each.since))
+        elif each.reason is Reason.ASSIGNMENT_PAUSED:
+            pulled.remarks.append(f"{each.subject}: {each.message.removeprefix('is ')}")
         elif each.severity is Severity.FAILED and each.subject not in failed and each.reason not in _LISTED:
             pulled.failed.append(Failed(each.subject, each.message))
 

@@ -10,17 +10,19 @@ from pathlib import Path
 from gitmesh import fsops
 from gitmesh.host.home import ETC
 from gitmesh.host.installed import SSH_FILE
+from gitmesh.host.manual import install_manual
+from gitmesh.host.runtimes.programs import has_systemd
 from gitmesh.trust.keys import KeyRefused
 
 GIT_KEY = f"{ETC}/keys/git"
 """The private key of the node's account on git, in OpenSSH's own format: only ssh reads it."""
 UNITS = "etc/systemd/system"
 SERVICE, TIMER = "gitmesh.service", "gitmesh.timer"
-_RUNNING = Path("/run/systemd/system")
 
 _SERVICE = """\
 [Unit]
 Description=gitmesh: fetch what is approved for this node, and make it so
+Documentation=man:gitmesh(8)
 Wants=network-online.target
 After=network-online.target
 
@@ -54,6 +56,7 @@ SystemCallErrorNumber=EPERM
 _TIMER = """\
 [Unit]
 Description=gitmesh: a pull every minute, each node at a second of its own
+Documentation=man:gitmesh(8)
 
 [Timer]
 OnCalendar=minutely
@@ -139,6 +142,8 @@ def install_units(root: Path) -> list[Path]:
         if not path.exists() or path.read_text("utf-8") != text:
             fsops.write(path, text.encode(), 0o644)
             written.append(path)
+    with fsops.Root(root) as files:
+        install_manual(files)
     return written
 
 
@@ -165,7 +170,7 @@ def enable_units(root: Path) -> bool:
 
     Raises OSError where systemctl says no.
     """
-    if root.resolve() != Path("/") or not _RUNNING.is_dir():
+    if not has_systemd(root):
         return False
     for arguments in (("daemon-reload",), ("enable", "--now", TIMER)):
         done = subprocess.run(["systemctl", *arguments], capture_output=True, text=True, check=False)

@@ -14,6 +14,8 @@ from gitmesh.trust.keys import KeyRefused, SealingKey, SigningKey, read_key
 NODE_FILE = f"{ETC}/node.yaml"
 SSH_FILE = f"{ETC}/ssh_config"
 """Where it is there, the only ssh configuration of a pull: the key of the node's account, its known hosts."""
+SOCKETS = "run/gitmesh/ssh"
+"""Where ssh finds the connections that are kept open (`host.connection`)."""
 CREDENTIALS = f"{ETC}/credentials"
 """Where it is there, the node's access to a forge over https, in the form of git's store of credentials."""
 _KEYS = ("node", "origin", "mailbox", "root_sha256")
@@ -50,7 +52,9 @@ class Installed:
         """How its remotes are reached: by the node's own `ssh_config`, else as the user's ssh does; over
         https with its own credentials. Raises `KeyRefused` where others may read those."""
         ssh, https = (self.root.absolute() / each for each in (SSH_FILE, CREDENTIALS))
-        own = ("-F", str(ssh)) if ssh.exists() else ()
+        own: tuple[str, ...] = ("-F", str(ssh)) if ssh.exists() else ()
+        if self.root == Path("/"):
+            own += ("-o", "ControlMaster=no", "-o", f"ControlPath=/{SOCKETS}/%C")
         try:
             fsops.read_private(https)
         except FileNotFoundError:

@@ -1,12 +1,15 @@
 """Whether this node is paused: on the machine itself, or in git (G7). A pause ends by itself.
 
 A paused node is left as it is: nothing new is applied, nothing is repaired, what somebody stopped stays so.
+One assignment is paused in the same way, on the machine.
 """
 
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, replace
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import TypeVar
 
 from gitmesh.fsops import Root
 from gitmesh.host.home import HOME, StateDamaged
@@ -14,6 +17,7 @@ from gitmesh.trust import shape
 from gitmesh.trust.documents import Pause, Slice, State
 
 _FILE = f"{HOME}/paused.json"
+_OF_ASSIGNMENTS = f"{HOME}/paused-assignments.json"
 _NO_END = 253402300799
 """The last second that a date can say: of a slice that tells no end."""
 
@@ -24,6 +28,14 @@ class _Pauses:
 
     here: Pause | None = None
     approved: Pause | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class _Assignments:
+    paused: Mapping[str, Pause] = field(default_factory=dict)
+
+
+_Noun = TypeVar("_Noun")
 
 
 def pause_here(root: Root, reason: str, until: int) -> None:
@@ -38,6 +50,19 @@ def resume_here(root: Root) -> bool:
     return pauses.here is not None
 
 
+def paused_assignments(root: Root, now: int) -> dict[str, Pause]:
+    """The pauses of single assignments that stand at `now`. Raises as `pause_here` does."""
+    said = _read(root, _OF_ASSIGNMENTS, _Assignments) or _Assignments()
+    return {id_: each for id_, each in said.paused.items() if each.until > now}
+
+
+def pause_assignment(root: Root, id_: str, pause: Pause | None, now: int) -> None:
+    """Pause one assignment of this node; None ends that. Raises as `pause_here` does."""
+    pauses = {**paused_assignments(root, now), id_: pause}
+    said = _Assignments({each: its for each, its in pauses.items() if its is not None})
+    root.write(_OF_ASSIGNMENTS, json.dumps(shape.to_json(said), sort_keys=True).encode(), 0o600)
+
+
 def paused_now(root: Root, newest: Slice | None, now: int) -> Pause | None:
     """The pause that stands at `now`, the machine's own first; `newest` is what git says of this node, None
     where that is not known now. Raises as `pause_here` does."""
@@ -50,12 +75,16 @@ def paused_now(root: Root, newest: Slice | None, now: int) -> Pause | None:
 
 
 def _load(root: Root) -> _Pauses:
+    return _read(root, _FILE, _Pauses) or _Pauses()
+
+
+def _read(root: Root, path: str, kind: type[_Noun]) -> _Noun | None:
     try:
-        return shape.from_json(_Pauses, json.loads(root.read(_FILE)), "paused")
+        return shape.from_json(kind, json.loads(root.read(path)), "paused")
     except FileNotFoundError:
-        return _Pauses()
+        return None
     except (ValueError, RecursionError, shape.Misshapen):
-        shown = root.shown(_FILE)
+        shown = root.shown(path)
         raise StateDamaged(shown, "is damaged", f"remove it, which ends a pause: `rm {shown}`") from None
 
 

@@ -16,6 +16,7 @@ from gitmesh.core.condition import Reason, dated
 from gitmesh.fsops import Root
 from gitmesh.host import clock, conditions
 from gitmesh.host.confined import confined
+from gitmesh.host.connection import keep_connected
 from gitmesh.host.disks import NO_ROOM
 from gitmesh.host.earlier import EarlierBundles
 from gitmesh.host.expected import MARKER, await_everything, can_have_marker
@@ -33,7 +34,7 @@ from gitmesh.host.mailbox import load_outbox
 from gitmesh.host.memory import on_disk
 from gitmesh.host.outgoing import Outgoing
 from gitmesh.host.own_keys import OwnPairs
-from gitmesh.host.paused import paused_now
+from gitmesh.host.paused import paused_assignments, paused_now
 from gitmesh.host.policy import POLICY_FILE, Policy, read_policy
 from gitmesh.host.provide import Before, Provided, ToVault, provide
 from gitmesh.host.pulled import Pulled
@@ -44,7 +45,7 @@ from gitmesh.host.rolled import held_here, how_it_stands, said_failing
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, SECRETS, Runtime
 from gitmesh.host.runtimes.choose import runtime_of
 from gitmesh.host.runtimes.inside import EnterOf
-from gitmesh.host.runtimes.programs import RuntimeFailed, fitting
+from gitmesh.host.runtimes.programs import RuntimeFailed, fitting, has_systemd
 from gitmesh.host.runtimes.strangers import running_here
 from gitmesh.host.said import (
     said_answers,
@@ -62,10 +63,12 @@ from gitmesh.host.stopped import Reports
 from gitmesh.host.surroundings import Surroundings, disk_full, look_around
 from gitmesh.host.take import Taken, take, without_vault
 from gitmesh.host.taken_over import let_end
+from gitmesh.host.telling import tell_applied
 from gitmesh.host.trust_state import ROOT_FILE, follow_roots, load_counters, save_counters, trusted_root
+from gitmesh.host.turned_away import keep_answer, turned_away
 from gitmesh.repo.transport import Damaged, Full, RepoError, init_bare, rebuild
 from gitmesh.trust.counters import Counters
-from gitmesh.trust.documents import Failed, ReportedWait, Way, said_purged
+from gitmesh.trust.documents import Failed, Pause, Way, said_purged
 from gitmesh.trust.envelope import Kind, read_unverified
 from gitmesh.trust.keys import KeyRefused, raw_seal
 from gitmesh.trust.refused import Refused, Why
@@ -83,10 +86,12 @@ def pull(
     retry: bool = False,
     ending: Collection[str] = (),
     clock: Callable[[], int] | None = None,
+    timed: bool = False,
 ) -> Pulled:
     """One pull of the node at the time `now`, in seconds. `retry`: what did not work is tried again.
     `ending`: names of others' containers whose place the mesh may take, now or later. `clock` tells the time
-    after a step that may have taken long; without it that is `now` too.
+    after a step that may have taken long; without it that is `now` too. `timed`: the timer started it, and no
+    person.
 
     Raises `KeyRefused`, `StateDamaged`, `Busy`, `NotThere`, and `Refused` or `RepoError` where nothing was
     ever accepted that it could go on with.
@@ -98,7 +103,11 @@ def pull(
             forget_failures(State(root), now)
         if ending:
             let_end(root, running_here(), ending)
-        return Puller(installed, root, now, clock).pull()
+        return Puller(installed, root, now, clock).pull(timed)
+
+
+def _said(pause: Pause) -> str:
+    return f"paused on its node until {clock.in_utc(pause.until)}: {pause.reason}"
 
 
 class Puller:
@@ -122,15 +131,18 @@ class Puller:
         self._runtime: Runtime | None = None
         self._around = Surroundings()
 
-    def pull(self) -> Pulled:
+    def pull(self, timed: bool = False) -> Pulled:
         """All of it, and a note of what it went by for the glance that the next one begins with."""
         before = self._went_by()
         try:
-            newest = self._pull()
+            newest = self._pull(timed)
         except OSError as wrong:
             if wrong.errno in NO_ROOM:
                 self._report_full()
             raise
+        if has_systemd(self.installed.root):
+            troubled = newest is None or any(each.subject == "mailbox" for each in self.pulled.failed)
+            keep_connected(self._root, self.installed, self.now, troubled=troubled)
         if newest is not None and before is not None:
             with suppress(RuntimeFailed):
                 looked = self._glance(newest, before)
@@ -138,12 +150,17 @@ class Puller:
                     note(self._root, looked)
         return self.pulled
 
-    def _pull(self) -> Taken | None:
+    def _pull(self, timed: bool) -> Taken | None:
         """Every step in order; answers what is newest and counts."""
         accepted = self._accepted()
         newest, tells, full = None, False, False
+        away = turned_away(self._root, self.node)
         try:
-            newest = self._take_new(accepted)
+            if timed and away is not None and away.rests(self.now):
+                self.pulled.stale = away.why
+            else:
+                newest = self._take_new(accepted)
+                away = keep_answer(self._root, self.node, None, self.now)
         except (Refused, RepoError) as wrong:
             if not accepted:
                 raise self._damaged or wrong from None
@@ -151,8 +168,11 @@ class Puller:
             tells = isinstance(wrong, Refused) and wrong.why is not Why.NOT_MY_KEY
             if isinstance(wrong, Refused) and wrong.why is Why.EXPIRED:
                 self.pulled.remarks.append(clock.ahead(self.now))
-            if isinstance(wrong, Refused) and wrong.why in (Why.NOT_IN_MESH, Why.NOT_MY_KEY):
-                self._say_renamed()
+            unknown = isinstance(wrong, Refused) and wrong.why in (Why.NOT_IN_MESH, Why.NOT_MY_KEY)
+            away = keep_answer(
+                self._root, self.node, None if unknown and self._is_renamed() else wrong, self.now
+            )
+        self.pulled.remarks += [] if away is None else [away.remark]
         self.pulled.paused = paused_now(
             self._root, None if newest is None else newest.verified.slice, self.now
         )
@@ -194,14 +214,16 @@ class Puller:
             self._conclude(taken, full=True)
             self._answer(taken, None, Provided(), full=True)
 
-    def _say_renamed(self) -> None:
-        """Say it where the mesh has another name for this machine, which was not told."""
+    def _is_renamed(self) -> bool:
+        """Whether the mesh has another name for this machine, which was not told and is now."""
         with suppress(RepoError):
             name = called_now(self._cache, self.installed)
             if name not in (None, self.node):
                 self.pulled.remarks.append(
                     f"the mesh calls this machine `{name}` now: sudo gitmesh enrol {name} --renamed"
                 )
+                return True
+        return False
 
     def _went_by(self) -> Files | None:
         """The files that this node goes by, and those that it applied; None where that can't be told."""
@@ -270,12 +292,14 @@ class Puller:
         filled = self._fill(taken)
         runtime = runtime_of(self._root, taken.declaration, taken.values, self.installed.runtime)
         self._runtime = runtime
+        self.pulled.remarks += runtime.prepare()
         settled = self._settle(taken, filled, runtime)
+        self.pulled.remarks += settled.remarks
         self.pulled.runs = tuple(sorted(self._state.applied().assignments))
         self.pulled.remarks += on_disk(self.installed.root, self.installed.root / SECRETS)
         provided = self._provide(taken, settled, runtime.enter)
         self._purge(taken)
-        self._tell(filled, provided)
+        tell_applied(self.pulled, filled, provided, said_waits(load_outbox(self._root), self.node), self.now)
         drifted = said_drifted(load_outbox(self._root), self.node, self.now)
         self.pulled.stands, self.pulled.proven = how_it_stands(
             settled, taken.verified.deploy, self.node, self.now, drifted
@@ -291,6 +315,7 @@ class Puller:
             running = settled.running.intersection(self.pulled.runs)
             self._around = look_around(self._root, taken.declaration, running)
             self.pulled.conditions += self._around.conditions
+        conditions.leave_alone(self.pulled, settled.paused)
         self._tell_release(taken.declaration.gitmesh)
         return provided
 
@@ -308,6 +333,7 @@ class Puller:
             now=self.now,
             bundle=self._state.accepted_name(),
             held=held_here(taken.verified.deploy.rollout, taken.declaration),
+            paused={id_: _said(each) for id_, each in paused_assignments(self._root, self.now).items()},
             clock=self._clock,
         )
         self.pulled.outcomes = settled.outcomes
@@ -545,34 +571,6 @@ class Puller:
         self.pulled.new += provided.did
         self.pulled.remarks += [*provided.kept, *provided.remarks]
         return provided
-
-    def _tell(self, filled: FilledDeclaration, provided: Provided) -> None:
-        """Put together what the report says."""
-        pulled = self.pulled
-        before = said_waits(load_outbox(self._root), self.node)
-        for each in (*filled.waiting, *provided.waiting):
-            wait = (each.assignment, each.on, each.requirement)
-            pulled.waiting.append(ReportedWait(*wait, since=min(before.get(wait, self.now), self.now)))
-        pulled.failed += [
-            Failed(held.assignment, f"{held.requirement}: {held.why}") for held in filled.withheld
-        ]
-        pulled.failed += [Failed(subject, message) for subject, message in provided.failed]
-        for outcome in pulled.outcomes:
-            pulled.failed += [
-                Failed(outcome.assignment, f"{what}: {why}")
-                for what, why in outcome.failed.items()
-                if outcome.reasons.get(what) is not Reason.AWAITS_IMAGE
-            ]
-            pulled.remarks += [f"{outcome.assignment}: not run here: {each}" for each in outcome.not_run]
-            pulled.remarks += [
-                f"{outcome.assignment}: owner not set: {each}" for each in outcome.unset_owners
-            ]
-            did = {
-                "wrote": outcome.changed, "repaired": outcome.drifted, "removed": outcome.removed,
-                "started": outcome.started,
-            }  # fmt: skip
-            pulled.new += [f"{outcome.assignment}: {verb} {len(each)}" for verb, each in did.items() if each]
-        pulled.remarks += [each for each in provided.not_run if each not in pulled.remarks]
 
     def _outgoing(self, newest: Taken) -> Outgoing:
         return Outgoing(self._root, self.installed, self._own, newest, self.now)

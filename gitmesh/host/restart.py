@@ -1,4 +1,4 @@
-"""Restarts containers at a person's word, with what the last pull left for them."""
+"""Restarts containers at a person's word, with what the last pull left for them; or lets them go on."""
 
 from __future__ import annotations
 
@@ -13,9 +13,20 @@ from gitmesh.host.apply import container_order
 from gitmesh.host.fill import Values
 from gitmesh.host.home import HOME
 from gitmesh.host.installed import Installed
+from gitmesh.host.paused import pause_assignment
 from gitmesh.host.pull import Puller
 from gitmesh.host.runtimes.choose import runtime_of
 from gitmesh.host.runtimes.programs import RuntimeFailed
+
+
+def resume(installed: Installed, declaration: Declaration, id_: str, now: int) -> str:
+    """End its pause, and let pulls start what a person stopped of it. Answers what still keeps it from
+    running, such as a mask. Raises as `restart` does."""
+    with Root(installed.root) as root, in_turn(installed.root / HOME):
+        pause_assignment(root, id_, None, now)
+        runtime = runtime_of(root, declaration, Values(), installed.runtime)
+        runtime.resume(id_)
+        return runtime.overruled(id_)
 
 
 def restart(

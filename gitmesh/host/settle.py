@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
-from gitmesh.core.condition import Reason
+from gitmesh.core.condition import Condition, Reason
 from gitmesh.core.health import Health, HealthState, Look, Standing, Watched, judge, stays, within_of
 from gitmesh.fsops import Root
 from gitmesh.host.apply import LEFT, Outcome, apply, directories_of
@@ -60,6 +60,10 @@ class Settled:
     """by assignment and job what each of those wrote last"""
     unwell: Mapping[str, tuple[Look, ...]] = field(default_factory=dict)
     """by assignment, the containers that did not work when this pull looked"""
+    paused: Mapping[str, str] = field(default_factory=dict)
+    """by assignment why it is left as it is, by a person's word on this machine"""
+    remarks: tuple[str, ...] = ()
+    obstacles: tuple[Condition, ...] = ()
 
 
 def settle(
@@ -71,10 +75,12 @@ def settle(
     now: int,
     bundle: str,
     held: Collection[str] = (),
+    paused: Mapping[str, str] | None = None,
     clock: Callable[[], int] | None = None,
 ) -> Settled:
     """Apply `newest`, which the bundle of that name declares, look at what runs, and put back at once what
-    has failed. The newest of the assignments that are `held` is not begun. Raises as `apply` does.
+    has failed. The newest of the assignments that are `held` is not begun; those that are `paused`, each with
+    why, are left as they are. Raises as `apply` does.
 
     `now` is when the pull began, and `clock` tells the time of each look: images may come for an hour before
     anything starts.
@@ -83,6 +89,10 @@ def settle(
     tried = {id_: _until(now, each) for id_, each in state.tried().items()}
     if not root.exists(APPLIED_SINCE_BOOT):
         tried = {id_: _after_boot(each, now) for id_, each in tried.items()}
+    paused = _overruled(runtime, newest, state.applied().assignments) | dict(paused or {})
+    paused = {id_: why_ for id_, why_ in paused.items() if id_ in newest.declared}
+    tried |= {id_: _after_boot(tried[id_], now) for id_ in paused.keys() & tried.keys()}
+    newest = _without(newest, paused)
     outcomes: dict[str, Outcome] = {}
     failed: set[str] | None = None
     while failed is None or failed:
@@ -94,20 +104,60 @@ def settle(
         seen = now if clock is None else clock()
         before, tried = tried, _looked(chosen, looks, tried, seen, bundle)
         state.save_tried(tried)
-        for id_ in looks.keys() & chosen.filled.assignments.keys():
-            if tried[id_].stands.state is Standing.WORKS:
+        for id_ in looks.keys() & chosen.filled.assignments.keys() & tried.keys():
+            if tried[id_].stands.state is Standing.WORKS and not _is_hindered(looks[id_]):
                 with suppress(OSError):  # its disk is full or broken, which the next pull finds again
                     directories_of(root, runtime, chosen.runs[id_], now).mark_working()
         failed = {
             id_ for id_, each in tried.items() if _has_failed(each) and not _has_failed(before.get(id_))
         }
     jobs = {id_: found for id_, each in chosen.runs.items() if (found := _failed_jobs(runtime, each))}
-    lines = {}
+    lines, remarks, obstacles = {}, [], []
     with suppress(RuntimeFailed):
         lines = {(id_, job): runtime.last_lines(chosen.runs[id_], job) for id_ in jobs for job in jobs[id_]}
+        remarks = [f"{id_}: {one}" for id_, each in chosen.runs.items() for one in runtime.remarks(each)]
+        obstacles = list(runtime.obstacles(chosen.runs.values()))
     unwell = {id_: tuple(each for each in seen if not each.health.works) for id_, seen in looks.items()}
     return replace(
-        _settled(newest, chosen, outcomes, tried), failed_jobs=jobs, job_lines=lines, unwell=unwell
+        _settled(newest, chosen, outcomes, {id_: tried[id_] for id_ in tried.keys() - paused}),
+        failed_jobs=jobs,
+        job_lines=lines,
+        unwell=unwell,
+        paused=paused,
+        remarks=tuple(remarks),
+        obstacles=tuple(obstacles),
+    )
+
+
+def _overruled(
+    runtime: Runtime, newest: FilledDeclaration, applied: Mapping[str, AppliedAssignment]
+) -> dict[str, str]:
+    """By assignment what a person did to keep it from running. One whose data moves was stopped for that, and
+    starts once the data is there."""
+    found = {}
+    for id_ in sorted(applied.keys() & newest.declared - newest.resting.keys()):
+        with suppress(RuntimeFailed, OSError):  # which applying it tells
+            if _moves(newest.assignments.get(id_), applied[id_]):
+                runtime.resume(id_)
+            if why_ := runtime.overruled(id_):
+                found[id_] = f"left alone: {why_}"
+    return found
+
+
+def _moves(new: FilledAssignment | None, was: AppliedAssignment) -> bool:
+    places = {} if new is None else new.directories
+    return any(
+        name in was.directories and was.directories[name].location != each.location
+        for name, each in places.items()
+    )
+
+
+def _without(newest: FilledDeclaration, paused: Collection[str]) -> FilledDeclaration:
+    return replace(
+        newest,
+        assignments={id_: each for id_, each in newest.assignments.items() if id_ not in paused},
+        resting={id_: each for id_, each in newest.resting.items() if id_ not in paused},
+        alone=newest.alone.union(paused),
     )
 
 
@@ -160,9 +210,9 @@ def _choose(
     bundle: str,
 ) -> _Chosen:
     chosen = _Chosen(newest)
-    assignments, alone = dict(newest.assignments), set()
+    assignments, alone = dict(newest.assignments), set(newest.alone)
     resting = {id_: why_ for id_, why_ in newest.resting.items() if id_ not in held}
-    for id_ in sorted((newest.declared & applied.keys()) - resting.keys()):
+    for id_ in sorted((newest.declared & applied.keys()) - resting.keys() - newest.alone):
         new, was, known = newest.assignments.get(id_), applied[id_], tried.get(id_)
         name = _instead(new, was, known, id_ in held)
         if name is None:
@@ -221,6 +271,8 @@ def _looked(
     """What is known after one look at everything that runs; of what left nothing is."""
     found = {id_: each for id_, each in tried.items() if id_ in chosen.filled.declared}
     for id_, seen in looks.items():
+        if _is_hindered(seen):
+            continue
         digest, known = chosen.runs[id_].digest, tried.get(id_)
         stands = judge(None if known is None else known.stands, digest, seen, now)
         worked, bad = ("", {}) if known is None else (known.worked, dict(known.bad))
@@ -234,6 +286,12 @@ def _looked(
         lately = sorted(bad.items(), key=lambda item: item[1].since)[-REMEMBERED:]
         found[id_] = Tried(stands, worked, dict(lately))
     return found
+
+
+def _is_hindered(looks: Collection[Look]) -> bool:
+    """Whether it has not begun for something that tells nothing of its declaration, so that its time does not
+    run and nothing is put back."""
+    return any(each.health.reason in (Reason.AWAITS_JOB, Reason.ADDRESS_MISSING) for each in looks)
 
 
 def _lasts(stands: Watched, looks: Collection[Look], now: int) -> bool:

@@ -29,7 +29,7 @@ _FOREIGN = re.compile(r"detected dubious ownership in repository at '([^']*)'")
 _CREDENTIALS = re.compile(r"(?<=://)[^/@\s]*@")
 _OURS = ("GIT_CONFIG_NOSYSTEM", "GIT_CONFIG_GLOBAL", "GIT_CONFIG_PARAMETERS", "GIT_CONFIG_COUNT", "GIT_DIR")
 """What makes git leave out a person's configuration."""
-_ALIVE = ("-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=3")
+ALIVE = ("-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=3")
 """ssh gives up a server that has said nothing for 20 seconds, as where the network went away meanwhile."""
 
 
@@ -218,7 +218,7 @@ def _settings(url: str, access: Access) -> list[str]:
         "http.followRedirects": "false",
         "pack.threads": "1",
         "credential.helper": "",
-        "core.sshCommand": shlex.join(["ssh", "-o", "BatchMode=yes", *_ALIVE, *access.ssh]),
+        "core.sshCommand": shlex.join(["ssh", "-o", "BatchMode=yes", *ALIVE, *access.ssh]),
     }
     arguments = [part for name, value in settings.items() for part in ("-c", f"{name}={value}")]
     if access.credentials:

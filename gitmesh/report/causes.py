@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from gitmesh.core.condition import MAIN, Condition, Reason, Severity
+from gitmesh.core.condition import MAIN, UNDER_WAY, Condition, Reason, Severity
 from gitmesh.core.heartbeat import SILENT
 from gitmesh.report.status import APPLIED, FAILED, STARTING, WAITING, MeshStatus, NodeStatus
 from gitmesh.report.uses import Use, lacking
@@ -26,7 +26,7 @@ _UNWELL = (Reason.CONTAINER_ENDED, Reason.UNHEALTHY, Reason.STARTING)
 _DOWN = (
     *(Reason.VAULT_FAILED, Reason.DATA_MISSING, Reason.IMAGE_UNAVAILABLE, Reason.PORT_TAKEN),
     *(Reason.VALUE_WITHHELD, Reason.APPLY_FAILED, Reason.START_FAILED, Reason.PORT_BLOCKED),
-    Reason.AWAITS_IMAGE,
+    *(Reason.ASSIGNMENT_PAUSED, Reason.ADDRESS_MISSING, *UNDER_WAY),
     *_UNWELL,
     *_WAITS,
 )
@@ -215,8 +215,11 @@ class _Links:
         elif reason in _SILENT_BACKEND:
             yield self._find(subject, *_DOWN)
             yield from self._lacked(subject)
+        elif reason is Reason.AWAITS_CERTIFICATE:
+            yield self._find(node, Reason.FIREWALL_DROPS, Reason.NAMES_UNRESOLVED)
         elif reason in _UNWELL:
             yield from self._lacked(subject)
+            yield self._find(node, Reason.NAMES_UNRESOLVED)
             if subject not in self._providers:  # what a provider is refused may as well follow from its end
                 yield self._find(subject, Reason.PROVIDER_REFUSED)
             back = self._find(subject, Reason.ROLLED_BACK)
@@ -232,8 +235,11 @@ class _Links:
             yield self._find(node_of(its.on), Reason.NODE_UNREACHABLE)
         elif reason is Reason.NODE_UNREACHABLE and its.on:
             yield self._find(node_of(its.on), *_ABSENT, Reason.NODE_UNREACHABLE)
+        elif reason is Reason.PROVIDER_REFUSED:
+            yield from (self._find(each, Reason.ASSIGNMENT_PAUSED) for each in self._needs.get(subject, ()))
         elif reason is Reason.PORT_UNREACHABLE:
             yield from self._down(its.on or subject)
+            yield self._find(node_of(its.on or subject), Reason.FIREWALL_DROPS)
             yield next(
                 (each for each in self._of.get(its.on, ()) if each.reason is reason and not each.on), None
             )
@@ -247,7 +253,7 @@ class _Links:
     def _lacked(self, consumer: str) -> Iterator[Condition | None]:
         """That a provider which it can't run without does not answer."""
         for provider in self._needs.get(consumer, ()):
-            yield self._find(provider, *_SILENT_BACKEND, Reason.DATA_MISSING)
+            yield self._find(provider, *_SILENT_BACKEND, Reason.DATA_MISSING, Reason.ASSIGNMENT_PAUSED)
             mine = self._of.get(consumer, ())
             yield next((each for each in mine if each.reason in _UNREACHED and each.on == provider), None)
 

@@ -26,6 +26,10 @@ _HELPS: Mapping[Reason, Sequence[str]] = {
     Reason.MAIN_REFUSED: ("git fetch && gitmesh check --revision origin/main",),
     Reason.VAULT_FAILED: (_DOCTOR,),
     Reason.PULL_FAILED: (_DOCTOR,),
+    Reason.FIREWALL_DROPS: (_DOCTOR,),
+    Reason.NAMES_UNRESOLVED: (_DOCTOR,),
+    Reason.ADDRESS_MISSING: ("ip -brief address  # on {node}",),
+    Reason.AWAITS_JOB: (_LOGS,),
     Reason.IMAGE_UNAVAILABLE: ("gitmesh image pin {module}  # if it is the digest that is wrong",),
     Reason.PORT_TAKEN: ("ss -tulpn  # as root on {node}",),
     Reason.VALUE_WITHHELD: ("gitmesh explain {subject}",),
@@ -52,6 +56,7 @@ _HELPS: Mapping[Reason, Sequence[str]] = {
 """What to type. The other reasons have that in their own words, or need nothing."""
 _MISSING = {
     Reason.AWAITS_IMAGE: "the way to its registry is slow, or hangs",
+    Reason.AWAITS_JOB: "it has much to do, or hangs; it is ended after its `within`",
     Reason.AWAITS_BACKEND: "nothing takes connections there",
     Reason.AWAITS_CERTIFICATE: "no authority has issued it; the name has to lead to ports 80 and 443 here",
     Reason.AWAITS_PROVIDER: "the provider has not confirmed it, or the vault has not passed that on",

@@ -68,6 +68,11 @@ def read_report(
     _read_failed(report, record.holders.get("mesh-vault", ""), found)
     _read_left(report, record, found)
     found.conditions = [aged(each, report.issued) for each in _conditions(report, record, found, runs=runs)]
+    for each in found.conditions:
+        if each.reason is Reason.ASSIGNMENT_PAUSED:
+            why = each.message.removeprefix("is ")
+            found.put(each.subject, PAUSED, why)
+            found.remarks = [one for one in found.remarks if one != f"{each.subject}: {why}"]
     pause = pause_of(report.paused, approved, now)
     if pause is not None:
         found.paused = said_pause(pause)

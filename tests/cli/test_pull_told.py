@@ -73,7 +73,7 @@ def test_a_failure_is_an_error_in_one_line(world: World) -> None:
     key.chmod(0o644)
     (line,) = journal(world, code=1)
     assert line.startswith(f"<3>error: {key}: ") and line.endswith(f"(try: chmod 600 {key})")
-    assert journal(world, code=1) == []
+    assert journal(world, code=1) == [line], "each time, since systemd says each time that it failed"
     key.chmod(0o600)
 
 

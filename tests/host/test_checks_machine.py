@@ -11,6 +11,7 @@ from gitmesh.host import checks_machine
 from gitmesh.host.checks_machine import CHECKS
 from gitmesh.host.doctor import Patient, Verdict, examine
 from gitmesh.host.enrolled import SERVICE, TIMER, UNITS, install_units
+from gitmesh.host.runtimes import looks
 from tests.host.settled import copy_of
 from tests.world import World
 
@@ -28,6 +29,7 @@ class Machine:
         self.programs = programs
         self.says("timedatectl", "yes")
         self.says("podman", "4.3.1")
+        self.says("journalctl", "gitea@athens: failed: why")
         self.systemd()
 
     def says(self, program: str, *answers: str, code: int = 0) -> None:
@@ -58,6 +60,8 @@ def machine(settled: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     install_units(world.root("athens"))
     programs = tmp_path / "bin"
     programs.mkdir()
+    monkeypatch.setattr(looks, "containers", lambda mesh: ())
+    monkeypatch.setattr(looks, "has_name_server", lambda: True)
     monkeypatch.setenv("PATH", f"{programs}:/usr/bin:/bin")
     return Machine(world, programs)
 
@@ -101,7 +105,15 @@ def test_how_the_last_pull_ended(machine: Machine, result: str, status: str, ver
     machine.systemd(service=said)
     found = machine.found("timer")["last pull"]
     assert found[0] == verdict and f"exit code {status}" in found[1]
-    assert found[2] == "journalctl -u gitmesh.service -n 20"
+    assert found[2] == "journalctl -t gitmesh -n 20"
+    assert found[1].endswith(": gitea@athens: failed: why") == (verdict == "wrong")
+
+
+def test_selinux_that_is_enforced(machine: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(checks_machine, "SELINUX", tmp_path / "enforce")
+    assert machine.found("SELinux") == {}
+    (tmp_path / "enforce").write_text("1")
+    assert "made for Debian" in machine.found("SELinux")["SELinux"][1]
 
 
 def test_units_that_failed_are_ours_or_nobody_s_here(machine: Machine) -> None:
@@ -127,7 +139,7 @@ def test_a_podman_that_is_too_old_broken_or_missing(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     machine.says("podman", "3.0.1")
-    assert machine.found("podman")["podman"][1] == "3.0.1 is too old: 4.0 is the least"
+    assert machine.found("podman")["podman"][1] == "3.0.1 is too old: 4.3 is the least"
     machine.says("podman", code=125)
     assert machine.found("podman")["podman"][2] == "podman version"
     (machine.programs / "podman").unlink()

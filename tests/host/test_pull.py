@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import json
 import os
+import re
 import shutil
 from base64 import b64decode
 from collections.abc import Iterator
@@ -15,6 +16,7 @@ import pytest
 
 from gitmesh.core.heartbeat import REPORT_EVERY
 from gitmesh.fsops import Root
+from gitmesh.host import pull as pulling
 from gitmesh.host.home import HOME, Busy, StateDamaged
 from gitmesh.host.paused import pause_here
 from gitmesh.trust.envelope import Kind, read_unverified
@@ -297,6 +299,27 @@ def test_a_node_that_the_approval_no_longer_names_keeps_what_runs(world: World, 
     done = command(world, "athens")
     assert done.exit_code == 75
     assert running(athens) == before
+
+
+def test_a_node_that_is_named_no_more_asks_ever_more_seldom_and_comes_back(
+    world: World, athens: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = (world.mesh / "nodes/athens.yaml").read_text()
+    world.write("nodes/athens.yaml", re.sub(r"^keys:.*\n", "", file, flags=re.MULTILINE))
+    world.commit_push()
+    world.deploy()
+    asked, fetch = [], pulling.fetch_documents
+    monkeypatch.setattr(pulling, "fetch_documents", lambda *given: asked.append(hour) or fetch(*given))
+    for hour in range(0, 100, 4):
+        pulled = pulling.pull(world.installed("athens"), world.now + 3600 * hour, timed=True)
+        assert pulled.stale and any(each.endswith("sudo gitmesh leave") for each in pulled.remarks)
+    assert asked == [0, 4, 8, 16, 32, 56, 80]
+    world.pass_time(3600 * 97)
+    world.write("nodes/athens.yaml", file)
+    world.commit_push()
+    world.deploy()
+    pulled = world.pull("athens")
+    assert not pulled.stale and "leave" not in str(pulled.remarks), "a person's pull asks at once"
 
 
 @pytest.mark.rule("F1")

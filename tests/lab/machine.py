@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
 import sys
@@ -31,6 +32,8 @@ pids_limit = 0
 runtime = "runc"
 """
 """What podman leaves alone: root of a lab's machine may raise no limit, and has no memory controller."""
+
+_HELPERS = 'helper_binaries_dir = ["{0}/lib/podman", "/usr/lib/podman"]\nconmon_path = ["{0}/bin/conmon"]\n'
 
 # What this machine starts at boot, and what belongs to whoever works on it, is not the new one's.
 _INSTALL = """\
@@ -102,12 +105,22 @@ class Machine:
         program.unlink(missing_ok=True)
         program.symlink_to(PROJECT / ".venv/bin/gitmesh")
         if self.quadlet is not None:
-            (self.files / GENERATOR).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(self.quadlet, self.files / GENERATOR)
-            if self.quadlet != INSTALLED:
-                (self.files / "usr/bin/podman").rename(self.files / "usr/bin/podman.old")
-                self.write("usr/bin/podman", YOUNGER)
-                (self.files / "usr/bin/podman").chmod(0o755)
+            self.add_quadlet(self.quadlet)
+
+    def add_quadlet(self, generator: Path) -> None:
+        """Give its podman that generator, as an upgrade of Debian does."""
+        (self.files / GENERATOR).parent.mkdir(parents=True, exist_ok=True)
+        if newer := os.environ.get("GITMESH_PODMAN"):
+            (self.files / "usr/bin/podman").unlink()
+            (self.files / "usr/bin/podman").symlink_to(f"{newer}/bin/podman")
+            self.write("etc/containers/containers.conf", _CONTAINERS + _HELPERS.format(newer))
+            generator = Path(newer, "libexec/podman/quadlet")
+        elif generator != INSTALLED:
+            shutil.copy(self.files / "usr/bin/podman", self.files / "usr/bin/podman.old")
+            self.write("usr/bin/podman.new", YOUNGER)
+            (self.files / "usr/bin/podman.new").chmod(0o755)
+            (self.files / "usr/bin/podman.new").rename(self.files / "usr/bin/podman")
+        shutil.copy(generator, self.files / GENERATOR)
 
     def write(self, path: str, text: str) -> None:
         """Put a file in place, which may be new."""

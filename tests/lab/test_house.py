@@ -177,7 +177,7 @@ def test_a_mesh_goes_on_while_nobody_reaches_git(house: House, site: Site) -> No
     assert "connect to host delphi" in house.sh("gitmesh status", check=False)
     assert site.answers("without-git")
     house.lab[FIRST].run("podman", "kill", GITEA)
-    house.lab["sparta"].run("systemctl", "stop", f"{POSTGRES}.service")
+    house.lab["sparta"].run("podman", "rmi", "--all", "--force")
     site.comes_back("repaired-without-git")
     house.lab.network.restore(ORIGIN)
     house.until("all say that it is over", lambda: all(house.reaches_git(each) for each in nodes))

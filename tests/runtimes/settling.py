@@ -9,14 +9,17 @@ from pathlib import Path
 from gitmesh.core import codec
 from gitmesh.core.declaration import Declaration
 from gitmesh.fsops import Root
+from gitmesh.host.conditions import of_applying
 from gitmesh.host.fill import Values, fill
 from gitmesh.host.filled import FilledAssignment
+from gitmesh.host.runtimes import first_jobs
 from gitmesh.host.runtimes.choose import runtime_of
 from gitmesh.host.settle import settle
 
 
 def main() -> None:
     """With the runtime that the first argument names."""
+    first_jobs.PATIENCE = 2
     given = json.load(sys.stdin)
     declared = {name: codec.decode(Declaration, each) for name, each in given["declared"].items()}
     bundle, newest = list(declared.items())[-1]
@@ -31,6 +34,10 @@ def main() -> None:
         {
             "failing": [[each.assignment, each.why, each.put_back, each.stays] for each in done.failing],
             "starting": list(done.starting),
+            "paused": dict(done.paused),
+            "remarks": list(done.remarks),
+            "drifted": [one for each in done.outcomes for one in each.drifted],
+            "conditions": {each.reason: each.message for each in of_applying(newest, done)},
             "works": list(done.works),
             "jobs": {id_: dict(each) for id_, each in done.failed_jobs.items()},
             "seen": codec.encode(runtime.seen()),

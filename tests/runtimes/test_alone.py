@@ -1,4 +1,4 @@
-"""A machine that nobody looks at: its gitmesh breaks, an image takes long, and a person overrides a unit."""
+"""A machine that nobody looks at: its gitmesh breaks, and an image takes long."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ from tests.runtimes.everything import ADDRESS, APP, HOSTS, KEY, MESH, box, secre
 from tests.runtimes.registry import MIRROR, SIGN_IN
 
 pytestmark = pytest.mark.real
-UNIT = "hellas.app.web.service"
 
 
 @pytest.fixture(scope="module")
@@ -62,21 +61,6 @@ def test_a_boot_brings_the_newest_secrets_back_though_gitmesh_does_not_start(ben
     assert bench.inside(APP, "web", "cat", "/run/secrets/key") == "version-2-of-the-key"
     assert bench.inside(APP, "web", "stat", "-c", "%a %u", "/run/secrets/key") == "400 1000\n"
     assert on.shell("stat -c %a /run/gitmesh/secrets") == "700\n"
-
-
-def test_a_unit_that_a_person_replaced_is_named_and_not_restarted_for_ever(bench: PodmanBench) -> None:
-    on, changed = bench.booted, declared(bench, env={"A": "b"})
-    bench.apply(declared(bench), values(2))
-    on.shell(f"cp /run/systemd/generator/{UNIT} /etc/systemd/system && systemctl daemon-reload")
-    first = bench.first(APP, "web")
-    for _ in range(2):
-        (why,) = bench.apply(changed, values(2))[APP].failed.values()
-        assert why.endswith(f"systemctl revert {UNIT}") and bench.first(APP, "web") == first
-    on.shell(f"systemctl revert {UNIT} && systemctl mask --now {UNIT}")
-    (why,) = bench.apply(changed, values(2))[APP].failed.values()
-    assert why.endswith(f"systemctl unmask {UNIT}")
-    on.shell(f"systemctl unmask {UNIT}")
-    assert bench.apply(changed, values(2))[APP].started == ("web",)
 
 
 PULLS = """

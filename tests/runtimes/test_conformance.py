@@ -387,7 +387,8 @@ def test_an_image_comes_from_the_mirror_with_its_credential(changed: Changed) ->
 
 @pytest.fixture(scope="module")
 def spoilt(changed: Changed) -> Changed:
-    """Somebody stopped a container and a timer, edited a unit and a file, and runs something of his own."""
+    """A container is down, somebody stopped a timer, edited a unit and a file, and runs something of his
+    own."""
     bench = changed.bench
     try:
         for command in (
@@ -395,7 +396,7 @@ def spoilt(changed: Changed) -> Changed:
             f"podman run --detach --name hellas.theirs.web --label gitmesh.mesh=6 {bench.image} sleep inf",
             "podman network create hellas.theirs",
             "podman network rm --force hellas.other",
-            "sh -c 'echo [Service] >> $(ls /etc/*/system*/hellas.app.bounded.*)'",
+            "sh -c 'echo [Service] >> $(ls /etc/*/*/hellas.app.bounded.* /usr/*/lib/*/*/*.bounded.*)'",
             "sh -c 'printf \"[Service]\\nExecStart=sleep inf\" > /etc/systemd/system/hellas.theirs.service'",
         ):
             bench.machine(*shlex.split(command))
@@ -418,7 +419,10 @@ def test_drift_is_repaired_and_named(spoilt: Changed) -> None:
     anew = {each for each in spoilt.anew() if each.startswith("hellas.app.")}
     assert anew == {"hellas.app.asked", "hellas.app.bounded", "hellas.app.web"}
     assert "container asked" in app.drifted and any("hellas.app.bounded." in each for each in app.drifted)
-    assert spoilt.bench.machine("systemctl", "is-active", "hellas.app.nightly.job.timer").strip() == "active"
+    timer = spoilt.bench.machine(
+        "systemctl", "show", "--value", "-pActiveState", "hellas.app.nightly.job.timer"
+    )
+    assert timer == "inactive\n", "a person's word stands"
 
 
 def test_a_network_that_somebody_removed_is_made_again(spoilt: Changed) -> None:
@@ -432,8 +436,7 @@ def test_a_network_that_somebody_removed_is_made_again(spoilt: Changed) -> None:
 _BOOT = """\
 [Service]
 ExecStart=
-ExecStart=/bin/mkdir --parents /run/gitmesh
-ExecStart=/bin/cp --archive /root/secrets /run/gitmesh/secrets
+ExecStart=/bin/cp --archive /root/secrets/. /run/gitmesh/secrets
 """
 """This machine has accepted no bundle, from which `gitmesh boot` would take the secrets."""
 

@@ -10,17 +10,19 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.core.declaration import AssignmentSpec, DirectorySpec, MountSpec, qualified
+from gitmesh.core.declaration import AssignmentSpec, DirectorySpec, JobSpec, MountSpec, qualified
 from gitmesh.host.expected import expectations
 from gitmesh.host.fill import fill
 from gitmesh.host.filled import FilledAssignment
 from gitmesh.host.runtimes.jobs import job_files
 from gitmesh.host.runtimes.units import Owned, quadlet, systemd, units_of
 from tests.lab.quadlet import quadlet as generator
-from tests.runtimes.everything import APP, DATA, MESH, box, everything, values
+from tests.runtimes.everything import APP, DATA, MESH, box, everything, values, with_app
 
 IMAGE = f"docker.io/library/box:1@sha256:{'1' * 64}"
 OWNED = Owned(MESH, "hellas", expectations(everything(IMAGE)))
+SINCE_4_4 = {"ContainerName", "Image", "Exec", "Environment", "Label", "PodmanArgs"}
+"""Keys that the first Quadlet has. It makes nothing of a file with one that it does not know."""
 LIMITS = {"limits": {"memory": "256m", "cpus": "1.5", "nofile": 1024}, "shm": 1048576}
 
 
@@ -60,6 +62,13 @@ def test_whoever_uses_a_directory_asks_first_whether_it_has_its_content() -> Non
     assert jobs["first.job"] == jobs["outside.job"] == asks["web"] and jobs["often.job"] == ""
 
 
+def test_a_job_waits_for_an_operators_disk_as_its_container_does() -> None:
+    like = box(IMAGE, mounts={"/x": MountSpec("/srv/backups", kind="access")})
+    declared = with_app(everything(IMAGE), jobs={"backup": JobSpec("daily", "like", "web", like)})
+    (_, text, _), _ = job_files(OWNED, fill(declared, values()).assignments[APP])
+    assert "RequiresMountsFor=/srv/backups\n" in text
+
+
 def _asked(text: str) -> str:
     """What a unit gives to the program that holds a directory against what is expected there."""
     lines = (line for line in text.splitlines() if line.startswith("ExecStartPre=+/bin/sh "))
@@ -71,13 +80,15 @@ def test_podmans_generator_makes_the_same_services(tmp_path: Path) -> None:
     units = list(units_of(OWNED, filled()))
     for unit in units:
         path, text = quadlet(unit)
+        keys = text.partition("[Container]\n")[2].partition("\n\n")[0].splitlines()
+        assert {each.partition("=")[0] for each in keys} <= SINCE_4_4
         (tmp_path / Path(path).name).write_text(text)
     environment = {**os.environ, "QUADLET_UNIT_DIRS": str(tmp_path)}
     done = subprocess.run([generator(), "-dryrun"], env=environment, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     made = {block.partition("---\n")[0]: block for block in done.stdout.split("\n---")}
     made = {name.removeprefix("---"): text for name, text in made.items()}
-    assert made.keys() == {unit.started for unit in units}
+    assert made.keys() == {unit.started for unit in units if unit.whose}
     for unit in units:
         if unit.whose:
             ours = set(_run(systemd(unit)[1]))

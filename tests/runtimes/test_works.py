@@ -36,27 +36,26 @@ class Machine:
         if declaration is not None:
             self.declared[f"{len(self.declared) + 1}-x"] = codec.encode(declaration)
         given = json.dumps({"declared": self.declared, "now": self.now})
-        program = (
-            "env",
-            f"PYTHONPATH={PROJECT}",
-            sys.executable,
-            "-m",
-            "tests.runtimes.settling",
-            self.bench.runtime,
-        )
-        return json.loads(self.bench.booted.run(*program, given=given).said)
+        return json.loads(self.python("-m", "tests.runtimes.settling", self.bench.runtime, given=given))
+
+    def python(self, *arguments: str, given: str = "") -> str:
+        """What this Python prints on the machine."""
+        return self.bench.booted.run(
+            "env", f"PYTHONPATH={PROJECT}", sys.executable, *arguments, given=given
+        ).said
 
     def still(self, seen: Json) -> bool:
         """Whether what a pull saw is so now, as the next one's glance finds it."""
         program = "import json, sys; print(codec.decode(Seen, json.load(sys.stdin)).still())"
         imports = "from gitmesh.core import codec; from gitmesh.host.runtimes.looks import Seen"
-        command = ("env", f"PYTHONPATH={PROJECT}", sys.executable, "-c", f"{imports}; {program}")
-        return self.bench.booted.run(*command, given=json.dumps(seen)).said.strip() == "True"
+        return self.python("-c", f"{imports}; {program}", given=json.dumps(seen)).strip() == "True"
 
     def until(self, what: str, declaration: Declaration | None = None, who: str = "web@athens") -> Any:
-        """The same again until `who` is among `what`: a container takes a moment, a minute at most."""
+        """The same again until `who` is among `what`: a container takes a moment, at most a minute and a
+        half."""
         found = self.settle(declaration)
-        for _ in range(60):
+        end = time.monotonic() + 90
+        while time.monotonic() < end:
             if who in str(found[what]):
                 return found
             time.sleep(1)

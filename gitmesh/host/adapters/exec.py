@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import stat
 import subprocess
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 
@@ -37,6 +38,8 @@ from gitmesh.trust.secret import Secret
 
 LIMIT = 60.0
 """Seconds that one call may take."""
+AGAIN = 900
+"""Seconds until a call that did not end is made again: until then it costs no pull its minute."""
 NOT_READY = 75
 """What the program ends with where its server can't answer yet: EX_TEMPFAIL of sysexits.h."""
 LOST = 66
@@ -44,6 +47,7 @@ LOST = 66
 
 _LONGEST = 1 << 16
 """Of one answer, in bytes."""
+_HUNG = "its program did not end within the limit"
 _SHOWN, _DEEPEST = 200, 8
 _PODMANS_OWN = 125
 """What `podman exec` ends with where it is podman that failed."""
@@ -128,6 +132,10 @@ class _Call:
     def run(self, command: list[str], given: _Given) -> Answers:
         """What it answered. Raises `Down`, `Slow`, `Rejected` and OSError."""
         root, folder = self.inside.root, f"{self.inside.memory}/gitmesh-call"
+        # In the container, so that a restart of it or a mended program is tried at once.
+        hung = f"{self.inside.memory}/gitmesh-hung.{given.get('as', '')}.{command[-1]}"
+        if (since := root.stat(hung)) is not None and 0 <= time.time() - since.st_mtime < AGAIN:
+            raise Slow(f"{_HUNG}: {command[-1]}")
         _clear(root, folder)  # of a call that was killed
         try:
             root.make_directory(folder, 0o700, self.owner)
@@ -139,6 +147,9 @@ class _Call:
                 [*command, folder], tuple(each for each in given.values() if isinstance(each, Secret))
             )
             return _answers(root, folder)
+        except Slow:
+            root.write(hung, b"")
+            raise
         finally:
             _clear(root, folder)
 
@@ -154,7 +165,8 @@ class _Call:
                 check=False,
             )
         except subprocess.TimeoutExpired:
-            raise Slow(f"its program did not end within the limit: {verb}") from None
+            subprocess.run(self.inside.end, check=False)
+            raise Slow(f"{_HUNG}: {verb}") from None
         if done.returncode:
             said = _last_line(without(secrets, done.stderr.decode(errors="replace")))
             if verb == "ensure" and done.returncode == LOST:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from gitmesh.core.condition import Condition
 from gitmesh.core.declaration import in_folder
 from gitmesh.core.health import Health
 from gitmesh.core.model import Json
@@ -48,11 +49,21 @@ class Runtime(Protocol):
     def items(self, filled: FilledAssignment) -> Mapping[str, Item]:
         """What it wants written for the assignment beside the containers' files, by path below the root."""
 
+    def prepare(self) -> list[str]:
+        """Make the place for secrets, before any is written; answers what is to be known of it."""
+
     def not_run(self, filled: FilledAssignment) -> tuple[str, ...]:
         """The jobs and adapters of the assignment that it can't run, to be named in the outcome."""
 
     def observe(self, assignment: str) -> Mapping[str, str]:
         """By container: the identity of what is there now (`FilledContainer.identity`)."""
+
+    def overruled(self, assignment: str) -> str:
+        """What a person did on the machine so that it does not run as declared, with the command that ends
+        that; empty where they did nothing."""
+
+    def resume(self, assignment: str) -> None:
+        """Let what a person stopped of it be started again."""
 
     def runs_on(self, filled: FilledAssignment, location: str) -> bool:
         """Whether a container of it runs on the very folder that lies at `location` now."""
@@ -85,8 +96,8 @@ class Runtime(Protocol):
     def refresh(self, filled: FilledAssignment, container: str) -> None:
         """Let the running container see its files as they are now, where it takes them without a restart."""
 
-    def reconnect(self, filled: FilledAssignment, container: str) -> bool:
-        """Lead the published ports of a running container to it again; whether they had stopped doing so."""
+    def reconnect(self, filled: FilledAssignment, container: str) -> str:
+        """Give a running container its ports and its name server again; answers what it had lost, if any."""
 
     def reload(self, filled: FilledAssignment, container: str, how: Json) -> None:
         """Make the running container take its changed files, as its module says how."""
@@ -98,7 +109,13 @@ class Runtime(Protocol):
         """
 
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
-        """The jobs that failed when they ran last, and why; each until it runs again."""
+        """The jobs that failed when they ran last, and why; each until it has run well."""
+
+    def remarks(self, filled: FilledAssignment) -> Iterable[str]:
+        """What is to be known of it, and is no trouble."""
+
+    def obstacles(self, running: Collection[FilledAssignment]) -> Iterable[Condition]:
+        """What of the machine keeps these from their work, though they are healthy."""
 
     def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
         """What a job that failed wrote last; it may hold anything."""

@@ -10,11 +10,13 @@ from __future__ import annotations
 import json
 import subprocess
 from contextlib import suppress
+from pathlib import Path
 
 from gitmesh.fsops import Root
 from gitmesh.host.glance import Files
 from gitmesh.host.home import ETC, HOME
 from gitmesh.host.runtimes.base import SECRETS
+from gitmesh.host.runtimes.programs import run
 
 SCRIPT = f"{HOME}/boot"
 COPY = f"{HOME}/secrets.tar.enc"
@@ -24,6 +26,15 @@ _COPIED = "run/gitmesh/copied.json"
 _OPENSSL = ("openssl", "enc", "-aes-256-ctr", "-pbkdf2", "-pass", f"file:/{_KEY}")
 _ABOVE, _, _NAME = SECRETS.rpartition("/")
 
+OUT_OF_SWAP = (
+    f"mkdir -p -m 755 /{_ABOVE} && mkdir -p /{SECRETS} && ! mountpoint -q /{SECRETS} && "
+    f'test -z "$(ls -A /{SECRETS})" && for kind in tmpfs,noswap ramfs; do '
+    f'mount -t "${{kind%,*}}" -o "mode=700,nosuid,nodev${{kind#*fs}}" secrets /{SECRETS} '
+    "&& break; done 2> /dev/null; true"
+)
+"""A line of shell that gives secrets memory which is never swapped out, before the first is written. tmpfs
+can do that from Linux 6.4 on; ramfs always could."""
+
 TEXT = f"""\
 # gitmesh writes this file. At a boot systemd runs it with the gitmesh that pulled last.
 "$@" boot && exit
@@ -31,6 +42,16 @@ echo "gitmesh did not put the secrets back, so they come from /{COPY}; mend it, 
 mkdir -p -m 755 /{_ABOVE}
 {" ".join(_OPENSSL)} -d -in /{COPY} | tar -C /{_ABOVE} -xp --numeric-owner --skip-old-files
 """
+
+
+def keep_out_of_swap(root: Root) -> list[str]:
+    """See to that, or answer a remark. Raises `RuntimeFailed` and OSError."""
+    folder = root.path / SECRETS
+    if not folder.is_mount():
+        run("sh", "-c", OUT_OF_SWAP)
+    if folder.is_mount() or not Path("/proc/swaps").read_text().splitlines()[1:]:
+        return []
+    return [f"the secrets in {folder} may be swapped out to a disk until the next boot"]
 
 
 def keep_copy(root: Root) -> None:

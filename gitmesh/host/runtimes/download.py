@@ -12,8 +12,8 @@ import time
 
 from gitmesh.core.condition import Reason
 from gitmesh.fsops import Root
-from gitmesh.host.runtimes.programs import RuntimeFailed, last_line, run, systemctl
-from gitmesh.host.runtimes.units import PODMAN
+from gitmesh.host.runtimes.programs import RuntimeFailed, last_line, run, state_of, systemctl
+from gitmesh.host.runtimes.units import PODMAN, described
 
 PATIENCE = 45
 """Seconds that a pull waits for all its images together: most come within that, and start in the same
@@ -31,13 +31,13 @@ def download(root: Root, image: str, login: bytes, until: float) -> None:
     `RuntimeFailed`, also while it goes on."""
     name = f"gitmesh-image-{hashlib.sha256(image.encode()).hexdigest()[:12]}"
     unit, files = f"{name}.service", f"{_FOLDER}/{name}"
-    if _state(unit) == "failed":
+    if state_of(unit) == "failed":
         _keep_why(root, unit, files)
-    if _state(unit) != "activating":
+    if state_of(unit) != "activating":
         _begin(root, unit, files, image, login)
-        while _state(unit) == "activating" and time.monotonic() < until:
+        while state_of(unit) == "activating" and time.monotonic() < until:
             time.sleep(0.25)
-    state = _state(unit)
+    state = state_of(unit)
     if state == "failed":
         _keep_why(root, unit, files)
     if state not in ("failed", "activating"):
@@ -50,18 +50,11 @@ def download(root: Root, image: str, login: bytes, until: float) -> None:
         raise RuntimeFailed(f"{image.partition('@')[0]} is being fetched by {unit}", Reason.AWAITS_IMAGE)
 
 
-def _state(unit: str) -> str:
-    state, job = (
-        systemctl("show", f"--property={each}", "--value", unit).strip() for each in ("ActiveState", "Job")
-    )
-    return "activating" if job or state == "deactivating" else state
-
-
 def _begin(root: Root, unit: str, files: str, image: str, login: bytes) -> None:
     root.write(f"{files}.json", login, 0o600)
     root.write(f"{files}.said", b"", 0o600)
     properties = {
-        "Description": f"gitmesh: fetches {image.partition('@')[0]}",
+        **dict(described(f"fetches {image.partition('@')[0]}")),
         "Type": "oneshot",
         "TimeoutStartSec": _LONGEST,
         # Not `truncate:`, which would empty it again for the command that follows.

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from gitmesh.core import codec
 from gitmesh.core import file_formats as formats
+from gitmesh.core.condition import Condition
 from gitmesh.core.health import NOTHING_SAYS, Health
 from gitmesh.core.model import Json
 from gitmesh.fsops import Root
@@ -42,6 +43,10 @@ class FilesRuntime:
             items |= _items(filled.id, unit_of_job(name), job.container, {"job": said})
         return items
 
+    def prepare(self) -> list[str]:
+        """Nothing is mounted below a folder."""
+        return []
+
     def not_run(self, filled: FilledAssignment) -> tuple[str, ...]:
         """Every job, and adapters that run in a container; the others reach their backend by its address."""
         jobs = [f"job {name}" for name in filled.jobs]
@@ -71,6 +76,13 @@ class FilesRuntime:
             return None
         identity = said.get("identity") if isinstance(said, dict) else None
         return identity if isinstance(identity, str) else None
+
+    def overruled(self, assignment: str) -> str:
+        """Nothing runs that anybody could stop."""
+        return ""
+
+    def resume(self, assignment: str) -> None:
+        """Nothing runs."""
 
     def runs_on(self, filled: FilledAssignment, location: str) -> bool:
         """Nothing runs."""
@@ -104,9 +116,9 @@ class FilesRuntime:
     def refresh(self, filled: FilledAssignment, container: str) -> None:
         """Nothing runs."""
 
-    def reconnect(self, filled: FilledAssignment, container: str) -> bool:
+    def reconnect(self, filled: FilledAssignment, container: str) -> str:
         """Nothing runs."""
-        return False
+        return ""
 
     def reload(self, filled: FilledAssignment, container: str, how: Json) -> None:
         """Nothing runs."""
@@ -120,6 +132,14 @@ class FilesRuntime:
         return {}
 
     def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
+        """None runs."""
+        return ()
+
+    def remarks(self, filled: FilledAssignment) -> Iterable[str]:
+        """None runs."""
+        return ()
+
+    def obstacles(self, running: Collection[FilledAssignment]) -> Iterable[Condition]:
         """None runs."""
         return ()
 

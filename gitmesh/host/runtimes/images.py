@@ -86,6 +86,11 @@ def remove_unneeded(root: Root, needed: Collection[str], now: int) -> None:
     _save(root, {name: last[name] for name in pulled})
 
 
+def remove_all(root: Root) -> None:
+    """The same for every image that was pulled here."""
+    remove_unneeded(root, (), max((each.needed for each in _pulled(root).values()), default=0) + KEPT)
+
+
 def _by_digest(image: str) -> str:
     """A name without its tag, since the digest says it all."""
     tagged, _, digest = image.partition("@")

@@ -10,6 +10,14 @@ from pathlib import Path
 
 from gitmesh.fsops import Root
 
+STARTED_BY = "GITMESH_STARTED_BY"
+END_INSIDE = f"""\
+for signal in TERM KILL; do
+    left=$(grep -lszxF "{STARTED_BY}=$1" /proc/[0-9]*/environ | cut -d / -f 3)
+    test -n "$left" && kill -s $signal $left && test $signal = TERM && sleep 3
+done 2> /dev/null"""
+"""Lines of shell that end every program whose variable `STARTED_BY` is their argument. What `podman exec`
+started in a container runs on when podman is ended."""
 _LIMIT = 30
 """Seconds that a look at a container may take."""
 
@@ -26,6 +34,8 @@ class Inside:
     root: Root
     command: tuple[str, ...] = ()
     memory: str = "/dev/shm"  # noqa: S108 - reached by descriptor; every container has it
+    end: tuple[str, ...] = ("true",)
+    """what ends the programs that were run in it so"""
 
 
 Enter = Callable[[str], AbstractContextManager[Inside]]
@@ -49,7 +59,11 @@ def in_podman(name: str, podman: Sequence[str] = ("podman",)) -> Iterator[Inside
         # now was the container's, and no stranger's.
         if _number(name, podman) != number:
             raise NotRunning(f"the container {name} has just been made anew")
-        yield Inside(root, (*podman, "exec", name))
+        yield Inside(
+            root,
+            (*podman, "exec", f"--env={STARTED_BY}={name}", name),
+            end=("sh", "-c", END_INSIDE, "sh", name),
+        )
 
 
 def _number(name: str, podman: Sequence[str]) -> str:

@@ -11,11 +11,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property
 
 from gitmesh.fsops import Root
-from gitmesh.host.runtimes import boot_secrets, looks, may_start
+from gitmesh.host.manual import install_manual
+from gitmesh.host.runtimes import boot_secrets, by_hand, job_ended, looks, may_start, sandbox
 from gitmesh.host.runtimes.images import remove_unneeded
-from gitmesh.host.runtimes.programs import RuntimeFailed, run, systemctl
-from gitmesh.host.runtimes.unit_text import words
-from gitmesh.host.runtimes.units import BOOT, BOOTED, QUADLETS, UNITS, Owned
+from gitmesh.host.runtimes.programs import run, systemctl
+from gitmesh.host.runtimes.unit_text import unit_text, words
+from gitmesh.host.runtimes.units import BOOT, BOOTED, ETC_UNITS, QUADLETS, UNITS, Owned, described, is_ours
 
 _READ = "run/gitmesh/units.json"
 """The units as systemd read them last. A boot takes it away, after which systemd has read them all."""
@@ -24,20 +25,6 @@ _QUADLET = {"container": "{}.service", "network": "{}-network.service", "volume"
 """What Quadlet makes of its files, by their ends."""
 _COMES_BACK = ("activating", "active", "deactivating")
 """A container that ended by itself passes through each of these, and nobody has changed anything."""
-_BOOT = """\
-[Unit]
-Description=gitmesh: secrets back into memory, before containers start
-RequiresMountsFor=/var/lib/gitmesh
-Before=gitmesh.service
-ConditionPathExists=/etc/gitmesh/node.yaml
-
-[Service]
-Type=oneshot
-RemainAfterExit=yes
-ExecStart=/bin/sh /{script} {program}
-UMask=0077
-LimitCORE=0
-"""
 
 
 class InstalledUnits:
@@ -64,6 +51,10 @@ class InstalledUnits:
         """Whether what a unit ran last ended with an error."""
         return unit in self.known and self.known[unit].active == "failed"
 
+    def is_at_work(self, unit: str) -> bool:
+        """Whether a job runs, or is about to."""
+        return unit in self.known and self.known[unit].active == "activating"
+
     def starting(self, assignment: str) -> dict[str, str]:
         """By container, the identity of those that ended and that systemd is about to start again."""
         found = {}
@@ -76,48 +67,59 @@ class InstalledUnits:
                     found[container] = identity
         return found
 
-    def check_ours(self, name: str) -> None:
-        """Raise `RuntimeFailed` where a person has masked the service of a container or put their own in its
-        place. Their word stands: started by that, the container would never be as declared, and each pull
-        would make it anew."""
-        unit = f"{name}.service"
-        shown = systemctl("show", "--property=LoadState,FragmentPath", unit)
-        said = dict(line.partition("=")[::2] for line in shown.splitlines())
-        if said.get("LoadState") == "masked":
-            raise RuntimeFailed(
-                f"somebody has masked it; to let it run, on its node: systemctl unmask {unit}"
-            )
-        plain, quadlet = _files(name)
-        if (
-            said.get("FragmentPath") == f"/{plain}"
-            and self._root.exists(quadlet)
-            and not self._is_marked(plain)
-        ):
-            raise RuntimeFailed(
-                f"somebody's /{plain} stands in the place of its unit; to go by gitmesh's, on its node: "
-                f"systemctl revert {unit}"
-            )
-
-    def _is_marked(self, path: str) -> bool:
-        """Whether gitmesh wrote that very file. Quadlet puts a line of its own before those that it
-        copies."""
-        return (
-            self._root.exists(path) and self._owned.mark.encode() in self._root.read(path).partition(b"\n")[0]
+    def overruled(self, assignment: str) -> str:
+        """What a person did that keeps a container of it from running as declared; empty where nothing."""
+        container = re.compile(rf"{re.escape(self._owned.unit(assignment))}\.([^.]+)\.service")
+        mine = (
+            each
+            for each in self.known
+            if container.fullmatch(each) and self.has(each.removesuffix(".service"))
         )
+        return next(
+            filter(None, [by_hand.overruled(self._root, each, self.known[each]) for each in mine]), ""
+        )
+
+    def edited(self, assignment: str) -> Iterator[str]:
+        """Everything else that a person did to its units."""
+        for unit, known in sorted(self.known.items()):
+            if unit.startswith(f"{self._owned.unit(assignment)}."):
+                # The service of a job is down between its runs, whoever stopped the last one.
+                held = (known.masked or unit.endswith(".timer")) and by_hand.overruled(
+                    self._root, unit, known
+                )
+                yield from [held] if held else by_hand.added_to(self._root, unit, known)
+
+    def resume(self, assignment: str) -> None:
+        """Let pulls start again what a person stopped of it."""
+        for unit in self.known:
+            if unit.startswith(f"{self._owned.unit(assignment)}."):
+                by_hand.stops_itself(self._root, unit)
+
+    def is_broken(self, timer: str) -> bool:
+        """Whether a timer does not run though nobody said so, as where the machine lacks its time zone."""
+        return not self._is_held(timer) and not self._runs(timer) and bool(self._files(timer))
+
+    def _is_held(self, unit: str) -> bool:
+        return unit in self.known and bool(by_hand.overruled(self._root, unit, self.known[unit]))
 
     def image_of(self, name: str) -> str | None:
         """The image that the unit of a container names."""
-        return min(self._images(path for path in _files(name) if self._root.exists(path)), default=None)
+        return min(self._images(self._files(f"{name}.service")[:1]), default=None)
 
     def has(self, name: str) -> bool:
         """Whether there is a unit for the container of that name, so that it was begun here before."""
-        return any(self._root.exists(path) for path in _files(name))
+        return bool(self._files(f"{name}.service"))
+
+    def _files(self, unit: str) -> list[str]:
+        """Where gitmesh has written a unit, the one that counts first."""
+        quadlet = f"{QUADLETS}/{unit.removesuffix('.service')}.container"
+        paths = (f"{ETC_UNITS}/{unit}", quadlet, f"{UNITS}/{unit}")
+        return [each for each in paths if is_ours(self._root, each, self._owned.mesh)]
 
     def _identity(self, name: str) -> str | None:
-        for path in _files(name):
-            if self._root.exists(path):
-                said = re.search(r"gitmesh\.identity=([0-9a-f]+)", self._root.read(path).decode())
-                return None if said is None else said[1]
+        for path in self._files(f"{name}.service"):
+            said = re.search(r"gitmesh\.identity=([0-9a-f]+)", self._root.read(path).decode())
+            return None if said is None else said[1]
         return None
 
     def settle(self) -> None:
@@ -125,20 +127,33 @@ class InstalledUnits:
 
         What it ran by a unit that left is ended, with the network or the volume that it made.
         """
-        scripts = {each.SCRIPT: each.TEXT.encode() for each in (may_start, boot_secrets)}
-        for path, text in {**scripts, f"{UNITS}/{BOOT}": _boot()}.items():
+        scripts = {each.SCRIPT: each.TEXT.encode() for each in (may_start, boot_secrets, job_ended)}
+        for path, text in {**scripts, f"{ETC_UNITS}/{BOOT}": _boot()}.items():
             if not self._root.exists(path) or self._root.read(path) != text:
                 self._root.write(path, text)
         boot_secrets.keep_copy(self._root)
+        install_manual(self._root)
+        for name in self._root.entries(ETC_UNITS):
+            # One that 0.1.0 wrote would count in the place of the new one.
+            if (
+                name.startswith(f"{self._owned.name}.")
+                and self._files(name)[1:]
+                and is_ours(self._root, f"{ETC_UNITS}/{name}")
+            ):
+                self._root.remove(f"{ETC_UNITS}/{name}")
         before, now = self._read(), dict(self._marks())
-        units = {_started(path) for path in now} - {""}
+        units = {started_by(path) for path in now} - {""}
         if before != now:
             self._read_anew(before or {}, units)
             remove_unneeded(self._root, self._images(now), int(time.time()))
+            job_ended.forget_others(self._root, units)
             self._root.write(_READ, json.dumps(now, sort_keys=True).encode())
-        timers = sorted(each for each in units if each.endswith(".timer"))
-        if timers and (before != now or any(not self._runs(each) for each in timers)):
-            systemctl("start", *timers)
+            self.forget()
+        timers = sorted(each for each in units if each.endswith(".timer") and self.is_broken(each))
+        for each in timers:
+            # One that does not start is told with its job, and holds up no other.
+            run("systemctl", "start", each)
+            by_hand.has_started(self._root, each)
             self.forget()
 
     def _runs(self, unit: str) -> bool:
@@ -146,7 +161,9 @@ class InstalledUnits:
 
     def _read_anew(self, before: Iterable[str], units: set[str]) -> None:
         systemctl("daemon-reload")
-        gone = sorted({_started(path) for path in before} - units - {""})
+        gone = sorted({started_by(path) for path in before} - units - {""})
+        for each in gone:
+            by_hand.stops_itself(self._root, each)
         if gone:
             run("systemctl", "stop", *gone)
             run("systemctl", "reset-failed", *gone)
@@ -167,13 +184,8 @@ class InstalledUnits:
 
     def _marks(self) -> Iterator[tuple[str, list[int]]]:
         """By path what changes with each file of this mesh's, and with the one that all have in common."""
-        yield from self._mark(f"{UNITS}/{BOOT}")
-        for folder in (UNITS, QUADLETS, BOOTED):
-            for name in self._root.entries(folder):
-                for path, mark in self._mark(f"{folder}/{name}"):
-                    mine = name.startswith(f"{self._owned.name}.")
-                    if mine and self._is_marked(path):
-                        yield path, mark
+        for path in (f"{ETC_UNITS}/{BOOT}", *unit_files(self._root, self._owned.mesh, self._owned.name)):
+            yield from self._mark(path)
 
     def _mark(self, path: str) -> Iterator[tuple[str, list[int]]]:
         there = self._root.stat(path)
@@ -181,22 +193,36 @@ class InstalledUnits:
             yield path, [there.st_ino, there.st_mtime_ns]
 
 
-def _files(name: str) -> tuple[str, str]:
-    """Where the unit of a container is written, for a machine without Quadlet and for one with it."""
-    return f"{UNITS}/{name}.service", f"{QUADLETS}/{name}.container"
+def unit_files(root: Root, mesh: str = "", name: str = "") -> Iterator[str]:
+    """The files that gitmesh wrote for systemd: for the mesh with that id and name, or for any."""
+    for folder in (UNITS, ETC_UNITS, QUADLETS, BOOTED):
+        paths = (f"{folder}/{each}" for each in root.entries(folder) if each.startswith(name))
+        yield from (each for each in paths if is_ours(root, each, mesh))
 
 
 def _boot() -> bytes:
     """The service that every container's waits for: it runs the gitmesh that runs now."""
-    return _BOOT.format(
-        script=boot_secrets.SCRIPT, program=words([sys.executable, "-P", "-m", "gitmesh"])
-    ).encode()
+    unit = (
+        *described("secrets back into memory, before containers start"),
+        ("RequiresMountsFor", "/var/lib/gitmesh"),
+        ("Before", "gitmesh.service"),
+        ("ConditionPathExists", "/etc/gitmesh/node.yaml"),
+    )
+    program = words([sys.executable, "-P", "-m", "gitmesh"])
+    service = (
+        ("Type", "oneshot"),
+        ("RemainAfterExit", "yes"),
+        ("ExecStartPre", f"-+{words(['/bin/sh', '-c', boot_secrets.OUT_OF_SWAP])}"),
+        ("ExecStart", f"/bin/sh /{boot_secrets.SCRIPT} {program}"),
+        *sandbox.BOOT,
+    )
+    return unit_text({"Unit": unit, "Service": service}).encode()
 
 
-def _started(path: str) -> str:
+def started_by(path: str) -> str:
     """The unit that systemd has by a file; empty for one that only adds to another unit."""
     folder, _, name = path.rpartition("/")
     if folder == QUADLETS:
         stem, _, end = name.rpartition(".")
         return _QUADLET[end].format(stem)
-    return name if folder == UNITS else ""
+    return name if folder in (UNITS, ETC_UNITS) else ""

@@ -10,11 +10,15 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from gitmesh.core.schedule import limit_of
 from gitmesh.host.filled import FilledAssignment, FilledJob
+from gitmesh.host.runtimes import job_ended
 from gitmesh.host.runtimes.base import file_path, unit_of_job
-from gitmesh.host.runtimes.may_start import asked, mounts_first
+from gitmesh.host.runtimes.inside import STARTED_BY
+from gitmesh.host.runtimes.may_start import asked
 from gitmesh.host.runtimes.options import options_of
-from gitmesh.host.runtimes.unit_text import Lines, plain, setting, unit_text, words
+from gitmesh.host.runtimes.sandbox import is_controller, of_controller
+from gitmesh.host.runtimes.unit_text import Lines, setting, unit_text, words
 from gitmesh.host.runtimes.units import (
     BOOT,
     INIT,
@@ -22,9 +26,13 @@ from gitmesh.host.runtimes.units import (
     UNITS,
     Owned,
     after,
+    described,
+    job_unit,
     needs_of,
+    on_disks,
     places_of,
     podman_words,
+    required,
     started_before,
     volume_name,
 )
@@ -41,22 +49,26 @@ def job_files(owned: Owned, filled: FilledAssignment) -> Iterator[tuple[str, str
 
 
 def _job(owned: Owned, filled: FilledAssignment, name: str, job: FilledJob) -> str:
-    about = plain(f"job {name} of {filled.id}")
-    looked_at = owned.looked_at(filled.id, _places(owned, job))
-    unit = [("Description", about), ("StartLimitIntervalSec", "0"), *after(BOOT), *mounts_first(looked_at)]
+    places, called = _places(owned, job), job_unit(owned, filled.id, name)
+    looked_at = owned.looked_at(filled.id, places)
+    unit = [*described(f"job {name} of {filled.id}"), ("StartLimitIntervalSec", "0"), *after(BOOT)]
+    unit += on_disks(places, looked_at)
     service = [("Type", "oneshot"), ("SyslogIdentifier", "%N"), *asked(looked_at)]
+    service.append(("TimeoutStartSec", limit_of(job.spec.schedule, job.spec.spec.plain)))
+    service.append(("ExecStopPost", f"-+/bin/sh /{job_ended.SCRIPT} {called}"))
     if job.spec.schedule == INIT and job.spec.where != "in":
         service.append(("RemainAfterExit", "yes"))
     match job.spec.where:
         case "host":
             service += _on_host(filled.id, unit_of_job(name), job)
+            if is_controller(job.container.command):
+                service += of_controller(owned.origin, sorted(owned.directories))
         case "in":
             container = owned.unit(filled.id, job.spec.container or "")
             unit.append(("After", f"{container}.service"))
-            service.append(("ExecStart", _in(container, job)))
+            service.append(("ExecStart", _in(container, called, job)))
         case _:
-            needs = needs_of(owned, filled.id, job.container)
-            unit += [(key, each.started) for each in needs for key in ("Requires", "After")]
+            unit += required(needs_of(owned, filled.id, job.container))
             before = started_before(filled, job.container)
             unit += after(*(f"{owned.unit(filled.id, each)}.service" for each in before))
             service += _like(owned, filled.id, name, job)
@@ -92,8 +104,10 @@ def _on_host(assignment: str, unit: str, job: FilledJob) -> Iterator[tuple[str, 
     yield "ExecStart", words(job.container.command)
 
 
-def _in(container: str, job: FilledJob) -> str:
-    said = [f"--env={name}={value}" for name, value in sorted(job.container.env.items())]
+def _in(container: str, unit: str, job: FilledJob) -> str:
+    said = [
+        f"--env={name}={value}" for name, value in sorted({**job.container.env, STARTED_BY: unit}.items())
+    ]
     if job.container.spec.user is not None:
         said.append(f"--user={job.container.spec.user}")
     return words([PODMAN, "exec", *said, container, *job.container.command])
@@ -123,6 +137,4 @@ def _timer(assignment: str, name: str, job: FilledJob) -> str:
         said: Lines = [("OnActiveSec", every), ("OnUnitActiveSec", every), ("AccuracySec", "1s")]
     else:
         said = [("OnCalendar", schedule), ("Persistent", "yes"), ("AccuracySec", "1s")]
-    return unit_text(
-        {"Unit": [("Description", plain(f"{schedule}: job {name} of {assignment}"))], "Timer": said}
-    )
+    return unit_text({"Unit": described(f"job {name} of {assignment}, {schedule}"), "Timer": said})

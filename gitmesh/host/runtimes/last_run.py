@@ -27,6 +27,7 @@ _SUCCEEDED = "7ad2d189f7e94e70a38c781354912448"
 _FAILED = "d9b373ed55a64feb8242e02dbe79a49c"
 _OVER = frozenset((_EXITED, _SUCCEEDED, _FAILED))
 _NO_MEMORY = "fe6faa94e7774663a0da52717891d8ef"
+_NO_ADDRESS = re.compile(r"(\S+):\d+: bind: cannot assign requested address")
 _PORT_TAKEN = re.compile(r"address already in use|port is already allocated")
 
 
@@ -79,6 +80,10 @@ def ended(entries: Sequence[Entry], unit: str) -> Health:
     # What a container writes does not come by the service's own output, so that it can't play podman.
     own = [_text(each) for each in last if each.get("_TRANSPORT") == "stdout"]
     errors = [each.removeprefix(ERROR) for each in own if each.startswith(ERROR)]
+    if errors and (lacking := _NO_ADDRESS.search(errors[-1])):
+        return Health(
+            HealthState.UNHEALTHY, f"its node lacks the address {lacking[1]}", Reason.ADDRESS_MISSING
+        )
     if errors:
         return Health(HealthState.UNHEALTHY, errors[-1], _reason_of(errors[-1]))
     if any(_id(each) == _EXITED and each.get("COMMAND") == "ExecStartPre" for each in last):

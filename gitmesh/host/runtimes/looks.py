@@ -5,11 +5,15 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
 from typing import TYPE_CHECKING
 
+from gitmesh.host.firewall import dropping
 from gitmesh.host.knock import Knock, as_before
+from gitmesh.host.runtimes.names import Lookup, troubles
 from gitmesh.host.runtimes.programs import podman, run, systemctl
 
 if TYPE_CHECKING:
@@ -45,6 +49,20 @@ class Known:
     """active, activating, inactive, failed, …"""
     restarts: int
     """how often systemd started it again by itself"""
+    masked: bool = False
+    fragment: str = ""
+    """the file that it goes by"""
+    drop_ins: tuple[str, ...] = ()
+    """those that add to it alone, or to the mesh's"""
+
+
+@dataclass(frozen=True, slots=True)
+class Inspected:
+    """What only a closer look tells of a container; it has no `address` in the machine's own network."""
+
+    address: str = ""
+    gateway: str = ""
+    has_check: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,12 +85,15 @@ class Seen:
     units: Mapping[str, Known]
     answered: tuple[Answered, ...]
     published: tuple[Knock, ...] = ()
+    lookups: tuple[Lookup, ...] = ()
+    public: bool = False
+    """whether anybody outside the mesh is to reach a container, and the firewall let them"""
 
     def still(self) -> bool:
         """Whether all of it is so now. Raises `RuntimeFailed`."""
         if containers(self.mesh) != self.containers or known_units(self.name) != self.units:
             return False
-        if not as_before(self.published):
+        if not as_before(self.published) or troubles(self.lookups) or (self.public and dropping()):
             return False
         if not self.answered:
             return True
@@ -102,7 +123,8 @@ def _container(said: Mapping[str, Json]) -> Container:
         assignment=labels.get("gitmesh.assignment", ""),
         container=labels["gitmesh.container"],
         identity=labels.get("gitmesh.identity", ""),
-        runs=said["State"] == "running",
+        # podman goes on saying so where its monitor was killed with the container.
+        runs=said["State"] == "running" and Path(f"/proc/{said['Pid']}").exists(),
         pid=said["Pid"],
         since=said["StartedAt"],
         tried="" if tried is None else tried[1],
@@ -111,7 +133,12 @@ def _container(said: Mapping[str, Json]) -> Container:
 
 def known_units(name: str) -> dict[str, Known]:
     """The units whose names begin with the mesh's `name`, by name. Raises `RuntimeFailed`."""
-    shown = systemctl("show", "--property=Id,ActiveState,NRestarts,Job", f"{name}.*")
+    shown = systemctl(
+        "show",
+        "--all",
+        "--property=Id,ActiveState,NRestarts,Job,LoadState,FragmentPath,DropInPaths",
+        f"{name}.*",
+    )
     found = {}
     for block in shown.strip().split("\n\n"):
         said = dict(line.partition("=")[::2] for line in block.splitlines())
@@ -119,12 +146,14 @@ def known_units(name: str) -> dict[str, Known]:
             # Between two tries a service is inactive while its start waits for that of its network.
             queued = said.get("Job") and said.get("ActiveState") == "inactive"
             active = "activating" if queued else said.get("ActiveState", "")
-            found[said["Id"]] = Known(active, int(said.get("NRestarts") or 0))
+            drop_ins = tuple(each for each in said.get("DropInPaths", "").split() if f"/{name}." in each)
+            masked, restarts = said.get("LoadState") == "masked", int(said.get("NRestarts") or 0)
+            found[said["Id"]] = Known(active, restarts, masked, said.get("FragmentPath", ""), drop_ins)
     return found
 
 
-def addresses(containers: Iterable[Container]) -> dict[str, str]:
-    """By podman's id the address of each container that has one of its own. Raises `RuntimeFailed`."""
+def inspected(containers: Iterable[Container]) -> dict[str, Inspected]:
+    """Each by podman's id. Raises `RuntimeFailed`."""
     ids = [each.id for each in containers]
     if not ids:
         return {}
@@ -132,5 +161,33 @@ def addresses(containers: Iterable[Container]) -> dict[str, str]:
     # It fails for one that has ended meanwhile, and tells of the others all the same.
     for each in json.loads(run("podman", "container", "inspect", *ids).stdout or "[]"):
         networks = (each["NetworkSettings"].get("Networks") or {}).values()
-        found[each["Id"]] = next((its["IPAddress"] for its in networks if its["IPAddress"]), "")
+        address, gateway = next(
+            ((one["IPAddress"], one["Gateway"]) for one in networks if one["IPAddress"]), ("", "")
+        )
+        found[each["Id"]] = Inspected(address, gateway, bool(each["Config"].get("Healthcheck")))
     return found
+
+
+def lookups(running: Sequence[Container], closer: Mapping[str, Inspected]) -> dict[str, Lookup]:
+    """By assignment, what one of its containers would ask podman's name server. Where there is none, podman
+    gives containers the machine's own, and one that has no neighbour lacks nothing."""
+    found = {}
+    for each in running:
+        gateway = closer.get(each.id, Inspected()).gateway
+        neighbours = sum(one.assignment == each.assignment for one in running) > 1
+        if gateway and (neighbours or has_name_server()):
+            found[each.assignment] = Lookup(each.pid, gateway, each.container)
+    return found
+
+
+@cache
+def has_name_server() -> bool:
+    """Whether podman has one for its networks, in a place where it looks for that."""
+    places = ("/usr/local/libexec", "/usr/local/lib", "/usr/libexec", "/usr/lib")
+    return any(Path(each, "podman/aardvark-dns").exists() for each in places) and _is_netavark()
+
+
+def _is_netavark() -> bool:
+    """A podman that came from version 3 goes on with CNI."""
+    chosen = Path("/var/lib/containers/storage/defaultNetworkBackend")
+    return not chosen.exists() or chosen.read_text() != "cni"

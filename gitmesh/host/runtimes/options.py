@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
@@ -105,7 +106,9 @@ def _health(spec: ContainerSpec) -> Iterator[tuple[str, str]]:
     """The check that podman makes by itself: a command, or its image's own. Ports are tried from outside."""
     check = check_of(spec)
     if isinstance(check, CommandCheck):
-        yield "health-cmd", json.dumps(check.command, ensure_ascii=False)
+        # Of a list with one word podman makes a shell's command, and many an image has no shell.
+        alone = len(check.command) == 1 and re.fullmatch(r"[\w./+-]+", check.command[0])
+        yield "health-cmd", f"CMD {alone[0]}" if alone else json.dumps(check.command, ensure_ascii=False)
         yield "health-interval", f"{every_of(spec)}s"
         yield "health-start-period", f"{within_of(spec)}s"
     elif spec.health != "image":

@@ -8,12 +8,12 @@ from __future__ import annotations
 import hashlib
 import os
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from threading import Lock
 
-from gitmesh.core.condition import Reason
+from gitmesh.core.condition import Condition, Reason
 from gitmesh.core.declaration import ContainerSpec, Declaration
 from gitmesh.core.health import (
     SETTLED,
@@ -26,20 +26,27 @@ from gitmesh.core.health import (
     within_of,
 )
 from gitmesh.core.model import Json
+from gitmesh.core.schedule import limit_of, zone_of
 from gitmesh.fsops import Root
 from gitmesh.host.expected import expectations
 from gitmesh.host.fill import Values
 from gitmesh.host.filled import FilledAssignment, FilledContainer
+from gitmesh.host.firewall import dropping
+from gitmesh.host.installed import NotInstalled, read_installed
 from gitmesh.host.knock import Address, Knock, Reply, knock_all
 from gitmesh.host.probe import probe
-from gitmesh.host.runtimes import looks, mounts
+from gitmesh.host.runtimes import by_hand, looks, mounts, subnets
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Item, file_path, hosts_path, unit_of_job
+from gitmesh.host.runtimes.boot_secrets import keep_out_of_swap
 from gitmesh.host.runtimes.download import PATIENCE
+from gitmesh.host.runtimes.first_jobs import do_first, still_runs
 from gitmesh.host.runtimes.images import fetch, is_here, variables_of
 from gitmesh.host.runtimes.inside import EnterOf, in_podman
 from gitmesh.host.runtimes.installed_units import InstalledUnits
+from gitmesh.host.runtimes.job_ended import TIMEOUT, how_it_failed
 from gitmesh.host.runtimes.jobs import job_files
 from gitmesh.host.runtimes.last_run import last_lines, last_run, lasted
+from gitmesh.host.runtimes.names import Lookup, Trouble, troubles
 from gitmesh.host.runtimes.on_disk import check_on_disk
 from gitmesh.host.runtimes.options import single_files
 from gitmesh.host.runtimes.ownership import Ownership, from_images, populate
@@ -59,7 +66,7 @@ from gitmesh.host.runtimes.units import BOOTED, Owned, Printer, first_jobs, job_
 _RELOADED = "run/gitmesh/reloaded"
 """By podman's id, the identity of containers that took changed files without being made anew."""
 _IN_VAIN = "run/gitmesh/reconnected"
-"""By podman's id, the containers whose ports stayed blocked when their rules were loaded anew."""
+"""By podman's id, the containers that stayed cut off when their rules were loaded anew."""
 _COMES_UP = 60
 """How many seconds a pull waits for the health of a container that something comes `after`."""
 _HOSTS = "/etc/hosts"
@@ -72,11 +79,14 @@ class PodmanRuntime:
         self._root = root
         self._declaration = declaration
         self._values = values
-        self._owned = Owned(declaration.mesh, declaration.name, expectations(declaration))
+        self._owned = Owned(declaration.mesh, declaration.name, expectations(declaration), _origin(root))
         self._printer = printer
         self._units = InstalledUnits(root, self._owned)
         self._containers: tuple[looks.Container, ...] | None = None
-        self._addresses: Mapping[str, str] | None = None
+        self._closer: Mapping[str, looks.Inspected] | None = None
+        self._nameless: Mapping[str, Trouble] | None = None
+        self._clashing: Collection[str] | None = None
+        self._public = self._reconnected = False
         self._looking = Lock()
         self._booting = not root.exists(APPLIED_SINCE_BOOT)
         self._answered: list[looks.Answered] = []
@@ -85,8 +95,8 @@ class PodmanRuntime:
         self._strangers = Strangers(root, declaration.mesh)
         self._awaited: dict[tuple[str, str], float] = {}
         """by assignment and container, until when its health is waited for"""
-        self._first: dict[str, str] = {}
-        """by its service why a job at `init` failed, once it ran; empty where it did not"""
+        self._first: dict[str, RuntimeFailed | None] = {}
+        """by its service why a job at `init` is not done, once it was seen to"""
 
     @property
     def enter(self) -> EnterOf:
@@ -119,6 +129,10 @@ class PodmanRuntime:
             items[hosts_path(filled.id, name)] = _item(hosts, name, applied=True)
         return items
 
+    def prepare(self) -> list[str]:
+        """As `Runtime.prepare`."""
+        return keep_out_of_swap(self._root)
+
     def not_run(self, filled: FilledAssignment) -> tuple[str, ...]:
         """Nothing: it runs everything that a declaration can say."""
         return ()
@@ -127,7 +141,6 @@ class PodmanRuntime:
         """Pull its image, unless it is here, and see that it can go on with the data there is. Before its
         first start its data and ports have to be free."""
         image = filled.containers[container].spec.image
-        self._units.check_ours(self._owned.unit(filled.id, container))
         self._fetch(image)
         self._fetch_for_jobs(filled)
         check_on_disk(self._root, filled, container, variables_of(image))
@@ -176,7 +189,20 @@ class PodmanRuntime:
             for name, identity in self._units.starting(assignment).items()
             if self._owned.unit(assignment, name) not in names and self._has_image(assignment, name)
         }
+        if self._clashing is None:
+            self._clashing = subnets.clashing(self._declaration.hosts.values())
+        if self._owned.unit(assignment) in self._clashing:
+            return dict.fromkeys(lying | starting | running, "")  # all have to leave that network
         return lying | starting | running
+
+    def overruled(self, assignment: str) -> str:
+        """As systemd tells (`by_hand`)."""
+        self._look()
+        return self._units.overruled(assignment)
+
+    def resume(self, assignment: str) -> None:
+        """As `Runtime.resume`."""
+        self._units.resume(assignment)
 
     def _has_image(self, assignment: str, container: str) -> bool:
         image = self._units.image_of(self._owned.unit(assignment, container))
@@ -207,7 +233,7 @@ class PodmanRuntime:
 
     def _forget(self) -> None:
         """Something was started or stopped, so that the next look is a new one."""
-        self._containers = self._addresses = None
+        self._containers = self._closer = self._nameless = None
         self._units.forget()
 
     def _find(self, assignment: str, container: str) -> looks.Container | None:
@@ -230,7 +256,9 @@ class PodmanRuntime:
             each for each in self._look() if (each.assignment, each.container) == (assignment, container)
         ]
         self._forget()
-        stop_container(f"{self._owned.unit(assignment, container)}.service")
+        unit = f"{self._owned.unit(assignment, container)}.service"
+        by_hand.stops_itself(self._root, unit)
+        stop_container(unit)
         for each in there:
             podman("rm", "--force", "--ignore", "--volumes", each.id)
             self._root.remove(f"{_RELOADED}/{each.id}")
@@ -238,6 +266,10 @@ class PodmanRuntime:
 
     def start(self, filled: FilledAssignment, container: str) -> None:
         """Start its service, which makes the container; systemd waits until it runs."""
+        labels = [f"--{option}={value}" for option, value in self._owned.labels(filled.id)]
+        if filled.containers[container].spec.plain.get("network") != "host":
+            subnets.lay(self._owned.unit(filled.id), labels, self._declaration.hosts.values())
+            self._clashing = None
         for job in first_jobs(filled, container):
             self._do_first(filled, job)
         for each in started_before(filled, filled.containers[container]):
@@ -259,21 +291,24 @@ class PodmanRuntime:
         except RuntimeFailed:
             last = last_run(unit)
             raise RuntimeFailed(last.why, last.reason) from None
+        by_hand.has_started(self._root, unit)
 
     def _do_first(self, filled: FilledAssignment, job: str) -> None:
         """Run a job at `init`, once for all containers that are started now."""
         unit = job_unit(self._owned, filled.id, job)
         if unit not in self._first:
-            self._first[unit] = ""
+            self._first[unit] = None
             needed = started_before(filled, filled.jobs[job].container)
-            if late := next((each for each in needed if not self._comes_up(filled, each)), None):
-                self._first[unit] = (
-                    f"the job {job} comes first, and waits for {late}, which is not healthy yet"
-                )
-            elif run("systemctl", "restart", unit).returncode:
-                self._first[unit] = f"a job that comes first failed; see `journalctl --unit={unit}`"
-        if self._first[unit]:
-            raise RuntimeFailed(self._first[unit], Reason.START_FAILED)
+            try:
+                if late := next((each for each in needed if not self._comes_up(filled, each)), None):
+                    why = f"the job {job} comes first, and waits for {late}, which is not healthy yet"
+                    raise RuntimeFailed(why, Reason.START_FAILED)
+                do_first(self._root, job, unit, filled.digest)
+            except RuntimeFailed as failed:
+                self._first[unit] = failed
+            self._forget()
+        if (undone := self._first[unit]) is not None:
+            raise undone
 
     def _comes_up(self, filled: FilledAssignment, container: str) -> bool:
         """Start a container that a job needs; whether it gets healthy soon."""
@@ -309,19 +344,36 @@ class PodmanRuntime:
                 raise
             self._forget()
 
-    def reconnect(self, filled: FilledAssignment, container: str) -> bool:
-        """Load the rules of all containers anew: those that publish nothing have lost their way out too. That
-        cuts their connections, so it is not done again for one that it did not help."""
-        there, spec = self._find(filled.id, container), filled.containers[container].spec
-        if there is None or not self._blocked(spec, there) or self._root.exists(f"{_IN_VAIN}/{there.id}"):
-            return False
-        # It fails for a container in the machine's own network, and goes on with the others.
-        run("podman", "network", "reload", *(each.id for each in self._look() if each.runs))
-        self._forget()
-        if self._blocked(spec, there):
-            self._root.write(f"{_IN_VAIN}/{there.id}", b"")
-            return False
-        return True
+    def reconnect(self, filled: FilledAssignment, container: str) -> str:
+        """Load the networks of all containers anew, which starts their name server too: those that publish
+        nothing have lost their way out as well. That cuts their connections, so it is not done again for one
+        that it did not help."""
+        there = self._find(filled.id, container)
+        if there is None:
+            return ""
+        in_vain = f"{_IN_VAIN}/{there.id}"
+        lost = self._lost(filled, there)
+        if not lost and self._root.exists(in_vain):
+            self._root.remove(in_vain)
+        if not lost or self._root.exists(in_vain):
+            return ""
+        if not self._reconnected:
+            self._reconnected = True
+            # It fails for a container in the machine's own network, and goes on with the others.
+            run("podman", "network", "reload", *(each.id for each in self._look() if each.runs))
+            self._forget()
+            if not self._lost(filled, there):
+                return lost
+        self._root.write(in_vain, b"")
+        return ""
+
+    def _lost(self, filled: FilledAssignment, there: looks.Container) -> str:
+        """What a container lacks of podman's network. A stranger at the name server's port would make podman
+        fail halfway, and leave it with none."""
+        if self._blocked(filled.containers[there.container].spec, there):
+            return "podman's rules in the firewall"
+        silent = self._without_names().get(filled.id) is Trouble.SILENT
+        return "podman's name server" if silent and looks.has_name_server() else ""
 
     def _blocked(self, spec: ContainerSpec, there: looks.Container) -> list[Address]:
         ports = published(spec, self._declaration.address)
@@ -358,8 +410,17 @@ class PodmanRuntime:
         with self._looking:
             there = self._find(filled.id, container)
             restarts = self._units.restarts(unit)
+            runs = [
+                job
+                for job in first_jobs(filled, container)
+                if self._units.is_at_work(job_unit(self._owned, filled.id, job))
+            ]
         if there is None:
-            return last_run(unit)
+            return (
+                Health(HealthState.STARTING, still_runs(runs[0]), Reason.AWAITS_JOB)
+                if runs
+                else last_run(unit)
+            )
         up = int(time.time()) - there.since
         before = lasted(unit) if restarts and SETTLED <= up < within_of(spec) else None
         if before is not None and up > 2 * before:
@@ -389,11 +450,50 @@ class PodmanRuntime:
         return of_running(up, restarts, within_of(spec))
 
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
-        """As systemd has their services; one that comes before a container fails that one's start too."""
-        units = {name: job_unit(self._owned, filled.id, name) for name in filled.jobs}
-        with self._looking:
-            failed = [name for name, unit in units.items() if self._units.has_failed(unit)]
-        return {name: f"it failed; see `journalctl --unit={units[name]}`" for name in failed}
+        """As their last ends were kept; one that comes before a container fails that one's start too."""
+        found = {}
+        for name, job in filled.jobs.items():
+            unit, at = job_unit(self._owned, filled.id, name), job.spec.schedule
+            timer, how = f"{unit.removesuffix('.service')}.timer", how_it_failed(self._root, unit)
+            if self._units.is_broken(timer):
+                zone = (
+                    f": the machine may lack the zone {zone_of(at)} (package tzdata)" if zone_of(at) else ""
+                )
+                found[name] = f"it never runs{zone}; see `systemctl status {timer}`"
+            elif how == TIMEOUT:
+                limit = limit_of(at, job.spec.spec.plain)
+                found[name] = f"it was ended after {limit}, its `within`; see `journalctl --unit={unit}`"
+            elif how is not None or self._units.has_failed(unit):
+                found[name] = f"it failed; see `journalctl --unit={unit}`"
+        return found
+
+    def remarks(self, filled: FilledAssignment) -> Iterator[str]:
+        """What a person did to its units, and a check that podman does not make."""
+        yield from self._units.edited(filled.id)
+        for name, container in filled.containers.items():
+            there = self._find(filled.id, name) if container.spec.health == "image" else None
+            if there is not None and not self._inspected().get(there.id, looks.Inspected()).has_check:
+                yield (
+                    f"nothing checks {name}: its image has no HEALTHCHECK, or is in OCI format, of which "
+                    "podman reads none; write the check in its module's `health`"
+                )
+
+    def obstacles(self, running: Collection[FilledAssignment]) -> Iterator[Condition]:
+        """Names that are not found, and a firewall before public ports. Of the others their consumers
+        tell."""
+        node = self._declaration.node
+        nameless = sorted(self._without_names().keys() & {each.id for each in running})
+        if nameless:
+            server, why = self._lookups()[nameless[0]].server, self._without_names()[nameless[0]]
+            message = f"has containers that find no names, such as those of {nameless[0]}: {server}:53 {why}"
+            yield Condition(node, Reason.NAMES_UNRESOLVED, message)
+        specs = [(each.id, one.spec) for each in running for one in each.containers.values()]
+        bridged = [(id_, spec) for id_, spec in specs if spec.plain.get("network") != "host"]
+        public = sorted({id_ for id_, spec in bridged for port in spec.publish if port.reach == "public"})
+        self._public = bool(public)
+        if whose := " and ".join(each.whose for each in (dropping() if public else ())):
+            message = f"lets nobody in to {', '.join(public)}: {whose} drops what comes for its public ports"
+            yield Condition(node, Reason.FIREWALL_DROPS, message)
 
     def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
         """As the journal has them."""
@@ -408,6 +508,8 @@ class PodmanRuntime:
             self._units.known,
             tuple(self._answered),
             tuple(Knock(*at, reply) for at, reply in sorted(self._published.items())),
+            tuple(self._lookups().values()),
+            self._public,
         )
 
     def _address(self, spec: ContainerSpec, port: int, there: looks.Container) -> str:
@@ -415,9 +517,30 @@ class PodmanRuntime:
         if spec.plain.get("network") == "host":
             local = [each for each in spec.publish if each.listens == port and each.reach == "local"]
             return "127.0.0.1" if local else self._declaration.address
-        if self._addresses is None:
-            self._addresses = looks.addresses(each for each in self._look() if each.runs)
-        return self._addresses.get(there.id) or self._declaration.address
+        return self._inspected().get(there.id, looks.Inspected()).address or self._declaration.address
+
+    def _inspected(self) -> Mapping[str, looks.Inspected]:
+        if self._closer is None:
+            self._closer = looks.inspected(each for each in self._look() if each.runs)
+        return self._closer
+
+    def _lookups(self) -> dict[str, Lookup]:
+        return looks.lookups([each for each in self._look() if each.runs], self._inspected())
+
+    def _without_names(self) -> Mapping[str, Trouble]:
+        """By assignment, why its containers find none."""
+        if self._nameless is None:
+            lookups = self._lookups()
+            found = troubles(lookups.values())
+            self._nameless = {id_: found[each] for id_, each in lookups.items() if each in found}
+        return self._nameless
+
+
+def _origin(root: Root) -> str:
+    try:
+        return read_installed(root.path).origin
+    except NotInstalled:
+        return ""
 
 
 def _item(text: str, unit: str, mode: int = 0o644, applied: bool = False) -> Item:

@@ -30,11 +30,15 @@ class RuntimeFailed(Exception):
         self.reason = reason
 
 
+def has_systemd(root: Path) -> bool:
+    """Whether `root` is this machine's own, and systemd runs it."""
+    return root.resolve() == Path("/") and Path("/run/systemd/system").is_dir()
+
+
 def fitting(root: Path) -> str:
     """The name of the runtime that fits the machine whose files are below `root`. Below another root than the
     machine's own nothing is started."""
-    runs = root.resolve() == Path("/") and Path("/run/systemd/system").is_dir()
-    if not runs or shutil.which("podman") is None:
+    if not has_systemd(root) or shutil.which("podman") is None:
         return "files"
     return "quadlet" if (root / _GENERATOR).exists() else "podman"
 
@@ -78,6 +82,13 @@ def await_starts(name: str) -> None:
     container = re.compile(rf" {re.escape(name)}\.[^. ]+\.[^. ]+\.service +start ")
     while container.search(systemctl("list-jobs", "--full", "--no-legend")) and time.monotonic() < end:
         time.sleep(0.5)
+
+
+def state_of(unit: str) -> str:
+    """active, inactive or failed; `activating` for whatever is on its way. Raises `RuntimeFailed`."""
+    shown = systemctl("show", "--property=ActiveState,Job", unit)
+    said = dict(line.partition("=")[::2] for line in shown.splitlines())
+    return "activating" if said.get("Job") or said["ActiveState"] == "deactivating" else said["ActiveState"]
 
 
 def _is_starting(unit: str) -> bool:

@@ -1,33 +1,43 @@
 """The units of an assignment, and their two printers: Quadlet's files, and services that run podman (for a
-podman older than 4.4, which has no Quadlet). Both give systemd the same services, by the same names. Pure.
+podman older than 4.4, which has no Quadlet). Both give systemd the same services, by the same names.
 """
 
 from __future__ import annotations
 
 import re
+import stat
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import assert_never
 
 from gitmesh.core.schedule import seconds
+from gitmesh.fsops import Root
 from gitmesh.host.expected import Expectation
 from gitmesh.host.filled import FilledAssignment, FilledContainer
+from gitmesh.host.manual import DOCUMENTATION
 from gitmesh.host.runtimes.base import unit_of_job
 from gitmesh.host.runtimes.may_start import asked, mounts_first
 from gitmesh.host.runtimes.options import VOLUME, Options, options_of
 from gitmesh.host.runtimes.unit_text import Lines, plain, setting, unit_text, word, words
 
-UNITS = "etc/systemd/system"
+UNITS = "usr/local/lib/systemd/system"
 QUADLETS = "etc/containers/systemd"
 """Where systemd and Quadlet read units, below the root."""
-BOOTED = f"{UNITS}/multi-user.target.d"
+ETC_UNITS = "etc/systemd/system"
+"""What is there comes first, and is a person's: `systemctl mask` and `edit` need the place."""
+BOOTED = f"{ETC_UNITS}/multi-user.target.d"
 """Where a file for each assignment says what the machine starts when it boots."""
 BOOT = "gitmesh-boot.service"
 """Fills the secrets' tmpfs; what reads them starts after it."""
 PODMAN, SYSTEMCTL = "/usr/bin/podman", "/usr/bin/systemctl"
 INIT = "init"
 """The schedule of a job that comes with each start of a container."""
+HEAD = re.compile(r"# gitmesh\.mesh=(?P<mesh>\S+) (?P<assignment>\S+): (?P<rest>.*)")
+"""The first line of a unit's file."""
+_IN_ETC = "gitmesh writes this file, and repairs it where it was edited"
+"""How it ends in the units that 0.1.0 wrote into `ETC_UNITS`. One there with another end is a person's
+copy."""
 _GRACE = 20
 """How much longer systemd waits than podman does for a container to stop, in seconds."""
 
@@ -42,19 +52,18 @@ class Owned:
     """the mesh's name, with which the name of every unit begins"""
     directories: Mapping[str, Expectation] = field(default_factory=dict)
     """by location, what is expected of every directory of the node"""
+    origin: str = ""
+    """where the mesh's repository is, as this node reaches it"""
 
     def unit(self, assignment: str, *parts: str) -> str:
         """The name of an assignment's unit, network (without parts), container or volume."""
         return ".".join((self.name, assignment.partition("@")[0], *parts))
 
-    @property
-    def mark(self) -> str:
-        """What the first line of each unit's file holds."""
-        return f"gitmesh.mesh={self.mesh}"
-
     def head(self, assignment: str) -> str:
         """The first line of a unit's file."""
-        return f"# {self.mark} {assignment}: gitmesh writes this file, and repairs it where it was edited\n"
+        return (
+            f"# gitmesh.mesh={self.mesh} {assignment}: gitmesh writes and repairs this; see `man gitmesh`\n"
+        )
 
     def looked_at(self, assignment: str, places: Collection[str]) -> dict[str, str]:
         """The directories that have to have their content before something of an assignment starts that uses
@@ -74,6 +83,23 @@ class Owned:
         """As podman's options."""
         said = {"mesh": self.mesh, "assignment": assignment, **more}
         return tuple(("label", f"gitmesh.{key}={value}") for key, value in said.items())
+
+
+def is_ours(root: Root, path: str, mesh: str = "") -> bool:
+    """Whether gitmesh wrote that very file, for that mesh or for any. Quadlet puts a line of its own before
+    those that it copies."""
+    there = root.stat(path)
+    if there is None or not stat.S_ISREG(there.st_mode):
+        return False
+    head = HEAD.match(root.read(path).decode(errors="replace"))
+    if head is None or mesh not in ("", head["mesh"]):
+        return False
+    return path.rpartition("/")[0] != ETC_UNITS or head["rest"] == _IN_ETC
+
+
+def described(text: str) -> tuple[tuple[str, str], ...]:
+    """The lines by which `systemctl status` tells what a unit is, and what made it."""
+    return ("Description", plain(f"gitmesh: {text}")), DOCUMENTATION
 
 
 class Kind(Enum):
@@ -108,7 +134,7 @@ class Unit:
 
     @property
     def started(self) -> str:
-        """The service that systemd runs for it; Quadlet calls them so."""
+        """The service that systemd runs for it."""
         match self.kind:
             case Kind.CONTAINER:
                 return f"{self.name}.service"
@@ -158,7 +184,7 @@ def volume_name(owned: Owned, assignment: str, location: str) -> str:
 def _shared(owned: Owned, assignment: str, kind: Kind, name: str) -> Unit:
     # Each start of a container looks whether it is there: somebody may have removed it. Where many start at
     # once that is more often than systemd would allow.
-    about = (("Description", plain(f"{kind.name.lower()} {name}")), ("StartLimitIntervalSec", "0"))
+    about = (*described(f"{kind.name.lower()} {name}"), ("StartLimitIntervalSec", "0"))
     ends = (("RemainAfterExit", "no"),)
     return Unit(kind, name, "", False, about, ends, Options(owned.labels(assignment), "", ()))
 
@@ -176,18 +202,18 @@ def _container(
     places = places_of(container)
     looked_at = owned.looked_at(filled.id, places)
     stops = seconds(plainly.get("stop", {}).get("within", "10s"))
+    remove = f"{PODMAN} rm --volumes --force --ignore {owned.unit(filled.id, name)}"
     return Unit(
         Kind.CONTAINER,
         owned.unit(filled.id, name),
         name,
         container.holds_login,
         (
-            ("Description", plain(f"{name} of {filled.id}")),
+            *described(f"{name} of {filled.id}"),
             *after(BOOT, *before),
             *after(*first),
             *(("Wants", each) for each in following_jobs(owned, filled, name)),
-            *mounts_first(looked_at),
-            *(("RequiresMountsFor", setting(each)) for each in places if not _lies_in(each, looked_at)),
+            *on_disks(places, looked_at),
             # It is tried again for as long as it is declared: what it lacks may come back.
             ("StartLimitIntervalSec", "0"),
         ),
@@ -195,6 +221,9 @@ def _container(
             *asked(looked_at),
             # Not `Requires=`, which would stop what runs when such a job is run again.
             *(("ExecStartPre", f"{SYSTEMCTL} --quiet is-active {each}") for each in first),
+            # By its name: Quadlet's own lines miss a container that was made before the machine had Quadlet.
+            ("ExecStop", remove),
+            ("ExecStopPost", f"-{remove}"),
             ("Restart", "always"),
             ("RestartSec", "5"),
             ("TimeoutStopSec", str(stops + _GRACE)),
@@ -207,11 +236,23 @@ def _container(
     )
 
 
+def required(needs: Collection[Unit]) -> Iterator[tuple[str, str]]:
+    """Lines that have these networks and volumes made first."""
+    return ((key, each.started) for each in needs for key in ("Requires", "After"))
+
+
 def after(*units: str) -> Iterator[tuple[str, str]]:
     """Lines that start other units first, whether or not that goes well."""
     for each in units:
         yield "Wants", each
         yield "After", each
+
+
+def on_disks(places: Collection[str], looked_at: Collection[str]) -> Iterator[tuple[str, str]]:
+    """Lines that keep a service off an empty mount point: directories are `looked_at` before each start, and
+    of the other places systemd knows whether they are mounted."""
+    yield from mounts_first(looked_at)
+    yield from (("RequiresMountsFor", setting(each)) for each in places if not _lies_in(each, looked_at))
 
 
 def places_of(container: FilledContainer) -> list[str]:
@@ -277,16 +318,13 @@ quotes around what then ends a command for systemd, and mistakes some characters
 
 
 def quadlet(unit: Unit) -> tuple[str, str]:
-    """A file for Quadlet."""
-    section = unit.kind.name.capitalize()
-    said: list[tuple[str, str]] = [(f"{section}Name", unit.name)]
-    if unit.kind is Kind.CONTAINER:
-        said.append(("Image", unit.made.image))
+    """A file for Quadlet, of a container. A network or a volume is a service that runs podman: Quadlet takes
+    no name for them before 4.7."""
+    if unit.kind is not Kind.CONTAINER:
+        return systemd(unit)
+    said = [("ContainerName", unit.name), ("Image", unit.made.image)]
     for option, value in unit.made.options:
-        needed = next((each for each in unit.needs if each.name == value.partition(":")[0]), None)
-        if needed is not None and option in ("network", "volume"):
-            said.append((option.capitalize(), value.replace(needed.name, _quadlet_file(needed), 1)))
-        elif option in _KEYS:
+        if option in _KEYS:
             said.append((_KEYS[option], word(value)))
         else:
             said.append(("PodmanArgs", word(f"--{option}={value}")))
@@ -296,13 +334,12 @@ def quadlet(unit: Unit) -> tuple[str, str]:
         named = {each: f"${{{name}}}" for each, name in variables.items()}
         said.append(("Exec", " ".join(named.get(each) or word(each) for each in unit.made.command)))
     given = [("Environment", setting(f"{name}={each}")) for each, name in variables.items()]
-    service = [*unit.service, *given]
-    sections: Mapping[str, Lines] = {"Unit": unit.unit, section: said, "Service": service}
-    return f"{QUADLETS}/{_quadlet_file(unit)}", unit_text(sections)
-
-
-def _quadlet_file(unit: Unit) -> str:
-    return f"{unit.name}.{unit.kind.name.lower()}"
+    sections: Mapping[str, Lines] = {
+        "Unit": [*unit.unit, *after("network-online.target"), *required(unit.needs)],
+        "Container": said,
+        "Service": [*unit.service, *given],
+    }
+    return f"{QUADLETS}/{unit.name}.container", unit_text(sections)
 
 
 # --- services that run podman --------------------------------------------------------------------------
@@ -310,17 +347,15 @@ def _quadlet_file(unit: Unit) -> str:
 
 def systemd(unit: Unit) -> tuple[str, str]:
     """A service that does what Quadlet's would."""
-    needs = [(key, each.started) for each in unit.needs for key in ("Requires", "After")]
     run = _run(unit) if unit.kind is Kind.CONTAINER else _make(unit)
     sections = {
-        "Unit": [*unit.unit, *after("network-online.target"), *needs],
+        "Unit": [*unit.unit, *after("network-online.target"), *required(unit.needs)],
         "Service": [*unit.service, *run],
     }
     return f"{UNITS}/{unit.started}", unit_text(sections)
 
 
 def _run(unit: Unit) -> Iterator[tuple[str, str]]:
-    remove = f"{PODMAN} rm --volumes --force --ignore {unit.name}"
     yield "Environment", "PODMAN_SYSTEMD_UNIT=%n"
     yield "Type", "notify"
     yield "NotifyAccess", "all"
@@ -329,8 +364,6 @@ def _run(unit: Unit) -> Iterator[tuple[str, str]]:
     yield "SyslogIdentifier", "%N"
     run = f"{PODMAN} run --name={unit.name} --replace --rm --cgroups=split"
     yield "ExecStart", f"{run} --sdnotify=conmon --detach {podman_words(unit.made)}"
-    yield "ExecStop", remove
-    yield "ExecStopPost", f"-{remove}"
 
 
 def podman_words(made: Options) -> str:

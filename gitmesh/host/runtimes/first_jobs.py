@@ -1,0 +1,40 @@
+"""Jobs at `init` run beside the pull, which waits only for a short while: a migration may take an hour."""
+
+from __future__ import annotations
+
+import time
+
+from gitmesh.core.condition import Reason
+from gitmesh.fsops import Root
+from gitmesh.host.runtimes.programs import RuntimeFailed, state_of, systemctl
+
+PATIENCE = 30
+"""Seconds that a pull waits for each: most are done within that, and their containers start in the same
+pull."""
+_BEGUN = "run/gitmesh/first-jobs"
+"""By its service, the digest of the assignment for which a pull began a job whose end none has seen."""
+
+
+def do_first(root: Root, job: str, unit: str, digest: str) -> None:
+    """Have the job run once for the assignment with that digest. Raises `RuntimeFailed`, also while it goes
+    on."""
+    begun = f"{_BEGUN}/{unit}"
+    if not root.exists(begun) or root.read(begun).decode() != digest:
+        systemctl("restart", "--no-block", unit)
+        root.write(begun, digest.encode())
+        end = time.monotonic() + PATIENCE
+        while state_of(unit) == "activating" and time.monotonic() < end:
+            time.sleep(0.2)
+    state = state_of(unit)
+    if state == "activating":
+        raise RuntimeFailed(still_runs(job), Reason.AWAITS_JOB)
+    root.remove(begun)
+    if state != "active":
+        raise RuntimeFailed(
+            f"a job that comes first failed; see `journalctl --unit={unit}`", Reason.START_FAILED
+        )
+
+
+def still_runs(job: str) -> str:
+    """Why a container has not started."""
+    return f"{job} comes first, and still runs"

@@ -1,0 +1,73 @@
+"""Keeps podman's networks off the addresses of the mesh's machines.
+
+podman takes them from 10.89.0.0/16 and avoids only this machine's own addresses. A node in one of them could
+be reached by nobody here.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv4Network
+from pathlib import Path
+
+from gitmesh.host.runtimes.programs import RuntimeFailed, podman
+
+_PODMANS = IPv4Network("10.89.0.0/16")
+_SPARE = tuple(map(IPv4Network, ("10.90.0.0/15", "10.92.0.0/14", "172.28.0.0/14", "192.168.192.0/18")))
+
+
+def in_the_way(hosts: Iterable[str]) -> list[IPv4Address]:
+    """The addresses among these that podman may give to a network."""
+    return [each for each in _addresses(hosts) if each in _PODMANS]
+
+
+def clashing(hosts: Collection[str]) -> set[str]:
+    """The networks that have the address of a machine, by name. Raises `RuntimeFailed`."""
+    endangered = in_the_way(hosts)
+    subnets = _subnets() if endangered else []
+    return {name for name, subnet in subnets if any(each in subnet for each in endangered)}
+
+
+def lay(name: str, labels: Iterable[str], hosts: Collection[str]) -> None:
+    """Make the network ahead of its unit, or anew, where podman's own choice may clash or does. No container
+    may be in it then. Raises `RuntimeFailed`."""
+    if not in_the_way(hosts):
+        return
+    if name in clashing(hosts):
+        podman("network", "rm", name)
+    subnets = _subnets()
+    if name not in dict(subnets):
+        taken = [*(subnet for _, subnet in subnets), *_routes()]
+        podman("network", "create", f"--subnet={free(hosts, taken)}", *labels, name)
+
+
+def free(hosts: Iterable[str], taken: Iterable[IPv4Network]) -> IPv4Network:
+    """A subnet far from every machine, since the next one will join beside them. Raises `RuntimeFailed`."""
+    avoided = [*taken, *(IPv4Network(each).supernet(new_prefix=16) for each in _addresses(hosts))]
+    for subnet in (each for spare in _SPARE for each in spare.subnets(new_prefix=24)):
+        if not any(map(subnet.overlaps, avoided)):
+            return subnet
+    raise RuntimeFailed("no private addresses are left for its network")
+
+
+def _addresses(hosts: Iterable[str]) -> Iterator[IPv4Address]:
+    for each in hosts:
+        with suppress(ValueError):  # a name, or of IPv6
+            yield IPv4Address(each)
+
+
+def _subnets() -> list[tuple[str, IPv4Network]]:
+    networks = json.loads(podman("network", "ls", "--format=json") or "[]")
+    said = ((each["name"], one["subnet"]) for each in networks for one in each.get("subnets") or ())
+    return [(name, IPv4Network(subnet)) for name, subnet in said if ":" not in subnet]
+
+
+def _routes() -> Iterator[IPv4Network]:
+    """Where this machine has a way to, such as over a VPN. The kernel prints addresses backwards."""
+    for line in Path("/proc/net/route").read_text().splitlines()[1:]:
+        address, mask = (IPv4Address(bytes.fromhex(line.split()[each])[::-1]) for each in (1, 7))
+        route = IPv4Network(f"{address}/{mask}", strict=False)
+        if route.prefixlen >= 8:  # a shorter one is the way to everywhere
+            yield route

@@ -1,0 +1,231 @@
+"""A quarter of a year on machines that nobody looks at, and their end. After each event every service is up
+again by itself, with all that was written; state, journal and memory don't grow with the pulls between.
+
+The mesh is that of docs/start.md, and each test goes on where the one before it ended. `GITMESH_PULLS` says
+how many pulls the events are spread over, on both machines together.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.lab.machine import Machine
+from tests.lab.mesh import FIRST, House
+from tests.lab.quadlet import quadlet
+from tests.lab.test_house import GITEA, POSTGRES, Site
+from tests.lab.test_status import NO_AUTHORITY, begun, blames
+from tests.real import PROJECT
+
+pytestmark = pytest.mark.real
+PULLS = int(os.environ.get("GITMESH_PULLS", "48"))
+STRETCHES = 6
+"""So often the machines are left to themselves."""
+DATA = "/var/lib/mesh/postgres/data"
+CONTROLLER = "hellas.gitmesh-controller.deploy.job"
+
+
+@pytest.fixture(scope="module")
+def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
+    with begun(tmp_path_factory.mktemp("lab") / "machines") as house:
+        house.edit("modules/caddy/module.yaml", NO_AUTHORITY, "local_certs")
+        house.deploy("an authority of its own")
+        yield house
+
+
+@pytest.fixture(scope="module")
+def site(house: House) -> Site:
+    site = Site(house)
+    site.comes_back("first")
+    return site
+
+
+def sizes(machine: Machine) -> dict[str, int]:
+    """What must not grow: in kilobytes, in files, and in lines."""
+    said = machine.shell(
+        "journalctl --sync; echo state $(du -sk --apparent-size /var/lib/gitmesh | cut -f 1);"
+        "echo memory $(du -sk /run/gitmesh /run/containers /run/libpod /tmp | awk '{s += $1} END {print s}');"
+        "echo units $(systemctl list-units --all --no-legend | wc -l); echo mounts $(wc -l < /proc/mounts);"
+        "echo processes $(ps -e | wc -l); echo journal $(journalctl -q | grep -vc 'podman\\|hellas')"
+    )
+    return {name: int(size) for name, size in map(str.split, said.splitlines())}
+
+
+def left_alone(house: House, site: Site) -> None:
+    """All is well again, and a stretch of pulls changes nothing."""
+    site.comes_back("after")
+    blames(house, {})
+    machines, pulls = list(house.lab.machines.values()), PULLS // STRETCHES // 2
+    containers = [each.shell("podman ps --quiet") for each in machines]
+    before = list(map(sizes, machines))
+    # systemd would let it start five times in ten seconds.
+    often = (
+        f"for _ in $(seq {pulls}); do systemctl reset-failed gitmesh; systemctl start gitmesh || exit; done"
+    )
+    with ThreadPoolExecutor() as together:
+        list(together.map(lambda each: each.run("sh", "-c", often, within=60 + 20 * pulls), machines))
+    # Room for a pull that is at work, and for the controller's job, which signs in every five minutes.
+    room = {"state": 100, "memory": 100, "units": 10, "mounts": 5, "processes": 25, "journal": 120 + pulls}
+    for machine, then in zip(machines, before, strict=True):
+        now = sizes(machine)
+        print(machine.name, pulls, {name: (then[name], now[name]) for name in now})
+        assert {name: (then[name], now[name]) for name in room if now[name] > then[name] + room[name]} == {}
+    assert [each.shell("podman ps --quiet") for each in machines] == containers and site.answers("still")
+
+
+def test_own_units_may_do_little_and_secrets_are_not_swapped_out(house: House, site: Site) -> None:
+    delphi = house.lab[FIRST]
+    for unit in (CONTROLLER, "gitmesh-boot", "gitmesh-git-0"):
+        overall = delphi.shell(f"systemd-analyze security {unit}.service").splitlines()[-1]
+        assert float(re.search(r": (\d+\.\d) ", overall)[1]) < 5, overall
+    house.edit("modules/postgres/module.yaml", "max_connections=300", "max_connections=200")
+    house.sh(f"git commit -qam 'fewer connections' && git push -q && systemctl start {CONTROLLER}")
+    assert "for sparta" in delphi.shell(f"journalctl --sync; journalctl -t {CONTROLLER}")
+
+    tries = (
+        "cat /etc/gitmesh/keys/seal /etc/gitmesh/vault/*; ls /var/lib/mesh/gitea/data /run/gitmesh/secrets;"
+    )
+    tries += "touch /etc/theirs /root/theirs /var/lib/gitmesh/boot; systemctl stop ssh; echo tried"
+    delphi.write("tmp.sh", tries)
+    other = f"/etc/systemd/system/{CONTROLLER}.service.d"
+    delphi.write(f"{other[1:]}/other.conf", "[Service]\nExecStart=\nExecStart=/bin/sh /tmp.sh\n")
+    delphi.shell(f"systemctl daemon-reload && systemctl start {CONTROLLER} && systemctl revert {CONTROLLER}")
+    said = delphi.shell(f"journalctl --sync; journalctl -t {CONTROLLER} -o cat")
+    assert "tried" in said and not re.search("SECRET-KEY|gitea@delphi\n|^custom|sha256", said)
+    assert delphi.shell("ls /etc/theirs /root/theirs 2> /dev/null; systemctl is-active ssh") == "active\n"
+    assert re.search(r"/run/gitmesh/secrets (ramfs|tmpfs \S*noswap)", delphi.shell("cat /proc/mounts"))
+    left_alone(house, site)
+
+
+@pytest.mark.rule("E1")
+def test_pulls_share_one_sign_in_at_the_git_host(house: House, site: Site) -> None:
+    def sign_ins() -> int:
+        return house.lab[FIRST].shell("journalctl --sync; journalctl -t sshd").count("Accepted publickey")
+
+    house.lab[FIRST].shell(f"systemctl stop {CONTROLLER}.timer")
+    before = sign_ins()
+    for machine in house.lab.machines.values():
+        machine.shell("gitmesh pull && gitmesh pull --retry")
+    assert sign_ins() == before
+    house.lab[FIRST].shell(f"systemctl start {CONTROLLER}.timer")
+
+
+@pytest.mark.rule("E3")
+def test_a_firewall_is_loaded_anew_and_docker_moves_in(house: House, site: Site) -> None:
+    for machine in house.lab.machines.values():
+        machine.shell("nft flush ruleset")
+    site.comes_back("reloaded")
+    delphi = house.lab[FIRST]
+    engine = "dockerd --storage-driver=vfs --data-root=/var/lib/containers/docker"
+    delphi.shell(f"echo 0 > /proc/sys/net/ipv4/ip_forward; systemd-run --unit=docker -pType=notify {engine}")
+    assert "Docker's firewall drops" in blames(house, {FIRST: "firewall-drops"})[FIRST]
+    assert not site.answers("behind-docker")
+    findings = json.loads(delphi.shell("gitmesh doctor --format json", check=False))["findings"]
+    (rule,) = (each["command"] for each in findings if each["subject"] == "firewall")
+    delphi.shell(f'sudo() {{ "$@"; }}\n{rule}')
+    left_alone(house, site)
+
+
+@pytest.mark.rule("G7")
+def test_a_service_is_stopped_and_another_paused_by_hand(house: House, site: Site) -> None:
+    house.lab["sparta"].shell(f"systemctl stop {POSTGRES}")
+    said = blames(house, {"postgres@sparta": "assignment-paused"})["postgres@sparta"]
+    assert f"somebody has stopped {POSTGRES}.service" in said and house.stands("postgres@sparta") == "paused"
+    assert not house.runs("sparta", POSTGRES) and house.sh("gitmesh status > /dev/null; echo $?") == "0\n"
+    house.sh("gitmesh node resume postgres@sparta")
+    house.sh("gitmesh node pause gitea@delphi --reason 'looking into it' --until 2999-01-01")
+    assert blames(house, {"gitea@delphi": "assignment-paused"})["gitea@delphi"].endswith("looking into it")
+    unit = f"/usr/local/lib/systemd/system/{GITEA}.service"
+    assert house.sh(f"echo '# mine' >> {unit}; gitmesh pull > /dev/null; tail -n 1 {unit}") == "# mine\n"
+    house.sh("gitmesh node resume gitea@delphi")
+    house.until("it is repaired", lambda: "# mine" not in house.sh(f"cat {unit}"))
+
+
+@pytest.mark.rule("G8")
+def test_a_disk_fills_and_another_is_missing_at_a_boot(house: House, site: Site) -> None:
+    sparta = house.lab["sparta"]
+    with sparta.full_disk():
+        sparta.shell("systemctl start gitmesh; true")
+    site.comes_back("after-a-full-disk")
+    sparta.cut_power()
+    (sparta.files / DATA[1:]).rename(sparta.files / "unplugged")
+    (sparta.files / DATA[1:]).mkdir()
+    sparta.boot()
+    house.until(
+        "it says so", lambda: house.causes().get("postgres@sparta", {}).get("reason") == "data-missing"
+    )
+    sparta.shell(f"mv -T /unplugged {DATA}")
+    left_alone(house, site)
+
+
+@pytest.mark.rule("E2")
+def test_an_upgrade_of_debian_takes_its_python_and_brings_quadlet(house: House, site: Site) -> None:
+    """As docs/machine.md says it. The machines share this environment, so each sees it gone by a mount."""
+    delphi, packages = house.lab[FIRST], next((PROJECT / ".venv/lib").glob("python*"))
+    delphi.add_quadlet(quadlet())
+    delphi.write("etc/fstab", f"tmpfs {packages} tmpfs ro 0 0\n")
+    delphi.reboot()
+    site.comes_back("without-gitmesh")
+    assert "No module named" in delphi.shell("! systemctl start gitmesh && journalctl -b -t gitmesh")
+    delphi.shell(f"rm /etc/fstab && umount {packages} && gitmesh enrol --timer")
+    fragment = f"systemctl show --value -pFragmentPath {GITEA}"
+    house.until("Quadlet makes it", lambda: delphi.shell(fragment).startswith("/run/systemd/generator/"))
+    assert house.sh("gitmesh restart gitea") == "gitea@delphi runs again: gitea\n"
+    delphi.reboot()
+    left_alone(house, site)
+
+
+def test_a_clock_jumps_ahead_and_back(house: House, site: Site) -> None:
+    """The machines share their clock, so it jumps for gitmesh alone."""
+    for machine in house.lab.machines.values():
+        for jump in ("+400 days", "-400 days"):
+            machine.shell(f"faketime '{jump}' gitmesh pull", check=False)
+            assert site.answers("at-another-time")
+    left_alone(house, site)
+
+
+@pytest.mark.rule("E5")
+def test_a_machine_leaves_and_its_services_go_on_as_its_own(house: House, site: Site) -> None:
+    sparta = house.lab["sparta"]
+    house.sh("sed -i '$a state: revoked' nodes/sparta.yaml")
+    house.deploy("sparta goes")
+    told = "journalctl --sync; journalctl -t gitmesh"
+    house.until("it says how to leave", lambda: "sudo gitmesh leave" in sparta.shell(told))
+
+    asked = sparta.run("gitmesh", "leave", "--keep-running", check=False)
+    assert asked.status == 2 and f"stays: {DATA}  (data of postgres@sparta)" in asked.said
+    sparta.shell("gitmesh leave --keep-running --yes")
+    assert sparta.shell("ls -d /etc/gitmesh /var/lib/gitmesh /run/gitmesh 2> /dev/null; true") == ""
+    site.comes_back("handed-over")
+    sparta.reboot()
+    site.comes_back("handed-over-and-booted")
+    assert "gitmesh" not in sparta.shell("systemctl list-units --all; systemctl list-timers --all")
+    assert sparta.shell("gitmesh leave").startswith("gitmesh has nothing on this machine\n")
+
+
+@pytest.mark.rule("E5", "G12")
+def test_a_machine_leaves_with_its_services_and_keeps_their_data(house: House, site: Site) -> None:
+    delphi = house.lab[FIRST]
+    image = house.file("../busybox").read_text()
+    delphi.shell(f"podman run --quiet --detach --name=theirs {image} busybox sleep inf")
+    data = delphi.shell("find /var/lib/mesh /srv/git -maxdepth 3 | sort")
+    said = delphi.shell("gitmesh leave --yes")
+    assert "this machine held the vault" in said and "stays: /etc/gitmesh/recovery.age" in said
+    assert (
+        delphi.shell("podman ps --all --format={{.Names}}; podman network ls --quiet") == "theirs\npodman\n"
+    )
+    assert delphi.shell("find /var/lib/mesh /srv/git -maxdepth 3 | sort") == data
+    assert delphi.shell("ls /etc/gitmesh").split() == ["controller", "recovery.age", "root.key", "vault"]
+    left = (
+        "find /etc/systemd /etc/containers /usr/local/lib/systemd /usr/local/share /run /var/lib -maxdepth 3"
+    )
+    assert delphi.shell(
+        f"{left} -name '*gitmesh*' -o -name 'hellas*' 2> /dev/null | grep -v /var/lib/mesh"
+    ).split() == [
+        "/etc/systemd/system/gitmesh.timer.d"  # the lab's own
+    ]

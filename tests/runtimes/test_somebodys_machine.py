@@ -1,0 +1,338 @@
+"""A node is somebody's machine: they stop and edit its units, and its jobs, its firewall and its network go
+wrong.
+
+One booted machine; each test leaves it as it found it.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import time
+from dataclasses import replace
+
+import pytest
+
+from gitmesh.core.declaration import AssignmentSpec, ContainerSpec, Declaration, JobSpec, PublishSpec
+from gitmesh.host.runtimes.units import UNITS
+from tests.lab.quadlet import quadlet
+from tests.real import require
+from tests.runtimes.benches import PodmanBench
+from tests.runtimes.everything import ADDRESS, HOSTS, MESH, box, text
+from tests.runtimes.test_works import SERVE, Machine
+
+pytestmark = pytest.mark.real
+WEB, UNIT = "web@athens", "hellas.web.web.service"
+PUBLIC = (PublishSpec("0.0.0.0", 8080, 8080, "tcp", "public"),)
+
+
+@pytest.fixture(scope="module")
+def machine(request: pytest.FixtureRequest) -> Machine:
+    return Machine(PodmanBench(request, "podman"), {}, 1000)
+
+
+def declared(machine: Machine, jobs=None, hosts=HOSTS, **more) -> Declaration:
+    said = {"command": SERVE, "files": {"/srv/index.html": text("hello\n")}, "health": {"tcp": 8080}, **more}
+    web = AssignmentSpec("web_athens", containers={"web": box(machine.bench.image, **said)}, jobs=jobs or {})
+    return Declaration(MESH, "hellas", "athens", ADDRESS, "/var/lib/mesh", hosts, {WEB: web})
+
+
+def sh(machine: Machine, script: str, check: bool = True) -> str:
+    return machine.bench.booted.shell(script, check=check).strip()
+
+
+def container(machine: Machine) -> str:
+    return sh(machine, "podman ps --quiet --filter=name=^hellas.web.web$")
+
+
+def until(holds) -> None:
+    end = time.monotonic() + 120
+    while not holds():
+        assert time.monotonic() < end
+        time.sleep(0.5)
+
+
+# --- a person's word -----------------------------------------------------------------------------------
+
+
+@pytest.mark.rule("G7")
+@pytest.mark.parametrize(
+    "word",
+    [
+        f"systemctl stop {UNIT}",
+        f"systemctl stop {UNIT} && systemctl mask {UNIT}",
+        f"cp /{UNITS}/{UNIT} /etc/systemd/system && systemctl daemon-reload",
+        f"printf '[Service]\\nExecStart=\\nExecStart=sleep inf' |"
+        f" install -D /dev/stdin /etc/systemd/system/{UNIT}.d/my.conf"
+        " && systemctl daemon-reload",
+    ],
+    ids=["stop", "mask", "edit --full", "another ExecStart"],
+)
+def test_what_a_person_told_systemd_stands_until_the_named_command(machine: Machine, word: str) -> None:
+    machine.until("works", declared(machine))
+    sh(machine, word)
+    before = container(machine)
+    machine.settle(declared(machine, env={"NEW": "1"}))
+    machine.now += 1000
+    found = machine.settle()
+    assert container(machine) == before and not found["failing"] and not found["failed"]
+    assert list(found["conditions"]) == ["assignment-paused"]
+    sh(machine, found["paused"][WEB].rpartition(": ")[2])
+    found = machine.until("works")
+    assert not found["paused"] and sh(machine, "podman exec hellas.web.web sh -c 'echo $NEW'") == "1"
+
+
+def test_a_stop_stands_also_while_it_keeps_ending_but_not_for_what_is_unassigned(machine: Machine) -> None:
+    machine.settle(declared(machine, command=("false",)))
+    until(lambda: sh(machine, f"systemctl show --value -pSubState {UNIT}") == "auto-restart")
+    assert not machine.settle()["paused"]
+    sh(machine, f"systemctl stop {UNIT}")
+    assert WEB in machine.settle()["paused"]
+    machine.settle(replace(declared(machine), assignments={}))
+    assert sh(machine, f"ls /{UNITS}") == ""
+    machine.until("works", declared(machine))
+
+
+def test_a_service_that_is_down_for_what_it_needs_was_stopped_by_nobody(machine: Machine) -> None:
+    network = "hellas.web-network.service"
+    sh(machine, f"systemctl mask {network} && podman kill hellas.web.web && (systemctl restart {UNIT}; true)")
+    sh(machine, f"systemctl unmask {network}")
+    assert not machine.until("works")["paused"]
+
+
+def test_a_drop_in_and_a_stopped_timer_stand_and_are_named(machine: Machine) -> None:
+    timer = "hellas.web.backup.job.timer"
+    jobs = {
+        "backup": JobSpec("daily Europe/Berlin", "in", "web", box(machine.bench.image, command=("true",)))
+    }
+    machine.until("works", declared(machine, jobs))
+    assert "Europe/Berlin" in sh(machine, f"systemctl show -pTimersCalendar {timer}")
+    machine.bench.booted.write(f"etc/systemd/system/{UNIT}.d/my.conf", "[Service]\nNice=5\n")
+    sh(machine, f"systemctl daemon-reload && systemctl stop {timer}")
+    found = machine.until("works", declared(machine, jobs, env={"NEW": "2"}))
+    assert found["remarks"] == [
+        f"{WEB}: somebody has stopped {timer}; to let it run: systemctl start {timer}",
+        f"{WEB}: somebody's /etc/systemd/system/{UNIT}.d/my.conf adds to {UNIT}",
+    ]
+    assert sh(machine, f"systemctl is-active {timer}", check=False) == "inactive" and not found["jobs"]
+    sh(machine, f"systemctl revert {UNIT} && systemctl start {timer}")
+    assert machine.settle()["remarks"] == []
+
+
+def test_a_stranger_finds_out_what_made_it(machine: Machine) -> None:
+    status = sh(machine, f"systemctl status {UNIT}")
+    assert "gitmesh: web of web@athens" in status and "man:gitmesh(8)" in status
+    page = sh(machine, "cat /usr/local/share/man/man8/gitmesh.8")
+    assert "systemctl stop" in page and "gitmesh leave" in page
+
+
+# --- jobs ----------------------------------------------------------------------------------------------
+
+
+@pytest.mark.rule("G9")
+def test_a_first_job_that_takes_long_holds_up_no_pull_and_runs_once(machine: Machine) -> None:
+    waits = ContainerSpec(
+        "", command=("sh", "-c", "echo >> /tmp/begun; until test -e /tmp/done; do sleep 0.2; done")
+    )
+    migrating = declared(machine, {"migrate": JobSpec("init", "host", None, waits)}, env={"NEW": "3"})
+    other = AssignmentSpec(
+        "other_athens", containers={"other": box(machine.bench.image, command=SERVE, health={"tcp": 8080})}
+    )
+    found = machine.settle(replace(migrating, assignments={**migrating.assignments, "other@athens": other}))
+    assert found["conditions"]["awaits-job"] == "waits for a job: migrate comes first, and still runs"
+    assert sh(machine, "podman ps --format={{.Names}}") == "hellas.other.other"
+    machine.now += 3000
+    found = machine.settle()
+    assert "awaits-job" in found["conditions"] and not found["failing"], "nothing is put back meanwhile"
+    sh(machine, "touch /tmp/done")
+    machine.until("works")
+    assert sh(machine, "wc -l < /tmp/begun") == "1"
+
+
+@pytest.mark.rule("G10")
+@pytest.mark.parametrize("where", ["in", "like", "host"])
+def test_a_job_that_hangs_is_ended_and_told_until_it_has_run_well(machine: Machine, where: str) -> None:
+    hangs = box(machine.bench.image, command=("sleep", "4242"), plain={"within": "2s"})
+    job, name = JobSpec("yearly", where, None if where == "host" else "web", hangs), "hellas.web.backup.job"
+    machine.until("works", declared(machine, {"backup": job}))
+    sh(machine, f"! systemctl start {name}")
+    assert sh(machine, "pgrep -xf 'sleep 4242'", check=False) == ""
+    # systemd forgets a failure as soon as the job starts again.
+    sh(machine, "systemctl reset-failed")
+    assert machine.settle()["jobs"][WEB]["backup"].startswith("it was ended after 2s, its `within`; see ")
+    mended = replace(job, spec=replace(hangs, command=("true",), plain={}))
+    assert machine.settle(declared(machine, {"backup": mended}))["jobs"]
+    sh(machine, f"systemctl start {name}")
+    assert not machine.settle()["jobs"]
+
+
+def test_a_timer_whose_zone_the_machine_lacks_fails_its_job_alone(machine: Machine) -> None:
+    job = JobSpec("daily Mars/Olympus", "in", "web", box(machine.bench.image, command=("true",)))
+    found = machine.until("works", declared(machine, {"far": job}))
+    assert "may lack the zone Mars/Olympus" in found["jobs"][WEB]["far"] and not found["failed"]
+
+
+# --- health --------------------------------------------------------------------------------------------
+
+
+def test_a_check_of_one_word_needs_no_shell_and_a_missing_one_is_named(machine: Machine) -> None:
+    machine.settle(declared(machine, health={"command": ["/bin/true"]}))
+    sh(machine, "podman exec hellas.web.web rm /bin/sh && podman healthcheck run hellas.web.web")
+    (remark,) = machine.settle(declared(machine, health="image"))["remarks"]
+    assert remark.startswith(f"{WEB}: nothing checks web: ")
+
+
+# --- the network ---------------------------------------------------------------------------------------
+
+
+def doctor(machine: Machine, check: str) -> dict:
+    """What that check of doctor's says. No bundle was accepted here, so it is given the
+    declaration."""
+    program = f"""
+import json, sys
+from gitmesh.core import codec
+from gitmesh.core.declaration import Declaration
+from gitmesh.host.checks_machine import CHECKS
+class Patient:
+    declaration = lambda _: codec.decode(Declaration, json.loads(sys.argv[1]))
+(found,) = CHECKS[{check!r}](Patient())
+print(json.dumps(codec.encode(found)))
+"""
+    return json.loads(machine.python("-c", program, json.dumps(list(machine.declared.values())[-1])))
+
+
+def follow(machine: Machine, check: str) -> None:
+    """Type what doctor says."""
+    found = doctor(machine, check)
+    assert found["verdict"] == "wrong"
+    sh(machine, f'sudo() {{ "$@"; }}\n{found["command"]}')
+    assert doctor(machine, check)["verdict"] == "ok"
+
+
+def from_outside(machine: Machine) -> bool:
+    asked = ("curl", "--silent", "--max-time", "2", f"http://{ADDRESS}:8080/")
+    return machine.bench.booted.enclosure.run(*asked, check=False).said == "hello\n"
+
+
+@pytest.mark.rule("E3")
+def test_a_name_server_that_has_ended_is_started_and_a_stranger_at_its_port_is_named(
+    machine: Machine,
+) -> None:
+    machine.until("works", declared(machine, publish=PUBLIC))
+    seen = machine.settle()["seen"]
+    assert machine.still(seen)
+    sh(machine, "pkill -KILL -x aardvark-dns")
+    assert not machine.still(seen)
+    found = machine.settle()
+    assert found["drifted"] == ["podman's name server"] and not found["conditions"]
+
+    sh(
+        machine,
+        "pkill -KILL -x aardvark-dns; systemd-run --quiet --unit=theirs busybox dnsd -c /dev/null",
+    )
+    until(lambda: ":53 " in sh(machine, "ss -Hlun"))
+    assert machine.settle()["conditions"]["names-unresolved"].endswith(":53 does not know them")
+    assert "another program answers" in doctor(machine, "name server")["message"] and from_outside(machine)
+    sh(machine, "systemctl stop theirs")
+    assert not machine.settle()["conditions"]
+
+
+STRICT = """\
+table inet filter {
+    chain input {
+        type filter hook input priority 0; policy drop; ct state established,related accept; iif lo accept
+    }
+    chain forward {
+        type filter hook forward priority 0; policy drop; ct state vmap { established: accept, invalid: drop }
+    }
+}
+"""
+FIREWALLS = {
+    "ufw": (
+        "sed -i s/IPV6=yes/IPV6=no/ /etc/default/ufw && ufw logging off && ufw --force enable",
+        "ufw --force disable",
+    ),
+    "nft": (f"echo 'flush ruleset\n{STRICT}' | nft -f -", "nft delete table inet filter"),
+    "dockerd": (
+        # As at a boot where it starts first.
+        "echo 0 > /proc/sys/net/ipv4/ip_forward && systemd-run --quiet --unit=engine -pType=notify dockerd "
+        "--storage-driver=vfs --data-root=/var/lib/containers/docker",
+        "systemctl stop engine && iptables -P FORWARD ACCEPT",
+    ),
+}
+"""By its program, how each is switched on and off."""
+
+
+@pytest.mark.rule("G10")
+@pytest.mark.parametrize("program", FIREWALLS)
+def test_a_firewall_in_the_way_is_named_and_doctors_rule_lets_through(machine: Machine, program: str) -> None:
+    require(shutil.which(program, path="/usr/sbin:/usr/bin"), f"{program} is not installed")
+    machine.until("works", declared(machine, publish=PUBLIC))
+    seen = machine.settle()["seen"]
+    on, off = FIREWALLS[program]
+    sh(machine, on)
+    try:
+        assert not machine.still(seen) and not from_outside(machine)
+        expected = {"firewall-drops", *(["names-unresolved"] if program != "dockerd" else [])}
+        assert machine.settle()["conditions"].keys() == expected
+        follow(machine, "firewall")
+        if program != "dockerd":
+            follow(machine, "name server")
+        assert not machine.settle()["conditions"] and from_outside(machine)
+    finally:
+        sh(machine, off)
+
+
+@pytest.mark.rule("G6")
+def test_without_its_address_it_waits_and_is_not_put_back(machine: Machine) -> None:
+    address = "10.77.1.11"
+    private = declared(machine, publish=(PublishSpec(address, 8080, 8080, "tcp", "mesh"),))
+    machine.settle(replace(private, address=address))
+    machine.now += 1000
+    found = machine.until("conditions", who="address-missing")
+    assert found["conditions"] == {"address-missing": f"does not start: its node lacks the address {address}"}
+    assert not found["failing"]
+    sh(machine, f"ip address add {address}/32 dev mesh")
+    until(lambda: container(machine))
+
+
+def test_no_network_of_podmans_has_the_address_of_a_node(machine: Machine) -> None:
+    machine.until("works", declared(machine))
+    subnet = "podman network inspect --format '{{(index .Subnets 0).Subnet}}' hellas.web"
+    joins = sh(machine, subnet).replace(".0/24", ".77")
+    assert joins.startswith("10.89.")
+    machine.until("works", declared(machine, hosts={**HOSTS, "thebes.hellas.internal": joins}))
+    assert sh(machine, subnet) == "10.90.0.0/24" and "10.89." not in sh(machine, "ip route")
+    before = container(machine)
+    assert not machine.settle()["drifted"] and container(machine) == before
+
+
+# --- upgrades ------------------------------------------------------------------------------------------
+
+
+def test_units_that_the_first_release_wrote_make_way(machine: Machine) -> None:
+    first = (
+        "s/gitmesh writes and repairs this.*/gitmesh writes this file, and repairs it where it was edited/"
+    )
+    sh(machine, f"sed '{first}' /{UNITS}/{UNIT} > /etc/systemd/system/{UNIT} && systemctl daemon-reload")
+    before = container(machine)
+    assert not machine.settle()["paused"] and container(machine) == before
+    assert sh(machine, f"systemctl show --value -pFragmentPath {UNIT}") == f"/{UNITS}/{UNIT}"
+
+
+def test_a_container_of_a_plain_unit_is_stopped_by_its_own_signal_once_there_is_quadlet(
+    machine: Machine,
+) -> None:
+    own = "trap '' TERM; trap 'echo by its own signal; exit' USR1; while :; do sleep 0.2; done"
+    machine.settle(
+        declared(machine, command=("sh", "-c", own), health=None, plain={"stop": {"signal": "USR1"}})
+    )
+    before = container(machine)
+    machine.bench.booted.add_quadlet(quadlet())
+    machine.bench.runtime = "quadlet"
+    machine.settle()
+    assert sh(machine, f"systemctl show --value -pFragmentPath {UNIT}").startswith("/run/systemd/generator/")
+    assert container(machine) == before
+    sh(machine, f"systemctl restart {UNIT} && journalctl --sync")
+    assert "by its own signal" in sh(machine, "journalctl --output=cat CONTAINER_NAME=hellas.web.web")
+    assert container(machine) not in ("", before)
