@@ -165,11 +165,12 @@ def broken_off_at(root: Root, location: str, folder: str) -> Path | None:
     marker = _copied_marker(root, location, folder)
     if marker is None or marker.st_mtime_ns == marker.st_ctime_ns:
         return None
-    for each in chain(_below(root, location), [root.path / location.lstrip("/")]):
+    top = root.path / location.lstrip("/")
+    for each in chain(_below(root, location), [top]):
         with suppress(FileNotFoundError):
             found = each.lstat()
-            # A second later, since the marker's own arrival writes to its folder.
-            if found.st_mtime_ns == found.st_ctime_ns > marker.st_ctime_ns + 10**9:
+            # The marker's own arrival writes to its folder: that counts from a second later on.
+            if found.st_mtime_ns == found.st_ctime_ns > marker.st_ctime_ns + 10**9 * (each == top):
                 return each
     return None
 

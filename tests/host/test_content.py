@@ -384,9 +384,13 @@ def test_nothing_starts_on_a_restore_that_broke_off(machine: Machine) -> None:
     assert "empty" in machine.pull()
     time.sleep(0.02)  # the times of files are coarse
     shutil.copy2(backup / MARKER, machine.data)
-    time.sleep(1.05)
+    time.sleep(0.02)
     (machine.data / "precious").write_text("da")
+    assert broken_off_at(machine.root, DATA, KEPT), "also in its first second"
     assert "broken off" in may_start_says(machine, quiet="1 second")
+    time.sleep(1.05)
+    (machine.data / "later").touch()
+    (machine.data / "later").unlink()
     says = machine.pull()
     assert f"broken off at '{machine.data}/precious'" in says and "start web" not in machine.runtime.take()
 

@@ -40,8 +40,10 @@ restoring() {{
 broken_off() {{
     test -n "$(find "$marker" -cnewer "$kept/since")" &&
         test "$(stat --format=%y "$marker")" != "$(stat --format=%z "$marker")" &&
-        find "$folder/" -newermt "$(stat --format=%z "$marker") + 1 second" -printf '%T@ %C@\\n' |
-        grep -qx '\\(.*\\) \\1'
+        came=$(stat --format=%z "$marker") && {{
+            find "$folder/" -mindepth 1 -newermt "$came" -printf '%T@ %C@\\n'
+            find "$folder/" -maxdepth 0 -newermt "$came + 1 second" -printf '%T@ %C@\\n'
+        }} | grep -qx '\\(.*\\) \\1'
 }} 2> /dev/null
 while test $# -ge 2; do
     folder=$1 kept=$2 marker=$1/{MARKER}
