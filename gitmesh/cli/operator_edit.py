@@ -85,6 +85,10 @@ def assign(
     nobody again. Its public name is MODULE.DOMAIN unless you say one; `gitmesh set` changes that later.
     """
     with told_as(form):
+        if both := sorted({*moved} & {*fresh}):
+            raise Misused(
+                f"the data of `{both[0]}` either has --moved here or begins --fresh: say one of them"
+            )
         opened = open_mesh(repo)
         _check_loads(opened, module)
         definition = known_module(opened.mesh, module)

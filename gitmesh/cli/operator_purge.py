@@ -40,7 +40,7 @@ def purge(orphans: tuple[str, ...], done: bool, yes: bool, repo: Path | None, fo
                 raise Misused("say the ID of what to purge", "gitmesh status --format json")
             _list(known, coming, refused)
             if not known:
-                click.echo(f"this goes by {opened.where}; for the newest: git fetch")
+                click.echo(f"the record is {opened.where}; for the newest: git fetch")
             return
         if not done:
             _check(known, orphans, lines, refused)

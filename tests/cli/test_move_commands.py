@@ -431,7 +431,10 @@ def test_directories_stay_where_they_are_when_their_module_is_renamed(mesh: Path
 def test_an_assignment_says_that_its_data_moved_or_begins_anew(mesh: Path) -> None:
     source = "from: {database: {node: athens, engine: docker, container: db, database: a, user: a}}\n"
     (mesh / GITEA).write_text((mesh / GITEA).read_text() + source + "moved: {data: true}\n")
-    assert gitmesh("assign", "gitea", "athens", "--moved", "database", "--fresh", "database").exit_code == 0
+    both = gitmesh("assign", "gitea", "athens", "--moved", "database", "--fresh", "database")
+    assert both.exit_code == 2 and "`database`" in both.output
+    for word in ("--moved", "--fresh"):
+        assert gitmesh("assign", "gitea", "athens", word, "database").exit_code == 0
     said = read(GITEA, (mesh / GITEA).read_bytes())[0]
     assert (said["moved"], said["fresh"]) == (["database"], ["database"])
     for word in ("--fresh", "--moved"):

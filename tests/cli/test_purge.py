@@ -153,3 +153,8 @@ def deployed(world: World) -> None:
     assert world.deploy().refusals == ()
     git(world.mesh, "fetch", "-q", "origin")
     world.pull("delphi")
+
+
+def test_without_a_record_it_says_that_it_has_none(tmp_path: Path) -> None:
+    said = gitmesh("purge", "--repo", World.begin(tmp_path).mesh).output
+    assert "the record is empty, since no branch `deploy` of origin was fetched" in said
