@@ -76,7 +76,8 @@ def _bring(
     """By requirement, the command that brings its data from another provider. `moved` may be said too early,
     so each that it speaks of has an entry until it works there: an empty one where there is no command."""
     kept = resolution.record.of(id_)
-    if not kept.leaving or not reads(resolution.formats, V0_2):
+    assignment = resolution.mesh.assignments[id_]
+    if not (kept.leaving or assignment.from_) or not reads(resolution.formats, V0_2):
         return {}
     # A provider that has got another name since would be taken for the one before.
     arrived = (name for name in kept.leaving if has_arrived(kept, name) and name not in kept.had)
@@ -90,7 +91,13 @@ def _bring(
     origins = {
         name: at for name, at in {**said, **kept.data_at}.items() if at.partition("@")[2] not in revoked
     }
-    return dict.fromkeys(said, "") | commands(resolution.mesh.name, specs, id_, origins)
+    mesh = resolution.mesh.name
+    outside = {
+        name: "" if source.node in revoked else from_outside(mesh, specs, f"{id_}.{name}", source) or ""
+        for name, source in assignment.from_.items()
+        if assignment.was_copied(name) and name not in (*kept.leaving, *kept.had)
+    }
+    return outside | dict.fromkeys(said, "") | commands(mesh, specs, id_, origins)
 
 
 def _moving(kept: Recorded) -> dict[str, str]:
@@ -179,6 +186,12 @@ def _with_jobs_in(
     return hosts, guests
 
 
+def _last_node(kept: Recorded, name: str) -> str | None:
+    """Where a directory's data is, or was last said to have come from."""
+    last = kept.moving.get(name) or kept.came.get(name)
+    return None if last is None else last.node
+
+
 def _directories(
     mine: Iterable[Answered], module: Module, record: Record, id_: str, revoked: Collection[str]
 ) -> dict[str, DirectorySpec]:
@@ -198,9 +211,10 @@ def _directories(
             kept.moving.get(each.requirement.name),
             each.requirement.was,
             kept.begun.get(each.requirement.name, 0),
-            each.requirement.name in kept.moving and kept.moving[each.requirement.name].node in revoked,
+            _last_node(kept, each.requirement.name) in revoked,
             has_come(kept, each.requirement.name),
             earlier.get(each.requirement.name),
+            kept.came.get(each.requirement.name),
         )
         for each in mine
         if each.requirement.kind is Kind.HOST and each.requirement.contract == "directory"

@@ -12,7 +12,7 @@ from typing import assert_never
 
 from gitmesh.core.codec import Malformed
 from gitmesh.core.model import Json, Schema
-from gitmesh.core.record import Origin, Orphan
+from gitmesh.core.record import Arrival, Origin, Orphan
 from gitmesh.core.rotation import Slot
 
 VERSION = 1
@@ -204,7 +204,8 @@ class DirectorySpec:
     one once for each, and else for one that lost its content. `lost`: the node that it is `moving` from is
     revoked, so that its data comes from a backup. `moved`: a commit said that its data has come from another
     node, so that it is missed where it is not there. `earlier` is the version at its last place, where the
-    image does not read that. Without `owner` and `mode` its image tells them."""
+    image does not read that. `came` is its last arrival from another node; `lost` speaks of that one while it
+    is not moving. Without `owner` and `mode` its image tells them."""
 
     location: str
     owner: str = ""
@@ -216,6 +217,7 @@ class DirectorySpec:
     lost: bool = False
     moved: bool = False
     earlier: str | None = None
+    came: Arrival | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,22 +19,23 @@ def follow(record: Record, names: Mapping[str, str]) -> Record:
     for id_, kept in record.assignments.items():
         name = names.get(id_, id_)
         kept = kept if name == id_ else _carried(id_, name, kept)
-        assignments[name] = replace(
-            kept,
-            providers=_renamed(kept.providers, names),
-            leaving=_renamed(kept.leaving, names),
-            data_at=_renamed(kept.data_at, names),
-        )
+        assignments[name] = _served_by(kept, names)
     return replace(
         record,
         assignments=assignments,
         orphans=_with_providers(record.orphans, names),
         purging=_with_providers(record.purging, names),
         holders=_renamed(record.holders, names),
-        unassigned={
-            as_: replace(kept, data_at=_renamed(kept.data_at, names))
-            for as_, kept in record.unassigned.items()
-        },
+        unassigned={as_: _served_by(kept, names) for as_, kept in record.unassigned.items()},
+    )
+
+
+def _served_by(kept: Recorded, names: Mapping[str, str]) -> Recorded:
+    return replace(
+        kept,
+        providers=_renamed(kept.providers, names),
+        leaving=_renamed(kept.leaving, names),
+        data_at=_renamed(kept.data_at, names),
     )
 
 
@@ -59,18 +60,17 @@ def under_new_nodes(mesh: Mesh, record: Record) -> Record:
     def all_of(said: Mapping[str, str]) -> dict[str, str]:
         return {key: of(each) for key, each in said.items()}
 
-    assignments = {}
-    for id_, kept in record.assignments.items():
-        moving = {
-            name: replace(each, node=names.get(each.node, each.node)) for name, each in kept.moving.items()
-        }
-        assignments[of(id_)] = replace(
+    def there(kept: Recorded) -> Recorded:
+        return replace(
             kept,
             providers=all_of(kept.providers),
             leaving=all_of(kept.leaving),
             data_at=all_of(kept.data_at),
-            moving=moving,
+            moving={key: replace(at, node=names.get(at.node, at.node)) for key, at in kept.moving.items()},
+            came={key: replace(at, node=names.get(at.node, at.node)) for key, at in kept.came.items()},
         )
+
+    assignments = {of(id_): there(kept) for id_, kept in record.assignments.items()}
     orphans, purging = (
         {
             id_: replace(
@@ -89,9 +89,7 @@ def under_new_nodes(mesh: Mesh, record: Record) -> Record:
         orphans=orphans,
         purging=purging,
         holders=all_of(record.holders),
-        unassigned={
-            as_: replace(kept, data_at=all_of(kept.data_at)) for as_, kept in record.unassigned.items()
-        },
+        unassigned={as_: there(kept) for as_, kept in record.unassigned.items()},
         dropped=tuple(sorted(names.get(each, each) for each in record.dropped)),
     )
 

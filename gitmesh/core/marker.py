@@ -32,13 +32,15 @@ from gitmesh.core.declaration import AssignmentSpec
 class Marker:
     """Whose content it is: of the mesh with that id, of the identity `as_`, the `directory` by its first
     name, and how often that began anew. `arrived` is when it last came from another machine, in seconds: it
-    tells two copies of the same directory apart, and is only ever compared for equality."""
+    tells two copies of the same directory apart, and is only ever compared for equality. `moves` is how often
+    commits had said by then that it came from another machine."""
 
     mesh: str
     as_: str
     directory: str
     begun: int = 0
     arrived: int = field(default=0, compare=False)
+    moves: int = field(default=0, compare=False)
 
 
 def marker_of(mesh: str, spec: AssignmentSpec, name: str) -> Marker | None:
@@ -49,7 +51,8 @@ def marker_of(mesh: str, spec: AssignmentSpec, name: str) -> Marker | None:
         each.adapter == "vault" and each.location == directory.location for each in spec.provides.values()
     ):
         return None
-    return Marker(mesh, spec.as_, directory.was or name, directory.begun)
+    moves = 0 if directory.came is None else directory.came.moves
+    return Marker(mesh, spec.as_, directory.was or name, directory.begun, moves=moves)
 
 
 @dataclass(frozen=True, slots=True)

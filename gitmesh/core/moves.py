@@ -10,7 +10,7 @@ from gitmesh.core.record import Record, Recorded
 from gitmesh.core.refusal import Answer, Code, Cost, Drop, Put, Refusal, Related
 from gitmesh.core.release import raise_first, release_needed
 from gitmesh.core.renames import Lost, lost_by_rename, rename_unsaid
-from gitmesh.core.settled import goes_again, left_at
+from gitmesh.core.settled import either_of, goes_again, left_at
 
 
 def check_moves(mesh: Mesh, record: Record, now: Mapping[str, Recorded], counts: bool) -> Iterator[Refusal]:
@@ -30,6 +30,10 @@ def check_moves(mesh: Mesh, record: Record, now: Mapping[str, Recorded], counts:
         if _kept_of(kept) == _kept_of(fresh):
             continue
         yield from _changed(mesh, each, kept, fresh)
+        for name in left_at(mesh, kept, fresh) if counts else ():
+            two = either_of(kept, name)
+            if two and fresh.providers[name] not in two and not each.begins_anew(name):
+                yield _third(mesh, each, name, two, name in kept.data_at)
         for lost in lost_by_rename(each, kept, fresh):
             renamed.setdefault((each.module, lost.name), []).append(lost)
         for name, old in {} if counts else left_at(mesh, kept, fresh).items():
@@ -77,6 +81,24 @@ def _all_moved(mesh: Mesh, each: Assignment, kept: Recorded, now: Recorded) -> I
                 for name in under_way
             ),
         )
+
+
+def _third(mesh: Mesh, each: Assignment, name: str, two: Sequence[str], taken_back: bool) -> Refusal:
+    """A third provider, while `moved` may have been said too early: a copy from the wrong one of the `two`
+    would bring nothing, or lose what was written since."""
+    own, other = two
+    until = "`moved` says that it is there" if taken_back else "it works there, and a deploy has heard so"
+    pins = mesh.modules[each.module].requires[name].seat is None
+    return Refusal(
+        Code.MOVE_UNSAID,
+        f"{each.id}.{name}",
+        f"its last move is not finished, so that its data may be at {own} or at {other}",
+        each.at.child("pins", name),
+        answers=(
+            Answer(f"stay with {own} until {until}", f"gitmesh pin {each.id} {name} {own}" if pins else None),
+            Answer("begin anew", f"gitmesh assign {each.module} {each.node} --fresh {name}"),
+        ),
+    )
 
 
 def check_returns(mesh: Mesh, before: Record, now: Record, taken: Mapping[str, TakenUp]) -> Iterator[Refusal]:

@@ -30,6 +30,16 @@ class Origin:
 
 
 @dataclass(frozen=True, slots=True)
+class Arrival:
+    """From where a directory's data was last said to have come, and how many `moves` between machines it had
+    made with that. A node that saw none of them tells by the number that its copy is an older one (G8)."""
+
+    node: str
+    location: str
+    moves: int
+
+
+@dataclass(frozen=True, slots=True)
 class Resource:
     """What a provider made for one requirement, a database for instance: it is called `as_` there."""
 
@@ -61,7 +71,7 @@ class Recorded:
     `had` are the requirements that had their resource before its provider got another machine or name, each
     with what `begun` was then: wherever that provider is now, it is to have them. So is its node of
     the directories that it had on another machine, and the provider of one in `data_at` that it may never
-    have left.
+    have left. `came` has, by directory, its last arrival from another machine.
     """
 
     as_: str
@@ -80,6 +90,7 @@ class Recorded:
     data_at: Mapping[str, str] = field(default_factory=dict)
     secrets: Mapping[str, FixedSecret] = field(default_factory=dict)
     had: Mapping[str, int] = field(default_factory=dict)
+    came: Mapping[str, Arrival] = field(default_factory=dict)
 
     def has_moved(self, requirement: str) -> bool:
         """Whether it said that a requirement's data is there."""

@@ -88,6 +88,7 @@ def renamed(kept: Recorded, names: Mapping[str, str], firsts: Mapping[str, str])
         data_at=named(kept.data_at),
         secrets=named(kept.secrets),
         had=named(kept.had),
+        came=named(kept.came),
     )
 
 

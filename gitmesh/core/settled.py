@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
 from gitmesh.core.model import Assignment, Contract, Kind, Mesh, Module, Requirement
-from gitmesh.core.record import Origin, Recorded
+from gitmesh.core.record import Arrival, Origin, Recorded
 
 
 def lasts(requirement: Requirement) -> bool:
@@ -60,6 +60,7 @@ class Settling:
             data_at=data_at,
             moved=assignment.moved if self.counts else bool(assignment.moved),
             had=had if self.counts else {},
+            came=_arrivals(assignment, kept, now, moving, arrived) if self.counts else {},
         )
         if not self.counts:
             return replace(found, secrets={})
@@ -126,20 +127,28 @@ def _came(assignment: Assignment, kept: Recorded, now: Recorded) -> dict[str, in
     return {name: begun for name, begun in had.items() if name in now.places}
 
 
+def _arrivals(
+    assignment: Assignment, kept: Recorded, now: Recorded, moving: Mapping[str, Origin], said: Collection[str]
+) -> dict[str, Arrival]:
+    """By directory its last arrival from another machine, with those of `moving` just `said` to be here."""
+    came = {name: each for name, each in kept.came.items() if name in now.places}
+    for name, origin in moving.items():
+        if name in said and origin.node != assignment.node:
+            came[name] = Arrival(origin.node, origin.location, came[name].moves + 1 if name in came else 1)
+    return came
+
+
 def _doubted(kept: Recorded, now: Recorded, data_at: Mapping[str, str]) -> dict[str, int]:
     """The resources whose move is taken back after `moved`, and before a deploy heard that it worked. The
     word may have come too early, so that either provider may have the data: neither is to make it anew."""
-    found = {}
-    for name in now.resources:
-        provider = now.providers[name]
-        if has_arrived(kept, name):
-            doubted = name in data_at and provider == kept.leaving[name]
-        else:
-            stays = name in data_at and provider == kept.providers.get(name)
-            doubted = is_doubted(kept, name) and (stays or provider == kept.data_at[name])
-        if doubted:
-            found[name] = kept.begun.get(name, 0)
-    return found
+    return {name: kept.begun.get(name, 0) for name in data_at if now.providers[name] in either_of(kept, name)}
+
+
+def either_of(kept: Recorded, name: str) -> tuple[str, ...]:
+    """The two providers of which nobody knows which has the data of a resource, its own first; else none."""
+    other = kept.leaving[name] if has_arrived(kept, name) else kept.data_at.get(name)
+    open_ = has_arrived(kept, name) or is_doubted(kept, name)
+    return (kept.providers[name], str(other)) if open_ else ()
 
 
 def is_doubted(kept: Recorded, name: str) -> bool:
@@ -178,6 +187,8 @@ def _leaving(mesh: Mesh, kept: Recorded, now: Recorded) -> dict[str, str]:
     for name in kept.resources:
         provider = data.get(name, kept.leaving.get(name, kept.providers.get(name)))
         current = now.providers.get(name)
+        if is_doubted(kept, name) and current == kept.data_at[name]:
+            provider = kept.providers[name]  # the move stands again, with the word that may have been early
         if None not in (provider, current) and provider != current:
             left[name] = str(provider)
     return left

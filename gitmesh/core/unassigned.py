@@ -11,9 +11,10 @@ from dataclasses import replace
 
 from gitmesh.core.identity import identity_of
 from gitmesh.core.model import Assignment, Mesh
-from gitmesh.core.record import Orphan, Record, Recorded
+from gitmesh.core.record import Origin, Orphan, Record, Recorded
 from gitmesh.core.release import FIRST, V0_2, reads
 from gitmesh.core.renames import first_names, new_names, renamed
+from gitmesh.core.settled import has_arrived
 
 
 def with_unassigned(before: Record, now: Record) -> Record:
@@ -21,16 +22,28 @@ def with_unassigned(before: Record, now: Record) -> Record:
     if not reads(now.formats or FIRST, V0_2):
         return now
     left = {
-        kept.as_: Recorded(
-            kept.as_, places=kept.places, was=kept.was, secrets=kept.secrets, data_at=kept.data_at
-        )
-        for id_, kept in before.assignments.items()
-        if id_ not in now.assignments
+        kept.as_: _lasting(kept) for id_, kept in before.assignments.items() if id_ not in now.assignments
     }
     away = {each.as_ for each in (*now.orphans.values(), *now.purging.values())}
     away -= {each.as_ for each in now.assignments.values()}
     return replace(
         now, unassigned={as_: kept for as_, kept in {**before.unassigned, **left}.items() if as_ in away}
+    )
+
+
+def _lasting(kept: Recorded) -> Recorded:
+    """What an application needs to go on: its first names, its keys, and the moves that are not finished."""
+    said = [name for name in kept.leaving if has_arrived(kept, name)]
+    return Recorded(
+        kept.as_,
+        providers={name: kept.providers[name] for name in said},
+        leaving={name: kept.leaving[name] for name in said},
+        places=kept.places,
+        moving=kept.moving,
+        was=kept.was,
+        secrets=kept.secrets,
+        data_at=kept.data_at,
+        came=kept.came,
     )
 
 
@@ -55,15 +68,31 @@ def _called(orphan: Orphan, names: Mapping[str, str]) -> Orphan:
 
 def under_way(mesh: Mesh, record: Record, now: Recorded) -> Recorded:
     """What an assignment that is new to `record` goes on with: where its data still is, if it left before
-    that was brought to another provider. That one would else make it an empty database."""
-    left = record.unassigned.get(now.as_, Recorded("")).data_at
+    that was known to be at another provider or place. It would else begin empty there."""
+    left = record.unassigned.get(now.as_)
+    if left is None:
+        return Recorded("")
     there = {(each.where, each.as_) for each in record.orphans.values()}
-    data_at = {
-        name: at
-        for name, at in left.items()
-        if name in now.resources and at in mesh.assignments and (at, now.resources[name].as_) in there
-    }
-    return Recorded("", resources={name: now.resources[name] for name in data_at}, data_at=data_at)
+    lying = {Origin(each.node, each.where) for each in record.orphans.values()}
+
+    def still(providers: Mapping[str, str]) -> dict[str, str]:
+        return {
+            name: at
+            for name, at in providers.items()
+            if name in now.resources and at in mesh.assignments and (at, now.resources[name].as_) in there
+        }
+
+    data_at = still(left.data_at)
+    leaving = {name: at for name, at in still(left.leaving).items() if name in still(left.providers)}
+    return Recorded(
+        "",
+        providers={name: left.providers[name] for name in leaving},
+        leaving=leaving,
+        resources={name: now.resources[name] for name in (*data_at, *leaving)},
+        moving={name: origin for name, origin in left.moving.items() if origin in lying},
+        data_at=data_at,
+        came=left.came,
+    )
 
 
 def with_returning(record: Record, assignments: Iterable[Assignment]) -> Record:

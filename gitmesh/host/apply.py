@@ -391,6 +391,8 @@ class _Run:
         return decide(there, container.marks, reloads=reloads, drifted=drifted)
 
     def _is_anew(self, name: str) -> bool:
+        if self._placed.outdated and name in self._there and self._lacks(name):
+            return True  # it ends now, and is started once today's data is there
         return self._decisions[name].fate is Fate.RECREATE and not self._lacks(name)
 
     def _lacks(self, name: str) -> bool:

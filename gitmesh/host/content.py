@@ -47,17 +47,22 @@ class ContentGone(OSError):
     and the way back."""
 
 
+class OlderCopy(ContentGone):
+    """What lies there stayed behind when the directory moved away: whatever still runs on it is to end."""
+
+
 @dataclass(frozen=True, slots=True)
 class _Folder:
     """A directory, or one below it that is mounted alone; `subs` are made in it, and `kept` is where what is
     expected of it stands. `fresh` is the command that lets it begin anew, where a commit can say that.
-    `moved`: a commit said that it came from another machine."""
+    `moved`: a commit said that it came from another machine, which is `came` where one can copy from it."""
 
     location: str
     marker: Marker
     subs: tuple[str, ...]
     fresh: str
     moved: bool = False
+    came: Origin | None = None
 
     @property
     def kept(self) -> str:
@@ -121,7 +126,11 @@ class Directories:
                 expect(self.root, folder.kept, Beginning())
             else:
                 begun = max(folder.marker.begun, 0 if marker is None else marker.begun)
-                self._mark(folder, replace(folder.marker, begun=begun, arrived=self._arrived(each)), marker)
+                moves = max(
+                    folder.marker.moves, each.expected.moves if isinstance(each.expected, Marker) else 0
+                )
+                wanted = replace(folder.marker, begun=begun, arrived=self._arrived(each), moves=moves)
+                self._mark(folder, wanted, marker)
                 if marker is None and isinstance(each.expected, Marker):
                     yield f"{folder.location}/{MARKER}"
             waits_no_more(self.root, folder.kept)
@@ -130,7 +139,8 @@ class Directories:
         """When its content last came from another machine."""
         if isinstance(each.expected, Marker):
             return each.expected.arrived
-        if isinstance(each.expected, Awaited) and each.folder.moved:
+        # Formats that can't say `fresh` can't say from where it came either.
+        if isinstance(each.expected, Awaited) and (each.folder.moved or not each.folder.fresh):
             return self.now
         return 0 if each.lying is None or each.lying.marker is None else each.lying.marker.arrived
 
@@ -143,6 +153,15 @@ class Directories:
             for below in self._below(each):
                 self.root.remove_tree(below.kept)
 
+    def missed_its_move(self, name: str) -> bool:
+        """Whether a directory came from another machine, and this node saw no deploy in which it was moving:
+        it was never here, or has been elsewhere since it was."""
+        folder = _folder(self.filled.directories[name])
+        if folder is None or not folder.moved:
+            return False
+        before = expected_in(self.root, folder.kept)
+        return before is None or (isinstance(before, Marker) and before.moves < folder.marker.moves)
+
     def _left(self, each: FilledDirectory, folder: _Folder) -> int | None:
         """The `arrived` of what it had here before it moved to another machine. Nothing is copied from one
         that is lost, and any backup may take its place."""
@@ -152,7 +171,9 @@ class Directories:
         if isinstance(before, Awaited):
             return before.left
         returns = each.moving is not None and each.moving.node != self.filled.id.partition("@")[2]
-        return before.arrived if returns and isinstance(before, Marker) else None
+        if not isinstance(before, Marker):
+            return None
+        return before.arrived if returns or before.moves < folder.marker.moves else None
 
     def check_free(self, name: str) -> None:
         """Its content is to be copied here. Raises `ContentGone` where it would be mixed with another's."""
@@ -279,7 +300,7 @@ class Directories:
             self._check_restored(folder)
         if found in (Whose.BEGINS, Whose.GOES_ON, Whose.UNMARKED):
             return Allowed(folder, expected, lying, found)
-        raise ContentGone(self._said(folder, expected, lying, found))
+        raise (OlderCopy if found is Whose.LEFT else ContentGone)(self._said(folder, expected, lying, found))
 
     def _check_depth(self, folder: _Folder) -> None:
         """`cp -a`, `rsync` without a last slash and `tar` leave a copy below the place that was meant. Its
@@ -319,16 +340,23 @@ class Directories:
     def _said(self, folder: _Folder, expected: Expected, lying: Lying, found: Whose) -> str:
         """What was found, what is expected, since when, and the way back."""
         since, wanted = self._since(folder), _named(folder.marker)
+        came, here = folder.came, self.root.shown(folder.location)
         if found is Whose.GONE:
             lies = "empty" if self.root.exists(folder.location) else "not there"
-            bring = "copy" if isinstance(expected, Awaited) else "mount"
-            return f"{lies} {since}, and {wanted} is expected: {bring} or restore it; {self._anew(folder)}"
+            bring = "mount or restore it"
+            if isinstance(expected, Awaited):
+                # A machine that takes another's place waits too, and what `came` has is older than a backup.
+                copy = "" if came is None else f"; if it never came from {came.node}, {_rsync(came, here)}"
+                bring = f"copy or restore it{copy}"
+            return f"{lies} {since}, and {wanted} is expected: {bring}; {self._anew(folder)}"
         there = shlex.quote(self.root.shown(f"{folder.location}/{MARKER}"))
         if found is Whose.LEFT:
+            source = f"its last machine (`gitmesh purge` lists it): copy that here, with {MARKER}"
+            if came is not None:
+                source = f"{came.node}: {_rsync(came, here, older=True)}"
             return (
                 f"holds the older copy that stayed here when it moved away, and waits {since} for {wanted} "
-                f"from its last machine (`gitmesh purge` lists it): copy that here, with {MARKER}; "
-                f"if it never ran there: rm {there}"
+                f"from {source}; if it never ran there: rm {there}"
             )
         holds = {
             Whose.ANOTHERS: "" if lying.marker is None else _named(lying.marker, folder.marker.mesh),
@@ -349,11 +377,10 @@ class Directories:
 
 def _folder(each: FilledDirectory) -> _Folder | None:
     """None for the vault's store, which knows by itself when it is lost."""
-    return (
-        None
-        if each.marker is None
-        else _Folder(each.location, each.marker, each.subs, each.fresh, each.moved)
-    )
+    if each.marker is None:
+        return None
+    came = each.came if each.moved and not each.lost else None
+    return _Folder(each.location, each.marker, each.subs, each.fresh, each.moved, came)
 
 
 def _has(root: Root, location: str, marker: Marker) -> bool:
@@ -413,13 +440,18 @@ def fetch_it(id_: str, name: str, origin: Origin, location: str, older: bool, lo
     if lost:
         gone = f"its data was on {origin.node}, which is revoked"
         return f"{gone}: restore a backup of it to {location}, then {said}"
-    there, here = shlex.quote(f"{origin.node}:{origin.location}/"), shlex.quote(f"{location}/")
-    aside = _aside(shlex.quote(location.rstrip("/"))) if older else ""
-    copy = f"copy it, rsync -aHAX --numeric-ids {aside}{there} {here}"
+    copy = f"copy it, {_rsync(origin, location, older=older)}"
     if older:
         return f"its data is on {origin.node}, and a copy is here: if that is today's, {said}; else {copy}"
     backup = f"if that machine is gone, restore a backup to {location}"
     return f"its data is on {origin.node}: {backup}; else {copy}, then {said}"
+
+
+def _rsync(origin: Origin, location: str, *, older: bool = False) -> str:
+    """The command that brings a directory of another node to `location`, in the place of an `older` copy."""
+    there, here = shlex.quote(f"{origin.node}:{origin.location}/"), shlex.quote(f"{location}/")
+    aside = _aside(shlex.quote(location.rstrip("/"))) if older else ""
+    return f"rsync -aHAX --numeric-ids {aside}{there} {here}"
 
 
 def _named(marker: Marker, mesh: str | None = None) -> str:

@@ -36,6 +36,7 @@ from gitmesh.core.declaration import (
 )
 from gitmesh.core.marker import marker_of
 from gitmesh.core.model import Json
+from gitmesh.core.record import Origin
 from gitmesh.core.release import FIRST, GROWN, reads
 from gitmesh.core.rotation import Phase, Slot
 from gitmesh.core.waiting import Waiting
@@ -132,6 +133,15 @@ def how_to_bring(spec: AssignmentSpec, name: str) -> str:
     return f"bring it over: {spec.bring[name]}" if spec.bring.get(name) else _COPY
 
 
+def until_it_has(provider: str | None, spec: AssignmentSpec, name: str) -> str:
+    """What is said of a requirement whose data a commit says moved to `provider`. The command alone names
+    from where: its last login may be of a provider that the data never came to."""
+    return (
+        f"it is stopped until {provider} has its data, which a commit says moved there; if that was not "
+        f"copied yet, {how_to_bring(spec, name)}; then it starts by itself"
+    )
+
+
 def _left_behind(declaration: Declaration, values: Values, id_: str) -> dict[str, str]:
     """By requirement that a commit says moved, and whose login still is that of the provider before, why the
     assignment is stopped: what it wrote there would be missing from the copy."""
@@ -139,10 +149,7 @@ def _left_behind(declaration: Declaration, values: Values, id_: str) -> dict[str
     for name in sorted(spec.bring.keys() - spec.moving.keys()):
         secret, given = declaration.secrets.get(f"{id_}.{name}"), values.secrets.get(f"{id_}.{name}")
         if secret is not None and given is not None and given.by not in (None, secret.by):
-            found[name] = (
-                f"it is stopped until {secret.by} has its data, which a commit says moved there; if that is "
-                f"still at {given.by}, {how_to_bring(spec, name)}; then it starts by itself"
-            )
+            found[name] = until_it_has(secret.by, spec, name)
     return found
 
 
@@ -220,6 +227,7 @@ class Filler:
             each.lost,
             each.moved,
             each.earlier,
+            None if each.came is None else Origin(each.came.node, each.came.location),
         )
 
     # what a hole is held against

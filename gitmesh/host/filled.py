@@ -52,7 +52,8 @@ class FilledDirectory:
     `lost`: that node is revoked. `marker` says whose its content is; None where its software knows that by
     itself. `fresh` is the command that has a commit say that it begins anew; empty where the mesh's formats
     can't. `moved`: its data is said to have come from another node. `earlier` is the version at its
-    last place, where the image does not read that. Without `owner` and `mode` its image tells them."""
+    last place, where the image does not read that. `came` is where it was last said to have come from.
+    Without `owner` and `mode` its image tells them."""
 
     location: str
     owner: Owner | None
@@ -64,6 +65,7 @@ class FilledDirectory:
     lost: bool = False
     moved: bool = False
     earlier: str | None = None
+    came: Origin | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,11 +12,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from gitmesh.core.condition import Reason
-from gitmesh.core.marker import Marker
 from gitmesh.core.record import Origin
 from gitmesh.fsops import Outside, Owner, Root
-from gitmesh.host.content import ContentGone, Directories, fetch_it, upgrade_it
-from gitmesh.host.expected import expected_in, folder_of, holds_anything
+from gitmesh.host.content import ContentGone, Directories, OlderCopy, fetch_it, upgrade_it
+from gitmesh.host.expected import holds_anything
 from gitmesh.host.filled import FilledAssignment, FilledDirectory, assign
 from gitmesh.host.runtimes.base import FILES, SECRETS, Item, Runtime
 from gitmesh.host.runtimes.programs import RuntimeFailed
@@ -42,6 +41,8 @@ class Placed:
     """files of before that made way for others"""
     gone: dict[str, str] = field(default_factory=dict)
     """by location why nothing may be started on a directory"""
+    outdated: bool = False
+    """whether one of those is an older copy, on which nothing may run on either"""
 
 
 def place_directories(
@@ -62,7 +63,7 @@ def place_directories(
             if each.moving is not None and each.earlier is not None:
                 directories.await_content(name)
                 raise ContentGone(_upgrade_it(filled.id, name, each.moving, each.earlier))
-            if each.moved and _was_never_here(root, each.marker):
+            if directories.missed_its_move(name):
                 directories.await_content(name)
             allowed = [] if origin is not None else directories.check(name, before.directories)
             for key, location in wanted.items():
@@ -74,13 +75,15 @@ def place_directories(
             shown = root.shown(each.location)
             if origin is not None:
                 older = directories.has_older(name)
-                raise ContentGone(fetch_it(filled.id, name, origin, shown, older, each.lost))
+                how = fetch_it(filled.id, name, origin, shown, older, each.lost)
+                raise OlderCopy(how) if older else ContentGone(how)
             placed.drifted += map(root.shown, directories.keep(allowed))
         except (OSError, Outside, RuntimeFailed) as error:
             placed.failed[shown] = why(error)
             if isinstance(error, ContentGone):
                 placed.gone[each.location] = why(error)
                 placed.reasons[shown] = Reason.DATA_MISSING
+                placed.outdated = placed.outdated or isinstance(error, OlderCopy)
 
 
 def _upgrade_it(id_: str, name: str, origin: Origin, version: str) -> str:
@@ -88,10 +91,6 @@ def _upgrade_it(id_: str, name: str, origin: Origin, version: str) -> str:
         f"its data, in {origin.location} on {origin.node}, {upgrade_it(version)}, "
         f"then say so: {assign(id_, f'--moved {name}')}"
     )
-
-
-def _was_never_here(root: Root, marker: Marker | None) -> bool:
-    return marker is not None and expected_in(root, folder_of(marker.as_, marker.directory)) is None
 
 
 def _wanted(

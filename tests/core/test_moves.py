@@ -277,13 +277,12 @@ def test_one_that_moves_back_leaves_nobody() -> None:
 
 
 @pytest.mark.rule("D9", "D5")
-@pytest.mark.parametrize("to", ["postgres@sparta", "postgres@athens"], ids=["back", "on"])
-def test_data_that_was_brought_over_is_nobodys_orphan_when_it_moves_again_at_once(to: str) -> None:
+def test_data_that_was_brought_over_is_nobodys_orphan_when_it_moves_again_at_once() -> None:
     """The deploy of the second move is the first one that could know that the first move is over."""
     many = {**MESH, STORE: "uses: []\n", "assignments/athens/postgres.yaml": "uses: []\n"}
     before = deployed(many, {APP: SAID + "pins: {database: postgres@sparta}\n"})
     there = follows(follows(before, many, {APP: PINNED}), many, {APP: PINNED + "moved: {data: true}\n"})
-    record = follows(there, many, {APP: SAID + f"pins: {{database: {to}}}\n"})
+    record = follows(there, many, {APP: SAID + "pins: {database: postgres@sparta}\n"})
     kept = record.of("app@athens")
     assert kept.data_at == kept.leaving == {"database": "postgres@delphi"}
     assert "postgres@delphi" not in {each.where for each in record.orphans.values()}

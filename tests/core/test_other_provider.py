@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from gitmesh.core.compose import compose
 from gitmesh.core.declaration import ProvisionSpec
 from gitmesh.core.leaving import let_go
 from gitmesh.core.plan_mesh import plan_mesh
-from gitmesh.core.record import EMPTY, Origin, Record
+from gitmesh.core.record import EMPTY, Arrival, Origin, Record
 from gitmesh.core.refusal import Code
 from gitmesh.core.resolve import Resolution
 from tests.cases.test_cases import mesh_files
@@ -255,7 +257,7 @@ def test_a_database_from_outside_is_made_empty_only_where_a_commit_says_so(word:
     assert not codes
     spec = declared(found).assignments["app@athens"]
     assert spec.moving == ({} if word else {"database": "db-1 on athens"})
-    assert spec.bring.keys() == spec.moving.keys()
+    assert ("database" in spec.bring) == (word != "fresh"), "`moved` may be said too early"
     (served,) = (
         declared(found, "sparta").assignments["postgres@sparta"].provides["postgres-database"].consumers
     )
@@ -288,8 +290,9 @@ def test_a_move_that_is_taken_back_before_it_worked_may_never_have_happened() ->
     said = said_to_have_moved().record
     back = after(said, BOTH, AT_SPARTA)[0]
     assert declared(back).assignments["app@athens"].moving == {"database": "postgres@sparta"}
-    again = follows(back.record, BOTH, {APP: PINNED})
-    assert "database" in again.of("app@athens").had, "delphi makes no empty one"
+    assert follows(back.record, BOTH, {APP: PINNED}).of("app@athens") == replace(
+        said.of("app@athens"), moved=False
+    ), "delphi makes no empty one, and nothing starts without it"
     here = follows(back.record, BOTH, {APP: AT_SPARTA[APP] + "moved: [database]\n"}).of("app@athens")
     assert not here.data_at and not here.had
     worked = after(let_go(said, ["app@athens.database"]), BOTH, AT_SPARTA)[0]
@@ -303,3 +306,44 @@ def test_who_leaves_while_its_data_is_on_the_way_waits_for_it_when_it_is_back() 
     back = follows(away, BOTH, {APP: PINNED})
     assert back.of("app@athens").data_at == {"database": "postgres@sparta"} and not back.orphans
     assert not follows(away, BOTH, AT_SPARTA).of("app@athens").data_at
+
+
+AWAY: Changes = {APP: None, "mesh.yaml": f"{MESH['mesh.yaml']}allow: {{drop: [athens]}}\n"}
+
+
+@pytest.mark.rule("G8")
+def test_who_leaves_before_it_worked_at_the_new_provider_gets_no_empty_database_there() -> None:
+    back = follows(follows(said_to_have_moved().record, BOTH, AWAY), BOTH, {APP: PINNED})
+    assert back.of("app@athens") == replace(said_to_have_moved().record.of("app@athens"), moved=False)
+
+
+@pytest.mark.rule("G8")
+def test_no_third_provider_is_taken_while_either_of_two_may_have_the_data() -> None:
+    three: Changes = {**BOTH, "assignments/athens/postgres.yaml": "uses: []\n"}
+    third = SAID + "pins: {database: postgres@athens}\n"
+    said = said_to_have_moved().record
+    for record, stay in ((said, "delphi"), (follows(said, BOTH, AT_SPARTA), "sparta")):
+        found, codes = after(record, three, {APP: third})
+        assert codes == {Code.MOVE_UNSAID}
+        (refusal,) = found.refusals
+        assert "postgres@sparta" in refusal.message and "postgres@delphi" in refusal.message
+        assert refusal.answers[0].command == f"gitmesh pin app@athens database postgres@{stay}"
+        assert not follows(record, three, {APP: third + "fresh: [database]\n"}).of("app@athens").data_at
+    worked = follows(let_go(said, ["app@athens.database"]), three, {APP: third})
+    assert worked.of("app@athens").data_at == {"database": "postgres@delphi"}
+
+
+@pytest.mark.rule("G8")
+def test_the_moves_of_a_directory_are_counted_also_over_a_time_without_assignment() -> None:
+    there = follows(deployed(MESH), MESH, moves("moved: [data]\n"))
+    there = follows(follows(there, MESH, {APP: None}), MESH, moves())
+    found = after(follows(there, MESH), MESH, {APP: SAID + "moved: [data]\n"})[0]
+    came = declared(found).assignments["app@athens"].directories["data"].came
+    assert came == Arrival("delphi", "/var/lib/mesh/app/data", 2)
+
+
+@pytest.mark.rule("G8")
+def test_who_leaves_while_its_directory_is_on_the_way_waits_for_it_when_it_is_back() -> None:
+    moving = follows(deployed(MESH), MESH, moves())
+    back = follows(follows(moving, MESH, {APP: None}), MESH, moves())
+    assert back.of("app@delphi").moving == {"data": Origin("athens", "/var/lib/mesh/app/data")}

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from gitmesh.core.declaration import Declaration, DirectorySpec
-from gitmesh.core.record import Origin
+from gitmesh.core.record import Arrival, Origin
 from gitmesh.host.expected import MARKER, marker_blob
-from tests.host.declared import with_assignment
+from tests.host.declared import DECLARATION, with_assignment
 from tests.host.test_content import APP, DATA, MINE, NEWER, OTHERS, Machine, as_found
 
 pytestmark = pytest.mark.rule("G8")
@@ -143,3 +143,39 @@ def test_the_copy_that_stayed_behind_is_taken_where_a_person_says_so(machine: Ma
 def test_any_backup_takes_the_place_of_what_was_on_a_stolen_machine(machine: Machine) -> None:
     comes_back(machine, lost=True)
     assert machine.pull(moved()) == ""
+
+
+def came(moves: int) -> Declaration:
+    arrival = Arrival("delphi", "/srv/app", moves)
+    place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", moved=True, came=arrival)
+    return with_assignment(NEWER, APP, directories={"data": place})
+
+
+def test_who_said_moved_before_the_copy_still_has_its_command(machine: Machine) -> None:
+    assert f"rsync -aHAX --numeric-ids delphi:/srv/app/ {machine.data}/" in machine.pull(came(1))
+
+
+def test_a_node_that_saw_it_neither_go_nor_come_back_stops_it_on_the_older_copy(machine: Machine) -> None:
+    assert machine.pull() == ""
+    (machine.data / "precious").write_text("old")
+    assert machine.pull() == ""
+    says = machine.pull(came(2))
+    assert "holds the older copy" in says and "--delete" in says and not machine.runtime.running[APP]
+    (machine.data / MARKER).unlink()
+    (machine.data / MARKER).write_bytes(marker_blob(replace(MINE, arrived=1, moves=1)))
+    assert machine.pull(came(2)) == "" == machine.pull(came(2))
+    assert "holds the older copy" in machine.pull(came(4))
+
+
+def test_in_older_formats_a_copy_that_comes_back_is_told_from_the_one_that_stayed(
+    machine: Machine, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    comes_back(machine)
+    delphi = Machine(tmp_path_factory.mktemp("delphi"))
+    place = DirectorySpec(f"/{DATA}", "1000:1000", "0750", moving=Origin("sparta", "/srv/app"))
+    assert delphi.pull(with_assignment(DECLARATION, APP, directories={"data": place}))
+    shutil.copytree(machine.data, delphi.data, dirs_exist_ok=True)
+    assert delphi.pull(DECLARATION) == ""
+    delphi.root.close()
+    (delphi.data / MARKER).replace(machine.data / MARKER)
+    assert machine.pull(DECLARATION) == ""

@@ -43,7 +43,7 @@ _UNSAY = re.compile(r"remove `([^`]+)` from (?:`([\w-]+): ([\w-]+)` in )?(\S+\.y
 _WRONG = re.compile(r"(?:^(?=\S+ is no )|has no requirement )`([^`]+)`")
 _MEANT = re.compile(r"did you mean `([^`]+)`")
 _COPY = re.compile(
-    r"rsync -aHAX --numeric-ids (--delete -b --backup-dir=\S+ \+%s\) )?([\w-]+):(\S+) (\S+?)(?:,? |$)"
+    r"rsync -aHAX --numeric-ids (--delete -b --backup-dir=\S+ \+%s\) )?([\w-]+):(\S+) (\S+?)(?:[,;]? |$)"
 )
 _MOVE = re.compile(r"then ((?:mv -T \S+ \S+ \+%s\) && )?mkdir -p \S+ && mv -T \S+ \S+)")
 _BRING = re.compile(r"bring it over: (.+); then")
@@ -189,7 +189,7 @@ class Household:
             todo = {id_: each["why"] for id_, each in self.states().items() if each["state"] != "applied"}
             if not todo:
                 return
-            did = [self._do(why) for whys in todo.values() for why in whys]
+            did = [self.do(why) for whys in todo.values() for why in whys]
             if not any(did):
                 raise Stuck(f"status says nothing that one could do: {todo}")
             if git(self.world.mesh, "status", "--porcelain"):
@@ -197,7 +197,7 @@ class Household:
             self.settle()
         raise Stuck(f"it is never done: {todo}")
 
-    def _do(self, why: str) -> bool:
+    def do(self, why: str) -> bool:
         """Copy, move and say what a line of status names; whether it names any of that."""
         copies, lines = _COPY.findall(why), [*_MOVE.findall(why), *_BRING.findall(why), *_SAID.findall(why)]
         for delete, node, there, here in copies:
