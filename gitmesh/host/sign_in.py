@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import replace
 
 from gitmesh.core.declaration import AssignmentSpec, CheckSpec, Declaration
 from gitmesh.core.rotation import Phase
 from gitmesh.core.waiting import Waiting
+from gitmesh.fsops import Root
 from gitmesh.host.adapters.base import Down, Full, Gone, Rejected, Slow
 from gitmesh.host.authenticate import NoCheck, authenticate
-from gitmesh.host.fill import VAULT, Filler, SecretValue, Unfilled, Values, how_to_bring
+from gitmesh.host.fill import VAULT, Filler, SecretValue, Unfilled, Values, how_to_bring, until_it_has
+from gitmesh.host.filled import FilledDeclaration
+from gitmesh.host.mailbox import load_outbox
 from gitmesh.host.provide import LONGEST, Provided, is_of
+from gitmesh.host.said import said_confirms
+from gitmesh.host.take import Taken
 from gitmesh.trust.documents import Confirm
 
 
@@ -61,6 +67,32 @@ def authenticate_all(
                     provided.confirms[check.secret] = replace(said, wrong=str(wrong)[:LONGEST])
             else:
                 _confirm(provided, check.secret, value)
+
+
+def with_their_data(root: Root, taken: Taken, filled: FilledDeclaration) -> FilledDeclaration:
+    """`filled` with those at rest whose data a commit says moved to a provider that does not show it (G8).
+
+    Their login there is older than the word, and proves nothing: the node signs in before anything starts.
+    """
+    declaration, values, resting = taken.declaration, taken.values, dict[str, dict[str, str]]()
+    vault, filler = taken.verified.trusted.root.roles.vault.seal, Filler(declaration, values)
+    for id_, each in filled.assignments.items():
+        for name in sorted(each.spec.bring.keys() & each.spec.checks.keys()):
+            check = each.spec.checks[name]
+            value, by = values.secrets.get(check.secret), declaration.secrets[check.secret].by
+            last = said_confirms(load_outbox(root), id_.partition("@")[2], vault).get(check.secret)
+            if value is None or (last is not None and last.authenticated and is_of(last, value)):
+                continue
+            try:
+                with suppress(NoCheck, Full):
+                    _sign_in(declaration, filler, id_, check, value)
+            except Gone:
+                resting.setdefault(id_, {})[name] = until_it_has(by, each.spec, name)
+            except (Down, Slow, Rejected, Unfilled) as wrong:
+                said = f"it is stopped until it can see that {by} has its data: {wrong}"
+                resting.setdefault(id_, {})[name] = said
+    ready = {id_: each for id_, each in filled.assignments.items() if id_ not in resting}
+    return replace(filled, assignments=ready, resting={**filled.resting, **resting})
 
 
 def _if_gone(spec: AssignmentSpec, name: str) -> str:
