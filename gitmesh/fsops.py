@@ -315,7 +315,10 @@ def _read_all(descriptor: int, limit: int) -> bytes:
     if not stat.S_ISREG(found.st_mode):
         raise OSError(errno.EINVAL, "expected a regular file")
     with open(descriptor, "rb", closefd=False) as file:
-        content = file.read(limit + 1)
+        # Room for `limit` bytes costs more than reading a small file. One that has grown is read on.
+        content = file.read(min(found.st_size, limit) + 1)
+        if len(content) > found.st_size:
+            content += file.read(limit + 1 - len(content))
     if len(content) > limit:
         raise OSError(errno.EFBIG, f"expected at most {limit} bytes")
     return content

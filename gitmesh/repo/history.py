@@ -46,6 +46,8 @@ def files_at(repo: Path, places: Sequence[str]) -> Iterator[bytes | None]:
 
 def _asked(repo: Path, how: str, places: Sequence[str]) -> Iterator[tuple[IO[bytes], list[str]]]:
     """What git says of each place, one after the other: one process for all."""
+    if not places:
+        return
     command = [*in_repository(repo), "cat-file", how]
     with TemporaryFile() as given:
         given.write("".join(f"{each}\n" for each in places).encode())

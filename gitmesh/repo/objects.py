@@ -239,7 +239,7 @@ class _Store:
         """
         try:
             with (self.folder / oid[:2] / oid[2:]).open("rb") as file:
-                packed = file.read(limit + limit // 1000 + _HEADER)
+                packed = file.read(min(os.fstat(file.fileno()).st_size, limit + limit // 1000 + _HEADER))
             inflate = zlib.decompressobj()
             raw = inflate.decompress(packed, limit + _HEADER)
         except FileNotFoundError:
