@@ -7,12 +7,13 @@ find the branch's commit under a name that is always the same, `WHOLE`.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from gitmesh.repo.git import Limits
 from gitmesh.repo.objects import descends, folders_of, name, read_files, tree_of, trees_of, write_commit
-from gitmesh.repo.transport import Access, Update, fetch, init_bare, push, remote_refs
+from gitmesh.repo.transport import Access, Damaged, Update, fetch, had, init_bare, push, remote_refs
 
 FRESH = "refs/gitmesh/fresh"
 WHOLE = "refs/gitmesh/whole"
@@ -77,8 +78,9 @@ def look(
     """Fetch what stands of earlier deploys on `origin` into `cache`; `readers`: the refs of nodes and shards
     too."""
     patterns = (*branch.refs, FRESH, *((shard_ref("*"), node_ref("*")) if readers else ()))
-    names = sorted(remote_refs(origin, patterns, access=access))
-    refs = fetch(cache, origin, names, _ALL_REFS, access)
+    listed = remote_refs(origin, patterns, access=access)
+    # All or none: one connection shows them as they stood at one moment.
+    refs = listed if had(cache, listed) == listed else fetch(cache, origin, sorted(listed), _ALL_REFS, access)
     tip = next((refs[ref] for ref in (WHOLE, *branch.refs) if ref in refs), None)
     return Seen(refs, tip, {} if tip is None else read_files(cache, tip, LIMIT))
 
@@ -139,6 +141,9 @@ def publish(
     if updates:
         push(cache, origin, updates, atomic=True, limits=_ALL_REFS, access=access)
     keep_last(cache, whole)
+    # So that the next deploy need not fetch them. One that can't be named is fetched.
+    with suppress(Damaged):
+        name(cache, {each.ref: each.new for each in updates if each.new is not None})
     return tuple(each.ref for each in updates)
 
 

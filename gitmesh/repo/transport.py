@@ -49,6 +49,7 @@ __all__ = [
     "Update",
     "environment",
     "fetch",
+    "had",
     "init_bare",
     "push",
     "rebuild",
@@ -176,6 +177,17 @@ def fetch(
         raise unwritable(done.stderr, repo) or failure(done.stderr, remote_url, repo)
     _compact(repo, limits or Limits())
     return _fetched(repo, present)
+
+
+def had(repo: Path, listed: Mapping[str, str]) -> dict[str, str]:
+    """Those refs of `listed`, as `remote_refs` gave them, that are at the same commit in `repo`: a fetch of
+    them would be a connection for nothing. None where that can't be told: the fetch then says why."""
+    try:
+        _refuse_unsafe(listed)
+        here = _local_refs(repo, list(listed)) if listed else {}
+    except RepoError:
+        return {}
+    return {ref: commit for ref, commit in listed.items() if here.get(ref) == commit}
 
 
 def push(

@@ -6,11 +6,12 @@ A ref that can't be fetched or is no plain set of files is named, and holds up n
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from gitmesh.repo.objects import Malformed, read_file, read_files, write_commit
-from gitmesh.repo.transport import Access, Damaged, Limits, RepoError, Update, fetch, push, remote_refs
+from gitmesh.repo.objects import Malformed, name, read_file, read_files, write_commit
+from gitmesh.repo.transport import Access, Damaged, Limits, RepoError, Update, fetch, had, push, remote_refs
 
 CONFIRMS, SEALED = (f"refs/gitmesh/{each}/" for each in ("confirms", "sealed"))
 BACKUP, REVEAL = "refs/gitmesh/backup", "refs/gitmesh/reveal"
@@ -36,9 +37,9 @@ class Mailbox:
     _had: dict[str, str] = field(default_factory=dict)
 
     @classmethod
-    def look(cls, cache: Path, url: str, access: Access | None) -> Mailbox:
-        """Ask which refs there are. Raises `RepoError`."""
-        patterns = [*(f"{each}*" for each in (CONFIRMS, SEALED)), BACKUP, REVEAL]
+    def look(cls, cache: Path, url: str, access: Access | None, also: Sequence[str] = ()) -> Mailbox:
+        """Ask which refs there are, of its own and those named `also`. Raises `RepoError`."""
+        patterns = [*(f"{each}*" for each in (CONFIRMS, SEALED)), BACKUP, REVEAL, *also]
         return cls(cache, url, access, remote_refs(url, patterns, access=access))
 
     def names(self, prefix: str) -> tuple[str, ...]:
@@ -52,6 +53,8 @@ class Mailbox:
         Raises `RepoError` where it is the mailbox itself that fails, and `Damaged` for the cache.
         """
         asked = [ref for ref in refs if ref in self.there and ref not in self._had]
+        self._had |= had(self.cache, {ref: self.there[ref] for ref in asked})
+        asked = [ref for ref in asked if ref not in self._had]
         failed: list[str] = []
         for start in range(0, len(asked), _TOGETHER):
             self._had |= self._fetch(asked[start : start + _TOGETHER], failed)
@@ -104,3 +107,6 @@ class Mailbox:
             except RepoError:
                 self.failed = True
                 raise
+            # So that the next run need not fetch them. One that can't be named is fetched.
+            with suppress(Damaged):
+                name(self.cache, {each.ref: each.new for each in updates if each.new is not None})

@@ -15,7 +15,7 @@ from gitmesh.core.declaration import Declaration
 from gitmesh.core.leaving import let_go
 from gitmesh.core.record import Record
 from gitmesh.repo.objects import read_files
-from gitmesh.repo.transport import Access, fetch
+from gitmesh.repo.transport import Access, fetch, had
 from gitmesh.trust import canonical
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.documents import SecretRole, Slice, SliceSecret, State, VaultRole, shard_of
@@ -24,7 +24,7 @@ from gitmesh.trust.refused import Refused, Why
 from gitmesh.trust.root import TrustedRoot, open_root
 from gitmesh.trust.verify import Bundle, Head, open_record, open_slice, walk_roots
 
-_WHOLE = "refs/gitmesh/whole"
+WHOLE = "refs/gitmesh/whole"
 """The deploy branch's commit, under the name that no mesh.yaml changes."""
 _LIMIT = 1 << 28
 """The longest file beside them, in bytes: the record of a large mesh."""
@@ -67,11 +67,13 @@ class Orders:
         return tuple(each.node for each in found if each.role is SecretRole.APPLY)
 
 
-def fetch_orders(cache: Path, origin: str, access: Access | None) -> str:
-    """The deploy branch's commit, fetched into `cache`. Raises `Refused` where there is none, `RepoError`."""
-    commit = fetch(cache, origin, [_WHOLE], access=access).get(_WHOLE)
+def fetch_orders(cache: Path, origin: str, access: Access | None, listed: str | None) -> str:
+    """The deploy branch's commit, fetched into `cache` unless that has the one which origin has just
+    `listed`. Raises `Refused` where there is none, `RepoError`."""
+    known = {} if listed is None else had(cache, {WHOLE: listed})
+    commit = (known or fetch(cache, origin, [WHOLE], access=access)).get(WHOLE)
     if commit is None:
-        raise Refused(Why.MISSING, f"{_WHOLE} is not on origin")
+        raise Refused(Why.MISSING, f"{WHOLE} is not on origin")
     return commit
 
 

@@ -24,7 +24,7 @@ from gitmesh.vault.follow import follow
 from gitmesh.vault.heard import Heard, hear
 from gitmesh.vault.mailbox import BACKUP, REVEAL, SEALED, Mailbox
 from gitmesh.vault.making import RECOVER, Making
-from gitmesh.vault.orders import Orders, fetch_orders, location, read_orders
+from gitmesh.vault.orders import WHOLE, Orders, fetch_orders, location, read_orders
 from gitmesh.vault.rest import keep, rests, went_by
 from gitmesh.vault.revealing import reveal
 from gitmesh.vault.sealing import Sealing, sealed_here
@@ -96,7 +96,8 @@ class Vault:
         bundle = Bundle.from_files(files)
         head = verify_head(bundle, trusted, counters, now)
         place, node = location(self.root_folder, files), head.trusted.root.roles.vault.node
-        whole, box = fetch_orders(cache, origin, access), Mailbox.look(cache, mailbox, access)
+        box = Mailbox.look(cache, mailbox, access, [WHOLE] if mailbox == origin else [])
+        whole = fetch_orders(cache, origin, access, box.there.get(WHOLE) if mailbox == origin else None)
         if place is None or is_recovered(self.root_folder):
             return self._work(read_orders(cache, whole, head, bundle.roots), place, box, now)
         others = [head.deploy_sha256, head.trusted.digest, whole, box.url, sorted(box.there.items())]

@@ -1,0 +1,40 @@
+"""What a deploy and the vault's pull have already, they do not connect for: each time is a login over ssh."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+
+from gitmesh.repo import git, transport
+from tests.world import DAY, World
+
+
+@pytest.fixture
+def connections(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The commands of git that reached a remote."""
+    seen: list[str] = []
+
+    def run_git(arguments: Sequence[str], url: str, *more: Any) -> subprocess.CompletedProcess[str]:
+        if url:
+            seen.append(arguments[0])
+        return git.run_git(arguments, url, *more)
+
+    monkeypatch.setattr(transport, "run_git", run_git)
+    return seen
+
+
+def test_a_renewal_does_not_fetch_what_it_pushed_itself(world: World, connections: list[str]) -> None:
+    for _ in range(2):
+        connections.clear()
+        assert world.deploy(world.pass_time(DAY)).pushed
+    assert connections == ["fetch", "ls-remote", "push"]
+
+
+def test_the_vault_fetches_only_what_changed(world: World, connections: list[str]) -> None:
+    for _ in range(3):
+        connections.clear()
+        world.pull("delphi", world.pass_time(3601))
+    assert [each for each in connections if each != "push"] == ["fetch", "ls-remote"]
