@@ -57,7 +57,7 @@ from gitmesh.host.said import (
 )
 from gitmesh.host.served import ServedConsumers, about_to_serve, served_before
 from gitmesh.host.settle import Settled, forget_failures, settle
-from gitmesh.host.sign_in import authenticate_all, with_their_data
+from gitmesh.host.sign_in import authenticate_all, rest_until_copied
 from gitmesh.host.state import APPLIED, State
 from gitmesh.host.stopped import Reports
 from gitmesh.host.surroundings import Surroundings, disk_full, look_around
@@ -289,7 +289,7 @@ class Puller:
         self.pulled.failed += [Failed(subject, message) for subject, message in taken.refused]
         self.pulled.conditions += conditions.of_vault(taken.declaration, taken.refused)
         taken = self._hold_back(taken)
-        filled = with_their_data(self._root, taken, self._fill(taken))
+        filled = rest_until_copied(self._root, taken, self._fill(taken))
         runtime = runtime_of(self._root, taken.declaration, taken.values, self.installed.runtime)
         self._runtime = runtime
         self.pulled.remarks += runtime.prepare()

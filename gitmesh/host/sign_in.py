@@ -69,7 +69,7 @@ def authenticate_all(
                 _confirm(provided, check.secret, value)
 
 
-def with_their_data(root: Root, taken: Taken, filled: FilledDeclaration) -> FilledDeclaration:
+def rest_until_copied(root: Root, taken: Taken, filled: FilledDeclaration) -> FilledDeclaration:
     """`filled` with those at rest whose data a commit says moved to a provider that does not show it (G8).
 
     Their login there is older than the word, and proves nothing: the node signs in before anything starts.
