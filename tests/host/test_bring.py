@@ -91,7 +91,8 @@ def test_it_does_not_write_on_to_the_provider_that_a_commit_says_it_left(
     done = node.settle(2, said, 120, replace(VALUES, secrets={**VALUES.secrets, DATABASE: old}))
     (app,) = (each for each in done.outcomes if each.assignment == APP)
     assert not node.runtime.running[APP]
-    assert "still at store@sparta" in app.failed["database"] and command in app.failed["database"]
+    assert "not copied yet" in app.failed["database"] and command in app.failed["database"]
+    assert "store@sparta" not in app.failed["database"], "the data may never have been where its login is"
     assert APP in node.settle(2, said, 180).works
 
 
