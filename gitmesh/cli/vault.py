@@ -149,6 +149,7 @@ def status(root: Path, form: str) -> None:
 
     from gitmesh.host.home import StateDamaged
     from gitmesh.vault.sops import Unreadable
+    from gitmesh.vault.store import RECOVER
 
     with told_as(form):
         try:
@@ -156,7 +157,7 @@ def status(root: Path, form: str) -> None:
         except StateDamaged as wrong:
             raise Failure(f"{wrong}; {wrong.way_out}") from None
         except Unreadable as wrong:
-            raise Failure(str(wrong)) from None
+            raise Failure(str(wrong), f"sudo {RECOVER}") from None
         except OSError as wrong:
             raise Failure(
                 f"{wrong.filename or root}: {wrong.strerror}", "sudo gitmesh vault status"
@@ -209,6 +210,8 @@ def _as_json(each: Standing) -> dict[str, object]:
 def _standings(root: Path) -> tuple[tuple[Standing, ...], VaultState]:
     from gitmesh.trust.documents import read_slice
     from gitmesh.trust.refused import Refused
+    from gitmesh.vault.run import KEYS
+    from gitmesh.vault.sops import Unreadable
     from gitmesh.vault.state import VaultState
     from gitmesh.vault.status import standings
     from gitmesh.vault.store import Store
@@ -222,7 +225,12 @@ def _standings(root: Path) -> tuple[tuple[Standing, ...], VaultState]:
         mine = read_slice(files.get("slice.json", b""))
     except Refused as wrong:
         raise Failure(wrong.message, "gitmesh pull") from None
-    kept = Store(place, Path(), ()).read_state()
+    store = Store(place, root / KEYS / "age", ())
+    kept = store.read_state()
+    if damaged := store.damaged():
+        raise Unreadable("; ".join(damaged.values()))
+    if not kept and store.nodes():
+        raise Unreadable("the vault's state is gone, or says nothing")
     state = VaultState.from_json(kept) if kept else VaultState()
     return standings(mine.secrets, state), state
 
@@ -247,6 +255,7 @@ def _keep_newer(root: Path, files: Mapping[str, bytes], mesh: str, signers: Coll
 
     from gitmesh.host.home import StateDamaged
     from gitmesh.vault.backup import number_of, open_backup
+    from gitmesh.vault.run import KEYS
     from gitmesh.vault.store import Store
 
     backup = open_backup(files, mesh, signers)
@@ -254,8 +263,12 @@ def _keep_newer(root: Path, files: Mapping[str, bytes], mesh: str, signers: Coll
         place, _ = _place(root)
     except StateDamaged:
         return  # the pull mends that, and looks again
-    mine = None if place is None else number_of(Store(place, Path(), ()))
-    if mine is None or mine.seq <= backup.seq:
+    if place is None:
+        return
+    store = Store(place, root / KEYS / "age", ())
+    mine = number_of(store)
+    # Of a newer store the pull replaces only the files that do not open.
+    if mine.seq <= backup.seq or not (root / KEYS / "age").exists() or store.damaged():
         return
     here, there = (
         f"{each.seq} of {time.strftime('%Y-%m-%d %H:%M UTC', time.gmtime(each.issued))}"

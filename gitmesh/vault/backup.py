@@ -166,8 +166,9 @@ def number_of(store: Store) -> BackupState:
 def take_up(root_folder: Path, store: Store, epoch: int) -> str:
     """Make a store that was brought back the vault's own, and say so; empty where there was none.
 
-    A newer one that is there stays, and an older one is set aside. What was brought back is there until all
-    of it was taken, so that a killed run does it again. Raises `Unreadable`, OSError.
+    A newer one that is there stays, but for its damaged files, and an older one is set aside. What was
+    brought back is there until all of it was taken, so that a killed run does it again. Raises
+    `Unreadable`, OSError.
     """
     folder = root_folder / RECOVERED
     found = Store(folder, Path(), ())
@@ -177,19 +178,31 @@ def take_up(root_folder: Path, store: Store, epoch: int) -> str:
     if number_of(store).seq > state.backup.seq:
         said = f"the vault keeps its store, which is newer than backup {state.backup.seq} that was recovered"
         state = VaultState.from_json(store.read_state())
+        if damaged := store.damaged():
+            aside = _set_aside(root_folder, store)
+            said += f", but for its damaged files of {', '.join(damaged)}, which are in {aside}"
+        for node in damaged:
+            _take_file(found, store, node)
     else:
         said = "the vault took up the store that was recovered"
         aside = _set_aside(root_folder, store)
         said += f"; the one that was there before is in {aside}" if aside else ""
-        for node in found.nodes():
-            store.put(node, found.ciphertext(node) or b"")
-        for node in set(store.nodes()) - set(found.nodes()):
-            store.write(node, {})
+        for node in sorted({*found.nodes(), *store.nodes()}):
+            _take_file(found, store, node)
     # Either way operators have said that what is here counts.
     indexes = {node: replace(each, seq=each.seq + _PASSED_OVER) for node, each in state.indexes.items()}
     store.write_state(replace(state, recovered=epoch, indexes=indexes).to_json())
     _clear(folder)
     return said
+
+
+def _take_file(found: Store, store: Store, node: str) -> None:
+    """Let `store` have the node's file as it was `found`, or none."""
+    blob = found.ciphertext(node)
+    if blob is None:
+        store.write(node, {})
+    else:
+        store.put(node, blob)
 
 
 def _set_aside(root_folder: Path, store: Store) -> Path | None:

@@ -26,9 +26,8 @@ from gitmesh.vault.orders import Orders
 from gitmesh.vault.rotating import Rotating, needed
 from gitmesh.vault.sops import SopsFailed, Unreadable
 from gitmesh.vault.state import SecretState
-from gitmesh.vault.store import ORPHANED, Hashed, Kept, Store, Unkept
+from gitmesh.vault.store import ORPHANED, RECOVER, Hashed, Kept, Store, Unkept
 
-RECOVER = "gitmesh vault recover --key RECOVERY.age"
 Entries = dict[str, dict[Slot, Kept]]
 _Make = Callable[[str, SliceSecret, Entries], None]
 """Brings one secret among the entries of its node up to date, or says why it waits."""

@@ -7,6 +7,7 @@ it has to change.
 
 from __future__ import annotations
 
+import traceback
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -23,21 +24,27 @@ from gitmesh.vault.backup import Older, backup_due, is_recovered, saved, take_up
 from gitmesh.vault.follow import follow
 from gitmesh.vault.heard import Heard, hear
 from gitmesh.vault.mailbox import BACKUP, REVEAL, SEALED, Mailbox
-from gitmesh.vault.making import RECOVER, Making
+from gitmesh.vault.making import Making
 from gitmesh.vault.orders import WHOLE, Orders, fetch_orders, location, read_orders
 from gitmesh.vault.rest import keep, rests, went_by
 from gitmesh.vault.revealing import reveal
 from gitmesh.vault.sealing import Sealing, sealed_here
-from gitmesh.vault.sops import Unreadable
+from gitmesh.vault.sops import SopsFailed, Unreadable
 from gitmesh.vault.state import VaultState
-from gitmesh.vault.store import Kept, Store
+from gitmesh.vault.store import RECOVER, Kept, Store
 
 KEYS = "etc/gitmesh/vault"
+_LOST = "see docs/trust.md, The vault is lost, or moves"
 
 
 def is_vault(root: Root, node: str) -> bool:
     """Whether `node` is the one that the root says the vault runs on."""
     return root.roles.vault.node == node
+
+
+def with_way_back(wrong: Unreadable) -> str:
+    """What is wrong with the store, and the command that brings it back."""
+    return str(wrong) if RECOVER in str(wrong) else f"{wrong}; bring it back: {RECOVER}"
 
 
 @dataclass
@@ -72,9 +79,15 @@ class Vault:
             age = read_key(keys / "age", AgeKey)
         except FileNotFoundError as gone:
             raise KeyRefused(f"{gone.filename} is not there", RECOVER) from None
+        except OSError as wrong:
+            raise KeyRefused(f"{wrong.filename or keys}: {wrong.strerror}") from None
+        except KeyRefused as wrong:
+            if wrong.fix is not None:
+                raise
+            raise KeyRefused(f"{wrong.message}; without a copy of it, remove it and {_LOST}") from None
         role = root.roles.vault
         if (sign.public_text, seal.public_text, age.public_text) != (role.sign, role.seal, role.age):
-            raise Refused(Why.NOT_MY_KEY, "the vault's keys on this node are not the root's")
+            raise Refused(Why.NOT_MY_KEY, f"the vault's keys on this node are not the root's; {_LOST}")
         return cls(sign, seal, keys / "age", root_folder, machine)
 
     def run(
@@ -90,9 +103,34 @@ class Vault:
     ) -> Ran:
         """Make, seal and publish what the approval in `files` asks for.
 
-        Raises `Refused` where the deploy that stands is not that approval's, `RepoError`, and the store's
-        errors.
+        Raises `Refused` where the deploy that stands is not that approval's, `RepoError`, `KeyRefused`,
+        `SopsFailed`, and `Unreadable` for all else: its node's pull goes on whatever stops the vault (G9).
         """
+        try:
+            return self._run(cache, origin, mailbox, files, trusted, counters, now, access)
+        except (Refused, RepoError, KeyRefused, SopsFailed):
+            raise
+        except Unreadable as wrong:
+            why = with_way_back(wrong)
+        except OSError as wrong:
+            why = f"{wrong.filename or 'its store'}: {wrong.strerror or type(wrong).__name__}"
+        except Exception as wrong:
+            # Its text may quote a value, and this is published in the node's report.
+            at = traceback.extract_tb(wrong.__traceback__)[-1]
+            why = f"{type(wrong).__name__} in {Path(at.filename).name}:{at.lineno}, a fault of gitmesh"
+        raise Unreadable(why)  # out here it carries no frames, whose locals hold the values (S53)
+
+    def _run(
+        self,
+        cache: Path,
+        origin: str,
+        mailbox: str,
+        files: Mapping[str, bytes],
+        trusted: TrustedRoot,
+        counters: Counters,
+        now: int,
+        access: Access | None,
+    ) -> Ran:
         bundle = Bundle.from_files(files)
         head = verify_head(bundle, trusted, counters, now)
         place, node = location(self.root_folder, files), head.trusted.root.roles.vault.node

@@ -26,6 +26,7 @@ ORPHANED = "_orphaned"
 STATE = "_state.json"
 """No node is called so, nor as the one above: names begin with a letter."""
 _NODE = re.compile(rf"[a-z]([a-z0-9-]{{0,61}}[a-z0-9])?|{ORPHANED}", re.ASCII)
+RECOVER = "gitmesh vault recover --key RECOVERY.age"
 
 
 class Unkept(Exception):
@@ -91,12 +92,22 @@ class Store:
         blob = self.ciphertext(node)
         return {} if blob is None else self.open(node, blob)
 
+    def damaged(self) -> dict[str, str]:
+        """By node, why its file does not open. Raises OSError."""
+        found = {}
+        for node in self.nodes():
+            try:
+                self.read(node)
+            except Unreadable as wrong:
+                found[node] = str(wrong)
+        return found
+
     def open(self, node: str, blob: bytes) -> dict[str, dict[Slot, Kept]]:
         """The secrets in a file of that node, wherever it comes from. Raises `Unreadable`, `SopsFailed`."""
         if not _NODE.fullmatch(node):
             raise Unreadable("a file that no node is called by")
         try:
-            if self._opened.get(node, (b"",))[0] != blob:  # sops takes its time, and a run reads each twice
+            if node not in self._opened or self._opened[node][0] != blob:  # a run reads each twice
                 self._opened[node] = (blob, _entries(node, sops.decrypt(blob, self._key_file)))
             return {secret: dict(slots) for secret, slots in self._opened[node][1].items()}
         except Unreadable as wrong:
