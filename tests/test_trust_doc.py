@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh.cli.genesis import CONTROLLER_KEY, ROOT_KEY
-from gitmesh.trust.documents import Role
+from gitmesh.trust.documents import Role, read_slice
 from gitmesh.trust.keys import AgeKey, SigningKey, read_key
 from gitmesh.trust.refused import RESTORED
 from gitmesh.trust.sshsig import SshKey
@@ -160,6 +160,25 @@ def test_a_node_is_stolen(house: House) -> None:
     house.pull("delphi", "sparta")
     assert "athens" in house.world.pull("athens", int(time.time())).stale
     assert not house.world.refs("refs/gitmesh/sealed/athens")
+
+
+@pytest.mark.rule("G14")
+@runs("A machine is retired")
+def test_a_machine_is_retired(house: House) -> None:
+    house.approve_alone()
+    house.run("""\
+# on your machine
+gitmesh move gitea@athens delphi
+gitmesh assign gitea delphi --moved data
+git add -A && git commit -m 'gitea moves' && git push
+gitmesh approve --key ~/.ssh/id_ed25519 --yes
+# on the controller
+sudo gitmesh deploy
+""")
+    procedure(house, "A machine is retired")
+    deployed = house.world.deployed()
+    assert "nodes/athens/slice.json" not in deployed
+    assert read_slice(deployed["nodes/delphi/slice.json"]).secrets["gitea@delphi.database"].generation == 1
 
 
 @pytest.mark.rule("F1", "S8")

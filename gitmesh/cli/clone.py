@@ -31,6 +31,25 @@ def uncommitted(folder: Path, *paths: str) -> bool:
     return _git(folder, "--no-optional-locks", "status", "--porcelain", "-unormal", "--", *paths) is not None
 
 
+def ever_removed(folder: Path, tip: str, pattern: str) -> bool:
+    """Whether a commit up to `tip` removed a file like `pattern`; also where the clone lacks `tip`."""
+    listed = ("log", "-1", "--format=%H", "--no-renames", "--diff-filter=D", tip, "--", pattern)
+    return _git(folder, "cat-file", "-t", tip) is None or _git(folder, *listed) is not None
+
+
+def versions_since(folder: Path, added: str, path: str) -> list[bytes]:
+    """What the file `path` held in the commit that last wrote the file `added`, and in each that changed it
+    since, the oldest first; nothing where `added` is not committed as it is."""
+    first = None if uncommitted(folder, added) else _git(folder, "rev-list", "-1", "HEAD", "--", added)
+    if first is None:
+        return []
+    later = _git(folder, "rev-list", "--reverse", f"{first}..HEAD", "--", path) or ""
+    return [
+        (_git(folder, "cat-file", "blob", f"{each}:{path}") or "").encode()
+        for each in (first, *later.split())
+    ]
+
+
 def fetched_last(folder: Path, branch: str) -> Mapping[str, bytes] | None:
     """The files of a branch of origin as the clone has it; None where it has none. Raises RepoError."""
     from gitmesh.repo.objects import read_files

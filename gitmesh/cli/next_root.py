@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 
 from gitmesh.cli.clone import check_not_behind, roots_in, seen_from, stage_with_rotations
+from gitmesh.cli.gone import known_to_keys, taken_out
 from gitmesh.cli.main import Failure, Misused
 from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.told import told_as
@@ -19,7 +20,7 @@ from gitmesh.cli.written import Changes, write
 from gitmesh.core.refusal import Code
 from gitmesh.trust.documents import Root, payload_of
 from gitmesh.trust.keys import KeyRefused, Signer
-from gitmesh.trust.people import NOBODY, People, with_names
+from gitmesh.trust.people import NOBODY, People, is_persons, with_names
 from gitmesh.trust.refused import Refused
 from gitmesh.trust.root import LIFETIME, TrustedRoot
 from gitmesh.trust.sops_rules import RULES, sops_rules
@@ -174,6 +175,7 @@ def finish(
     if waits.path != NEXT:
         files |= {RULES: sops_rules(waits.root)} | ({NEXT: None} if NEXT in opened.files else {})
     files = {path: blob for path, blob in files.items() if opened.files.get(path) != blob}
+    left = left or _after_keys(opened, standing, waits)
     write(opened, {waits.path: waits.blob, **files})
     if form == "json":
         said = {
@@ -189,6 +191,15 @@ def finish(
     else:
         _say_written(waits, standing.people, files, left, unasked=asks and not sys.stdin.isatty())
     stage_with_rotations(opened.folder, [waits.path, *files], form)
+
+
+def _after_keys(opened: Opened, standing: Standing, waits: Pending) -> list[str]:
+    """What is left to do about the people's keys that the root takes out, whichever command did it."""
+    gone = set() if standing.newest is None else taken_out([standing.newest.root, waits.root])
+    if not gone:
+        return []
+    signing = ", ".join(standing.people.told(key) for key in sorted(gone) if is_persons(key))
+    return [*([f"see that git no longer takes {signing}"] if signing else []), *known_to_keys(opened, gone)]
 
 
 def _check_vault(opened: Opened, standing: Standing, waits: Pending) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import click
@@ -12,6 +12,7 @@ import click
 from gitmesh.cli import complete
 from gitmesh.cli.clone import stage_with_rotations
 from gitmesh.cli.draft import known_node
+from gitmesh.cli.gone import was_node
 from gitmesh.cli.main import Failure, Misused, Refused
 from gitmesh.cli.next_root import without_vault_on
 from gitmesh.cli.node import not_root, root_option
@@ -28,7 +29,9 @@ from gitmesh.host.home import StateDamaged
 from gitmesh.host.installed import NotInstalled, read_installed
 from gitmesh.host.paused import pause_assignment, pause_here, resume_here
 from gitmesh.repo.load_nodes import moment
+from gitmesh.repo.transport import RepoError
 from gitmesh.trust.documents import Pause
+from gitmesh.trust.refused import Refused as Distrusted
 
 REVOKE = "gitmesh node revoke"
 
@@ -154,9 +157,14 @@ def revoke(name: str, repo: Path | None, form: str) -> None:
     Every secret that it ever received is named, wherever that is used by now, and all of the mesh where it
     was the vault's: new values are asked for in rotations.d/ where the vault makes them; the rest is a
     person's to change. Nothing waits for the machine that is gone.
+
+    NAME may be a node whose file was removed, as that of a machine which is given back or sold.
     """
     with told_as(form):
         opened = open_mesh(repo)
+        if _is_removed(opened, name):
+            _ask_after(opened, name, form)
+            return
         node, file = _standing(opened, name)
         received = received_by_node(opened, name)
         if node.state != "revoked":  # a token that was given out since is the next machine's
@@ -167,9 +175,30 @@ def revoke(name: str, repo: Path | None, form: str) -> None:
         stage_with_rotations(opened.folder, changes, form)
 
 
+def _is_removed(opened: Opened, name: str) -> bool:
+    with suppress(Failure, Distrusted, RepoError):  # then no node is known to be called so
+        return f"nodes/{name}.yaml" not in opened.files and was_node(opened, name)
+    return False
+
+
+def _ask_after(opened: Opened, name: str, form: str) -> None:
+    """Ask for new values of what a node had whose file is gone."""
+    received = received_by_node(opened, name)
+    changes, notes = asked_anew(opened, received), list(told(received))
+    if not changes and form == "text":
+        click.echo(f"the vault has nothing to make anew of what {name} had; nothing was written")
+        for note in notes:
+            click.echo(f"  {note}")
+        return
+    finish(opened, changes, [], form, notes)
+    stage_with_rotations(opened.folder, changes, form)
+
+
 def _told(opened: Opened, name: str, received: Received) -> Iterator[str]:
     """What is left for a person."""
     yield from told(received)
+    if received.handed and opened.mesh.vault == name:
+        yield "hand nothing over before a root names another vault: this one's key would open it"
     if received.unknown:
         yield f"once that is mended, it asks for the rest: {REVOKE} {name}"
     for seat, holder in sorted(opened.resolve()[0].holders.items()):

@@ -7,10 +7,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import groupby
 
+from gitmesh.cli.gone import known_to_who_goes
 from gitmesh.core.plan_mesh import plan_mesh
 from gitmesh.core.resolve import resolve
 from gitmesh.deploy.agenda import Proposed
+from gitmesh.deploy.awaited import following_root
 from gitmesh.deploy.changes import Change, changes
+from gitmesh.deploy.received import keys_of
+from gitmesh.deploy.standing import Standing
 from gitmesh.repo.load import load
 from gitmesh.repo.log import Commit, commits, lies_on
 from gitmesh.repo.transport import RepoError
@@ -30,9 +34,12 @@ _SUBJECTS = 4
 
 def shown(proposed: Proposed) -> str:
     """The commits, what gives power with its old and its new value, then the plan and a `git diff`."""
-    said = [*_commits(proposed), *_roots(proposed), *_powers(changes(proposed.base.files, proposed.files))]
+    found = _with_names(changes(proposed.base.files, proposed.files), proposed.there)
+    said = [*_commits(proposed), *_roots(proposed), *_powers(found)]
     if proposed.resolution is None:
         return "\n".join([*said, "what stands is approved for another term"]) + "\n"
+    known = known_to_who_goes(proposed.there, proposed.resolution, proposed.base.root)
+    said += [f"warning: {safe(each)}" for each in known]
     planned = _planned(proposed)
     if planned is None:
         said.append(f"no plan: commit {proposed.base.commit[:12]}, which runs, is not on main any more")
@@ -85,6 +92,26 @@ def _roots(proposed: Proposed) -> Iterator[str]:
         yield from _both(name, was, will_be)
     if not changed:
         yield "  it says the same for longer"
+
+
+def _with_names(found: Sequence[Change], there: Standing) -> list[Change]:
+    """With whose key it is that a secret is revealed to."""
+    people, following = People.read(there.tree.files), following_root(there)
+
+    def named(text: str | None) -> str | None:
+        for key in keys_of(there.trusted.root):
+            goes = following is not None and key not in keys_of(following)
+            whose = ", ".join(filter(None, [people.named(key), "whom the root that waits takes out" * goes]))
+            if text is not None and whose:
+                text = text.replace(f"revealed to {key}", f"revealed to {key} ({whose})")
+        return text
+
+    return [
+        replace(each, was=named(each.was), will_be=named(each.will_be))
+        if each.title == "recipients"
+        else each
+        for each in found
+    ]
 
 
 def _powers(found: Sequence[Change]) -> Iterator[str]:

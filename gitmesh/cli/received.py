@@ -49,13 +49,13 @@ def received_by_node(opened: Opened, name: str) -> Received:
     from gitmesh.deploy import received
 
     resolution = _resolved(opened, f"no deploy would take `{name}` out")
-    node = opened.mesh.nodes[name]
-    names = [name] if node.was is None else [name, node.was]
+    node = opened.mesh.nodes.get(name)
+    names = [name] if node is None or node.was is None else [name, node.was]
     history, now = _history(opened, lambda origin: received.received_by_node(origin, names)), set[str]()
-    if node.state != "revoked":
+    if node is not None and node.state != "revoked":
         vault = resolution.holders.get("mesh-vault", "").partition("@")[2]
         now = set(resolution.secrets if name == vault else compose(resolution)[name].secrets)
-    return _sorted(opened, resolution, history, now, name)
+    return to_be_changed(resolution, history, now, name)
 
 
 def received_by_person(opened: Opened, keys: Collection[str]) -> Received:
@@ -69,7 +69,7 @@ def received_by_person(opened: Opened, keys: Collection[str]) -> Received:
     now = {id_ for id_, key in opened.mesh.reveals.items() if " ".join(key.split()[:2]) in short}
     if any(short.intersection(each.root.recovery.age) for each in roots_in(opened, keep=False)[-1:]):
         now = set(resolution.secrets)  # a rotation that main has already may be deployed before the next root
-    return _sorted(opened, resolution, history, now & resolution.secrets.keys())
+    return to_be_changed(resolution, history, now & resolution.secrets.keys())
 
 
 def received_by_old_vault(opened: Opened) -> Received:
@@ -109,11 +109,11 @@ def _history(opened: Opened, read: Callable[[Origin], History]) -> History:
         return History(gap=str(wrong))
 
 
-def _sorted(
-    opened: Opened, resolution: Resolution, history: History, now: Collection[str], node: str = ""
+def to_be_changed(
+    resolution: Resolution, history: History, now: Collection[str] = (), node: str = ""
 ) -> Received:
     """By what has to happen with each; `now` are those that this commit gives out to the same."""
-    mesh, known_as = opened.mesh, resolution.record.known_as
+    mesh, known_as = resolution.mesh, resolution.record.known_as
     had = {known: each.generation for known, each in history.had.items()}
     for id_ in now:
         of = resolution.secrets[id_].of or id_
@@ -186,7 +186,7 @@ def told(received: Received) -> Iterator[str]:
     for each in received.issued:
         yield f"have its backend issue another: {each}"
     for each in received.kept:
-        yield f"change it in the software by hand, which takes it once only: {each}"
+        yield f"change it by hand (a key: encrypt its data anew); its software takes it once only: {each}"
     for each in received.waiting:
         yield f"it comes back with its data, so rotate it once that is assigned again: {each}"
     if received.unknown:

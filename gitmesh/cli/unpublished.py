@@ -7,7 +7,8 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from gitmesh.cli.clone import pushed_at, seen_from, uncommitted
+from gitmesh.cli.clone import ever_removed, pushed_at, seen_from, uncommitted
+from gitmesh.cli.gone import still_known, taken_out
 from gitmesh.cli.main import Failure
 from gitmesh.cli.opened import Opened
 from gitmesh.cli.received import received_by_node
@@ -21,6 +22,7 @@ from gitmesh.deploy.undone import slice_in
 from gitmesh.repo.log import commits
 from gitmesh.repo.transport import RepoError
 from gitmesh.report.wording import counted
+from gitmesh.trust.anchor import root_chain
 from gitmesh.trust.refused import Refused
 from gitmesh.trust.succession import NEXT
 from gitmesh.trust.verify import Head
@@ -38,7 +40,7 @@ def unpublished(
     mine, stands = newest_root(opened.files).root.version, head.trusted.root.version
     root = [f"root {mine} is on main, and no deploy has published it"] if mine > stands else []
     warnings, conditions = [_unsigned(opened), *root], list[Condition]()
-    if tip != head.approval.source.commit or revoked or mine != stands:
+    if tip != head.approval.source.commit or revoked or mine != stands or _some_went(opened, tip):
         with suppress(Failure, Refused, RepoError, OSError):
             origin = seen_from(opened.folder, None, credentials, now, restored=False)
             with origin.in_turn():
@@ -52,7 +54,14 @@ def unpublished(
                 warnings = [f"root {mine} is in this clone and not on main: git add -A, commit and push"]
             warnings += [*_not_put_out(opened, main, revoked), *_still_trusted(main, revoked)]
             conditions = _ahead(opened.folder, main, head, agenda, now)
+            warnings += still_known(main)
     return list(filter(None, [*warnings, *_uncommitted(opened)])), conditions
+
+
+def _some_went(opened: Opened, tip: str) -> bool:
+    """Whether a person's key or a node may have been taken out; a clone without main's `tip` can't tell."""
+    keys = taken_out([each.root for each in root_chain(opened.files)])
+    return bool(keys) or ever_removed(opened.folder, tip, "nodes/*.yaml")
 
 
 def _agenda(origin: Origin, main: Standing) -> Agenda | None:

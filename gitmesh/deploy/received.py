@@ -10,18 +10,21 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from itertools import groupby, pairwise
 from pathlib import Path
 
-from gitmesh.core.model import Json
+from gitmesh.core.model import Json, Mesh
 from gitmesh.deploy.content import RECORD
 from gitmesh.deploy.standing import Origin, Standing
-from gitmesh.repo.history import files_at, first_parents, names_at
+from gitmesh.deploy.undone import slice_in
+from gitmesh.repo.history import files_at, first_parents, names_at, removed
 from gitmesh.repo.objects import folders_of
 from gitmesh.trust import canonical
 from gitmesh.trust.anchor import root_chain
-from gitmesh.trust.documents import SecretKind, State, read_slice, shard_of
+from gitmesh.trust.documents import Root, SecretKind, State, read_slice, shard_of
 from gitmesh.trust.envelope import Kind, read_unverified
+from gitmesh.trust.people import is_persons
 from gitmesh.trust.refused import Refused, Why
 from gitmesh.trust.verify import HEAD
 
@@ -42,17 +45,22 @@ class Had:
 class History:
     """What somebody `had`, by what each secret is known by wherever it stands (`Record.known_as`).
 
-    `all_of_it`: the vault's store, and with it every file that was handed over. `gap` says in words what is
-    not known.
+    `all_of_it`: the vault's store, and with it every file that was handed over. `handed` are the digests of
+    the handed files whose values it got, and `opens` the age recipients whose files it can open. `gap` says
+    in words what is not known.
     """
 
     had: dict[str, Had] = field(default_factory=dict)
     all_of_it: bool = False
     gap: str = ""
+    handed: set[str] = field(default_factory=set)
+    opens: set[str] = field(default_factory=set)
 
     def note(self, known_as: str, id_: str, said: Json) -> None:
         """It received this too, of which a slice says so much."""
         before, generation = self.had.get(known_as), said["generation"]
+        if "handed_sha256" in said:
+            self.handed.add(said["handed_sha256"])
         if before is None or before.generation < generation:
             kind, applier, handed = SecretKind(said["kind"]), said.get("applier"), said.get("handed")
             self.had[known_as] = Had(id_, generation, said["assignment"], kind, applier, handed)
@@ -74,36 +82,117 @@ def received_by_node(origin: Origin, names: Collection[str]) -> History:
     `RepoError`."""
     with origin.in_turn():
         stands, found = origin.look(readers=False), History()
-        deploys = _deploys(stands, found)
-        vaults = {each.root.roles.vault.node for each in root_chain(stands.roots)}
-        waiting, done = list(names), set[str]()
-        while waiting:
-            name = waiting.pop()
-            if name not in done:
-                done.add(name)
-                _read(deploys, found, name, _unless_revoked)
-                waiting += _called_before(deploys, name)
-        found.all_of_it = not vaults.isdisjoint(done)
-        return found
+        return _of_node(_roots(stands), _deploys(stands, found), found, names)
+
+
+def _roots(stands: Standing) -> list[Root]:
+    return [each.root for each in root_chain(stands.roots)]
+
+
+def _of_node(
+    roots: Sequence[Root], deploys: Sequence[_Deployed], found: History, names: Collection[str]
+) -> History:
+    waiting, done = list(names), set[str]()
+    while waiting:
+        name = waiting.pop()
+        if name not in done:
+            done.add(name)
+            _read(deploys, found, name, _unless_revoked)
+            waiting += _called_before(deploys, name)
+    vaults = [each for each in roots if each.roles.vault.node in done]
+    found.all_of_it = bool(vaults)
+    # A later vault under its name is another machine's.
+    under = {each.root for each in deploys}
+    found.opens = {each.roles.vault.age for each in vaults if each.version in under}
+    return found
 
 
 def received_by_person(origin: Origin, keys: Collection[str]) -> History:
     """What was revealed to one of `keys`, public ones as the root has them; everything, where one of them was
     a recovery key. Raises `Refused`, `RepoError`."""
     with origin.in_turn():
-        stands = origin.look(readers=False)
-        roots = root_chain(stands.roots)
-        recovers = {each.root.version for each in roots if not set(keys).isdisjoint(each.root.recovery.age)}
-        found = History(all_of_it=bool(recovers))
-        deploys = _deploys(stands, found)
+        stands, found = origin.look(readers=False), History()
+        return _of_person(_roots(stands), _deploys(stands, found), found, keys)
 
-        def received(root: int, slice_: Json) -> Collection[str]:
-            every = root in recovers
-            return [id_ for id_, each in slice_["secrets"].items() if every or each.get("reveal") in keys]
 
-        for node in {each.root.roles.vault.node for each in roots}:
-            _read(deploys, found, node, received)
-        return found
+def _of_person(
+    roots: Sequence[Root], deploys: Sequence[_Deployed], found: History, keys: Collection[str]
+) -> History:
+    recovers = {each.version for each in roots if not set(keys).isdisjoint(each.recovery.age)}
+    found.all_of_it = bool(recovers)
+    found.opens = {key for each in roots for key in each.recovery.age if key in keys}
+    # Nothing is revealed to a key under a root that lacks it.
+    named = {each.version for each in roots if not keys_of(each).isdisjoint(keys)}
+
+    def received(root: int, slice_: Json) -> Collection[str]:
+        every = root in recovers
+        return [id_ for id_, each in slice_["secrets"].items() if every or each.get("reveal") in keys]
+
+    for node in {each.roles.vault.node for each in roots}:
+        _read([each for each in deploys if each.root in named], found, node, received)
+    return found
+
+
+def keys_of(root: Root) -> set[str]:
+    """The keys of `root` that are people's, or kept by people."""
+    return {*filter(is_persons, (*root.roles.root.keys, *root.roles.approver.keys)), *root.recovery.age}
+
+
+class Past:
+    """The deploys up to the one that `stands`, read once for all who have gone. Everything here raises
+    `Refused` and `RepoError`."""
+
+    def __init__(self, stands: Standing) -> None:
+        self._stands = stands
+        self.roots = _roots(stands)
+
+    @cached_property
+    def _deploys(self) -> Sequence[_Deployed]:
+        return _deploys(self._stands, History())
+
+    def of_person(self, keys: Collection[str]) -> History:
+        """As `received_by_person`."""
+        return _of_person(self.roots, self._deploys, History(), keys)
+
+    def of_node(self, name: str) -> History:
+        """As `received_by_node`."""
+        return _of_node(self.roots, self._deploys, History(), [name])
+
+    def leaving(self, mesh: Mesh) -> list[str]:
+        """The nodes of the deploy that stands which `mesh` has under no name."""
+        files = self._stands.seen.files
+        names = {path.split("/")[1] for path in files if path.startswith("nodes/")}
+        names -= {*mesh.nodes, *(each.was for each in mesh.nodes.values())}
+        signs = _signs(mesh)
+        return sorted(name for name in names if (its := slice_in(files, name)) and its.sign not in signs)
+
+    def left(self, mesh: Mesh) -> Iterator[tuple[str, History]]:
+        """Each machine that a deploy took out, and that `mesh` has not taken in again: its last name, and
+        what it received until then."""
+        stands = self._stands
+        if stands.seen.commit is None:
+            return
+        last = (read_slice(each) for each in removed(stands.cache, stands.seen.commit, "nodes/*/slice.json"))
+        signs = _signs(mesh)
+        for name in sorted({each.node for each in last if each.sign not in signs}):
+            deploys = self._deploys
+            for at, ((after, there), (before, was)) in enumerate(pairwise(_named(deploys, name))):
+                if there is None and was is not None and not _stays(name, before, after, signs):
+                    yield name, _of_node(self.roots, deploys[at + 1 :], History(), [name])
+
+
+def _signs(mesh: Mesh) -> set[str]:
+    return {each.keys.sign for each in mesh.nodes.values() if each.keys is not None}
+
+
+def _stays(node: str, before: _Deployed, after: _Deployed, signs: Collection[str]) -> bool:
+    """Whether the machine that was `node` until `before` has another name `after` it, or one of `signs`."""
+    cache = before.cache
+    new = set(folders_of(cache, after.commit, "nodes")) - set(folders_of(cache, before.commit, "nodes"))
+    places = [f"{before.commit}:nodes/{node}", *(f"{after.commit}:nodes/{each}" for each in new)]
+    blobs = files_at(cache, [f"{each}/slice.json" for each in places])
+    mine, *others = (read_slice(each).sign for each in blobs if each is not None)
+    return mine in others or mine in signs
 
 
 def made_while_trusted(origin: Origin) -> History:
