@@ -48,9 +48,11 @@ def hand(
 
     It is asked for twice and not shown, or taken from --file, or from standard input where that is no
     terminal; never from the command line. Only the vault and the recovery keys of the mesh's newest root open
-    what is written, handed/NAME.yaml. A value outside its contract is refused (exit code 3).
+    what is written, handed/NAME.yaml, and none that a waiting root takes out. A value outside its contract is
+    refused (exit code 3), and so is any while the vault's node is revoked.
     """
     from gitmesh.cli.clone import root_of
+    from gitmesh.cli.leaving import recipients
     from gitmesh.cli.opened import open_mesh
     from gitmesh.cli.written import finish
 
@@ -60,16 +62,18 @@ def hand(
         opened = open_mesh(repo)
         readers = _readers(opened, name, new)
         root = root_of(opened).root
+        to, left_out = recipients(opened)
         value = _value(name, file, stdin, keep)
         _check(name, value, readers)
         _check_formats(opened, value, readers)
         path = f"handed/{name}.yaml"
-        changes = {path: _sealed(name, value, root), **_rules(opened, root)}
+        changes = {path: _sealed(name, value, to), **_rules(opened, root)}
         _check_places(opened.with_files(changes), value, readers)
         whose = ", ".join(readers) or "nobody yet"
         notes = (
             f"for {whose}; opened by the vault on {root.roles.vault.node} and "
-            f"{len(root.recovery.age)} recovery key{'s' * (len(root.recovery.age) != 1)}",
+            f"{len(to) - 1} recovery key{'s' * (len(to) != 2)}",
+            *left_out,
             f"git add {path} && git commit: the vault takes it up with the next deploy",
         )
         finish(opened, changes, sorted(readers), form, notes)
@@ -209,13 +213,13 @@ def _check_places(after: Opened, value: Secret, readers: Mapping[str, Asked]) ->
             raise Refused(f"{id_}: it is no text, and its module has it in a text; hand it over in base64")
 
 
-def _sealed(name: str, value: Secret, root: Root) -> bytes:
+def _sealed(name: str, value: Secret, to: tuple[str, ...]) -> bytes:
     from gitmesh.repo.grammar import DOCUMENT_LIMIT
     from gitmesh.vault.handed import seal_handed
     from gitmesh.vault.sops import SopsFailed
 
     try:
-        blob = seal_handed(name, value, (root.roles.vault.age, *root.recovery.age))
+        blob = seal_handed(name, value, to)
     except SopsFailed as wrong:
         raise Failure(str(wrong)) from None
     if len(blob) > DOCUMENT_LIMIT:

@@ -153,6 +153,7 @@ def _at_once(
 def _ask(opened: Opened, name: str, to: str | None, form: str) -> None:
     from gitmesh.cli.acts import with_entries
     from gitmesh.cli.clone import root_of
+    from gitmesh.cli.leaving import check_stays
     from gitmesh.cli.written import finish
     from gitmesh.trust.people import People
 
@@ -161,6 +162,7 @@ def _ask(opened: Opened, name: str, to: str | None, form: str) -> None:
     if name not in secrets:
         raise missing(f"no secret is called `{name}`{nearest(name, sorted(secrets))}", refused)
     key = _key(root_of(opened).root, People.read(opened.files), to)
+    check_stays(opened, key)
     notes = (
         f"once this is deployed and the vault has run: gitmesh reveal {name} --open --key FILE",
         f"and once it was read: gitmesh reveal {name} --done",

@@ -48,8 +48,12 @@ def _rotates_too_early(there: Standing) -> str:
     if following is None or _readers(root) <= _readers(following):
         return ""
     vault = _slice(there, root.roles.vault.node)
-    stood = {} if vault is None else {id_: each.generation for id_, each in vault.secrets.items()}
-    if all(generation <= stood.get(id_, 0) for id_, generation in there.mesh.rotations.items()):
+    secrets = {} if vault is None else vault.secrets
+    stood = {id_: each.generation for id_, each in secrets.items()}
+    # The vault keeps a handed value in its store too, whomever the file is encrypted to.
+    handed = {each.handed: each.handed_sha256 for each in secrets.values()}
+    same = all(handed.get(name, digest) == digest for name, digest in there.mesh.handed.items())
+    if same and all(generation <= stood.get(id_, 0) for id_, generation in there.mesh.rotations.items()):
         return ""
     return (
         f"it asks for new secrets, which the key that root {following.version} takes out could read "

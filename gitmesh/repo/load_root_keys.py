@@ -62,8 +62,9 @@ def check_reveal_keys(
     wrong = [secret for secret, said in reveals.items() if " ".join(str(said).split()[:2]) not in able]
     for secret in wrong:
         said = "this key is no recovery key of the mesh's root, and no approver's that can be encrypted to"
-        answers = tuple(
-            Answer("name one of the root's", f"gitmesh reveal {secret} --to '{each}'") for each in able
+        answers = (
+            *(Answer("name one of the root's", f"gitmesh reveal {secret} --to '{each}'") for each in able),
+            Answer("show it to nobody", f"gitmesh reveal {secret} --done"),
         )
         yield Refusal(
             Code.KEY_UNKNOWN, secret, said, At("reveals.yaml", (secret,), value=True), answers=answers
