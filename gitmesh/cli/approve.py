@@ -295,7 +295,7 @@ def _said(signed: tuple[Pending, ...], stands: bool, people: People) -> Iterator
         number, count = each.approval.seq, f"{len(each.signers)} of {each.role.threshold}"
         yield f"approval {number} is signed by {count}: {told_of(each.signers, people)}"
         if stands:
-            yield "it stands, so that there is nothing to sign: --renew signs it for another term"
+            yield "it stands, so that there is nothing to sign: merge a branch first, or --renew its term"
         elif each.complete:
             until = in_utc(each.approval.expires)
             yield f"it is valid until {until}; the controller publishes it when it runs"

@@ -10,6 +10,14 @@ from gitmesh.cli.main import Misused
 from gitmesh.trust.people import spelled
 
 
+def check_public(*said: str) -> None:
+    """Raise Misused, without quoting it, where a private key was typed in the place of a public one."""
+    if any("AGE-SECRET-KEY-" in each.upper() or "PRIVATE KEY" in each for each in said):
+        raise Misused(
+            "this is a private key, now in your shell's history: give its public half", "age-keygen -y FILE"
+        )
+
+
 def key_text(path: Path, *, only: bool = False) -> str:
     """What the file says. That it holds more keys than its first is said, or refused where that is to be the
     `only` one. Raises Misused."""

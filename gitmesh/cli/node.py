@@ -91,7 +91,10 @@ def genesis(
     _tell_begun(opened.folder, root, begun, made_root=who is None and root_key is None)
     if who is None:
         # Whoever answered `operators` to `gitmesh init` and left the options out has to see it.
-        click.echo("a merge approves what runs; to let operators: gitmesh trust approvers --add KEY.pub")
+        click.echo(
+            "a merge approves what runs; to let operators: gitmesh trust join NAME KEY.pub for each, "
+            "then gitmesh trust approvers"
+        )
 
 
 def _tell_begun(folder: Path, root: Path, begun: Begun, made_root: bool) -> None:

@@ -13,6 +13,7 @@ from gitmesh.cli import complete
 from gitmesh.cli.clone import root_doubts
 from gitmesh.cli.draft import known_node
 from gitmesh.cli.genesis import make_private
+from gitmesh.cli.key_file import check_public
 from gitmesh.cli.main import Failure, Misused
 from gitmesh.cli.next_root import (
     as_json,
@@ -276,6 +277,7 @@ def recovery(
 
     Where one is removed, the command that gives all that it could read another value is printed.
     """
+    check_public(*added, *removed)
     for each in added:
         if not is_age_recipient(each):
             raise Misused("--add takes an age recipient, age1…", "age-keygen -y FILE")
@@ -383,6 +385,7 @@ def _changed(
 
 def _named(keys: Sequence[str], said: str, command: str) -> str:
     """The key of a role that `said` names: by itself, its fingerprint or its file. Raises Misused."""
+    check_public(said)
     line = public_in(Path(said)) if Path(said).is_file() else " ".join(said.split()[:2])
     for key in keys:
         if line in (key, spoken(key)):

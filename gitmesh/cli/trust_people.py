@@ -10,13 +10,14 @@ from urllib.parse import urlsplit
 import click
 
 from gitmesh.cli.acts import with_entries
-from gitmesh.cli.key_file import key_text
+from gitmesh.cli.key_file import check_public, key_text
 from gitmesh.cli.main import Misused, nearest
 from gitmesh.cli.next_root import change_in, key_option, standing_in, yes_option
 from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.received import asked_anew, if_stolen, received_by_person, told
 from gitmesh.cli.told import told_as
+from gitmesh.deploy.received import keys_of
 from gitmesh.repo.transport import without_credentials
 from gitmesh.trust.documents import Recovery, Role, Root
 from gitmesh.trust.keys import KeyRefused, is_age_recipient, raw_sign
@@ -69,6 +70,8 @@ def join(
                 others = ", ".join(sorted(people.keys))
                 click.echo(f"{name} is new. To replace somebody's key instead, give their name: {others}")
         old = _replaced(known, new)
+        if root and form == "text" and (going := [key for key in old if key in keys_of(root)]):
+            click.echo(f"this replaces {name}'s key {', '.join(map(spoken, going))}")
         left = _in_git(opened, name, [key for key in new if key not in known], old) if signs else []
         left += if_stolen(opened, old) if old else []
         beside = {path: f"{before}{gap}{lines}".encode(), **(_not_revealed(opened, old) if old else {})}
@@ -223,6 +226,10 @@ def _without(role: Role, name: str, gone: Sequence[str], threshold: int | None) 
 def _key(said: str, nameless: Sequence[str]) -> str:
     """The key that a person named: by its file, as it is, or by its fingerprint one of the `nameless`. Raises
     Misused."""
+    check_public(said)
+    said = said.strip("\u201c\u201d\u2018\u2019")  # the quotes of a chat or a mail are none to a shell
+    if said in ("ssh-ed25519", "sk-ssh-ed25519@openssh.com"):
+        raise Misused("a key's line is one argument: put it in straight quotes, or name its file")
     if said.startswith("SHA256:"):
         found = next((key for key in nameless if spoken(key) == said), None)
         if found is None:

@@ -115,7 +115,13 @@ def signers(current: TrustedRoot | None, waits: Pending) -> tuple[str, ...]:
 
 def said_lacking(waits: Pending, people: People) -> str:
     """Whom a root that waits needs to sign it, in words."""
-    lacks = (f"{each.count} of {', '.join(map(people.told, each.keys))}" for each in waits.lacks)
+    # Whoever satisfies the narrower of two demands satisfies the other with it.
+    needed = [
+        each
+        for each in waits.lacks
+        if not any(other.count >= each.count and set(other.keys) < set(each.keys) for other in waits.lacks)
+    ]
+    lacks = (f"{each.count} of {', '.join(map(people.told, each.keys))}" for each in needed)
     return f"root {waits.root.version} waits for {' and '.join(dict.fromkeys(lacks))} to sign it"
 
 

@@ -261,9 +261,10 @@ def _deploy(blob: bytes | None, trusted: TrustedRoot, counters: Counters, now: i
     counters.deploy.advance(Mark(deploy.seq, digest), "deploy")
     _check_age("deploy", deploy.issued, deploy.expires, root.limits.deploy_max_age, now)
     if deploy.root_version != root.version:
-        raise Refused(
-            Why.ROOT, f"deploy: made under root {deploy.root_version}, and {root.version} is the newest here"
-        )
+        said = f"deploy: made under root {deploy.root_version}, and {root.version} is the newest here"
+        if deploy.root_version < root.version:
+            said += "; if the git host was restored or the mesh began anew, see docs/trust.md"
+        raise Refused(Why.ROOT, said)
     return deploy, digest
 
 

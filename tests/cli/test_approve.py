@@ -146,7 +146,7 @@ def test_row_05_nodes_that_do_not_report_what_was_approved_are_an_alarm(mesh: Be
     assert (done.exit_code, done.output.splitlines()[1:]) == (
         0,
         [
-            "it stands, so that there is nothing to sign: --renew signs it for another term",
+            "it stands, so that there is nothing to sign: merge a branch first, or --renew its term",
             "every node has reported deploy 2",
         ],
     )
