@@ -1,0 +1,209 @@
+"""However a holder of secrets goes, what it had is named, and nothing new is encrypted to it (G14)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from gitmesh.cli.genesis import ROOT_KEY
+from gitmesh.cli.main import cli
+from gitmesh.trust.keys import AgeKey
+from tests.cli.begun import gitmesh
+from tests.cli.test_put_out import another_machine, run
+from tests.cli.test_received import MOVED, asked, deploy, moves
+from tests.host.settled import copy_of
+from tests.trust.people import operator
+from tests.vault.vaulted import hand as by_plain_sops
+from tests.world import DATABASE, World
+
+pytestmark = pytest.mark.rule("G14")
+
+TOKEN = "gitea@athens.internal"
+CAROL = AgeKey.generate().public_text
+
+
+def hand(world: World, name: str = TOKEN) -> Result:
+    return CliRunner().invoke(cli, ["hand", name, "--repo", str(world.mesh)], input="GMCANARYhand0123456789")
+
+
+def handed(world: World) -> bytes:
+    return (world.mesh / f"handed/{TOKEN}.yaml").read_bytes()
+
+
+def status(world: World) -> str:
+    return " ".join(gitmesh("status", "--repo", world.mesh).output.split())
+
+
+def signed(world: World) -> tuple[str, Path]:
+    return "--key", world.root("delphi") / ROOT_KEY
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory: pytest.TempPathFactory) -> World:
+    made = World.begin(tmp_path_factory.mktemp("running"))
+    deploy(made)
+    return made
+
+
+@pytest.fixture
+def world(running: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
+    made = copy_of(running, tmp_path)
+    monkeypatch.setattr("time.time", lambda: float(made.now))
+    return made
+
+
+@pytest.fixture
+def handing(world: World) -> World:
+    """One secret was handed over, and carol has a recovery key."""
+    said = {"module": "secret", "source": "operator"}
+    world.edit("modules/gitea/module.yaml", ["requires", "internal"], said)
+    run(world, "trust", "join", "carol", CAROL, *signed(world))
+    assert hand(world).exit_code == 0
+    deploy(world)
+    return world
+
+
+def with_carol(world: World) -> Path:
+    """Let ada and carol approve, either alone, and sign roots; the file of carol's public key."""
+    for name in ("ada", "carol"):
+        (world.folder / f"{name}.pub").write_text(operator(world.folder, name).public_text)
+        run(world, "trust", "join", name, world.folder / f"{name}.pub")
+    run(world, "trust", "approvers", "--threshold", "1", *signed(world))
+    return world.folder / "carol.pub"
+
+
+def approved(world: World) -> str:
+    """What ada is shown of all that is in the clone; it is deployed then."""
+    world.commit_push()
+    said = run(world, "approve", "--yes", "--key", world.folder / "ada")
+    assert not world.deploy().refusals
+    return said
+
+
+# --- nothing new for who is leaving ------------------------------------------------------------------------
+
+
+def test_a_value_is_not_handed_to_a_recovery_key_that_is_leaving(handing: World) -> None:
+    world, before = handing, handed(handing)
+    run(world, "trust", "recovery", "--remove", CAROL)
+    assert "left out" in hand(world).output
+    assert CAROL.encode() not in handed(world)
+    world.commit_push()
+    assert world.deploy().held is not None, "the vault would keep it in a store that she opens"
+    assert world.deployed()[f"handed/{TOKEN}.yaml"] == before
+    run(world, "trust", "sign", *signed(world))
+    deploy(world)
+    assert "gitmesh hand" not in status(world)
+
+
+def test_status_names_what_plain_sops_encrypted_to_a_key_that_is_out(handing: World) -> None:
+    world = handing
+    by_plain_sops(world, TOKEN, "GMCANARYanother0123456789")
+    run(world, "trust", "leave", "carol", *signed(world))
+    deploy(world)
+    assert f"gitmesh hand {TOKEN}" in (said := status(world)) and "carol" in said
+    assert hand(world).exit_code == 0
+    deploy(world)
+    assert "carol" not in status(world)
+
+
+def test_nothing_is_handed_to_a_vault_that_is_put_out(handing: World) -> None:
+    world, before = handing, handed(handing)
+
+    def is_refused() -> bool:
+        return hand(world).exit_code == 3 and handed(world) == before
+
+    run(world, "node", "revoke", "delphi")
+    assert is_refused()
+    deploy(world)
+    assert f"gitmesh hand {TOKEN}" in status(world)
+    another_machine(world, "delphi")
+    assert is_refused(), "the root still names the thief's keys"
+    public = world.folder / "vault.json"
+    public.write_text(gitmesh("vault", "keys", "--root", world.root("athens"), "--format", "json").output)
+    run(world, "trust", "vault", "--node", "delphi", "--public", public)
+    assert is_refused()
+    run(world, "trust", "sign", *signed(world))
+    assert hand(world).exit_code == 0
+    deploy(world)
+    assert hand(world).exit_code == 0
+
+
+def test_nothing_is_handed_by_a_root_that_origin_has_replaced(handing: World) -> None:
+    run(handing, "trust", "recovery", "--remove", CAROL, *signed(handing))
+    deploy(handing)
+    status(handing)
+    (handing.mesh / "trust/3.root.json").unlink()
+    assert "git pull" in hand(handing).output
+
+
+def test_nothing_is_revealed_to_who_is_leaving(world: World) -> None:
+    carol = with_carol(world)
+    approved(world)
+    run(world, "trust", "leave", "carol")
+    world.commit_push()
+    assert " and 1 of " not in run(world, "approve"), "one signature of those who stay is all that it lacks"
+    done = gitmesh("reveal", DATABASE, "--to", carol, "--repo", world.mesh)
+    assert done.exit_code == 3 and "carol" in done.output
+    world.write("reveals.yaml", f"{DATABASE}: {carol.read_text()}\n")
+    assert "(carol, whom the root that waits takes out)" in approved(world)
+    assert f"gitmesh reveal {DATABASE} --done" in (said := run(world, "trust", "sign", *signed(world)))
+    assert f"gitmesh rotate {DATABASE}" in said
+    assert f"gitmesh reveal {DATABASE} --done" in gitmesh("check", "--repo", world.mesh).output
+
+
+# --- what was had is named ---------------------------------------------------------------------------------
+
+
+def test_what_was_revealed_is_named_whatever_takes_the_key_out(world: World) -> None:
+    carol = with_carol(world)
+    run(world, "reveal", DATABASE, "--to", carol)
+    approved(world)
+    run(world, "reveal", DATABASE, "--done")
+    run(world, "trust", "approvers", "--remove", carol)
+    said = run(world, "trust", "roots", "--remove", carol, *signed(world))
+    rotate = f"gitmesh rotate {DATABASE}"
+    assert rotate in said and "git" in said.partition("left to do")[2]
+    assert rotate in approved(world)
+    assert rotate in status(world)
+    run(world, "rotate", DATABASE)
+    assert rotate not in approved(world) + status(world)
+
+
+def test_a_machine_whose_file_is_removed_is_named_until_it_is_revoked(world: World) -> None:
+    with_carol(world)
+    run(world, "move", "gitea@athens", "delphi")
+    run(world, "assign", "gitea", "delphi", "--moved", "data")
+    approved(world)
+    (world.mesh / "nodes/athens.yaml").unlink()
+    assert "gitmesh node revoke athens" in approved(world)
+    assert MOVED in (said := status(world)) and "gitmesh node revoke athens" in said
+    assert MOVED in run(world, "node", "revoke", "athens")
+    assert asked(world)[MOVED] == 1
+    assert "revoke" not in approved(world) + status(world)
+    assert gitmesh("node", "revoke", "nowhere", "--repo", world.mesh).exit_code == 2
+
+
+def test_a_machine_with_another_name_has_not_gone(world: World) -> None:
+    moves(world, "athens", "delphi")
+    run(world, "node", "rename", "athens", "corinth")
+    world.commit_push()
+    assert "revoke" not in status(world)
+    deploy(world)
+    world.write(
+        "nodes/corinth.yaml", (world.mesh / "nodes/corinth.yaml").read_text().replace("was: athens\n", "")
+    )
+    deploy(world)
+    assert "revoke" not in status(world)
+    (world.mesh / "nodes/corinth.yaml").unlink()
+    deploy(world)
+    assert MOVED in (said := status(world)) and "gitmesh node revoke corinth" in said
+
+
+def test_a_secret_key_in_the_place_of_a_public_one_is_not_echoed(world: World) -> None:
+    secret = AgeKey.generate().identity()
+    for words in (("join", "carol", secret), ("recovery", "--remove", secret), ("roots", "--remove", secret)):
+        done = gitmesh("trust", *words, "--repo", world.mesh)
+        assert done.exit_code == 2 and secret not in done.output, words
