@@ -64,6 +64,10 @@ class Account:
         for each in problems:
             self.leave(each.at, "", f"{each.said}; {each.answer}" if each.answer else each.said)
 
+    def leaves(self, about: str) -> bool:
+        """Whether something of a key is left out."""
+        return any(each.outcome is Outcome.LEFT and each.about == about for each in self.entries)
+
     def _add(self, entry: Entry) -> None:
         self.entries[entry] = None
 

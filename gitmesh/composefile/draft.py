@@ -14,7 +14,7 @@ from gitmesh.composefile.load import Project
 from gitmesh.composefile.mounted import owner_of, put_mounts
 from gitmesh.composefile.names import Names, as_before
 from gitmesh.composefile.options import OF_PARTS, OF_SECTIONS, Known, unread
-from gitmesh.composefile.ports import put_ports
+from gitmesh.composefile.ports import put_ports, tell_proxy
 from gitmesh.composefile.public import Public, is_web, public_parts, spoken_name, why_private
 from gitmesh.composefile.scene import Scene, container_names, host_names, image_of, is_store
 from gitmesh.composefile.sensitive import Secret, doubts_in, gathered
@@ -341,6 +341,7 @@ def _put_container(scene: Scene, part: str, value: Value, public: Public | None,
         if key in value.map and value.map[key].said is not None:
             _take(scene, part, key, value.map[key], into)
     put_mounts(scene, part, value, into, of_image=not (once or scene.project.runs))
+    tell_proxy(scene, part, public)
     if not once:
         put_ports(scene, part, value, into, public)
         _put_health(scene, part, value, into, public)
@@ -505,6 +506,8 @@ def _tell_rest(scene: Scene) -> None:
 def _tell_key(scene: Scene, about: str, key: str, said: Value) -> None:
     """What became of a key of a service, and of its options, unless drafting it has said so."""
     if _tell_options(scene, about, OF_PARTS, key, said) or key in TAKES or key in DRAFTED or key == FILED:
+        return
+    if key == "labels" and scene.account.leaves(about):
         return
     if key in NEEDLESS:
         scene.account.take(said.at, about, NEEDLESS[key])

@@ -17,7 +17,8 @@ Known = Mapping[str, str]
 OF_PARTS: Known = {
     "deploy": "replicas=1 mode=replicated restart_policy update_config rollback_config endpoint_mode "
     "resources/limits/memory resources/limits/cpus resources/reservations/memory resources/reservations/cpus",
-    "labels": "traefik.http.* traefik.enable traefik.docker.* caddy caddy.* org.opencontainers.*",
+    # `proxy` answers for each label of a proxy.
+    "labels": "traefik.* caddy caddy[._]* com.github.nginx-proxy.* com.github.jrcs.* org.opencontainers.*",
     "logging": "driver=json-file driver=local driver=journald driver=none options/max-* options/compress",
     "networks": "*/aliases */priority",
     "ports": "*/target */published */host_ip */protocol */mode */name */app_protocol",

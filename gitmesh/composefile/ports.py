@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+from itertools import islice
+
+from gitmesh.composefile import proxy
 from gitmesh.composefile.public import (
     Public,
     bound_to,
     is_at_home,
     is_guess,
     is_web,
-    restrictions,
     scheme_of,
     was_public,
 )
 from gitmesh.composefile.scene import Scene, is_store
-from gitmesh.composefile.value import Value
+from gitmesh.composefile.value import UNSET, Value
 from gitmesh.composefile.words import PORTS
 from gitmesh.core.model import Json
 
 _MOST = 20
+_NO_ROUTE = ("traefik.enable", "traefik.docker.")
 
 
 def put_ports(scene: Scene, part: str, value: Value, into: dict[str, Json], public: Public | None) -> None:
@@ -54,6 +57,22 @@ def put_ports(scene: Scene, part: str, value: Value, into: dict[str, Json], publ
         del into["publish"]
 
 
+def tell_proxy(scene: Scene, part: str, public: Public | None) -> None:
+    """Leave out the names that a proxy had for a service and its route has not; without one, all of it."""
+    value = scene.project.parts[part]
+    if public is None:
+        told = (each for each in proxy.told(value) if not each[1].startswith(_NO_ROUTE))
+        for key, _, said in islice(told, 1):
+            scene.account.leave(said.at, f"{part}.{key}", "it is for a proxy, and this service has no route")
+        return
+    for key, name, said in proxy.names(value):
+        # Of a first name that is nobody's, or one at home, the route's own entry speaks.
+        if name != public.name or not (_is_name(name) or UNSET in name or name.isalnum()):
+            shown = name if UNSET not in name else "a further name"
+            why = "a route has one whole name; require another route for this one"
+            scene.account.leave(said.at, f"{part}.{key}", f"{shown}: {why}")
+
+
 def _put_route(scene: Scene, part: str, public: Public) -> str:
     """Require the port and the way to it; answers the port's name."""
     port = scene.require("http", {"host": "port", "listens": public.port})
@@ -67,9 +86,10 @@ def _put_route(scene: Scene, part: str, public: Public) -> str:
     else:
         name = "web"
         scene.requires[name] = asks
-    for label, what in restrictions(value):
-        why = f"{what}: a route lets everybody in; use `{name}` only if the application has a login"
-        scene.account.leave(label.at, f"{part}.labels", why)
+    for each in proxy.undone(value):
+        gate = f"a route lets everybody in; use `{name}` only if the application has a login"
+        why = gate if each.is_gate else "a route does not do that"
+        scene.account.leave(each.value.at, f"{part}.{each.key}", f"{each.what}: {why}")
     if not public.sure:
         scene.account.ask(
             value.at,

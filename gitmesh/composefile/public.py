@@ -6,8 +6,9 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 
+from gitmesh.composefile import proxy
 from gitmesh.composefile.texts import swapped
-from gitmesh.composefile.value import END, UNSET, Value, blank
+from gitmesh.composefile.value import END, UNSET, Value
 from gitmesh.composefile.words import LISTS, PORTS, holds_public_name, is_secret, is_worker, words
 from gitmesh.core.reference import Ref, Text
 
@@ -17,9 +18,6 @@ _URL = re.compile(
     rf"(?P<scheme>https?|wss?)://(?P<host>{_HOST})(?P<port>:(?:[0-9]+|{_MARK}))?(?=$|[/\s\"',;|)])"
 )
 _BARE = re.compile(rf"{_HOST}")
-_RULE = re.compile(r"Host\(\s*[`\"']([^`\"']+)[`\"']")
-_NARROWED = re.compile(r"\b(?:Path|ClientIP|Header|Method|Query)\w*\((?!`/`)")
-_HARMLESS = re.compile(r"traefik\.http\.middlewares\.([^.]+)\.(?:redirectscheme|compress|headers|buffering)")
 _USUAL_ENTRANCE = re.compile(r"(?i)(?<![\w-])(?:web|web-?secure|https?)(?![\w-])")
 _AT_HOME = re.compile(r"(?i)\.(?:lan|local|localhost|localdomain|home|internal|fritz\.box|ts\.net)(?:\.|$)")
 _LAN = re.compile(r"(?<![\w.])192\.168\.[0-9]+\.[0-9]+(?![\w/.])|//192\.168\.")
@@ -72,7 +70,8 @@ def _labelled(part: Value) -> bool:
     by_traefik = any(
         name.startswith("traefik.http.routers.") and "Host" in text for name, text in said.items()
     )
-    return by_traefik or "VIRTUAL_HOST" in part.under("environment") or any(name == "caddy" for name in said)
+    others = (name for _, name, _ in proxy.told(part))
+    return by_traefik or any(re.fullmatch(r"caddy(?:_[0-9]+)?|VIRTUAL_HOST\w*", each) for each in others)
 
 
 def was_public(part: Value) -> bool:
@@ -95,7 +94,7 @@ def _is_hidden(part: Value) -> bool:
 
 def why_private(part: Value, port: int, name: str | None) -> str:
     """What tells that a service, which answers at `port` under `name`, was not for everybody; else empty."""
-    if any(restrictions(part)) or (_labelled(part) and _is_hidden(part)):
+    if any(each.is_gate for each in proxy.undone(part)) or (_labelled(part) and _is_hidden(part)):
         return "its proxy may have kept people out"
     if name is not None and not was_public(part) and is_at_home(name):
         return "its name is one of a home network"
@@ -121,26 +120,9 @@ def bound_to(port: Value) -> str:
     return "" if re.fullmatch("[0.:]*", address) else address
 
 
-def restrictions(part: Value) -> Iterator[tuple[Value, str]]:
-    """The labels by which a proxy may keep people out, each with what it is. A middleware that is defined
-    elsewhere could be anything."""
-    labels = {name.lower(): each for name, each in part.under("labels").items()}
-    harmless = {found[1] for name in labels if (found := _HARMLESS.match(name))}
-    for name, value in labels.items():
-        if re.fullmatch(r"traefik\.http\.routers\.[^.]+\.middlewares", name):
-            used = re.findall(r"([\w-]+)(?:@\w+)?", blank(value.text))
-            yield from ((value, f"the middleware `{each}`") for each in used if each.lower() not in harmless)
-        elif name.startswith("traefik.") and name.endswith(".rule") and _NARROWED.search(value.text):
-            yield value, "a rule on the path, a header or the client"
-        elif re.match(r"(caddy|traefik\.frontend).*(auth|_ip|whitelist|import)", name):
-            yield value, "the proxy's access control"
-
-
 def scheme_of(part: Value, port: int) -> str:
     """What the proxy speaks to a service."""
-    said = [each.text for name, each in part.under("labels").items() if name.endswith(".server.scheme")]
-    usual = "https" if port in (443, 8443) else "http"
-    return next((each for each in said if each in ("http", "https", "h2c")), usual)
+    return proxy.upstream(part)[0] or ("https" if port in (443, 8443) else "http")
 
 
 def _rank(name: str, part: Value, known: int | None, project: str) -> tuple[int, ...]:
@@ -199,12 +181,8 @@ def _public(name: str, part: Value, known: int | None) -> Public:
 
 
 def _port(part: Value, known: int | None) -> tuple[int, bool]:
-    for label, value in part.under("labels").items():
-        if label.endswith("loadbalancer.server.port") and value.text.isdecimal():
-            return int(value.text), True
-    said = part.under("environment").get("VIRTUAL_PORT")
-    if said is not None and said.text.isdecimal():
-        return int(said.text), True
+    if told := proxy.upstream(part)[1]:
+        return int(told), True
     ports = list(filter(is_web, _targets(part)))
     if known is not None and is_web(known) and (known in ports or not ports):
         return known, True
@@ -222,14 +200,7 @@ def _port(part: Value, known: int | None) -> tuple[int, bool]:
 
 def _names(part: Value) -> Iterator[str]:
     """The names under which a proxy has it."""
-    for label, value in part.under("labels").items():
-        if label.startswith("traefik.http.routers."):
-            yield from _RULE.findall(value.text)
-        elif label == "caddy":
-            yield value.text.split(",")[0].split("//")[-1]
-    said = part.under("environment").get("VIRTUAL_HOST")
-    if said is not None and said.text:
-        yield said.text.split(",")[0]
+    return (name for _, name, _ in proxy.names(part))
 
 
 # --- the name in texts -----------------------------------------------------------------------------------

@@ -1,0 +1,105 @@
+"""What a service tells Traefik, nginx-proxy or caddy-docker-proxy. Pure.
+
+Only what is listed here counts as done by a route. Anything else may be what kept people out.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from gitmesh.composefile.value import Value, blank
+
+_LABEL = re.compile(r"traefik\.|caddy(?:$|[._])|com\.github\.(?:nginx-proxy|jrcs)\.")
+_VARIABLE = re.compile(
+    r"VIRTUAL_(?!ENV)\w+|NETWORK_ACCESS|HTTPS_METHOD|HSTS|SSL_POLICY|CERT_NAME|EXTERNAL_HTTPS?_PORT"
+)
+_HOSTS = r"""Host\(([^()]*)\)"""
+_WHOLE_HOST = rf"""{_HOSTS}(?:&&PathPrefix\([`"']/[`"']\))?"""
+_ONLY_HOSTS = re.compile(rf"\(?{_WHOLE_HOST}\)?(?:\|\|\(?{_WHOLE_HOST}\)?)*")
+_UPSTREAMS = r"\{\{\s*upstreams(?:\s+(https?|h2c))?(?:\s+([0-9]+))?\s*\}\}"
+_SAME = re.compile(
+    r"(?is)traefik\.(?:enable|docker\.[\w.]+)=.*"
+    r"|traefik\.http\.routers\.[^.]+\.(?:entrypoints|service|priority|tls|tls\.(?:certresolver|domains\S*))=.*"
+    r"|traefik\.http\.services\.[^.]+\.loadbalancer\."
+    r"(?:server\.port=.*|server\.scheme=(?:https?|h2c)|passhostheader=true)"
+    r"|traefik\.http\.middlewares\.[^.]+\.(?:redirectscheme|compress)\b.*"
+    rf"|caddy=.*|caddy\.encode=.*|caddy\.reverse_proxy={_UPSTREAMS}"
+    r"|VIRTUAL_(?:HOST=.*|PORT=.*|PROTO=https?|PATH=/|DEST=/?)|NETWORK_ACCESS=external|HTTPS_METHOD=redirect"
+)
+"""`name=value` of what a route does too."""
+_NO_GATE = re.compile(
+    r"traefik\.(?:http\.(?:middlewares|services)|tcp|udp)\..*|HSTS|SSL_POLICY|CERT_NAME|HTTPS_METHOD"
+)
+"""What by itself keeps nobody out. A middleware does so where a router uses it."""
+_HARMLESS = re.compile(r"traefik\.http\.middlewares\.([^.]+)\.(?:redirectscheme|compress|headers|buffering)")
+_ROUTER = re.compile(r"traefik\.http\.routers\.[^.]+\.(rule|middlewares)")
+
+
+@dataclass(frozen=True, slots=True)
+class Undone:
+    """Something below a service's `key` that a route does not do. `is_gate`: it may have kept people out."""
+
+    key: str
+    value: Value
+    what: str
+    is_gate: bool
+
+
+def told(part: Value) -> Iterator[tuple[str, str, Value]]:
+    """All that a service tells a proxy: the key that it stands below, its name and its value."""
+    for name, value in part.under("labels").items():
+        if _LABEL.match(name.lower()):
+            yield "labels", name.lower(), value
+    variables = part.under("environment")
+    if any(name.startswith("VIRTUAL_HOST") for name in variables):
+        yield from (
+            ("environment", name, each) for name, each in variables.items() if _VARIABLE.fullmatch(name)
+        )
+
+
+def undone(part: Value) -> Iterator[Undone]:
+    """What of that a route does not do, but for further names."""
+    said = list(told(part))
+    harmless = {found[1] for _, name, _ in said if (found := _HARMLESS.match(name))}
+    for key, name, value in said:
+        of_router = _ROUTER.fullmatch(name)
+        if of_router is None:
+            if blank(value.text) and not _SAME.fullmatch(f"{name}={value.text}"):
+                yield Undone(key, value, f"`{name}`", not _NO_GATE.fullmatch(name))
+        elif of_router[1] == "middlewares":
+            # One that is defined elsewhere could be anything.
+            for each in re.findall(r"[\w@-]+", value.text):
+                if each.lower().removesuffix("@docker") not in harmless:
+                    yield Undone(key, value, f"the middleware `{each.partition('@')[0]}`", is_gate=True)
+        elif not _ONLY_HOSTS.fullmatch("".join(value.text.split())):
+            yield Undone(key, value, "a rule on the path, a header or the client", is_gate=True)
+    ports = [value for _, name, value in said if re.fullmatch(r"traefik\.http\..*\.server\.port", name)]
+    if len({each.text for each in ports}) > 1:
+        # The name of one router must not lead to the port of another.
+        yield Undone("labels", ports[-1], "several ports, of which one has the route", is_gate=True)
+
+
+def names(part: Value) -> Iterator[tuple[str, str, Value]]:
+    """The names under which a proxy has it, each between the key and the value that say so."""
+    for key, name, value in told(part):
+        if name.startswith("traefik.http.routers."):
+            lists = re.findall(_HOSTS, value.text)
+        else:
+            lists = [value.text] if name in ("caddy", "VIRTUAL_HOST") else []
+        for each in re.findall(r"""[^\s,`"']+""", " ".join(lists)):
+            yield key, each.rpartition("//")[2], value
+
+
+def upstream(part: Value) -> tuple[str, str]:
+    """The scheme and the port at which a proxy reaches it; each is empty where nothing says it."""
+    scheme = port = ""
+    for _, name, value in told(part):
+        if name == "caddy.reverse_proxy" and (found := re.search(_UPSTREAMS, value.text)):
+            scheme, port = scheme or found[1] or "", port or found[2] or ""
+        elif name.endswith((".server.scheme", "VIRTUAL_PROTO")) and value.text in ("http", "https", "h2c"):
+            scheme = scheme or value.text
+        elif name.endswith(("loadbalancer.server.port", "VIRTUAL_PORT")) and value.text.isdecimal():
+            port = port or value.text
+    return scheme, port

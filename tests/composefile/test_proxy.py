@@ -1,0 +1,88 @@
+"""What a proxy was told is understood whole, or it is left out."""
+
+import pytest
+
+from gitmesh.composefile.account import Outcome
+from tests.composefile.drafts import drafted, said
+
+ROUTER = "traefik.http.routers.a"
+RULE = f"{ROUTER}.rule=Host(`a.meier.net`)"
+PORT = "traefik.http.services.{}.loadbalancer.server.port={}"
+
+
+@pytest.fixture
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("composefile")
+
+
+def web(folder, *told):
+    labels = [each for each in told if not each[0].isupper()]
+    variables = [each for each in told if each[0].isupper()]
+    keys = f"image: a/b:1, labels: {labels}, environment: {variables}"
+    return drafted(folder, f"services: {{web: {{{keys}}}}}")
+
+
+@pytest.mark.parametrize(
+    "told",
+    [
+        ("VIRTUAL_HOST=a.meier.net", "NETWORK_ACCESS=internal"),
+        ("VIRTUAL_HOST=a.meier.net", "VIRTUAL_PATH=/api"),
+        ("VIRTUAL_HOST=a.meier.net", "VIRTUAL_PROTO=fastcgi"),
+        ("VIRTUAL_HOST=a.meier.net", "com.github.nginx-proxy.nginx-proxy.ssl_verify_client=on"),
+        ("VIRTUAL_HOST_MULTIPORTS={a.meier.net: {}}",),
+        (RULE, f"{ROUTER}.tls.options=mtls@file"),
+        (f"{RULE} && !Host(`b.meier.net`)",),
+        (RULE, f"{ROUTER}.middlewares=m@file", "traefik.http.middlewares.m.compress=true"),
+        (RULE, PORT.format("admin", 81), PORT.format("a", 80)),
+        ("caddy=a.meier.net", "caddy.tls=internal"),
+        ("caddy=a.meier.net", "caddy.reverse_proxy=/api/* {{upstreams 80}}"),
+        ("caddy_0=a.meier.net", "caddy_0.respond=403"),
+    ],
+)
+def test_what_may_keep_people_out_turns_the_route_off(folder, told):
+    done = web(folder, *told)
+    assert done.module["requires"]["web"].get("optional")
+    assert done.account.of(Outcome.LEFT)
+
+
+@pytest.mark.parametrize(
+    ("told", "lost"),
+    [
+        ((f"{RULE} || Host(`b.meier.net`)",), "b.meier.net"),
+        ((f"{ROUTER}.rule=Host(`a.meier.net`, `b.meier.net`)",), "b.meier.net"),
+        ((RULE, "traefik.http.routers.b.rule=Host(`b.meier.net`)"), "b.meier.net"),
+        (("VIRTUAL_HOST=a.meier.net, b.meier.net",), "b.meier.net"),
+        (("VIRTUAL_HOST=*.meier.net",), "*.meier.net"),
+        (("caddy=https://a.meier.net b.meier.net",), "b.meier.net"),
+        ((RULE, "traefik.http.middlewares.m.headers.framedeny=true"), "framedeny"),
+        ((RULE, "traefik.http.services.a.loadbalancer.sticky.cookie=true"), "sticky"),
+        (("VIRTUAL_HOST=a.meier.net", "HSTS=off"), "HSTS"),
+    ],
+)
+def test_what_the_route_lacks_is_left_out(folder, told, lost):
+    done = web(folder, *told)
+    assert any(lost in each.said for each in done.account.of(Outcome.LEFT))
+    assert "optional" not in done.module["requires"]["web"]
+    assert "web.labels" not in said(done, Outcome.TAKEN).keys() & said(done, Outcome.LEFT)
+
+
+@pytest.mark.parametrize(
+    "told",
+    [
+        (f"{RULE} && PathPrefix(`/`)", f"{ROUTER}.tls.certResolver=le", PORT.format("a", 8443)),
+        ("VIRTUAL_HOST=a.meier.net", "VIRTUAL_PORT=81", "VIRTUAL_PROTO=https", "NETWORK_ACCESS=external"),
+        ("caddy=a.meier.net", "caddy.reverse_proxy={{upstreams https 81}}", "VIRTUAL_ENV=/venv"),
+    ],
+)
+def test_what_a_route_does_is_taken(folder, told):
+    done = web(folder, *told)
+    assert not done.account.of(Outcome.LEFT)
+    assert done.module["requires"]["web"]["scheme"] == "https"
+    assert done.module["requires"]["http"]["listens"] in (81, 8443)
+    assert done.assignment["values"] == {"web.name": "a.meier.net"}
+
+
+def test_a_service_that_gets_no_route_says_so(folder):
+    parts = f"web: {{image: a/b:1, labels: ['{RULE}']}}"
+    parts += ", api: {image: a/c:1, labels: ['traefik.http.routers.b.rule=PathPrefix(`/api`)']}"
+    assert "no route" in said(drafted(folder, f"services: {{{parts}}}"), Outcome.LEFT)["api.labels"]
