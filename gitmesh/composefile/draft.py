@@ -18,7 +18,6 @@ from gitmesh.composefile.ports import put_ports, tell_proxy
 from gitmesh.composefile.public import Public, is_web, public_parts, spoken_name, why_private
 from gitmesh.composefile.scene import Scene, container_names, host_names, image_of, is_store
 from gitmesh.composefile.sensitive import Secret, doubts_in, gathered
-from gitmesh.composefile.servers import Server, server, unfit
 from gitmesh.composefile.value import Value, unset
 from gitmesh.composefile.variables import (
     FILED,
@@ -27,6 +26,7 @@ from gitmesh.composefile.variables import (
     put_variables,
     with_secrets_named,
 )
+from gitmesh.composefile.wiring import find_servers
 from gitmesh.composefile.words import LISTS, Kind, called, is_worker, looks_made, words
 from gitmesh.core.model import Json, Mesh
 from gitmesh.core.release import FIRST, V0_2, reads
@@ -70,7 +70,6 @@ _LOOPS = re.compile(r"\b(?:while (?:true|:)|exec|wait|sleep inf\w*|tail -[fF])(?
 _IMAGE = re.compile(r"[][A-Za-z0-9_./:@-]+")
 _ANYWAY = "a mesh does so anyway"
 _NONE: Mapping[str, str] = {}
-_SCHEMES = {"postgres-database": "a PostgreSQL database", "mariadb-database": "a MariaDB database"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +125,7 @@ def _draft(
     public = {}
     # What runs goes on as it is: its database where its data lies, and its ports where people reach them.
     if not project.runs:
-        _find_servers(scene, mesh)
+        find_servers(scene, mesh)
         public = _find_public(scene)
     once = _once(scene, public)
     for part, value in project.parts.items():
@@ -153,59 +152,6 @@ def _plain(project: Project) -> Iterable[str]:
         for variable, said in value.under("environment").items():
             if variable.upper().endswith(("USER", "USERNAME", "DB", "DATABASE", "_NAME", "TYPE", "HOST")):
                 yield from () if looks_made(said.text) else (said.text,)
-
-
-# --- what the mesh provides ------------------------------------------------------------------------------
-
-
-def _find_servers(scene: Scene, mesh: Mesh) -> None:
-    """Make requirements of the servers that the mesh provides and whose users can be told where theirs is."""
-    provided = {each for module in mesh.modules.values() for each in module.provides}
-    for part, value in scene.project.parts.items():
-        facts = scene.facts(value)
-        if facts is None or facts.contract is None or facts.contract not in mesh.contracts:
-            continue
-        if facts.contract not in provided:
-            continue
-        hosts = {host for host, name in scene.hosts.items() if name == scene.names[part]}
-        found = server(part, value.under("environment"), facts, hosts, mesh.contracts[facts.contract].fields)
-        why = "there is another one" if scene.servers else unfit(value) or _wire(scene, found)
-        if why:
-            scene.account.take(value.at, part, f"stays a container: {why}")
-            continue
-        scene.servers[part] = found
-        if "command" in value.map:
-            why = "the mesh's server runs without these options: does the application need them?"
-            scene.account.ask(value.map["command"].at, f"{part}.command", why)
-        scene.requires["database"] = {"module": facts.contract, **_extensions(scene, found)}
-        scene.account.take(
-            value.at, part, f"`database`: the mesh provides {_SCHEMES.get(facts.contract, facts.contract)}"
-        )
-
-
-def _wire(scene: Scene, found: Server) -> str:
-    """Rewrite the variables of all who use the server; answers why that can't be."""
-    wired = {}
-    for part, value in scene.project.parts.items():
-        if part == found.part:
-            continue
-        texts, why = found.wired(value.under("environment"), scene.facts(value))
-        if why:
-            return f"of `{part}` {why}"
-        if texts:
-            wired[part] = texts
-    if not wired:
-        return "no variable of another service names it"
-    found.users |= set(wired)
-    for part, texts in wired.items():
-        scene.wired.setdefault(part, {}).update(texts)
-    return ""
-
-
-def _extensions(scene: Scene, found: Server) -> dict[str, Json]:
-    known = [scene.facts(scene.project.parts[each]) for each in found.users]
-    wanted = sorted({name for each in known if each is not None for name in each.extensions})
-    return {"extensions": list(wanted)} if wanted else {}
 
 
 # --- who is reached, who runs once -----------------------------------------------------------------------
@@ -462,6 +408,8 @@ def _put_order(scene: Scene, once: list[str]) -> None:
             into["after"] = after
         if said is None:
             continue
+        for each in sorted(said.map.keys() - scene.names.keys() - scene.project.asleep.keys()):
+            scene.account.leave(said.at, f"{part}.depends_on", f"there is no service `{each}`")
         if scene.names[part] in scene.jobs and said.map.keys() & once:
             why = "one job does not wait for another: put both commands into one"
             scene.account.leave(said.at, f"{part}.depends_on", why)

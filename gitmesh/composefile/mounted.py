@@ -5,14 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
 from gitmesh.composefile.account import NotTaken
-from gitmesh.composefile.forms import NEAR
 from gitmesh.composefile.keys import size
-from gitmesh.composefile.mounts import Source, source_in_use, source_of, text_of
-from gitmesh.composefile.scene import Scene, as_host
+from gitmesh.composefile.mounts import Source, text_of
+from gitmesh.composefile.scene import Scene
+from gitmesh.composefile.sources import Mount, is_whole
 from gitmesh.composefile.texts import spelt, swapped
 from gitmesh.composefile.value import END, UNSET, Place, Value, blank
 from gitmesh.composefile.variables import FILED
@@ -34,23 +33,11 @@ _ROOT = "/run/secrets/"
 _OF_SETTINGS = ("", ".txt", ".yaml", ".yml", ".json", ".toml", ".ini", ".env")
 
 
-@dataclass(frozen=True, slots=True)
-class Mount:
-    """Something that a service has mounted at `target`: the compose file's `value`, which `about` names, what
-    it calls the source, and what stands behind that."""
-
-    about: str
-    value: Value
-    target: str
-    said: str
-    source: Source
-    read_only: bool = False
-
-
 def put_mounts(scene: Scene, part: str, value: Value, into: dict[str, Json], *, of_image: bool) -> None:
     """Everything that a service has mounted; with `of_image` also its image's folders with data."""
-    for mount in _mounts(part, value, runs=scene.project.runs):
+    for mount in (each for each in scene.mounts if each.part == part):
         _put(scene, part, mount, into)
+        _ask_of_nested(scene, mount)
     for section in ("configs", "secrets"):
         for target, grant in value.under(section).items():
             _put_granted(scene, part, section, target, grant, into)
@@ -66,19 +53,16 @@ def put_mounts(scene: Scene, part: str, value: Value, into: dict[str, Json], *, 
         del into["files"]
 
 
-def _mounts(part: str, value: Value, *, runs: bool) -> Iterator[Mount]:
-    for target, volume in value.under("volumes").items():
-        kind = volume.map["type"].text if "type" in volume.map else "volume"
-        source, near, read_only = (volume.get(key) for key in ("source", NEAR, "read_only"))
-        said, ro = "" if source is None else source.text, read_only is not None and read_only.said is True
-        if runs:
-            found = source_in_use(kind, said, target, read_only=ro)
-        else:
-            found = source_of(kind, said, target, near=near is not None and near.said is True, read_only=ro)
-        yield Mount(f"{part}.volumes", volume, target, said, found, ro)
-    for target, device in value.under("devices").items():
-        path = device.map["source"].text
-        yield Mount(f"{part}.devices", device, target.partition(":")[0], path, Source("device", path))
+def _ask_of_nested(scene: Scene, mount: Mount) -> None:
+    """Two requirements share no files, as a folder and one inside it did."""
+    if scene.project.runs or mount.source.kind not in ("directory", "access"):
+        return
+    for outer in (each for each in scene.mounts if each.holds(mount) and not is_whole(scene.project, each)):
+        is_apart = "directory" in (outer.source.kind, mount.source.kind) and not outer.shows(mount)
+        if is_apart and (outer.is_written or mount.is_written):
+            said = f"{mount.target} lies inside what `{outer.part}` has at {outer.target}"
+            why = "they share files only where both stay where they are"
+            scene.account.ask(mount.value.at, mount.about, f"{said}: {why}")
 
 
 def _of_image(scene: Scene, part: str, value: Value, into: dict[str, Json]) -> Iterator[Mount]:
@@ -91,7 +75,7 @@ def _of_image(scene: Scene, part: str, value: Value, into: dict[str, Json]) -> I
         mounted = [path for key in ("mounts", "files", "tmpfs") for path in into.get(key, ())]
         if target.startswith("/") and uncovered([target], mounted):
             source = Source("directory" if target in content else "volume")
-            yield Mount(f"{part}.image", value.map["image"], target, "", source)
+            yield Mount(part, "image", value.map["image"], target, "", source, same=f"{part}:{target}")
 
 
 def _put(scene: Scene, part: str, mount: Mount, into: dict[str, Json]) -> None:
@@ -148,7 +132,7 @@ _KINDS = {
 
 def _requirement(scene: Scene, part: str, mount: Mount) -> str:
     """The name of what is mounted; two services that mount the same have one requirement."""
-    key = mount.said or f"{part}:{mount.target}"
+    key = mount.same
     if key in scene.sources:
         if "allow" in scene.requires[scene.sources[key]] and not mount.read_only:
             scene.requires[scene.sources[key]]["allow"] = "write"
@@ -156,7 +140,8 @@ def _requirement(scene: Scene, part: str, mount: Mount) -> str:
     source, at, inside = mount.source, mount.value.at, PurePosixPath(mount.target).name
     asks: dict[str, Json] = {"host": source.kind}
     if source.kind == "directory":
-        asks |= _ownership(scene, part)
+        writers = (each.part for each in scene.mounts if each.same == key and each.is_written)
+        asks |= _ownership(scene, next(writers, part))
     elif source.kind == "access":
         asks["allow"] = "read" if mount.read_only else "write"
     # The folder of every volume that an engine has made is called `_data`.
@@ -246,7 +231,6 @@ def put_file(scene: Scene, part: str, target: str, path: Path, at: Place, into: 
     if text is None:
         scene.account.leave(at, about, f"{path} is too large, or no text: keep it in a directory")
         return
-    _ask_of_servers(scene, about, target, Value(text, at))
     if _PRIVATE.search(text) or _is_secret_file(scene.project.parts[part], target, text):
         name = scene.require(path.name, {"module": "secret", "source": "operator", "lines": "many"})
         scene.secrets.names.add(name)
@@ -266,15 +250,6 @@ def put_file(scene: Scene, part: str, target: str, path: Path, at: Place, into: 
     name = _file_name(scene, path, "".join(map(str, hidden)).encode())
     files[target] = {"from": name, **({"mode": "0555"} if path.stat().st_mode & 0o111 else {})}
     scene.account.take(at, about, f"{name}, beside the module")
-
-
-def _ask_of_servers(scene: Scene, about: str, target: str, content: Value) -> None:
-    """Ask where a file names a server that became a requirement."""
-    for server in scene.servers:
-        hosts = (host for host, name in scene.hosts.items() if name == scene.names[server])
-        if as_host(hosts).search(content.text):
-            why = f"{target} names `{server}`, which is gone: write `${{database:host}}` and its login there"
-            scene.account.ask(content.at, about, why)
 
 
 def _as_readable(text: str, path: Path) -> Json:
@@ -348,5 +323,10 @@ def _put_granted(
         scene.account.take(grant.at, about, "a file of the module's")
     elif file is not None and Path(file.text).is_file():
         put_file(scene, part, where, Path(file.text), grant.at, into)
+        for each in scene.mounts:
+            is_inside = Path(file.text).resolve().is_relative_to(each.same)
+            if is_inside and each.is_written and not is_whole(scene.project, each):
+                why = f"the module has a copy of {where}: does `{each.part}` change it in {each.target}?"
+                scene.account.ask(grant.at, about, why)
     else:
         scene.account.leave(grant.at, about, f"what `{called(source)}` holds is not there")

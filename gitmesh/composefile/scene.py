@@ -12,6 +12,7 @@ from gitmesh.composefile.names import numbered
 from gitmesh.composefile.public import renamed
 from gitmesh.composefile.sensitive import Secrets
 from gitmesh.composefile.servers import Server
+from gitmesh.composefile.sources import Mount, mounts_of
 from gitmesh.composefile.texts import swapped
 from gitmesh.composefile.value import END, UNSET, Place, Value, blank
 from gitmesh.composefile.words import LISTS, called, is_secret
@@ -66,8 +67,10 @@ class Scene:
     """The texts of the files that are handed over whole."""
 
     other_hosts: re.Pattern[str] | None = field(init=False)
+    mounts: list[Mount] = field(init=False)
 
     def __post_init__(self) -> None:
+        self.mounts = mounts_of(self.project)
         others = [host for host, name in self.hosts.items() if host != name]
         self.other_hosts = as_host(others) if others else None
 

@@ -70,11 +70,11 @@ def test_what_a_secrets_file_holds_is_one_secret_wherever_it_stands(folder, web)
     assert "GMCANARY" not in repr(done)
 
 
-def test_what_still_speaks_of_a_server_that_became_a_requirement_is_asked(folder):
+def test_the_options_of_a_server_that_became_a_requirement_are_asked(folder):
     web = f"environment: {{DB: 'postgres://postgres:GMCANARY1@db/postgres'}}, {MOUNT}"
     db = "image: postgres, command: -c fsync=off, environment: {POSTGRES_PASSWORD: GMCANARY1}"
-    done = drafted(folder, project(web, db=db), a__conf="host: db")
-    assert said(done, Outcome.ASKS).keys() >= {"web.volumes", "db.command"}
+    done = drafted(folder, project(web, db=db), a__conf="db: 1")
+    assert "db.command" in said(done, Outcome.ASKS)
 
 
 def test_a_tmpfs_among_the_volumes_keeps_its_size(tmp_path):

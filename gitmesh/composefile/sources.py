@@ -1,0 +1,114 @@
+"""What stands behind the mounts of a project. It is decided once for each source, by all who mount it: a
+folder that one service writes is no configuration for another."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import PurePosixPath
+
+from gitmesh.composefile.forms import NEAR
+from gitmesh.composefile.load import Project
+from gitmesh.composefile.mounts import Source, source_in_use, source_of
+from gitmesh.composefile.value import UNSET, Value
+
+_KEPT = ("directory", "access")
+
+
+@dataclass(frozen=True, slots=True)
+class Mount:
+    """Something that the service `part` has mounted at `target`: the compose file's `value` below `key`, what
+    it calls the source, and what stands behind that. `same` is equal for all mounts of one source."""
+
+    part: str
+    key: str
+    value: Value
+    target: str
+    said: str
+    source: Source
+    read_only: bool = False
+    same: str = ""
+
+    @property
+    def about(self) -> str:
+        """What the lists call it."""
+        return f"{self.part}.{self.key}"
+
+    @property
+    def is_written(self) -> bool:
+        """Whether it is kept, and the service may write there."""
+        return self.source.kind in _KEPT and not self.read_only
+
+    def holds(self, other: Mount) -> bool:
+        """Whether the source of the other lies inside this one's."""
+        return self.same != other.same and PurePosixPath(self.same) in PurePosixPath(other.same).parents[:-1]
+
+    def shows(self, other: Mount) -> bool:
+        """Whether the container would have the other's source at its target by this mount alone."""
+        inside = other.same.removeprefix(self.same)
+        return (
+            self.part == other.part and self.holds(other) and other.target == self.target.rstrip("/") + inside
+        )
+
+
+def mounts_of(project: Project) -> list[Mount]:
+    """The volumes and devices of all services."""
+    found = [each for part, value in project.parts.items() for each in _own(part, value, runs=project.runs)]
+    if project.runs:
+        return found
+    by_source: dict[str, list[Mount]] = {}
+    for each in found:
+        by_source.setdefault(each.same, []).append(each)
+    found = [replace(each, source=_shared(each, by_source[each.same])) for each in found]
+    written = [each for each in found if each.is_written and not is_whole(project, each)]
+    return [replace(each, source=_beside(each, written)) for each in found]
+
+
+def is_whole(project: Project, mount: Mount) -> bool:
+    """Whether it is the project's own folder or one above, in which all of its configuration lies."""
+    return mount.same.startswith("/") and project.folder.resolve().is_relative_to(mount.same)
+
+
+def _own(part: str, value: Value, *, runs: bool) -> Iterator[Mount]:
+    for target, volume in value.under("volumes").items():
+        kind = volume.map["type"].text if "type" in volume.map else "volume"
+        source, near, read_only = (volume.get(key) for key in ("source", NEAR, "read_only"))
+        said, ro = "" if source is None else source.text, read_only is not None and read_only.said is True
+        same = said.rstrip("/") or said or f"{part}:{target}"
+        if runs:
+            found = source_in_use(kind, said, target, read_only=ro)
+        else:
+            found = source_of(kind, said, target, near=near is not None and near.said is True, read_only=ro)
+            if kind == "bind" and said and UNSET not in said and not said.startswith("~"):
+                same = os.path.realpath(said)
+        yield Mount(part, "volumes", volume, target, said, found, ro, same)
+    for target, device in value.under("devices").items():
+        path = device.map["source"].text
+        yield Mount(
+            part, "devices", device, target.partition(":")[0], path, Source("device", path), same=path
+        )
+
+
+def _shared(mount: Mount, same: Sequence[Mount]) -> Source:
+    """What is kept for one is kept for all."""
+    if mount.source.kind not in ("folder", "missing", "volume", *_KEPT):
+        return mount.source
+    kept = [each for each in same if each.source.kind in _KEPT]
+    if kept:
+        return min(kept, key=lambda each: each.read_only).source
+    # Who says `ro` for one service and not for another means that one to write.
+    writers, readers = ({each.part for each in same if each.read_only is ro} for ro in (False, True))
+    if mount.source.kind == "folder" and readers and writers - readers:
+        return Source("directory", mount.source.path)
+    return mount.source
+
+
+def _beside(mount: Mount, written: Sequence[Mount]) -> Source:
+    """No copy is made of what lies inside or around a folder that is written."""
+    source = mount.source
+    # Where the folder's own mount has it at the same place, it comes along with that.
+    written = [each for each in written if not each.shows(mount)]
+    if source.kind not in ("folder", "file") or not any(e.holds(mount) or mount.holds(e) for e in written):
+        return source
+    return Source("directory", source.path) if source.kind == "folder" else Source("access", mount.same)

@@ -1,0 +1,74 @@
+"""What a mounted source becomes is decided once, for all who mount it."""
+
+import pytest
+
+from gitmesh.composefile.account import Outcome
+from tests.composefile.drafts import drafted, refused
+
+
+@pytest.fixture
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("composefile")
+
+
+def two(folder, writer, reader, more=""):
+    (folder / "up/sub").mkdir(parents=True)
+    (folder / "up/sub/n.md").write_text("private note\n")
+    (folder / "link").symlink_to("up")
+    text = f"""\
+services:
+  backup: {{image: a/backup:1, volumes: ['{reader}']}}
+  web: {{image: a/web:1, volumes: ['{writer}'], {more}}}
+volumes: {{v: }}
+"""
+    return drafted(folder, text)
+
+
+@pytest.mark.parametrize(
+    ("writer", "reader"),
+    [
+        ("./up:/up", "./up:/up:ro"),
+        ("./up:/up", "./up/:/etc/up"),
+        ("./up:/up", "./link:/up:ro"),
+        ("./up:/up", "./up/../up:/up:ro"),
+        ("./up:/etc/letsencrypt", "./up:/etc/certs:ro"),
+        ("./new.d:/up", "./new.d:/new.d:ro"),
+        ("v:/up", "v:/cache:ro"),
+    ],
+)
+def test_who_reads_what_another_writes_has_the_same_directory(folder, writer, reader):
+    done = two(folder, writer, reader)
+    backup, web = done.module["containers"].values()
+    (name,), (read,) = web["mounts"].values(), backup["mounts"].values()
+    assert read in (name, {"from": name, "read-only": True})
+    assert done.module["requires"][name]["host"] == "directory"
+    assert not done.files and not refused(done, values={"web.name": "a.example.net"})
+
+
+@pytest.mark.parametrize(
+    ("writer", "reader"),
+    [("./up:/up", "./up/sub:/s:ro"), ("./up:/up", "./up/sub/n.md:/n.md:ro"), ("./up/sub:/s", "./up:/up:ro")],
+)
+def test_one_inside_the_other_is_not_frozen_and_is_asked(folder, writer, reader):
+    done = two(folder, writer, reader)
+    assert not done.files
+    assert any("lies inside" in each.said for each in done.account.of(Outcome.ASKS))
+
+
+def test_a_config_that_lies_in_a_written_folder_is_asked(folder):
+    (folder / "up").mkdir()
+    (folder / "up/a.ini").write_text("a = 1\n")
+    text = (
+        "services: {web: {image: a/b:1, volumes: ['./up:/up'], configs: [c]}}\nconfigs: {c: {file: up/a.ini}}"
+    )
+    assert any("a copy" in each.said for each in drafted(folder, text).account.of(Outcome.ASKS))
+
+
+def test_the_directory_belongs_to_who_writes(folder):
+    done = two(folder, "./up:/up", "./up:/up:ro", "environment: {PUID: 1234}")
+    assert done.module["requires"]["up"]["owner"] == "1234:1234"
+
+
+@pytest.mark.parametrize("writer", ["./up:/up:ro", ".:/src"])
+def test_what_nobody_writes_stands_beside_the_module(folder, writer):
+    assert "n.md" in two(folder, writer, "./up:/up:ro").files

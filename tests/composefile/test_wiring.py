@@ -1,0 +1,85 @@
+"""A server becomes a requirement only where all that speaks of it is rewritten."""
+
+import pytest
+
+from gitmesh.composefile.account import Outcome
+from tests.composefile.drafts import drafted, said
+
+PROJECT = """\
+services:
+  web: {image: a/web:1, environment: {DATABASE_URL: 'postgres://ann:GMCANARY1@db/shop', VARIABLES}, KEYS}
+  other: {image: a/other:1, restart: always, OTHER}
+  db:
+    image: postgres:17
+    container_name: shop_pg
+    environment: {POSTGRES_USER: ann, POSTGRES_DB: shop, POSTGRES_PASSWORD: GMCANARY1}
+    volumes: ['db:/var/lib/postgresql/data']
+volumes: {db: }
+configs: {c: {content: 'connect db'}}
+"""
+
+
+@pytest.fixture
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("composefile")
+
+
+def project(other="", keys="", variables=""):
+    return PROJECT.replace("OTHER", other).replace("KEYS", keys).replace("VARIABLES", variables)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        project("command: [sh, -c, 'pg_dump -h db -U ann shop'], environment: {PGPASSWORD: GMCANARY1}"),
+        project("command: 'pg_dump -hshop_pg'"),
+        project("entrypoint: [wait-for, 'db:5432']"),
+        project("healthcheck: {test: 'nc -z db 5432'}"),
+        project("environment: {PGPASSWORD: GMCANARY1}"),
+        project("environment: {TARGETS: 'cache,db'}"),
+        project("volumes: ['./dump.sh:/dump.sh:ro']"),
+        project("volumes: ['./config:/config']"),
+        project("volumes: ['db:/source:ro']"),
+        project("configs: [c]"),
+        project("network_mode: 'service:db'"),
+        project(keys="command: 'sh -c \"psql -h db -U ann shop; serve\"'"),
+        project(keys="command: 'sh -c \"psql $$DATABASE_URL -U ann; serve\"'"),
+        project(variables="REPLICAS: 'db other'"),
+        project(variables="OPTIONS: '-h db -U ann'"),
+    ],
+)
+def test_a_server_stays_where_something_would_miss_it(folder, text):
+    (folder / "config").mkdir()
+    (folder / "config/app.ini").write_text("pw = GMCANARY1\n")
+    done = drafted(folder, text, dump__sh="#!/bin/sh\npg_dump --host=db\n")
+    assert "db" in done.module["containers"]
+    assert "would not reach the mesh's" in said(done, Outcome.TAKEN)["db"]
+    assert not done.tells_secret
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        project("depends_on: [db], volumes: ['./x:/data/db']"),
+        project(keys="command: 'sh -c \"rails db:migrate; flask db upgrade; serve /data/db\"'"),
+        project(keys="command: 'wait-for db:5432 -- serve'"),
+        project(keys="command: 'serve postgres://ann:GMCANARY1@db/shop'"),
+        project(variables="SESSION_DRIVER: db"),
+    ],
+)
+def test_a_word_that_is_no_host_keeps_no_server(folder, text):
+    assert "database" in drafted(folder, text).module["requires"]
+
+
+def test_who_came_by_its_published_port_is_asked_for(folder):
+    done = drafted(folder, project().replace("container_name: shop_pg", "ports: ['5432:5432']"))
+    assert "outside" in said(done, Outcome.ASKS)["db.ports"]
+
+
+def test_a_server_under_another_name_says_why_it_stays(folder):
+    done = drafted(folder, project().replace("postgres:17", "mirror.lan:5000/library/postgres:17"))
+    assert "docker.io/library/postgres" in said(done, Outcome.TAKEN)["db"]
+
+
+def test_waiting_for_a_service_that_is_not_there_is_left_out(folder):
+    assert "`dbb`" in said(drafted(folder, project("depends_on: [dbb]")), Outcome.LEFT)["other.depends_on"]
