@@ -84,7 +84,7 @@ class _Lookups:
 
 def _run(repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *, writes: bool) -> None:
     with told_as(form):
-        before = open_mesh(repo)
+        before = open_mesh(repo).with_settings()
         found = _look_up(list(_lines(before, modules)), before.mesh, lookup)
         changes = _changes(before, found) if writes else {}
         write(before, changes)

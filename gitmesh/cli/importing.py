@@ -66,7 +66,7 @@ def compose(
     Once more, it shows what the files say otherwise, and writes that with --yes; what you edited stays.
     """
     with told_as(form):
-        opened = open_mesh(repo)
+        opened = open_mesh(repo).with_settings()
         if node is not None:
             known_node(opened.mesh, node)
         project = _project(files, profiles, form)

@@ -58,7 +58,7 @@ def adopt_node(name: str, source: Path | None, said: tuple[str, ...], repo: Path
     and what its database is called, so that all of that stays. Nothing is changed on the machine: there each
     module waits, its image pulled, until you end the container whose data it takes over.
     """
-    opened = open_mesh(repo)
+    opened = open_mesh(repo).with_settings()
     known_node(opened.mesh, name)
     if name not in opened.mesh.nodes:
         raise Failure(f"nodes/{name}.yaml is refused itself", "gitmesh check")

@@ -41,7 +41,15 @@ class Opened:
     def resolve(self) -> tuple[Resolution, tuple[Refusal, ...]]:
         """The resolution, and everything that the commit is refused for."""
         resolution = resolve(self.mesh, self.record)
-        return resolution, ordered([*self.refused, *resolution.refusals])
+        # Without mesh.yaml's release, domain and choices, the rest would be refused for their defaults.
+        found = () if "mesh.yaml" in self.mesh.broken else resolution.refusals
+        return resolution, ordered([*self.refused, *found])
+
+    def with_settings(self) -> Opened:
+        """The same, for a command that writes by what mesh.yaml says. Raises Failure if it is refused."""
+        if "mesh.yaml" in self.mesh.broken:
+            raise Failure("mesh.yaml is refused: mend it first; nothing was written", "gitmesh check")
+        return self
 
     def with_files(self, changes: Mapping[str, bytes | None]) -> Opened:
         """The same with some files changed or added, and without those that are None."""

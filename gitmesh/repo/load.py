@@ -206,6 +206,8 @@ class _Loading:
             )
             return {}
         value, fits = self.read("mesh", "mesh.yaml")
+        if not fits:
+            self.broken.add("mesh.yaml")
         return value if fits else _salvaged_mesh(value)
 
     # --- contracts and modules -------------------------------------------------------------------------
