@@ -78,6 +78,9 @@ def compose(
             # What can't be read would count as removed.
             raise Failure(f"{broken.at}: {broken.said}; modules/{module} stays as it is")
         drafted = _drafted(project, module, opened)
+        for each in _unnamed(files):
+            why = "it is not read, though a plain `docker compose up` reads it: if it counts, name the folder"
+            drafted.account.ask(Place(str(each), 1), "", why)
         if not drafted.module["containers"] and "jobs" not in drafted.module:
             _end_without_module(drafted.account, form)
         changes, said = _changes(opened, module, drafted)
@@ -109,11 +112,13 @@ def _project(files: Sequence[Path], profiles: Iterable[str], form: str) -> Proje
         usual = usual_files(each) if each.is_dir() else (each,)
         if not usual:
             raise Misused(f"{each} has no compose file")
-        if not usual[0].is_file():
-            raise Misused(f"{each} is not there")
+        for file in usual:
+            if not file.is_file():
+                named = "" if file == each else f"; COMPOSE_FILE in {each / '.env'} names it"
+                raise Misused(f"{file} is not there{named}")
         found += usual
     try:
-        project = load(found, profiles)
+        project = load(found, profiles, files[0] if files[0].is_dir() else None)
     except Unreadable as wrong:
         _end_unread([wrong.problem], form)
     if not project.parts and not project.asleep:
@@ -122,6 +127,14 @@ def _project(files: Sequence[Path], profiles: Iterable[str], form: str) -> Proje
     if not project.parts:
         raise Failure(f"{found[0]}: no service of it is on", "gitmesh import compose … --profile NAME")
     return project
+
+
+def _unnamed(files: Sequence[Path]) -> list[Path]:
+    """The files that compose would read with the first one, and that were not named."""
+    usual = [] if files[0].is_dir() else [each for each in usual_files(files[0].parent) if each.is_file()]
+    named = {each.resolve() for each in files}
+    rest = [each for each in usual if each.resolve() not in named]
+    return rest if len(rest) < len(usual) else []
 
 
 def _drafted(project: Project, module: str, opened: Opened) -> Drafted:

@@ -14,7 +14,17 @@ from gitmesh.composefile.dotenv import read_variables
 from gitmesh.composefile.forms import long_form, pairs
 from gitmesh.composefile.interpolate import interpolate
 from gitmesh.composefile.merge import over, settled
-from gitmesh.composefile.value import END, UNSET, Place, Problem, Unreadable, Value, Variables, kept_apart
+from gitmesh.composefile.value import (
+    END,
+    UNSET,
+    Place,
+    Problem,
+    Unreadable,
+    Value,
+    Variables,
+    blank,
+    kept_apart,
+)
 from gitmesh.composefile.yaml import documents
 
 USUAL = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
@@ -45,18 +55,25 @@ class Project:
 
 
 def usual_files(folder: Path) -> tuple[Path, ...]:
-    """The files that compose takes in `folder` where it is told none."""
+    """The files that compose takes in `folder` where it is told none. Those that its `.env` names need not be
+    there."""
+    said = _variables(folder / ".env", {"PWD": str(folder.resolve())}, [])
+    if named := blank(said.get("COMPOSE_FILE", "")):
+        return tuple(folder / each for each in named.split(said.get("COMPOSE_PATH_SEPARATOR") or ":"))
     found = [
         next((folder / each for each in names if (folder / each).is_file()), None) for names in (USUAL, _OVER)
     ]
     return tuple(each for each in found if each is not None) if found[0] else ()
 
 
-def load(files: Sequence[Path], profiles: Iterable[str] = ()) -> Project:
-    """The project of `files`, later ones over earlier ones. Raises Unreadable, OSError."""
+def load(files: Sequence[Path], profiles: Iterable[str] = (), within: Path | None = None) -> Project:
+    """The project of `files`, later ones over earlier ones. The `.env` of the folder `within` which compose
+    was run comes before the one beside them. Raises Unreadable, OSError."""
     folder = files[0].parent
     problems: list[Problem] = []
-    variables = _variables(folder / ".env", {"PWD": str(folder.resolve())}, problems)
+    variables = {"PWD": str((within or folder).resolve())}
+    for each in dict.fromkeys((within or folder, folder)):
+        variables = _variables(each / ".env", variables, problems)
     variables.setdefault("COMPOSE_PROJECT_NAME", _name(folder.resolve().name))
     document: Value | None = None
     for path in files:
