@@ -34,12 +34,12 @@ def _contract(server: Inspected) -> str | None:
 
 
 def _names(client: Inspected, server: Inspected) -> bool:
-    """Whether a variable has a name of the server. Its short ones hold in its own compose project alone."""
+    """Whether a variable or the command names the server. Its short names hold in its own project alone."""
     names = {server.name}
     if client.project == server.project:
         names |= {server.part, *server.aliases}
     word = re.compile(rf"(?<![\w.-])(?:{'|'.join(map(re.escape, names))})(?![\w.-]|://)")
-    return any(map(word.search, client.env.values()))
+    return any(map(word.search, (*client.env.values(), *client.command[1:])))
 
 
 def source_of(

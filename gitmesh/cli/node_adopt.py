@@ -24,7 +24,7 @@ from gitmesh.core.adopted import changes
 from gitmesh.core.compose import compose
 from gitmesh.core.declaration import AssignmentSpec
 from gitmesh.core.inspected import Inspected, NotInspected, inspected
-from gitmesh.core.model import Json, Mesh, Source
+from gitmesh.core.model import Json, Mesh, Module, Source
 from gitmesh.core.recognize import Unrecognized, recognize
 from gitmesh.core.release import V0_2, reads
 from gitmesh.core.resolve import Resolution
@@ -84,7 +84,7 @@ def adopt_node(name: str, source: Path | None, said: tuple[str, ...], repo: Path
     declared = None if refused else compose(resolution)[name].assignments
     for each in adoptions:
         _tell(name, each, declared)
-    _tell_rest(opened.mesh, rest, running)
+    _tell_rest(opened.mesh, rest, running, dict(zip(drafts, adopted, strict=True)))
     if not drafts:
         raise Failure(f"nothing that runs on {name} could be taken up")
     finish(before, modules | files, list(drafts), "text", list(_next(resolution.mesh, name, adopted, used)))
@@ -157,10 +157,31 @@ def _adoptions(
         if server.name not in matches
     }
     found = recognize(mesh, (each for each in running if each not in copied.values()), matches)
-    return [
-        adopt(mesh, mesh.nodes[node], mesh.modules[each], there, [name for of, name in copied if of == each])
-        for each, there in found.modules.items()
-    ], found.rest
+    adoptions = []
+    for name, there in found.modules.items():
+        databases, is_imported = [each for of, each in copied if of == name], _is_imported(opened, name)
+        adoption = adopt(
+            mesh, mesh.nodes[node], mesh.modules[name], there, databases, is_imported=is_imported
+        )
+        if is_imported:
+            adoption.against += _volumes_behind(mesh.modules[name], adoption, matches)
+        adoptions.append(adoption)
+    return adoptions, found.rest
+
+
+def _volumes_behind(module: Module, adoption: Adoption, said: Collection[str]) -> Iterator[str]:
+    """An import has every volume of its file, so a named one that the module lacks is data that nobody
+    decided to leave, unless a person has `said` that this container is the module's."""
+    mounted = {each.name: module.containers[name].mounts for name, each in adoption.there.items()}
+    for running, path in adoption.unbound:
+        it = running.mounts[path]
+        is_data = it.volume and it.writable and not it.is_anonymous and path not in mounted[running.name]
+        if is_data and running.name not in said:
+            yield (
+                f"{running.name} has {it.source} at {path}: mount a directory there in "
+                f"modules/{module.name}/module.yaml, or leave it behind: "
+                f"--match {running.name}={module.name}"
+            )
 
 
 def _is_imported(opened: Opened, module: str) -> bool:
@@ -296,6 +317,10 @@ def _tell(node: str, adoption: Adoption, declared: Mapping[str, AssignmentSpec] 
     for each in dict.fromkeys(adoption.notes):
         click.echo(f"  note: {each}")
     if declared is None:
+        for running, path in adoption.unbound:
+            click.echo(
+                f"  note: {running.mounts[path].source}, at {path} of {running.name}, is not taken along"
+            )
         click.echo("  what changes is shown once the mesh resolves: gitmesh check, then this again")
         return
     changed = list(changes(declared[id_], adoption.there))
@@ -305,7 +330,9 @@ def _tell(node: str, adoption: Adoption, declared: Mapping[str, AssignmentSpec] 
         click.echo("  nothing changes")
 
 
-def _tell_rest(mesh: Mesh, rest: Iterable[Unrecognized], running: Sequence[Inspected]) -> None:
+def _tell_rest(
+    mesh: Mesh, rest: Iterable[Unrecognized], running: Sequence[Inspected], adopted: Mapping[str, Adoption]
+) -> None:
     for each in rest:
         name = each.container.name
         click.echo(f"left alone: {name} ({each.container.engine}): {each.why}")
@@ -318,6 +345,10 @@ def _tell_rest(mesh: Mesh, rest: Iterable[Unrecognized], running: Sequence[Inspe
                 click.echo(
                     safe(f"  or, with a route and the mesh's database: gitmesh import compose {named}")
                 )
+            for id_, adoption in adopted.items() if each.container.project else ():
+                if any(one.project == each.container.project for one in adoption.there.values()):
+                    undo = f"gitmesh unassign {id_.replace('@', ' ')}"
+                    click.echo(f"  before that, since {id_} has a part of its project: {undo}")
 
 
 def _next(mesh: Mesh, node: str, adopted: Iterable[Adoption], used: Collection[str]) -> Iterator[str]:

@@ -12,10 +12,12 @@ from gitmesh.core.assignment_schema import is_handed, value_schemas
 from gitmesh.core.identity import mint
 from gitmesh.core.inspected import Inspected, Mounted
 from gitmesh.core.learn import Learnt, captured, learn, printing, reads_secret
-from gitmesh.core.model import Container, Json, Kind, Mesh, Module, Mount, Node, Requirement, Takes
+from gitmesh.core.model import Container, EnvFile, Json, Kind, Mesh, Module, Mount, Node, Requirement, Takes
+from gitmesh.core.recognize import is_called, repository
 from gitmesh.core.reference import Ref
 
 _AS = re.compile(r"[a-z0-9_]{1,18}", re.ASCII)
+_PASSWORD = re.compile("(?i)pass|pwd|auth$")
 _SERVERS = frozenset(("PG_MAJOR", "MARIADB_VERSION", "MYSQL_VERSION", "MONGO_VERSION"))
 """Variables by which the images of database servers, and those built on them, are known."""
 
@@ -41,13 +43,21 @@ class Adoption:
     """what a person should know besides"""
     needed: list[str] = field(default_factory=list)
     """the secrets that the vault would make anew, while the data there needs the old ones"""
+    unbound: list[tuple[Inspected, str]] = field(default_factory=list)
+    """the mounts, by their paths, of whose content the module's container will have nothing"""
 
 
 def adopt(
-    mesh: Mesh, node: Node, module: Module, there: Mapping[str, Inspected], copied: Collection[str] = ()
+    mesh: Mesh,
+    node: Node,
+    module: Module,
+    there: Mapping[str, Inspected],
+    copied: Collection[str] = (),
+    *,
+    is_imported: bool = False,
 ) -> Adoption:
     """What the assignment of `module` to `node` says, for its containers that run there. The databases that
-    are `copied` need not keep their names."""
+    are `copied` need not keep their names. `is_imported`: the module was made of these containers' file."""
     adoption = Adoption(module.name, there)
     for name, running in there.items():
         container = module.containers[name]
@@ -57,6 +67,13 @@ def adopt(
                 "numbers there, and the node does not see it run. End it, give its data to whom the module "
                 f"says, then gitmesh assign {module.name} {node.name} and gitmesh place"
             )
+        alike = [
+            each
+            for each in module.containers.values()
+            if repository(each.image) == repository(container.image)
+        ]
+        if len(alike) > 1 and not is_called(running, name):
+            adoption.notes.append(f"{running.name} is taken for `{name}`, though it is called otherwise")
         _directories(adoption, node, module, container, running)
         _ports(adoption, module, container, running)
     learnt = learn(mesh, module, there)
@@ -71,7 +88,7 @@ def adopt(
         adoption.made = dict.fromkeys(databases(mesh, module), standing.as_) | adoption.made
     adoption.against += left_behind(mesh, node.name, module, there, made)
     adoption.notes += migrated(mesh, module, there)
-    _secrets(adoption, module, node.name)
+    _secrets(adoption, mesh, module, node.name, is_imported=is_imported)
     return adoption
 
 
@@ -83,17 +100,20 @@ def _directories(
 ) -> None:
     left = {path: each for path, each in running.mounts.items() if path not in container.mounts}
     data = [f"{each.source} at {path}" for path, each in sorted(left.items()) if each.writable]
+    unbound = set(running.mounts)
     for path, mount in container.mounts.items():
         requirement = module.requires[mount.requirement]
         if requirement.contract not in ("directory", "access", "device"):
             continue
         if path in running.mounts:
+            unbound.remove(path)
             _place(adoption, node, requirement, mount, running, running.mounts[path])
         elif data:
             adoption.against.append(
                 f"the module has its `{mount.requirement}` at {path}, and what runs has "
                 f"{', '.join(data)}: mount it at the same path in modules/{module.name}/module.yaml"
             )
+    adoption.unbound += [(running, path) for path in sorted(unbound)]
     adoption.against += _elsewhere(module, container, running)
 
 
@@ -199,15 +219,18 @@ def _called(mesh: Mesh, module: Module, learnt: Learnt) -> Iterator[tuple[str, s
                 )
 
 
-def _secrets(adoption: Adoption, module: Module, node: str) -> None:
+def _secrets(adoption: Adoption, mesh: Mesh, module: Module, node: str, *, is_imported: bool) -> None:
     """What runs has secrets of its own. Of those that can't change, the mesh has to be handed the same."""
     for name, requirement in module.requires.items():
         if requirement.contract != "secret" or requirement.optional:
             continue
         hand = _hand(adoption, module, node, name)
         if is_handed(requirement):
-            adoption.first.append(f"hand over its `{name}`: {hand}")
-        elif requirement.takes is Takes.NEVER or _is_login(adoption, module, requirement):
+            if f"{module.name}@{node}.{name}" not in mesh.handed:
+                adoption.first.append(f"hand over its `{name}`: {hand}")
+        elif requirement.takes is Takes.NEVER or _is_login(
+            adoption, module, requirement, is_imported=is_imported
+        ):
             why = "can never change" if requirement.takes is Takes.NEVER else "is known to its database"
             adoption.needed.append(name)
             adoption.first.append(
@@ -220,17 +243,33 @@ def _secrets(adoption: Adoption, module: Module, node: str) -> None:
             )
 
 
-def _is_login(adoption: Adoption, module: Module, secret: Requirement) -> bool:
-    """Whether a server in the module reads the secret at its first start alone: a database's, or one that
-    another container logs in to."""
+def _is_login(adoption: Adoption, module: Module, secret: Requirement, *, is_imported: bool) -> bool:
+    """Whether the data that is there may have the secret: it was read at a first start, or by a database
+    server, or it is a password that a container with data shares with another."""
     readers = [
         each
         for name, each in adoption.there.items()
         if reads_secret(module.containers[name], each, secret.name)
     ]
-    if secret.takes is Takes.FIRST_START and len({each.image for each in readers}) > 1:
-        return True
-    return secret.takes is not Takes.APPLY and any(not _SERVERS.isdisjoint(each.env) for each in readers)
+    if secret.takes is Takes.FIRST_START:
+        # All of an imported module's were in use, if only in a file or a command.
+        return is_imported or bool(readers)
+    has_data = any(mount.writable for each in readers for mount in each.mounts.values())
+    is_shared = len(readers) > 1 and has_data and _is_password(module, secret.name)
+    return secret.takes is not Takes.APPLY and (
+        is_shared or any(not _SERVERS.isdisjoint(each.env) for each in readers)
+    )
+
+
+def _is_password(module: Module, secret: str) -> bool:
+    """By its name, or by that of a variable which has it."""
+    variables = (
+        name
+        for each in module.containers.values()
+        for name, said in {**each.env, **each.env_file}.items()
+        if Ref(secret, "value") in (said.text if isinstance(said, EnvFile) else said)
+    )
+    return any(map(_PASSWORD.search, (secret, *variables)))
 
 
 def _hand(adoption: Adoption, module: Module, node: str, name: str) -> str:

@@ -23,10 +23,9 @@ def changes(spec: AssignmentSpec, there: Mapping[str, Inspected]) -> Iterator[st
             yield f"`{name}` is new"
             continue
         running = there[name]
-        yield from _program(container, running)
-        yield from _mounts(container, running)
-        yield from _ports(container, running)
-        yield from _environment(container, running)
+        whose = f"`{name}`: " if len(spec.containers) > 1 else ""
+        for compared in (_program, _mounts, _ports, _environment):
+            yield from (f"{whose}{each}" for each in compared(container, running))
 
 
 def _program(container: ContainerSpec, running: Inspected) -> Iterator[str]:

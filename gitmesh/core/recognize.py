@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
@@ -31,7 +32,11 @@ def recognize(mesh: Mesh, running: Iterable[Inspected], said: Mapping[str, str])
     """Find the module of each container that no mesh started; `said` is what a person says, by its name."""
     found = Recognized()
     foreign = sorted((each for each in running if not each.is_of_gitmesh), key=lambda each: each.name)
-    for each in sorted(foreign, key=lambda each: (each.name not in said, not _is_imported(mesh, each))):
+    # Who is known by name comes first, so that no guess takes its place.
+    for each in sorted(
+        foreign,
+        key=lambda each: (each.name not in said, not _is_imported(mesh, each), not _is_named(mesh, each)),
+    ):
         modules = [mesh.modules[said[each.name]]] if each.name in said else _modules(mesh, each)
         if len(modules) == 1:
             _take(found, modules[0], each, each.name in said)
@@ -62,8 +67,20 @@ def _modules(mesh: Mesh, there: Inspected) -> list[Module]:
 
 def is_same(there: Inspected, module: str, container: str, image: str) -> bool:
     """Whether it is the service of a compose project that the module's container was made of."""
-    called = (_as_name(there.project), _as_name(there.part))
-    return called == (module, container) and repository(there.image) == repository(image)
+    is_named = _as_name(there.project) == module and is_called(there, container)
+    return is_named and repository(there.image) == repository(image)
+
+
+def is_called(there: Inspected, container: str) -> bool:
+    """Whether its service is called as a module's container, as far as a module can spell that."""
+    was, now = (re.sub("^[^a-z]+|[^a-z0-9]", "", each.lower()) for each in (there.part, container))
+    return was == now
+
+
+def _is_named(mesh: Mesh, there: Inspected) -> bool:
+    return any(
+        is_called(there, each.name) for one in mesh.modules.values() for each in _same_image(one, there)
+    )
 
 
 def _is_imported(mesh: Mesh, there: Inspected) -> bool:
@@ -83,8 +100,7 @@ def _same_image(module: Module, there: Inspected) -> list[Container]:
 
 
 def _fit(container: Container, there: Inspected) -> tuple[int, bool]:
-    named = container.name == _as_name(there.part)
-    return len(container.mounts.keys() & there.mounts.keys()), named
+    return len(container.mounts.keys() & there.mounts.keys()), is_called(there, container.name)
 
 
 def _take(found: Recognized, module: Module, there: Inspected, is_said: bool) -> None:
@@ -92,8 +108,17 @@ def _take(found: Recognized, module: Module, there: Inspected, is_said: bool) ->
     taken = found.modules.get(module.name, {})
     like = _same_image(module, there) or (list(module.containers.values()) if is_said else [])
     free = [each for each in like if each.name not in taken]
-    if free:
-        best = max(free, key=lambda each: _fit(each, there))
+    projects = {each.project for each in taken.values()} - {""}
+    if free and (is_said or not projects or there.project in projects):
+        # Its mounts may be other than the module's, which is told later; its name is sure.
+        best = max(
+            free,
+            key=lambda each: (
+                each.name == _as_name(there.part),
+                is_called(there, each.name),
+                _fit(each, there),
+            ),
+        )
         found.modules.setdefault(module.name, {})[best.name] = there
         return
     others = ", ".join(sorted(each.name for each in taken.values()))

@@ -1,0 +1,203 @@
+"""An imported project is read from the right files, and adopted container by container."""
+
+import json
+import shutil
+from dataclasses import replace
+
+import pytest
+
+from gitmesh.assets import asset
+from gitmesh.cli.opened import open_mesh
+from gitmesh.core.adopt import adopt as adoption
+from gitmesh.core.inspected import inspected
+from gitmesh.images.registry import Seen
+from tests.cli.begun import gitmesh
+from tests.cli.test_adopt_draft import container
+from tests.cli.test_node_adopt import adopt, written
+
+WEB = "web: {image: a/b:1, volumes: ['data:/data']}"
+
+
+@pytest.fixture
+def mesh(tmp_path_factory, monkeypatch):
+    tmp_path = tmp_path_factory.mktemp("composefile")
+
+    def ask(names, _mirrors):
+        return dict.fromkeys(names, Seen(f"sha256:{'0' * 64}", "")), {}
+
+    monkeypatch.setattr("gitmesh.cli.importing.ask", ask)
+    folder = shutil.copytree(asset("mesh-repo-template"), tmp_path / "mesh")
+    shutil.rmtree(folder / "assignments/athens")
+    (tmp_path / "wiki").mkdir()
+    return folder
+
+
+def imported(mesh, *parts, file=""):
+    (mesh.parent / "wiki/compose.yaml").write_text(f"services: {{{', '.join(parts)}}}\nvolumes: {{data: }}\n")
+    return gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki" / file, "--node", "athens")
+
+
+def adopted(mesh, *running, options=()):
+    (mesh.parent / "running.json").write_text(json.dumps(running))
+    return adopt(mesh, *options, source=mesh.parent / "running.json").output
+
+
+def volume(name):
+    return {"Type": "volume", "Name": name, "Source": f"/v/{name}", "Destination": f"/{name}", "RW": True}
+
+
+def bind(name):
+    return {**volume(name), "Type": "bind", "Name": ""}
+
+
+@pytest.mark.parametrize("side", ["side", "sideCar", "side.car", "2side", "a_side"])
+def test_containers_of_one_image_are_paired_by_their_service(mesh, side):
+    imported(mesh, WEB, f"{side}: {{image: a/b:1}}")
+    other = container(side, "a/b:1", [], [{**bind("data"), "Source": "/other"}])
+    said = adopted(mesh, other, container("web", "a/b:1", [], [volume("data")]))
+    assert written(mesh)["wiki"]["place"] == {"data": "/v/data"}
+    assert "changes: `web`: " in said
+
+
+def test_two_that_share_a_folder_are_adopted_on_it(mesh):
+    (mesh.parent / "wiki/www").mkdir()
+    (mesh.parent / "wiki/www/i.html").write_text("x")
+    web = "web: {image: a/b:1, volumes: ['data:/data', './www:/www']}"
+    imported(mesh, web, "side: {image: a/b:1, volumes: ['./www:/www:ro']}")
+    side = container("side", "a/b:1", [], [{**bind("www"), "RW": False}])
+    adopted(mesh, side, container("web", "a/b:1", [], [volume("data"), bind("www")]))
+    assert written(mesh)["wiki"]["place"] == {"data": "/v/data", "www": "/v/www"}
+
+
+def test_a_secret_that_was_handed_over_is_not_asked_for_again(mesh):
+    imported(mesh, "web: {image: a/b:1, environment: {SMTP_PASSWORD: GMCANARY1}}")
+    opened = open_mesh(mesh).mesh
+    running = {"web": inspected([container("web", "a/b:1", [], [])])[0]}
+    for handed in ({}, {"wiki@athens.smtp-password": "0" * 64}):
+        done = adoption(
+            replace(opened, handed=handed), opened.nodes["athens"], opened.modules["wiki"], running
+        )
+        assert bool(done.first) != bool(handed)
+
+
+def test_a_container_of_another_project_fills_no_gap(mesh):
+    imported(mesh, WEB, "side: {image: a/b:1}")
+    other = container("x", "a/b:1", [], [])
+    other["Config"]["Labels"]["com.docker.compose.project"] = "staging"
+    assert "left alone: wiki-x-1" in adopted(mesh, other, container("web", "a/b:1", [], [volume("data")]))
+
+
+def test_a_pairing_that_no_name_tells_is_said(mesh):
+    imported(mesh, WEB, "side: {image: a/b:1}")
+    said = adopted(mesh, container("a", "a/b:1", [], []), container("web", "a/b:1", [], [volume("data")]))
+    assert "wiki-a-1 is taken for `side`" in said
+
+
+def test_a_volume_that_would_stay_behind_takes_a_word(mesh):
+    imported(mesh, WEB)
+    web = container("web", "a/b:1", [], [volume("data"), volume("more")])
+    said = adopted(mesh, web)
+    assert "not taken up" in said and "/v/more" in said and "--take-over" not in said
+    assert "--take-over" in adopted(mesh, web, options=("--match", "wiki-web-1=wiki"))
+
+
+def test_every_mount_is_named_before_the_mesh_resolves(mesh):
+    imported(mesh, "web: {image: a/b:1, volumes: ['data:/cache'], environment: {SMTP_PASSWORD: GMCANARY1}}")
+    said = adopted(mesh, container("web", "a/b:1", [], [volume("cache"), bind("more")]))
+    assert "once the mesh resolves" in said and "/v/more" in said and "/v/cache" in said
+
+
+@pytest.mark.parametrize(
+    ("client", "variable"),
+    [
+        ("a/db:1", "POSTGRES_PASSWORD"),
+        ("a/db:1", "MYSQL_ROOT_PASSWORD"),
+        ("a/db:1", "CLICKHOUSE_PASSWORD"),
+        ("a/b:1", "RABBITMQ_DEFAULT_PASS"),
+        (None, "POSTGRES_PASSWORD"),
+        (None, "ADMIN_PASSWORD"),
+    ],
+)
+def test_a_password_that_the_data_knows_is_handed_over(mesh, client, variable):
+    parts = [f"db: {{image: a/db:1, environment: {{{variable}: GMCANARY1}}, volumes: ['data:/data']}}"]
+    running = [container("db", "a/db:1", [f"{variable}=GMCANARY1"], [volume("data")])]
+    if client:
+        parts += [f"backup: {{image: {client}, environment: {{URL: 'x://a:GMCANARY1@db/a'}}}}"]
+        running += [container("backup", client, ["URL=x://a:GMCANARY1@db/a"], [])]
+    imported(mesh, *parts)
+    assert f"docker exec wiki-db-1 printenv {variable} | gitmesh hand" in adopted(mesh, *running)
+    assert [each.code.value for each in open_mesh(mesh).resolve()[1]] == ["handed-missing"]
+
+
+def test_a_server_that_a_command_names_is_not_stopped(mesh):
+    web = "web: {image: a/b:1, environment: {URL: 'postgres://a:GMCANARY1@db/a'}}"
+    imported(mesh, web, "db: {image: postgres:17, environment: {POSTGRES_USER: a}}")
+    dump = {**container("dump", "a/c:1", [], []), "Path": "pg_dump", "Args": ["-h", "db"]}
+    web = container("web", "a/b:1", ["URL=postgres://a:b@db/a"], [])
+    adopted(mesh, web, dump, container("db", "postgres:17", [], []))
+    assert written(mesh)["wiki"]["from"]["database"]["stop"] == ["wiki-web-1"]
+
+
+def test_a_server_that_was_taken_up_alone_is_named_before_its_project_is_drafted(mesh):
+    data = {**volume("db"), "Destination": "/var/lib/postgresql/data"}
+    said = adopted(mesh, container("web", "a/b:1", [], []), container("db", "postgres:17", [], [data]))
+    assert "gitmesh unassign postgres athens" in said
+
+
+# --- which files are read --------------------------------------------------------------------------------
+
+OVER = "services: {web: {image: a/b:1, environment: {MODE: '${LOG_LEVEL}'}}}"
+
+
+@pytest.mark.parametrize(
+    "said",
+    [
+        "COMPOSE_FILE=compose.yaml:sub/prod.yaml",
+        "export COMPOSE_FILE='./compose.yaml;sub/prod.yaml'\nCOMPOSE_PATH_SEPARATOR=;",
+        "STAGE=prod\nCOMPOSE_FILE=compose.yaml:sub/${STAGE}.yaml",
+        "COMPOSE_FILE=sub/prod.yaml\nCOMPOSE_PROJECT_NAME=wiki",
+    ],
+)
+def test_a_folder_has_the_files_that_its_env_names(mesh, said):
+    (mesh.parent / "wiki/sub").mkdir()
+    (mesh.parent / "wiki/sub/prod.yaml").write_text(OVER)
+    (mesh.parent / "wiki/.env").write_text(f"{said}\nLOG_LEVEL=debug\n")
+    assert imported(mesh, WEB).exit_code == 0
+    assert "MODE: debug" in (mesh / "modules/wiki/module.yaml").read_text()
+
+
+def test_one_of_them_that_is_not_there_is_named(mesh):
+    (mesh.parent / "wiki/.env").write_text("COMPOSE_FILE=compose.yaml:prod.yaml\n")
+    assert "prod.yaml is not there" in imported(mesh, WEB).output
+    assert not (mesh / "modules/wiki").exists()
+
+
+@pytest.mark.parametrize("name", ["compose.override.yaml", "prod.yaml"])
+def test_a_file_that_compose_would_read_besides_is_asked_about(mesh, name):
+    (mesh.parent / "wiki" / name).write_text(OVER)
+    (mesh.parent / "wiki/.env").write_text("COMPOSE_FILE=compose.yaml:prod.yaml" * (name == "prod.yaml"))
+    assert f"{name}:1  it is not read" in imported(mesh, WEB, file="compose.yaml").output
+
+
+def test_a_mirror_without_its_key_is_shown_the_form(mesh):
+    with (mesh / "mesh.yaml").open("a") as file:
+        file.write("registries: {docker.io: mirror.lan}\n")
+    assert "{mirror: HOST}" in gitmesh("check", "--repo", mesh).output
+
+
+def test_a_stage_in_env_is_a_setting(mesh):
+    (mesh.parent / "wiki/.env").write_text("M=prod\n")
+    assert "gitmesh hand" not in imported(mesh, "web: {image: a/b:1, env_file: .env}").output
+
+
+@pytest.mark.parametrize("line", ["timezon: UTC", "<<<<<<< HEAD", "domain: a.net", "rollout: 3", "\ta: b"])
+def test_a_mesh_yaml_that_is_refused_is_not_taken_for_its_defaults(mesh, line):
+    imported(mesh, WEB)
+    with (mesh / "mesh.yaml").open("a") as file:
+        file.write(f"{line}\n")
+    assert gitmesh("check", "--repo", mesh).output.count("refused[") == 1
+    before = open_mesh(mesh).files
+    assert "mesh.yaml is refused" in imported(mesh, WEB).output
+    assert "mesh.yaml is refused" in adopted(mesh, container("web", "a/b:1", [], [volume("data")]))
+    assert "mesh.yaml is refused" in gitmesh("image", "pin", "--repo", mesh).output
+    assert open_mesh(mesh).files == before
