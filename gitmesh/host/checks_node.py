@@ -27,7 +27,7 @@ from gitmesh.trust.declared import read_declaration
 from gitmesh.trust.envelope import Kind, read_unverified
 from gitmesh.vault.orders import location
 from gitmesh.vault.run import Vault, is_vault
-from gitmesh.vault.sops import SopsFailed, Unreadable
+from gitmesh.vault.sops import SopsFailed
 from gitmesh.vault.store import Store
 
 FRESH = "refs/gitmesh/fresh"
@@ -212,11 +212,12 @@ def check_vault(patient: Patient) -> Iterator[Finding]:
         return
     store = Store(place, vault.age_file, (root.roles.vault.age, *root.recovery.age))
     try:
-        for node in store.nodes()[:1]:
-            store.read(node)
-    except (Unreadable, SopsFailed) as why:
-        yield wrong("vault", str(why), "gitmesh vault recover --help")
-    else:
+        damaged = list(store.damaged().values())
+    except SopsFailed as why:
+        damaged = [str(why)]
+    for each in damaged:
+        yield wrong("vault", each, "gitmesh vault recover --help")
+    if not damaged:
         yield ok("vault", f"its store in {place} opens; {len(store.nodes())} nodes have secrets there")
 
 

@@ -122,7 +122,10 @@ def test_a_firewall_is_loaded_anew_and_docker_moves_in(house: House, site: Site)
     site.comes_back("reloaded")
     delphi = house.lab[FIRST]
     engine = "dockerd --storage-driver=vfs --data-root=/var/lib/containers/docker"
-    delphi.shell(f"echo 0 > /proc/sys/net/ipv4/ip_forward; systemd-run --unit=docker -pType=notify {engine}")
+    # Debian's own unit raises limits, which root of the lab may not.
+    unit = f"[Service]\nType=notify\nExecStart={engine}\n[Install]\nWantedBy=multi-user.target\n"
+    delphi.write("etc/systemd/system/docker.service", unit)
+    delphi.shell("echo 0 > /proc/sys/net/ipv4/ip_forward; systemctl --quiet enable --now docker")
     assert "Docker's firewall drops" in blames(house, {FIRST: "firewall-drops"})[FIRST]
     assert not site.answers("behind-docker")
     findings = json.loads(delphi.shell("gitmesh doctor --format json", check=False))["findings"]
@@ -224,8 +227,6 @@ def test_a_machine_leaves_with_its_services_and_keeps_their_data(house: House, s
     left = (
         "find /etc/systemd /etc/containers /usr/local/lib/systemd /usr/local/share /run /var/lib -maxdepth 3"
     )
-    assert delphi.shell(
-        f"{left} -name '*gitmesh*' -o -name 'hellas*' 2> /dev/null | grep -v /var/lib/mesh"
-    ).split() == [
-        "/etc/systemd/system/gitmesh.timer.d"  # the lab's own
-    ]
+    found = delphi.shell(f"{left} -name '*gitmesh*' -o -name 'hellas*' 2> /dev/null").split()
+    # The lab's own drop-in, and what its podman leaves for being older than its Quadlet.
+    assert [each for each in found if not re.search(r"^/var/lib/mesh/|gitmesh.timer.d$|\.cid$", each)] == []

@@ -214,6 +214,16 @@ def from_outside(machine: Machine) -> bool:
     return machine.bench.booted.enclosure.run(*asked, check=False).said == "hello\n"
 
 
+KNOWS_NOTHING = """\
+import socket
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.bind(("", 53))
+while True:
+    asked, who = server.recvfrom(512)
+    server.sendto(asked[:2] + bytes([0x81, 0x83]) + asked[4:], who)
+"""
+
+
 @pytest.mark.rule("E3")
 def test_a_name_server_that_has_ended_is_started_and_a_stranger_at_its_port_is_named(
     machine: Machine,
@@ -226,10 +236,8 @@ def test_a_name_server_that_has_ended_is_started_and_a_stranger_at_its_port_is_n
     found = machine.settle()
     assert found["drifted"] == ["podman's name server"] and not found["conditions"]
 
-    sh(
-        machine,
-        "pkill -KILL -x aardvark-dns; systemd-run --quiet --unit=theirs busybox dnsd -c /dev/null",
-    )
+    machine.bench.booted.write("theirs.py", KNOWS_NOTHING)
+    sh(machine, "pkill -KILL -x aardvark-dns; systemd-run --quiet --unit=theirs python3 /theirs.py")
     until(lambda: ":53 " in sh(machine, "ss -Hlun"))
     assert machine.settle()["conditions"]["names-unresolved"].endswith(":53 does not know them")
     assert "another program answers" in doctor(machine, "name server")["message"] and from_outside(machine)

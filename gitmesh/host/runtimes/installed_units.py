@@ -133,6 +133,7 @@ class InstalledUnits:
                 self._root.write(path, text)
         boot_secrets.keep_copy(self._root)
         install_manual(self._root)
+        earlier = False
         for name in self._root.entries(ETC_UNITS):
             # One that 0.1.0 wrote would count in the place of the new one.
             if (
@@ -141,9 +142,10 @@ class InstalledUnits:
                 and is_ours(self._root, f"{ETC_UNITS}/{name}")
             ):
                 self._root.remove(f"{ETC_UNITS}/{name}")
+                earlier = True
         before, now = self._read(), dict(self._marks())
         units = {started_by(path) for path in now} - {""}
-        if before != now:
+        if earlier or before != now:
             self._read_anew(before or {}, units)
             remove_unneeded(self._root, self._images(now), int(time.time()))
             job_ended.forget_others(self._root, units)
