@@ -26,7 +26,7 @@ _FOR_ALL = {
 """By its adapter, what the whole mesh loses with this machine."""
 
 
-@click.command(epilog="Example: sudo gitmesh leave --keep-running")
+@click.command(epilog="Example: gitmesh leave --keep-running")
 @click.option("--keep-running", is_flag=True, help="Its services go on, as units of the machine's own.")
 @click.option("--yes", is_flag=True, help="Don't ask.")
 @root_option

@@ -207,7 +207,7 @@ def test_a_node_s_timer_is_written_anew(tmp_path: Path) -> None:
     done = gitmesh("enrol", "--timer", "--root", root)
     assert done.exit_code == 0 and f"systemctl enable --now {TIMER}" in done.output
     new = {path for path, blob in contents(root).items() if before.get(path) != blob}
-    assert new == {f"{UNITS}/{SERVICE}", f"{UNITS}/{TIMER}"}
+    assert new == {f"{UNITS}/{SERVICE}", f"{UNITS}/{TIMER}", "usr/local/share/man/man8/gitmesh.8"}
     stranger = gitmesh("enrol", "--timer", "--root", tmp_path / "new")
     assert stranger.exit_code == 1 and "this node has not enrolled" in stranger.output
     assert not (tmp_path / "new").exists()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
 import threading
 import time
 from dataclasses import replace
@@ -16,7 +15,7 @@ from gitmesh.assets import asset
 from gitmesh.core.declaration import AssignmentSpec, ConsumerSpec, ProvisionSpec
 from gitmesh.core.record import Orphan
 from gitmesh.fsops import Root
-from gitmesh.host.adapters.base import Answers, Backend, Consumer, Down, Ensured, Gone, Rejected, Slow
+from gitmesh.host.adapters.base import Answers, Backend, Consumer, Down, Ensured, Gone, Rejected
 from gitmesh.host.adapters.exec import Exec
 from gitmesh.host.leave import Leaving
 from gitmesh.host.provide import Before, provide
@@ -106,16 +105,6 @@ def test_what_is_gone_is_not_made_anew(bench: ExecBench) -> None:
 
 
 @pytest.mark.rule("C10")
-def test_a_program_that_hangs_is_ended_and_costs_no_second_pull_its_time(bench: ExecBench) -> None:
-    hangs, who = shell(bench, "echo >> /dev/shm/called; sleep 4343; :"), Consumer("a@b.c", "hangs")
-    for _ in range(2):
-        with pytest.raises(Slow):
-            Exec(limit=3).ensure(hangs, who, None)
-    count = 'wc -l < /dev/shm/called > "$2/answer/calls"'
-    assert Exec().ensure(shell(bench, count), Consumer("a@b.d", "other"), None).answers == {"calls": "1"}
-    assert subprocess.run(["pgrep", "-xf", "sleep 4343"], check=False).returncode == 1
-
-
 def test_a_secret_that_it_prints_is_not_told(bench: ExecBench) -> None:
     said = 'printf "first\\n\\033[1mnot with %s or %s" "$(cat $2/secret)" "$(cat $2/admin/value)" >&2; false'
     with pytest.raises(Rejected) as rejected:

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.host import enrolled
 from gitmesh.host.enrolled import SERVICE, TIMER, UNITS, enable_units, install_units
 from tests.real import require
 
@@ -32,7 +31,12 @@ def said_of_ours(done: subprocess.CompletedProcess[str]) -> list[str]:
 
 def analyze(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
     """One question to systemd-analyze."""
-    return subprocess.run(["systemd-analyze", *arguments], capture_output=True, text=True, check=False)
+    return subprocess.run(
+        ["systemd-analyze", *arguments, *["--man=no"] * (arguments[0] == "verify")],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
 
 
 @pytest.mark.real
@@ -74,5 +78,5 @@ def test_it_runs_the_gitmesh_that_wrote_it(
 
 
 def test_below_another_root_nothing_is_started(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(enrolled, "_RUNNING", tmp_path)
+    monkeypatch.setattr(Path, "is_dir", lambda _: True)  # as if systemd ran here
     assert not enable_units(tmp_path)

@@ -166,6 +166,27 @@ def test_a_job_that_hangs_is_ended_and_told_until_it_has_run_well(machine: Machi
     assert not machine.settle()["jobs"]
 
 
+HANGS = """
+from gitmesh.host.adapters.base import Backend, Consumer, Slow
+from gitmesh.host.adapters.exec import Exec
+from gitmesh.host.runtimes.inside import in_podman
+options = {"in": "web", "command": ["sh", "-c", "echo >> /tmp/called; sleep 4343; :", "sh"]}
+backend = Backend(options=options, enter=lambda _: in_podman("hellas.web.web"))
+for _ in range(3):
+    try:
+        Exec(limit=5).ensure(backend, Consumer("app@athens.site", "app_athens"), None)
+    except Slow:
+        print("slow")
+"""
+
+
+def test_a_modules_program_that_hangs_is_ended_and_costs_no_second_pull_its_time(machine: Machine) -> None:
+    machine.until("works", declared(machine))
+    assert machine.python("-c", HANGS) == "slow\n" * 3
+    assert sh(machine, "podman exec hellas.web.web wc -l /tmp/called") == "1 /tmp/called"
+    assert sh(machine, "pgrep -xf 'sleep 4343'", check=False) == ""
+
+
 def test_a_timer_whose_zone_the_machine_lacks_fails_its_job_alone(machine: Machine) -> None:
     job = JobSpec("daily Mars/Olympus", "in", "web", box(machine.bench.image, command=("true",)))
     found = machine.until("works", declared(machine, {"far": job}))

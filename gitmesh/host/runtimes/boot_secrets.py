@@ -49,7 +49,8 @@ def keep_out_of_swap(root: Root) -> list[str]:
     folder = root.path / SECRETS
     if not folder.is_mount():
         run("sh", "-c", OUT_OF_SWAP)
-    if folder.is_mount() or not Path("/proc/swaps").read_text().splitlines()[1:]:
+    swaps = Path("/proc/swaps")
+    if folder.is_mount() or not swaps.exists() or not swaps.read_text().splitlines()[1:]:
         return []
     return [f"the secrets in {folder} may be swapped out to a disk until the next boot"]
 
