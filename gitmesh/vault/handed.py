@@ -20,11 +20,13 @@ from gitmesh.vault.sops import Unreadable
 @dataclass(frozen=True, slots=True)
 class Handed:
     """The handed `files` of an approval, by name, each opened once: one may be for hundreds of nodes (S51).
-    `taken` are by secret the digests of those that it was ever taken from."""
+    `taken` are by secret the digests of those that it was ever taken from; `unchanged` those that brought the
+    value of the one before."""
 
     files: Mapping[str, bytes]
     key_file: Path
     taken: dict[str, tuple[str, ...]]
+    unchanged: set[str] = field(default_factory=set)
     _opened: dict[tuple[str, str], Secret] = field(default_factory=dict)
 
     def open(self, name: str, digest: str) -> Secret:
@@ -43,6 +45,16 @@ class Handed:
         before = self.taken.get(secret, ())
         if digest not in before:
             self.taken[secret] = (*before, digest)
+
+    def remarks(self) -> list[str]:
+        """A new file ends status's warning that somebody who left knows the value, and only the vault can
+        tell that it is the same."""
+        return [
+            f"handed/{name}.yaml has the value that it had before, and whoever knew that still does; "
+            f"for another: gitmesh hand {name}"
+            for name, blob in sorted(self.files.items())
+            if self.unchanged and hashlib.sha256(blob).hexdigest() in self.unchanged
+        ]
 
     def replayed(self, secret: str, name: str, digest: str, last: str | None) -> str | None:
         """What keeps a file from counting that was taken before the `last` one: a commit taken back brings

@@ -202,11 +202,12 @@ class _Run:
             confirms=heard.marks,
             waits=made.waits,
             taken=making.handed.taken,
+            unchanged=tuple(sorted(making.handed.unchanged)) or None,
         ).forgetting(keys)
         self._store.write_state(state.to_json())
         sealed = Sealing(self._orders, making, heard, state, self._vault.sign, self._place, self._now).all()
         self._ran.did += [*made.did, *sealed.did]
-        self._ran.remarks += [*heard.remarks, *made.told(), *sealed.remarks]
+        self._ran.remarks += [*heard.remarks, *made.told(), *making.handed.remarks(), *sealed.remarks]
         state = self._save(replace(state, indexes=sealed.indexes))
         self._publish(sealed.files, heard)
         self._reveal(state, making.made.kept)

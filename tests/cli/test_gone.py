@@ -109,6 +109,23 @@ def test_status_names_what_plain_sops_encrypted_to_a_key_that_is_out(handing: Wo
     assert "carol" not in status(world)
 
 
+def test_status_says_where_the_same_value_was_handed_over_again(handing: World) -> None:
+    world = handing
+
+    def says_so() -> bool:
+        deploy(world)
+        for _ in range(2):
+            world.pull("delphi")
+        return "has the value that it had before" in status(world)
+
+    run(world, "trust", "leave", "carol", *signed(world))
+    assert not says_so()
+    hand(world)
+    assert says_so()
+    by_plain_sops(world, TOKEN, "GMCANARYanother0123456789")
+    assert not says_so()
+
+
 def test_nothing_is_handed_to_a_vault_that_is_put_out(handing: World) -> None:
     world, before = handing, handed(handing)
 

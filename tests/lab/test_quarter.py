@@ -70,7 +70,14 @@ def left_alone(house: House, site: Site) -> None:
     with ThreadPoolExecutor() as together:
         list(together.map(lambda each: each.run("sh", "-c", often, within=60 + 20 * pulls), machines))
     # Room for a pull that is at work, and for the controller's job, which signs in every five minutes.
-    room = {"state": 100, "memory": 100, "units": 10, "mounts": 5, "processes": 25, "journal": 120 + pulls}
+    room = {
+        "state": 100,
+        "memory": 100,
+        "units": 10,
+        "mounts": 5,
+        "processes": 25,
+        "journal": 120 + pulls // 4,
+    }
     for machine, then in zip(machines, before, strict=True):
         now = sizes(machine)
         print(machine.name, pulls, {name: (then[name], now[name]) for name in now})
