@@ -84,6 +84,8 @@ def compose(
         if not drafted.module["containers"] and "jobs" not in drafted.module:
             _end_without_module(drafted.account, form)
         changes, said = _changes(opened, module, drafted)
+        if said:
+            _ask_of_names(opened, module, drafted)
         if node is not None:
             changes |= _assigned(opened, module, node, drafted, changes)
         waits = bool(said) and not yes
@@ -166,6 +168,16 @@ def _changes(opened: Opened, module: str, drafted: Drafted) -> tuple[dict[str, b
     except Uneditable as wrong:
         raise Failure(f"{folder}module.yaml: {wrong}", "gitmesh check") from None
     return {f"{folder}{path}": blob for path, blob in files.items()}, said
+
+
+def _ask_of_names(opened: Opened, module: str, drafted: Drafted) -> None:
+    """An assignment keeps its names, though a route may lead to another service from now on."""
+    for standing in (each for each in opened.mesh.assignments.values() if each.module == module):
+        for key, name in drafted.assignment.get("values", {}).items():
+            if standing.values.get(key, name) != name:
+                why = f"{standing.id} keeps {standing.values[key]}, and the files say {name}: which is it?"
+                at = Place(f"assignments/{standing.node}/{module}.yaml", 1)
+                drafted.account.ask(at, key, why, f"gitmesh set {standing.id} {key} {name}")
 
 
 def _assigned(

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from gitmesh.composefile.account import Account, NotTaken
+from gitmesh.composefile.addresses import Routed, Ways
 from gitmesh.composefile.health import put_health
 from gitmesh.composefile.keys import DRAFTED, NEEDLESS, REFUSED, TAKES, is_usual
 from gitmesh.composefile.layout import laid_out
@@ -15,7 +16,7 @@ from gitmesh.composefile.mounted import owner_of, put_mounts
 from gitmesh.composefile.names import Names, as_before
 from gitmesh.composefile.options import OF_PARTS, OF_SECTIONS, Known, unread
 from gitmesh.composefile.ports import put_ports, tell_proxy
-from gitmesh.composefile.public import Public, is_web, public_parts, spoken_name, why_private
+from gitmesh.composefile.public import Public, doors, is_web, public_parts, why_private
 from gitmesh.composefile.scene import Scene, container_names, host_names, image_of, is_store
 from gitmesh.composefile.sensitive import Secret, doubts_in, gathered
 from gitmesh.composefile.value import Value, unset
@@ -167,18 +168,21 @@ def _find_public(scene: Scene) -> dict[str, Public]:
     used = {
         each for name, value in parts.items() if name not in working for each in _used(scene, name, value)
     }
-    found = public_parts(parts, stores, used, known, scene.project.name)
+    ways = Ways(parts, doors(parts, stores), scene.hosts)
+    found = public_parts(parts, stores, used, known, scene.project.name, ways)
     if not found:
         return {}
-    name = next((each.name for each in found if each.name), None) or spoken_name(parts, scene.hosts)
+    first = found[0]
+    name = first.name or ways.name_of(first.part, first.port)
     is_whole = not any(each.is_syntax for each in scene.project.problems)
     public = {}
     for each in found:
-        own = each.name or (name if each is found[0] else None)
+        own = each.name or (name if each is first else None)
         why = why_private(parts[each.part], each.port, own) or ("" if is_whole else "its file is broken")
         public[each.part] = replace(each, name=own, private=why)
     # Nothing may read the name of a route that is off, so variables keep the one that they have.
-    scene.public_name = None if public[found[0].part].private else name
+    if not public[first.part].private:
+        scene.routed = Routed(ways, first.part, first.port, name or "")
     scene.gets_new_name = name is None
     return public
 

@@ -8,25 +8,20 @@ from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
 from gitmesh.composefile.account import NotTaken
+from gitmesh.composefile.filled import without_secrets
 from gitmesh.composefile.keys import size
 from gitmesh.composefile.mounts import Source, text_of
 from gitmesh.composefile.scene import Scene
 from gitmesh.composefile.sources import Mount, is_whole
-from gitmesh.composefile.texts import spelt, swapped
+from gitmesh.composefile.texts import spelt
 from gitmesh.composefile.value import END, UNSET, Place, Value, blank
 from gitmesh.composefile.variables import FILED
 from gitmesh.composefile.words import LISTS, called, is_secret
 from gitmesh.core.definition_files import below
 from gitmesh.core.model import Json
-from gitmesh.core.reference import Text, references
+from gitmesh.core.reference import references
 from gitmesh.images import uncovered
 
-_KEY = re.compile(
-    r"(?P<head>(?:^|[\s,{;&?\"'])(?P<name>[A-Za-z_][\w.-]*)(?! :')[\"']?[ \t]*[:=](?!>)[ \t]*[\"']?)"
-    r"(?P<value>(?![|>][+-]?(?:\s|$))[^\s\"'#,;{}\[\]]+)",
-    re.MULTILINE,
-)
-"""`password: x`, `"secret" = "x"` or `token=x`, in whatever format a file has."""
 _PRIVATE = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY")
 _LOGIN = re.compile(r"[A-Za-z_][\w.@-]*:(?![0-9]+$)[^\s:/]{3,}")
 _ROOT = "/run/secrets/"
@@ -80,7 +75,8 @@ def _of_image(scene: Scene, part: str, value: Value, into: dict[str, Json]) -> I
 
 def _put(scene: Scene, part: str, mount: Mount, into: dict[str, Json]) -> None:
     account, at, path = scene.account, mount.value.at, Path(mount.source.path)
-    if mount.source.kind in ("file", "folder") and not mount.read_only:
+    is_copied = mount.source.kind == "folder" or (mount.source.kind == "file" and text_of(path) is not None)
+    if is_copied and not mount.read_only:
         said = f"{mount.target} is read-only from now on; if the application writes there, mount a directory"
         account.ask(at, mount.about, said)
     match mount.source.kind:
@@ -229,7 +225,8 @@ def put_file(scene: Scene, part: str, target: str, path: Path, at: Place, into: 
     that is a private key is handed over."""
     about, text, files = f"{part}.volumes", text_of(path), into.setdefault("files", {})
     if text is None:
-        scene.account.leave(at, about, f"{path} is too large, or no text: keep it in a directory")
+        how = "move it into a folder, mount that folder instead, and import again"
+        scene.account.leave(at, about, f"{path} is too large, or no text: {how}")
         return
     if _PRIVATE.search(text) or _is_secret_file(scene.project.parts[part], target, text):
         name = scene.require(path.name, {"module": "secret", "source": "operator", "lines": "many"})
@@ -241,7 +238,7 @@ def put_file(scene: Scene, part: str, target: str, path: Path, at: Place, into: 
         )
         return
     whole = Value(text, at)
-    hidden = scene.secrets.without_doubts(without_secrets(scene, scene.secrets.hidden(whole), at), whole)
+    hidden = scene.secrets.without_doubts(without_secrets(scene, whole, about, target, path.name), whole)
     hidden = scene.reached(hidden)
     if references(hidden):
         files[target] = _as_readable(spelt(hidden), path)
@@ -270,19 +267,6 @@ def _is_secret_file(part: Value, target: str, text: str) -> bool:
     names = [name for name, each in part.under("environment").items() if each.text == target]
     bare = (re.sub(r"(?i)file|path", "", each) for each in (*names, file.name))
     return target.startswith(_ROOT) or (len(text.split()) == 1 and any(is_secret(each, "x") for each in bare))
-
-
-def without_secrets(scene: Scene, text: Text, at: Place) -> Text:
-    """A file's text with an answer for each word in it that is named as a secret."""
-
-    def keyed(found: re.Match[str]) -> Text | None:
-        value = found["value"]
-        is_attribute = found["name"] == "key" and found["head"].endswith(("='", '="'))
-        if is_attribute or not is_secret(found["name"], value) or value.startswith(("$", "<", "/", "{")):
-            return None
-        return (found["head"], *scene.secrets.read(scene.secrets.add(found["name"], value, at)))
-
-    return swapped(text, _KEY, keyed)
 
 
 def _file_name(scene: Scene, path: Path, blob: bytes) -> str:
@@ -319,7 +303,8 @@ def _put_granted(
         scene.account.take(grant.at, about, "a secret of the vault's")
         return
     if content is not None:
-        into.setdefault("files", {})[where] = spelt(without_secrets(scene, scene.text(content), content.at))
+        hidden = without_secrets(scene, content, about, where, source)
+        into.setdefault("files", {})[where] = spelt(scene.answered(hidden, content))
         scene.account.take(grant.at, about, "a file of the module's")
     elif file is not None and Path(file.text).is_file():
         put_file(scene, part, where, Path(file.text), grant.at, into)

@@ -99,6 +99,12 @@ def _put_route(scene: Scene, part: str, public: Public) -> str:
     elif is_guess(value, public.port) and scene.facts(value) is None:
         why = f"unless it speaks HTTP at {public.port}, change `{port}`, or take its route `{name}` out"
         scene.account.ask(value.at, f"{part}.ports", why)
+    if public.rivals:
+        others = " or ".join(f"`{each}`" for each in public.rivals[:_MOST])
+        how = (
+            "give each that people reach the label `caddy: NAME`, with its name, and import again with --yes"
+        )
+        scene.account.ask(value.at, part, f"it has the route, though {others} could be meant; if so, {how}")
     said = public.name
     if public.private:
         scene.requires[name]["optional"] = True

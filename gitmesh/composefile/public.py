@@ -4,27 +4,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from gitmesh.composefile import proxy
-from gitmesh.composefile.texts import swapped
-from gitmesh.composefile.value import END, UNSET, Value
-from gitmesh.composefile.words import LISTS, PORTS, holds_public_name, is_secret, is_worker, words
-from gitmesh.core.reference import Ref, Text
+from gitmesh.composefile.addresses import Ways
+from gitmesh.composefile.value import Value
+from gitmesh.composefile.words import PORTS, holds_public_name, is_worker, words
 
-_MARK = f"{UNSET}[^{END}]*{END}"
-_HOST = rf"(?:[A-Za-z0-9_.<>-]|{_MARK})+"
-_URL = re.compile(
-    rf"(?P<scheme>https?|wss?)://(?P<host>{_HOST})(?P<port>:(?:[0-9]+|{_MARK}))?(?=$|[/\s\"',;|)])"
-)
-_BARE = re.compile(rf"{_HOST}")
 _USUAL_ENTRANCE = re.compile(r"(?i)(?<![\w-])(?:web|web-?secure|https?)(?![\w-])")
 _AT_HOME = re.compile(r"(?i)\.(?:lan|local|localhost|localdomain|home|internal|fritz\.box|ts\.net)(?:\.|$)")
 _LAN = re.compile(r"(?<![\w.])192\.168\.[0-9]+\.[0-9]+(?![\w/.])|//192\.168\.")
-_STRONG = LISTS["outside"]
-
-_PLACES = frozenset(("URL", "URI", "HOST"))
-_IP = re.compile(r"[0-9.]+|\[?[0-9a-fA-F]*:[0-9a-fA-F:.]*\]?")
+_FRONTS = frozenset(("FRONTEND", "UI", "NGINX", "PROXY", "GATEWAY", "CADDY", "TRAEFIK", "HAPROXY"))
+"""What stands before another service, whose address may then be its own."""
 _WEB = (80, 3000, 8080, 8000, 5000, 8888, 9000, 3001, 4000, 5173, 8081, 8090, 1337, 9090, 443, 8443)
 
 
@@ -38,6 +29,8 @@ class Public:
     sure: bool
     name: str | None
     private: str = ""
+    rivals: tuple[str, ...] = ()
+    """The services that could be the public one as well."""
 
 
 def public_parts(
@@ -46,8 +39,10 @@ def public_parts(
     used: Collection[str],
     known: Mapping[str, int],
     project: str,
+    ways: Ways,
 ) -> list[Public]:
-    """Those that a proxy's labels name, else the one that no other uses. `used` are those that another one
+    """Those that a proxy's labels name, else the one that the application's address led to, else the one
+    that no other uses. `used` are those that another one
     names, `stores` those that only others use, `known` the ports that images are known to answer at."""
     labelled = [name for name, part in parts.items() if name not in stores and _labelled(part)]
     if labelled:
@@ -62,7 +57,29 @@ def public_parts(
     ranked = sorted(alone, key=lambda name: _rank(name, parts[name], known.get(name), project), reverse=True)
     if not ranked or not _speaks_http(parts[ranked[0]], known.get(ranked[0])):
         return []
-    return [_public(ranked[0], parts[ranked[0]], known.get(ranked[0]))]
+    first, open_ = ranked[0], doors(parts, stores)
+    image = parts[first].get("image")
+    is_front = (words(first) | words("" if image is None else image.text.rpartition("/")[2])) & _FRONTS
+    led = ways.by_port() | ways.by_name()
+    meant = [name for name in open_ if name in (ways.by_port() if is_front else led)]
+    if meant and first not in led and (first in open_ or not is_front):
+        first = max(meant, key=lambda name: _rank(name, parts[name], known.get(name), project))
+    could = [name for name in ranked if not is_worker(name) and any(map(is_web, _targets(parts[name])))]
+    rivals = tuple(name for name in parts if name != first and name in (*open_, *could))
+    return [replace(_public(first, parts[first], known.get(first)), rivals=rivals)]
+
+
+def doors(parts: Mapping[str, Value], stores: Collection[str]) -> list[str]:
+    """The services that people may have come to: each publishes a port for HTTP at a number that stays."""
+    return [
+        name
+        for name, part in parts.items()
+        if name not in stores and not is_worker(name)
+        if any(
+            "published" in each.map and each.map["target"].text in map(str, filter(is_web, _targets(part)))
+            for each in part.under("ports").values()
+        )
+    ]
 
 
 def _labelled(part: Value) -> bool:
@@ -201,54 +218,3 @@ def _port(part: Value, known: int | None) -> tuple[int, bool]:
 def _names(part: Value) -> Iterator[str]:
     """The names under which a proxy has it."""
     return (name for _, name, _ in proxy.names(part))
-
-
-# --- the name in texts -----------------------------------------------------------------------------------
-
-
-def spoken_name(parts: Mapping[str, Value], inside: Collection[str]) -> str | None:
-    """The host under which variables say that people come; `inside` are the names of the services.
-
-    A variable speaks of the application where its name says so, or says nothing but the application's own:
-    `URL`, `PAPERLESS_URL`. Of others a whole address is taken where it was made with a variable.
-    """
-    counted: dict[str, int] = {}
-    for part, value in parts.items():
-        image = value.get("image")
-        own = words(part) | words("" if image is None else image.text.rpartition("/")[2])
-        for variable, said in value.under("environment").items():
-            if is_secret(variable, said.text):  # ROOT_PASSWORD
-                continue
-            named = words(variable)
-            sure = bool(named & _STRONG) or not named - own - _PLACES
-            if not holds_public_name(variable) or not (sure or said.variables):
-                continue
-            for host in _hosts(said.text, url_only=not sure):
-                if host not in inside and not _IP.fullmatch(host):
-                    counted[host] = counted.get(host, 0) + 1 + 2 * (host != "localhost")
-    return max(counted, key=lambda host: counted[host]) if counted else None
-
-
-def _hosts(text: str, *, url_only: bool) -> Iterator[str]:
-    for found in _URL.finditer(text):
-        yield found["host"]
-    if not url_only and _BARE.fullmatch(text) and ("." in text or UNSET in text):
-        yield text
-
-
-def renamed(name: str, text: Text, host: str, web: str) -> Text:
-    """A variable's text with the public name's answers for `host`."""
-    if not holds_public_name(name) and host in ("localhost", ""):
-        return text
-
-    def address(found: re.Match[str]) -> Text | None:
-        if found["host"] != host:
-            return None
-        if found["scheme"] in ("ws", "wss"):
-            return ("wss://", Ref(web, "name"))
-        return (Ref(web, "url"),)
-
-    text = swapped(text, _URL, address)
-    if host == "localhost":
-        return text
-    return swapped(text, re.compile(rf"(?<![\w.-]){re.escape(host)}(?![\w-])"), lambda _: (Ref(web, "name"),))

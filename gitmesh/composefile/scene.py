@@ -7,9 +7,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from gitmesh.composefile.account import Account
+from gitmesh.composefile.addresses import Routed
 from gitmesh.composefile.load import Project
 from gitmesh.composefile.names import numbered
-from gitmesh.composefile.public import renamed
 from gitmesh.composefile.sensitive import Secrets
 from gitmesh.composefile.servers import Server
 from gitmesh.composefile.sources import Mount, mounts_of
@@ -47,7 +47,8 @@ class Scene:
     domain: str | None = None
     finds_content: bool = False
     """Whether a directory has a folder of the user's behind it, which may be brought along."""
-    public_name: str | None = None
+    routed: Routed | None = None
+    """Where the route `web` leads, if variables may read its name."""
     gets_new_name: bool = False
     """Whether it has a route, and nothing told under which name people came."""
     servers: dict[str, Server] = field(default_factory=dict)
@@ -91,9 +92,12 @@ class Scene:
 
     def text(self, value: Value, variable: str = "") -> Text:
         """A text of the file as a module's: what is secret, public, elsewhere or nobody's is an answer."""
-        text = self.secrets.hidden(value, self.project.variables, variable)
-        if self.public_name is not None:
-            text = renamed(variable, text, self.public_name, "web")
+        return self.answered(self.secrets.hidden(value, self.project.variables, variable), value, variable)
+
+    def answered(self, text: Text, value: Value, variable: str = "") -> Text:
+        """The same for the `text` of a value, whose secrets are answers already."""
+        if self.routed is not None:
+            text = self.routed.renamed(variable, text)
         text = swapped(text, _MARKED, lambda found: self._unset(found[1], value.at))
         return self.secrets.without_doubts(self.reached(text, variable), value)
 

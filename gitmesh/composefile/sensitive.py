@@ -239,6 +239,20 @@ class Secrets:
         text = swapped(text, _SCRAMBLED, partial(self._scrambled, variable, at))
         return swapped(self.without_words(text, 8), _TOKEN, lambda found: self._drawn(found[0], at))
 
+    def is_sure(self, value: str) -> bool:
+        """Whether a text is secret whatever stands around it: it is known from elsewhere, or by its form."""
+        if value in self.by_value and self._is_told(value):
+            return True
+        forms = (_MARKED, *(each for name, each in embedded.ISSUED if name in ("password-hash", "token")))
+        is_drawn = _SCRAMBLED.fullmatch(value) and any(map(looks_made, _TOKEN.findall(value)))
+        return bool(is_drawn) or looks_made(value) or any(each.fullmatch(value) for each in forms)
+
+    def without_sure(self, text: Text, at: Place) -> Text:
+        """The text without the values that are known, or look drawn."""
+        for known in sorted(filter(self._is_told, self.by_value), key=len, reverse=True):
+            text = self._without(text, known)
+        return swapped(self.without_words(text, 8), _TOKEN, lambda found: self._drawn(found[0], at))
+
     def without_doubts(self, text: Text, of: Value) -> Text:
         """What is left `of` a value, without what may be secret. It comes last: a text in which something
         else became an answer can't be handed over as it was."""

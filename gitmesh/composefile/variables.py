@@ -71,6 +71,11 @@ def _doubt(scene: Scene, name: str, text: str) -> str:
         return "it is empty; if it needs a value, give it one in your files, and import again"
     if re.match(f"https?://{_IP}", text) or (holds_public_name(name) and re.match(f"(?!127){_IP}", text)):
         return "it has an IP address; if people came by that, write its route's `${web:url}` or `${web:name}`"
+    if scene.routed is not None and scene.routed.leaves(name, text):
+        why = (
+            f"its address stays, since nothing says that it led to where `{scene.routed.part}` has its route"
+        )
+        return f"{why}; if it did, write `${{web:url}}`"
     if scene.gets_new_name and _SITE.fullmatch(text) and kind(name) is Kind.MADE:
         return "it stays as it is, and the route gets a new name; if people came by it, write `${web:url}`"
     return ""

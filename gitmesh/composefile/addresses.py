@@ -1,0 +1,183 @@
+"""Which service an address in a variable led to. Pure.
+
+The port that a service publishes tells it; else the service that has the address as its own.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+
+from gitmesh.composefile import proxy
+from gitmesh.composefile.texts import swapped
+from gitmesh.composefile.value import END, UNSET, Value
+from gitmesh.composefile.words import LISTS, PORTS, holds_public_name, is_secret, words
+from gitmesh.core.reference import Ref, Text
+
+_MARK = f"{UNSET}[^{END}]*{END}"
+_HOST = rf"(?:[A-Za-z0-9_.<>-]|{_MARK})+"
+_PORT = rf"(?::(?P<port>[0-9]+|{_MARK}))?"
+_URL = re.compile(rf"(?P<scheme>https?|wss?)://(?P<host>{_HOST}){_PORT}(?=$|[/\s\"',;|)])")
+_BARE = re.compile(_HOST)
+_IP = re.compile(r"[0-9.]+|\[?[0-9a-fA-F]*:[0-9a-fA-F:.]*\]?")
+_PLACES = frozenset(("URL", "URI", "HOST"))
+_OF_OTHERS = frozenset(
+    ("FRONTEND", "BACKEND", "DASHBOARD", "ORIGIN", "ORIGINS", "TRUSTED", "ALLOWED", "CORS")
+)
+"""With one of these a variable may as well have another service's address."""
+
+
+@dataclass(frozen=True, slots=True)
+class Address:
+    """A host, with its scheme and port where they are said."""
+
+    host: str
+    scheme: str = ""
+    port: str = ""
+
+    @property
+    def number(self) -> str:
+        """The port that a client takes; empty of a bare host."""
+        return self.port or {"http": "80", "ws": "80", "https": "443", "wss": "443"}.get(self.scheme, "")
+
+
+def _address(found: re.Match[str]) -> Address:
+    return Address(found["host"], found["scheme"], found["port"] or "")
+
+
+class Ways:
+    """How people came to a project's `parts`. `doors` are those that publish a port for HTTP, `inside` the
+    names that services have for each other."""
+
+    def __init__(self, parts: Mapping[str, Value], doors: Collection[str], inside: Collection[str]) -> None:
+        self.parts = parts
+        self.published = {
+            port.map["published"].text: (name, port.map["target"].text)
+            for name, part in parts.items()
+            for port in part.under("ports").values()
+            if "published" in port.map and ("protocol" not in port.map or port.map["protocol"].text == "tcp")
+        }
+        self.spoken = [each for each in _spoken(parts) if each[0].host not in inside]
+        self.plainly = {(address, whose) for address, whose in _spoken(parts, plainly=True)}
+        self.own: dict[Address, set[str]] = {}
+        for address, whose in self.spoken:
+            # What publishes no port was reached through another service.
+            if whose in doors:
+                self.own.setdefault(address, set()).add(whose)
+
+    def by_port(self) -> set[str]:
+        """The services whose published port an address of the application has."""
+        numbers = (address.number for address, whose in self.spoken if whose)
+        return {self.published[each][0] for each in numbers if each in self.published}
+
+    def by_name(self) -> set[str]:
+        """The services that have an address as their own which no published port explains."""
+        return {each for at, whose in self.own.items() if at.number not in self.published for each in whose}
+
+    def led_to(self, address: Address, part: str, port: int) -> bool:
+        """Whether an address led to this port of this service."""
+        named = {
+            name
+            for name, each in self.parts.items()
+            for _, host, _ in proxy.names(each)
+            if host == address.host
+        }
+        if named and address.port in ("", "80", "443"):
+            return part in named
+        if address.number in self.published:
+            whose, target = self.published[address.number]
+            return whose == part and (target == str(port) or address.number in ("80", "443"))
+        if address.port.isdecimal() and address.port not in ("80", "443", str(port)):
+            # Only a proxy outside the project can have had that port.
+            return (address, part) in self.plainly
+        same = (each for at, each in self.own.items() if (at.host, at.port) == (address.host, address.port))
+        owners = set().union(*same)
+        return not owners or part in owners
+
+    def name_of(self, part: str, port: int) -> str | None:
+        """The host under which variables say that people came to this port of this service."""
+        counted: Counter[str] = Counter()
+        for address, _ in self.spoken:
+            if not _IP.fullmatch(address.host) and self.led_to(address, part, port):
+                counted[address.host] += 1 + 2 * (address.host != "localhost")
+        return max(counted, key=lambda host: counted[host]) if counted else None
+
+
+def _spoken(parts: Mapping[str, Value], *, plainly: bool = False) -> Iterator[tuple[Address, str]]:
+    """The addresses that variables give the application, each with its service where the variable tells it.
+
+    A variable speaks of the application where its name says so, or says nothing but the application's own:
+    `URL`, `PAPERLESS_URL`. Of others a whole address is taken where it was made with a variable.
+    `plainly`: only of variables that name nothing else, as `OLLAMA_BASE_URL` does.
+    """
+    for part, value in parts.items():
+        image = value.get("image")
+        own = words(part) | words("" if image is None else image.text.rpartition("/")[2])
+        for variable, said in value.under("environment").items():
+            named = words(variable)
+            sure = bool(named & LISTS["outside"]) or not named - own - _PLACES
+            if is_secret(variable, said.text) or not holds_public_name(variable):  # ROOT_PASSWORD
+                continue
+            if plainly and named - own - _PLACES - LISTS["outside"]:
+                continue
+            # `APP_URL` is anybody's own, also beside a service that is called `app`.
+            others = (each for each in parts if words(each) <= named - {"APP", "SERVER", "WEB"})
+            whose = next(others, "" if named & _OF_OTHERS - own else part) if sure else ""
+            if sure or said.variables:
+                yield from ((_address(each), whose) for each in _URL.finditer(said.text))
+            if sure and _BARE.fullmatch(said.text) and ("." in said.text or UNSET in said.text):
+                yield Address(said.text), whose
+
+
+@dataclass(frozen=True, slots=True)
+class Routed:
+    """The `port` of the `part` that the route `web` leads to, and the `host` that it had."""
+
+    ways: Ways
+    part: str
+    port: int
+    host: str
+
+    def _is_meant(self, variable: str, address: Address) -> bool:
+        if address.host != "localhost":
+            return address.host == self.host
+        if self.host != "localhost":
+            # In a container that is the container itself, unless it is the application's published address.
+            is_own = any(address == each and whose for each, whose in self.ways.spoken)
+            is_inner = words(variable) & {"INTERNAL", "LOCAL"}
+            if is_inner or not is_own or address.number not in self.ways.published:
+                return False
+        return holds_public_name(variable)
+
+    def leaves(self, variable: str, text: str) -> bool:
+        """Whether a variable has an address of the application that did not lead here."""
+        spoken = {each.host for each, _ in self.ways.spoken} - {"localhost"}
+        return any(
+            (self._is_meant(variable, each) or each.host in spoken)
+            and not self.ways.led_to(each, self.part, self.port)
+            for each in map(_address, _URL.finditer(text))
+        )
+
+    def renamed(self, variable: str, text: Text) -> Text:
+        """A variable's text with the route's answers for the addresses that led here."""
+
+        def address(found: re.Match[str]) -> Text | None:
+            said = _address(found)
+            if not self._is_meant(variable, said) or not self.ways.led_to(said, self.part, self.port):
+                return None
+            return ("wss://", Ref("web", "name")) if said.scheme.startswith("ws") else (Ref("web", "url"),)
+
+        def name(found: re.Match[str]) -> Text | None:
+            whose, target = self.ways.published.get(found["port"] or "", (self.part, ""))
+            is_others = whose != self.part and target.isdecimal() and int(target) not in PORTS
+            if is_others or (found["url"] and _URL.match(found.string, found.start())):
+                return None
+            return (found["url"] or "", Ref("web", "name"), found["rest"])
+
+        text = swapped(text, _URL, address)
+        if self.host in ("localhost", ""):
+            return text
+        host = rf"(?P<url>(?:https?|wss?)://)?(?<![\w.-]){re.escape(self.host)}(?![\w-])(?P<rest>{_PORT})"
+        return swapped(text, re.compile(host), name)

@@ -1,0 +1,87 @@
+"""An address becomes the route's only if it led to the routed service."""
+
+from __future__ import annotations
+
+import pytest
+
+from gitmesh.composefile.account import Outcome
+from tests.composefile.drafts import drafted, refused
+from tests.composefile.test_corpus import routed
+
+URL, NAME = "${web:url}", "https://money.meier.net"
+
+
+def two(folder, app, other, name="importer", ports=("80:8080", "81:8080"), more=""):
+    return drafted(
+        folder,
+        f"""services:
+  app: {{image: ex/app:1, ports: ['{ports[0]}'], environment: {{{app}}}}}
+  {name}: {{image: ex/other:1, ports: ['{ports[1]}'], depends_on: [app], environment: {{{other}}}, {more}}}
+""",
+    )
+
+
+def env(done):
+    return {
+        key: text for each in done.module["containers"].values() for key, text in each.get("env", {}).items()
+    }
+
+
+def asked(done):
+    return "\n".join(f"{each.about}: {each.said}" for each in done.account.of(Outcome.ASKS))
+
+
+@pytest.mark.parametrize("address", [NAME, "http://localhost", "http://nas.meier.net:80"])
+@pytest.mark.parametrize("variable", ["APP_URL", "GF_SERVER_ROOT_URL", "URL"])
+def test_the_service_whose_own_address_it_is_has_the_route(tmp_path, variable, address):
+    done = two(tmp_path, f"{variable}: '{address}'", f"VANITY_URL: '{address}'")
+    assert routed(done) == {"app"}
+    assert env(done) == {variable: URL, "VANITY_URL": URL}
+    assert "`importer` could be" in asked(done)
+
+
+@pytest.mark.parametrize("host", ["localhost", "nas.meier.net"])
+@pytest.mark.parametrize("other", ["http://{}:81", "ws://{}:81/a", "http://{}:9999"])
+def test_an_address_at_another_port_stays_and_is_asked(tmp_path, host, other):
+    other = other.format(host)
+    done = two(tmp_path, f"APP_URL: 'http://{host}', IMPORT_URL: '{other}'", "")
+    assert env(done) == {"APP_URL": URL, "IMPORT_URL": other}
+    assert "IMPORT_URL: " in asked(done)
+
+
+def test_the_port_tells_whose_address_it_is(tmp_path):
+    done = two(tmp_path, "APP_URL: 'http://localhost:81'", "API_URL: 'http://localhost'")
+    assert routed(done) == {"importer"}
+    assert env(done) == {"APP_URL": URL, "API_URL": "http://localhost"}
+
+
+def test_a_front_end_does_not_get_the_name_of_its_back_end(tmp_path):
+    done = two(tmp_path, f"BASE_URL: '{NAME}'", f"API_URL: '{NAME}'", name="frontend")
+    assert routed(done) == {"frontend"} and "values" not in done.assignment
+    assert set(env(done).values()) == {NAME} and "BASE_URL: " in asked(done)
+
+
+def test_a_variable_that_names_a_service_has_that_ones_address(tmp_path):
+    done = two(tmp_path, f"FRONTEND_URL: '{NAME}', BASE_URL: 'https://api.meier.net'", "", name="frontend")
+    assert routed(done) == {"frontend"} and done.assignment["values"] == {"web.name": "money.meier.net"}
+
+
+def test_the_label_that_is_asked_for_moves_the_route(tmp_path):
+    assert "`caddy: NAME`" in asked(two(tmp_path, f"APP_URL: '{NAME}'", ""))
+    done = two(
+        tmp_path, f"APP_URL: '{NAME}'", "URL: 'http://localhost:81'", more="labels: {caddy: i.meier.net}"
+    )
+    assert routed(done) == {"importer"} and not refused(done) and "could be" not in asked(done)
+    assert env(done) == {"APP_URL": NAME, "URL": URL}
+
+
+def test_a_route_without_a_name_does_not_take_that_of_the_next(tmp_path):
+    app = "VIRTUAL_HOST_MULTIPORTS: ''"
+    done = two(tmp_path, app, f"BASE_URL: '{NAME}'", more="labels: {caddy: money.meier.net}")
+    assert "web.name" not in done.assignment["values"] and env(done)["BASE_URL"] == NAME
+
+
+def test_a_port_that_nobody_publishes_counts_only_in_the_services_own_address(tmp_path):
+    said = "APP_URL: 'http://a.meier.net:3000', OLLAMA_BASE_URL: 'http://a.meier.net:11434'"
+    done = drafted(tmp_path, f"services: {{app: {{image: ex/app:1, environment: {{{said}}}}}}}")
+    assert env(done) == {"APP_URL": URL, "OLLAMA_BASE_URL": "http://a.meier.net:11434"}
