@@ -104,6 +104,9 @@ def _ports(value: Value, _base: Path, problems: Problems) -> Value:
 def _port(value: Value, problems: Problems) -> Iterator[Value]:
     """`[[IP:]PUBLISHED:]TARGET[/PROTOCOL]`; a range is a port each."""
     text = value.text
+    if re.search("[\u2018-\u201f]", text):
+        problems.append(Problem(value.at, "a port in curly quotes", 'write `"8080:80"`'))
+        return
     found = _PORT.fullmatch(text)
     if found is None:
         problems.append(Problem(value.at, "no port", "write `8080:80`"))
@@ -152,6 +155,9 @@ def _volumes(value: Value, base: Path, problems: Problems) -> Value:
 
 def _volume(value: Value, problems: Problems) -> Value | None:
     """`[SOURCE:]TARGET[:MODE]`."""
+    if re.match(r"[A-Za-z]:(?:\\|/[^:]*:/)", value.text):
+        problems.append(Problem(value.at, "a path of Windows", "write `name:/path` or `./folder:/path`"))
+        return None
     parts = value.text.split(":")
     source, target, *mode = parts if len(parts) > 1 else ("", parts[0])
     if source and _MODE.fullmatch(target.split(",")[0]) and source.startswith("/"):

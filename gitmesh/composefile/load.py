@@ -86,7 +86,10 @@ def load(files: Sequence[Path], profiles: Iterable[str] = (), within: Path | Non
     project = Project(project_name, folder, variables=variables, problems=problems)
     project.sections = {each: document.map[each].map for each in _SECTIONS if each in document.map}
     project.rest = {key: value for key, value in document.map.items() if key not in _SECTIONS}
-    on = {*profiles, *variables.get("COMPOSE_PROFILES", "").split(",")}
+    named, services = set(profiles), project.sections.get("services", {}).values()
+    unknown = sorted(named - {"*"} - {name for part in services for name in part.under("profiles")})
+    problems += [Problem(Place(str(files[0]), 1), f"no service has the profile `{odd}`") for odd in unknown]
+    on = {*named, *variables.get("COMPOSE_PROFILES", "").split(",")}
     for called, part in project.sections.pop("services", {}).items():
         wanted = part.get("profiles")
         awake = wanted is None or not wanted.map or on & {*wanted.map, "*"}

@@ -1,0 +1,28 @@
+"""Slips in a compose file are called what they are."""
+
+from __future__ import annotations
+
+import pytest
+
+from gitmesh.composefile.account import Outcome
+from gitmesh.composefile.load import load
+from tests.composefile.drafts import drafted
+
+
+@pytest.mark.parametrize(
+    ("lines", "told"),
+    [
+        ("volumes: ['C:\\Users\\me\\data:/data']", "a path of Windows"),
+        ("volumes: ['C:/Users/me/data:/data:ro']", "a path of Windows"),
+        ("ports: [“80:80”]", "curly quotes"),
+    ],
+)
+def test_a_slip_is_left_out_by_its_name(tmp_path, lines, told):
+    done = drafted(tmp_path, f"services:\n  a:\n    image: a/b:1\n    {lines}\n")
+    assert any(told in each.said for each in done.account.of(Outcome.LEFT))
+
+
+def test_a_profile_that_no_service_has_is_named(tmp_path):
+    (tmp_path / "c.yaml").write_text("services: {a: {image: a/b:1, profiles: [tools]}}")
+    assert not load([tmp_path / "c.yaml"], ["tools"]).problems
+    assert "`nope`" in load([tmp_path / "c.yaml"], ["tools", "nope"]).problems[0].said
