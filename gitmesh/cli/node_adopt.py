@@ -230,6 +230,9 @@ def _draft(opened: Opened, node: str, adoption: Adoption) -> Draft:
             draft.put(keys, value)
         elif is_ != value:
             adoption.notes.append(f"its assignment says `{'.'.join(keys)}: {is_}`, and what runs has {value}")
+            # It does not stay, so nothing may say that.
+            if keys[0] == "values":
+                del adoption.values[keys[1]]
     return draft
 
 

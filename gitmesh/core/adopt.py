@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from gitmesh.core.adopt_found import databases, left_behind, migrated
+from gitmesh.core.adopted import has_files
 from gitmesh.core.assignment_schema import is_handed, value_schemas
 from gitmesh.core.identity import mint
 from gitmesh.core.inspected import Inspected, Mounted
@@ -74,7 +75,7 @@ def adopt(
         ]
         if len(alike) > 1 and not is_called(running, name):
             adoption.notes.append(f"{running.name} is taken for `{name}`, though it is called otherwise")
-        _directories(adoption, node, module, container, running)
+        _directories(adoption, node, module, container, running, is_imported=is_imported)
         _ports(adoption, module, container, running)
     learnt = learn(mesh, module, there)
     adoption.values = _values(mesh, module, learnt)
@@ -96,11 +97,20 @@ def adopt(
 
 
 def _directories(
-    adoption: Adoption, node: Node, module: Module, container: Container, running: Inspected
+    adoption: Adoption,
+    node: Node,
+    module: Module,
+    container: Container,
+    running: Inspected,
+    *,
+    is_imported: bool,
 ) -> None:
     left = {path: each for path, each in running.mounts.items() if path not in container.mounts}
     data = [f"{each.source} at {path}" for path, each in sorted(left.items()) if each.writable]
-    unbound = set(running.mounts)
+    # An import has copied the files of a folder; a volume is never copied.
+    files = ["".join(map(str, each)) for each in container.files]
+    copied = {path for path, each in left.items() if not each.volume and has_files(files, path)}
+    unbound = set(running.mounts) - (copied if is_imported else set())
     for path, mount in container.mounts.items():
         requirement = module.requires[mount.requirement]
         if requirement.contract not in ("directory", "access", "device"):

@@ -4,7 +4,7 @@ empty where they go on as they are (E6, G13). Pure; nothing of what they were to
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from gitmesh.core.declaration import AssignmentSpec, ContainerSpec, PublishSpec, qualified
 from gitmesh.core.inspected import Inspected, Published
@@ -52,6 +52,11 @@ def _options(command: tuple[str, ...]) -> Iterator[str]:
             yield option[0] if setting is None else f"{option[0]} {setting[0]}"
 
 
+def has_files(files: Iterable[str], path: str) -> bool:
+    """Whether one of a module's `files` is at `path`, or in a folder there."""
+    return any(f"{each}/".startswith(f"{path}/") for each in files)
+
+
 def _mounts(container: ContainerSpec, running: Inspected) -> Iterator[str]:
     for path, mount in container.mounts.items():
         was = running.mounts.get(path)
@@ -64,7 +69,7 @@ def _mounts(container: ContainerSpec, running: Inspected) -> Iterator[str]:
         elif was.writable is mount.read_only:
             yield f"{path} is {'read-only' if mount.read_only else 'writable'}, and was not"
     for path, each in sorted(running.mounts.items()):
-        if path in container.files or path in container.folders:
+        if path in container.folders or (path not in container.mounts and has_files(container.files, path)):
             yield f"{path} is the module's own, and was {each.source}: what that says counts no more"
         elif path not in container.mounts:
             yield f"the module does not mount {each.source} at {path}"

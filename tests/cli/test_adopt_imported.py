@@ -201,3 +201,26 @@ def test_a_mesh_yaml_that_is_refused_is_not_taken_for_its_defaults(mesh, line):
     assert "mesh.yaml is refused" in adopted(mesh, container("web", "a/b:1", [], [volume("data")]))
     assert "mesh.yaml is refused" in gitmesh("image", "pin", "--repo", mesh).output
     assert open_mesh(mesh).files == before
+
+
+def test_a_route_that_moves_is_asked_for_its_name(mesh):
+    app = "app: {image: a/b:1, ports: ['80:80'], environment: {APP_URL: 'https://a.meier.net'}}"
+    imported(mesh, app, "side: {image: a/c:1, ports: ['81:80']}")
+    said = imported(mesh, app, "side: {image: a/c:1, ports: ['81:80'], labels: {caddy: b.meier.net}}").output
+    assert "gitmesh set wiki@athens web.name b.meier.net" in said
+
+
+def test_what_the_assignment_and_the_module_have_is_not_said_to_be_otherwise(mesh):
+    (mesh.parent / "wiki/conf").mkdir()
+    for name in ("a.conf", "conf/b.conf"):
+        (mesh.parent / "wiki" / name).write_text("a = 1")
+    mounts = "volumes: ['./a.conf:/a.conf:ro', './conf:/conf:ro']"
+    imported(
+        mesh,
+        f"web: {{image: a/b:1, ports: ['80:80'], environment: {{URL: 'https://a.meier.net'}}, {mounts}}}",
+    )
+    running = container("web", "a/b:1", ["URL=http://localhost"], [bind("a.conf"), bind("conf")])
+    said = adopted(mesh, running)
+    assert "stays localhost" not in said and "does not mount" not in said and "not taken along" not in said
+    (mesh / "assignments/athens/other.yaml").write_text("")
+    assert "not taken along" not in adopted(mesh, running)
