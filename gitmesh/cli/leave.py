@@ -39,7 +39,7 @@ def leave(keep_running: bool, yes: bool, root: Path, form: str) -> None:
     """
     from gitmesh.fsops import Root
     from gitmesh.host.runtimes.programs import RuntimeFailed
-    from gitmesh.host.uninstall import survey, uninstall
+    from gitmesh.host.uninstall import kept_in_for, survey, uninstall
     from gitmesh.report.safe import safe
 
     again = f"gitmesh leave{' --keep-running' * keep_running}"
@@ -48,13 +48,16 @@ def leave(keep_running: bool, yes: bool, root: Path, form: str) -> None:
             with Root(root) as files:
                 found = survey(files)
                 name = "mesh" if found.declaration is None else found.declaration.name
-                kept_in = f"var/lib/{name}-services" if keep_running and found.units else ""
+                kept_in = kept_in_for(name) if keep_running and found.units else ""
                 if form == "text":
                     click.echo("\n".join(map(safe, _before(found, kept_in))))
                 if found.anything:
                     _agree(yes, again)
                     with working() as doing:
                         uninstall(files, found, kept_in, doing)
+        except KeyboardInterrupt:
+            click.echo(f"\nit may be half done; this ends it: sudo {again}", err=True)
+            raise
         except PermissionError as wrong:
             raise not_root(wrong, again) from None
         except RuntimeFailed as wrong:

@@ -108,6 +108,8 @@ def settle(
             if tried[id_].stands.state is Standing.WORKS and not _is_hindered(looks[id_]):
                 with suppress(OSError):  # its disk is full or broken, which the next pull finds again
                     directories_of(root, runtime, chosen.runs[id_], now).mark_working()
+                with suppress(OSError, RuntimeFailed):
+                    runtime.catch_up(chosen.runs[id_])
         failed = {
             id_ for id_, each in tried.items() if _has_failed(each) and not _has_failed(before.get(id_))
         }

@@ -15,15 +15,16 @@ from gitmesh.core.declaration import Declaration
 from gitmesh.core.orphans import holds_any
 from gitmesh.fsops import Root, in_turn
 from gitmesh.host.enrolled import SERVICE, TIMER
+from gitmesh.host.git_disk import repositories
 from gitmesh.host.home import ETC, HOME, StateDamaged
 from gitmesh.host.manual import PAGE
 from gitmesh.host.metrics import metrics_file
-from gitmesh.host.runtimes import job_ended, may_start
+from gitmesh.host.runtimes import job_ended, job_turn, may_start
 from gitmesh.host.runtimes.base import FILES, SECRETS
 from gitmesh.host.runtimes.images import remove_all
 from gitmesh.host.runtimes.installed_units import started_by, unit_files
 from gitmesh.host.runtimes.programs import fitting, has_systemd, run, systemctl
-from gitmesh.host.runtimes.units import BOOT, ETC_UNITS, HEAD, UNITS
+from gitmesh.host.runtimes.units import BOOT, ETC_UNITS, HEAD, LEFT, UNITS
 from gitmesh.host.settings import read_settings
 from gitmesh.host.state import State
 from gitmesh.trust.declared import read_declaration
@@ -44,7 +45,7 @@ _OF_THE_NODE = (
 """In `ETC`, in the order of their removal. Whatever else lies there may be the mesh's only copy of a key."""
 _OWN_UNITS = (f"timers.target.wants/{TIMER}", TIMER, SERVICE, BOOT)
 _USUAL_ROOT = "/var/lib/mesh"
-_TO_RUN = (FILES, f"{HOME}/content", may_start.SCRIPT, job_ended.SCRIPT)
+_TO_RUN = (FILES, f"{HOME}/content", may_start.SCRIPT, job_ended.SCRIPT, job_turn.SCRIPT)
 """What units need beside their secrets."""
 
 
@@ -60,6 +61,11 @@ class Found:
     stays: Mapping[str, str]
     declaration: Declaration | None
     anything: bool
+
+
+def kept_in_for(mesh: str) -> str:
+    """Where services that are handed over have their files, below the root."""
+    return f"var/lib/{mesh}-services"
 
 
 def survey(root: Root) -> Found:
@@ -99,6 +105,11 @@ def _staying(root: Root, declaration: Declaration | None) -> Iterator[tuple[str,
         for id_, applied in State(root).applied().assignments.items():
             whole = (name for name in applied.directories if "/" not in name)
             yield from ((applied.directories[name].location, f"{name} of {id_}") for name in whole)
+    yield from (
+        (each, "the mesh's repository") for each in (repositories(declaration) if declaration else ())
+    )
+    if declaration is not None:
+        yield f"/{kept_in_for(declaration.name)}", "files and secrets of services that were handed over"
     for each in (RECOVERED, REPLACED):
         yield f"/{each}", "a store of the vault"
     for each in set(root.entries(ETC)).difference(_OF_THE_NODE):
@@ -200,7 +211,7 @@ def _hand_over(root: Root, path: str, kept_in: str) -> None:
         if own == path or not root.exists(own):
             root.write(
                 own,
-                f"# Left by gitmesh, and yours now.\n{_moved(body, kept_in)}".encode(),
+                (LEFT + _moved(body, kept_in)).encode(),
                 stat.S_IMODE(found.st_mode),
             )
         if own == path:

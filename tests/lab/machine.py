@@ -114,8 +114,15 @@ class Machine:
             (self.files / "usr/bin/podman").unlink()
             (self.files / "usr/bin/podman").symlink_to(f"{newer}/bin/podman")
             self.write("etc/containers/containers.conf", _CONTAINERS + _HELPERS.format(newer))
-            generator = Path(newer, "libexec/podman/quadlet")
-        elif generator != INSTALLED:
+            # conda-forge's build has its own /etc, and its Quadlet a path that systemd can't read.
+            shutil.rmtree(self.files / newer[1:] / "etc/containers")
+            (self.files / newer[1:] / "etc/containers").symlink_to("/etc/containers")
+            self.write(
+                GENERATOR, f'#!/bin/sh\nPODMAN=/usr/bin/podman exec {newer}/libexec/podman/quadlet "$@"\n'
+            )
+            (self.files / GENERATOR).chmod(0o755)
+            return
+        if generator != INSTALLED:
             shutil.copy(self.files / "usr/bin/podman", self.files / "usr/bin/podman.old")
             self.write("usr/bin/podman.new", YOUNGER)
             (self.files / "usr/bin/podman.new").chmod(0o755)

@@ -14,6 +14,7 @@ from dataclasses import replace
 import pytest
 
 from gitmesh.core.declaration import AssignmentSpec, ContainerSpec, Declaration, JobSpec, PublishSpec
+from gitmesh.host.fill import Values
 from gitmesh.host.runtimes.units import UNITS
 from tests.lab.quadlet import quadlet
 from tests.real import require
@@ -117,6 +118,41 @@ def test_a_drop_in_and_a_stopped_timer_stand_and_are_named(machine: Machine) -> 
     assert sh(machine, f"systemctl is-active {timer}", check=False) == "inactive" and not found["jobs"]
     sh(machine, f"systemctl revert {UNIT} && systemctl start {timer}")
     assert machine.settle()["remarks"] == []
+
+
+@pytest.mark.rule("G7")
+def test_neither_a_neighbour_nor_a_timer_starts_what_is_stopped_and_jobs_are_made_up_for(
+    machine: Machine,
+) -> None:
+    image, job = machine.bench.image, "hellas.web.dump.job"
+    dump = JobSpec("yearly", "like", "web", box(image, command=("echo", "dumped"), plain={"after": ["web"]}))
+    both = declared(machine, {"dump": dump})
+    containers = {
+        **both.assignments[WEB].containers,
+        "side": box(image, command=SERVE, health={"tcp": 8080}, plain={"after": ["web"]}),
+    }
+    machine.until(
+        "works", replace(both, assignments={WEB: replace(both.assignments[WEB], containers=containers)})
+    )
+
+    def dumps() -> int:
+        return (
+            sh(machine, f"journalctl --sync; journalctl --output=cat -t {job}").splitlines().count("dumped")
+        )
+
+    sh(machine, f"systemctl stop {UNIT} && systemctl restart hellas.web.side")
+    machine.bench.booted.write(f"etc/systemd/system/{job}.timer.d/now.conf", "[Timer]\nOnActiveSec=1\n")
+    sh(machine, f"systemctl daemon-reload && systemctl restart {job}.timer")
+    until(lambda: sh(machine, "ls /var/lib/gitmesh/skipped-jobs", check=False) == f"{job}.service")
+    sh(machine, f"systemctl revert {job}.timer")
+    assert WEB in machine.settle()["paused"] and not container(machine) and dumps() == 0
+    sh(machine, f"systemctl start {UNIT}")
+    assert not machine.until("works")["jobs"]
+    until(lambda: dumps() == 1 and sh(machine, f"systemctl is-active {job}", check=False) == "inactive")
+    sh(machine, f"systemctl stop {UNIT} && systemctl start {job}")
+    assert dumps() == 2 and not container(machine), "a person may run it meanwhile"
+    sh(machine, f"systemctl start {UNIT}")
+    machine.until("works", declared(machine))
 
 
 def test_a_stranger_finds_out_what_made_it(machine: Machine) -> None:
@@ -365,3 +401,19 @@ def test_a_container_of_a_plain_unit_is_stopped_by_its_own_signal_once_there_is_
     sh(machine, f"systemctl restart {UNIT} && journalctl --sync")
     assert "by its own signal" in sh(machine, "journalctl --output=cat CONTAINER_NAME=hellas.web.web")
     assert container(machine) not in ("", before)
+
+
+@pytest.mark.rule("G13")
+@pytest.mark.parametrize("runtime", ["quadlet", "podman"])
+def test_what_was_handed_over_is_taken_over_again(machine: Machine, runtime: str) -> None:
+    machine.bench.runtime = runtime
+    jobs = {"backup": JobSpec("daily", "in", "web", box(machine.bench.image, command=("true",)))}
+    public = declared(machine, jobs, publish=PUBLIC)
+    machine.until("works", public)
+    sh(machine, "gitmesh leave --keep-running --yes")
+    until(lambda: from_outside(machine))
+    (why,) = machine.bench.apply(public, Values())[WEB].failed.values()
+    assert why.endswith("gitmesh pull --take-over hellas.web.web")
+    assert not machine.bench.apply(public, Values(), ["hellas.web.web"])[WEB].failed
+    found = machine.until("works")
+    assert not found["remarks"] and not found["paused"] and from_outside(machine)

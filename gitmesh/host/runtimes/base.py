@@ -111,6 +111,9 @@ class Runtime(Protocol):
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
         """The jobs that failed when they ran last, and why; each until it has run well."""
 
+    def catch_up(self, filled: FilledAssignment) -> None:
+        """Start the jobs whose turn came while a container was stopped; all of it works again."""
+
     def remarks(self, filled: FilledAssignment) -> Iterable[str]:
         """What is to be known of it, and is no trouble."""
 

@@ -135,6 +135,9 @@ class FilesRuntime:
         """None runs."""
         return ()
 
+    def catch_up(self, filled: FilledAssignment) -> None:
+        """None runs."""
+
     def remarks(self, filled: FilledAssignment) -> Iterable[str]:
         """None runs."""
         return ()

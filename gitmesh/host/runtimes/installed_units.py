@@ -12,11 +12,21 @@ from functools import cached_property
 
 from gitmesh.fsops import Root
 from gitmesh.host.manual import install_manual
-from gitmesh.host.runtimes import boot_secrets, by_hand, job_ended, looks, may_start, sandbox
+from gitmesh.host.runtimes import boot_secrets, by_hand, job_ended, job_turn, looks, may_start, sandbox
 from gitmesh.host.runtimes.images import remove_unneeded
 from gitmesh.host.runtimes.programs import run, systemctl
 from gitmesh.host.runtimes.unit_text import unit_text, words
-from gitmesh.host.runtimes.units import BOOT, BOOTED, ETC_UNITS, QUADLETS, UNITS, Owned, described, is_ours
+from gitmesh.host.runtimes.units import (
+    BOOT,
+    BOOTED,
+    ETC_UNITS,
+    LEFT,
+    QUADLETS,
+    UNITS,
+    Owned,
+    described,
+    is_ours,
+)
 
 _READ = "run/gitmesh/units.json"
 """The units as systemd read them last. A boot takes it away, after which systemd has read them all."""
@@ -95,6 +105,13 @@ class InstalledUnits:
             if unit.startswith(f"{self._owned.unit(assignment)}."):
                 by_hand.stops_itself(self._root, unit)
 
+    def catch_up(self, job: str) -> None:
+        """Start a job that left a turn out, unless a person has stopped its timer."""
+        timer = f"{job.removesuffix('.service')}.timer"
+        if job_ended.was_skipped(self._root, job) and self._runs(timer) and not self.is_at_work(job):
+            run("systemctl", "start", "--no-block", job)
+            self.forget()
+
     def is_broken(self, timer: str) -> bool:
         """Whether a timer does not run though nobody said so, as where the machine lacks its time zone."""
         return not self._is_held(timer) and not self._runs(timer) and bool(self._files(timer))
@@ -127,7 +144,7 @@ class InstalledUnits:
 
         What it ran by a unit that left is ended, with the network or the volume that it made.
         """
-        scripts = {each.SCRIPT: each.TEXT.encode() for each in (may_start, boot_secrets, job_ended)}
+        scripts = {each.SCRIPT: each.TEXT.encode() for each in (may_start, boot_secrets, job_ended, job_turn)}
         for path, text in {**scripts, f"{ETC_UNITS}/{BOOT}": _boot()}.items():
             if not self._root.exists(path) or self._root.read(path) != text:
                 self._root.write(path, text)
@@ -200,6 +217,30 @@ def unit_files(root: Root, mesh: str = "", name: str = "") -> Iterator[str]:
     for folder in (UNITS, ETC_UNITS, QUADLETS, BOOTED):
         paths = (f"{folder}/{each}" for each in root.entries(folder) if each.startswith(name))
         yield from (each for each in paths if is_ours(root, each, mesh))
+
+
+def take_back(root: Root, name: str) -> None:
+    """End and remove the units that `gitmesh leave` handed over of the assignment whose units are called so:
+    a mesh has the machine again, and its units have the same names."""
+    its = re.compile(rf"{re.escape(name)}(\.|-network\.service$)")
+    paths = (
+        f"{folder}/{each}"
+        for folder in (ETC_UNITS, QUADLETS, BOOTED)
+        for each in root.entries(folder)
+        if its.match(each)
+    )
+    left = [
+        each
+        for each in paths
+        if (root.path / each).is_file() and (root.path / each).read_bytes().startswith(LEFT.encode())
+    ]
+    started = sorted({started_by(each) for each in left} - {""})
+    for each in started:
+        by_hand.stops_itself(root, each)
+    run("systemctl", "stop", *started)
+    for each in left:
+        root.remove(each)
+    systemctl("daemon-reload")
 
 
 def _boot() -> bytes:

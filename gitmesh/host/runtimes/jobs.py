@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 from gitmesh.core.schedule import limit_of
 from gitmesh.host.filled import FilledAssignment, FilledJob
-from gitmesh.host.runtimes import job_ended
+from gitmesh.host.runtimes import job_ended, job_turn
 from gitmesh.host.runtimes.base import file_path, unit_of_job
 from gitmesh.host.runtimes.inside import STARTED_BY
 from gitmesh.host.runtimes.may_start import asked
@@ -26,6 +26,7 @@ from gitmesh.host.runtimes.units import (
     UNITS,
     Owned,
     after,
+    behind,
     described,
     job_unit,
     needs_of,
@@ -58,6 +59,11 @@ def _job(owned: Owned, filled: FilledAssignment, name: str, job: FilledJob) -> s
     service.append(("ExecStopPost", f"-+/bin/sh /{job_ended.SCRIPT} {called}"))
     if job.spec.schedule == INIT and job.spec.where != "in":
         service.append(("RemainAfterExit", "yes"))
+    if job.spec.schedule != INIT and filled.containers:
+        containers = [f"{owned.unit(filled.id, each)}.service" for each in filled.containers]
+        unit += behind(containers)
+        timer = f"{called.removesuffix('.service')}.timer"
+        service.append(("ExecCondition", f"+/bin/sh /{job_turn.SCRIPT} {timer} {' '.join(containers)}"))
     match job.spec.where:
         case "host":
             service += _on_host(filled.id, unit_of_job(name), job)
@@ -70,7 +76,7 @@ def _job(owned: Owned, filled: FilledAssignment, name: str, job: FilledJob) -> s
         case _:
             unit += required(needs_of(owned, filled.id, job.container))
             before = started_before(filled, job.container)
-            unit += after(*(f"{owned.unit(filled.id, each)}.service" for each in before))
+            unit += behind(f"{owned.unit(filled.id, each)}.service" for each in before)
             service += _like(owned, filled.id, name, job)
     return unit_text({"Unit": unit, "Service": service})
 

@@ -467,6 +467,11 @@ class PodmanRuntime:
                 found[name] = f"it failed; see `journalctl --unit={unit}`"
         return found
 
+    def catch_up(self, filled: FilledAssignment) -> None:
+        """As `Runtime.catch_up`."""
+        for name in filled.jobs:
+            self._units.catch_up(job_unit(self._owned, filled.id, name))
+
     def remarks(self, filled: FilledAssignment) -> Iterator[str]:
         """What a person did to its units, and a check that podman does not make."""
         yield from self._units.edited(filled.id)

@@ -16,6 +16,7 @@ from gitmesh.core.inspected import Inspected, inspected
 from gitmesh.core.recognize import is_same, repository
 from gitmesh.fsops import Root
 from gitmesh.host.filled import FilledAssignment
+from gitmesh.host.runtimes.installed_units import take_back
 from gitmesh.host.runtimes.programs import RuntimeFailed, podman, run, systemctl
 from gitmesh.host.taken_over import keep, said_to_end
 
@@ -89,7 +90,7 @@ class Strangers:
         ended |= said.keys() - {each.id for each in self._running}
         for each in self._running:
             if each.id in ended:
-                _stop(each)
+                _stop(self._root, each)
         for id_ in sorted(ended):
             run(said[id_], "rm", id_)
         self._running[:] = [each for each in self._running if each.id not in ended]
@@ -102,14 +103,19 @@ class Strangers:
                 yield each, held
 
 
-def _stop(container: Inspected) -> None:
+def _stop(root: Root, container: Inspected) -> None:
     """Stop it so that no boot starts it again."""
     unit = container.labels.get("PODMAN_SYSTEMD_UNIT")
+    if unit is not None and "gitmesh.left" in container.labels:
+        take_back(root, unit.rsplit(".", 2)[0])
+        return
     if unit is not None:
-        # What a generator makes, as Quadlet does, stays away only masked; a file can only be disabled.
-        if run("systemctl", "mask", unit).returncode:
+        # What a generator makes, as Quadlet does, stays away only masked; a file can only be disabled. Once
+        # systemd has read a mask it knows no more how the unit is stopped.
+        if run("systemctl", "mask", "--no-reload", unit).returncode:
             systemctl("disable", unit)
         systemctl("stop", unit)
+        systemctl("daemon-reload")
         return
     if container.engine == "docker":
         run("docker", "update", "--restart=no", container.id)

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import re
 import stat
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import assert_never
@@ -35,6 +35,8 @@ INIT = "init"
 """The schedule of a job that comes with each start of a container."""
 HEAD = re.compile(r"# gitmesh\.mesh=(?P<mesh>\S+) (?P<assignment>\S+): (?P<rest>.*)")
 """The first line of a unit's file."""
+LEFT = "# Left by gitmesh, and yours now.\n"
+"""The first line of one that `gitmesh leave` handed over."""
 _IN_ETC = "gitmesh writes this file, and repairs it where it was edited"
 """How it ends in the units that 0.1.0 wrote into `ETC_UNITS`. One there with another end is a person's
 copy."""
@@ -210,7 +212,8 @@ def _container(
         container.holds_login,
         (
             *described(f"{name} of {filled.id}"),
-            *after(BOOT, *before),
+            *after(BOOT),
+            *behind(before),
             *after(*first),
             *(("Wants", each) for each in following_jobs(owned, filled, name)),
             *on_disks(places, looked_at),
@@ -246,6 +249,12 @@ def after(*units: str) -> Iterator[tuple[str, str]]:
     for each in units:
         yield "Wants", each
         yield "After", each
+
+
+def behind(units: Iterable[str]) -> Iterator[tuple[str, str]]:
+    """Lines that only wait for containers which are starting: `Wants=` would start one that a person
+    stopped."""
+    return (("After", each) for each in units)
 
 
 def on_disks(places: Collection[str], looked_at: Collection[str]) -> Iterator[tuple[str, str]]:
