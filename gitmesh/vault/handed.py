@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import hmac
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -20,13 +21,14 @@ from gitmesh.vault.sops import Unreadable
 @dataclass(frozen=True, slots=True)
 class Handed:
     """The handed `files` of an approval, by name, each opened once: one may be for hundreds of nodes (S51).
-    `taken` are by secret the digests of those that it was ever taken from; `unchanged` those that brought the
-    value of the one before."""
+    `taken` are by secret the digests of those that it was ever taken from; `seen` and `again` are those of
+    the vault's state."""
 
     files: Mapping[str, bytes]
     key_file: Path
     taken: dict[str, tuple[str, ...]]
-    unchanged: set[str] = field(default_factory=set)
+    seen: set[str] = field(default_factory=set)
+    again: set[str] = field(default_factory=set)
     _opened: dict[tuple[str, str], Secret] = field(default_factory=dict)
 
     def open(self, name: str, digest: str) -> Secret:
@@ -46,14 +48,25 @@ class Handed:
         if digest not in before:
             self.taken[secret] = (*before, digest)
 
+    def compare(self, name: str, digest: str, value: Secret, last: Secret) -> None:
+        """Keep whether the file with that digest, which follows the value `last`, brings one of before."""
+        # With the vault's key, so that the state lets nobody try a guess.
+        key = self.key_file.read_bytes()
+        old, new = (
+            hmac.digest(key, f"{name}:".encode() + each.reveal(), "sha256").hex() for each in (last, value)
+        )
+        self.seen.add(old)
+        if new in self.seen:
+            self.again.add(digest)
+
     def remarks(self) -> list[str]:
         """A new file ends status's warning that somebody who left knows the value, and only the vault can
         tell that it is the same."""
         return [
-            f"handed/{name}.yaml has the value that it had before, and whoever knew that still does; "
+            f"handed/{name}.yaml has a value that it had before, and whoever knew that still does; "
             f"for another: gitmesh hand {name}"
             for name, blob in sorted(self.files.items())
-            if self.unchanged and hashlib.sha256(blob).hexdigest() in self.unchanged
+            if self.again and hashlib.sha256(blob).hexdigest() in self.again
         ]
 
     def replayed(self, secret: str, name: str, digest: str, last: str | None) -> str | None:

@@ -75,7 +75,9 @@ class Making:
         self._key = key
         self._now = now
         self._rotating = Rotating(orders, followed.identities, state.secrets, heard, now)
-        self.handed = Handed(orders.handed, age_file, dict(state.taken), set(state.unchanged or ()))
+        self.handed = Handed(
+            orders.handed, age_file, dict(state.taken), set(state.seen or ()), set(state.again or ())
+        )
         self.numbers = Numbers(state, heard, orders.vault.epoch)
 
     def all(self) -> Made:
@@ -257,11 +259,12 @@ class Making:
                 wrong = self.handed.replayed(secret, name, digest, last.source)
         except (Unreadable, SopsFailed) as unreadable:
             wrong = str(unreadable).removeprefix(f"handed/{name}.yaml: ")
+        if wrong is None and last is not None and last.source != digest:
+            self.handed.compare(name, digest, value, last.value)
         if wrong is not None:
             self.made.waits[secret] = f"handed/{name}.yaml: {wrong}"
         elif last is not None and last.value == value and self.numbers.counts(secret):
             # Encrypted anew, to other keys: not another value, and nobody has to take it up.
-            self.handed.unchanged.add(digest)
             slots = entries[secret]
             entries[secret] = {
                 slot: replace(last, source=digest) if each is last else each for slot, each in slots.items()

@@ -202,7 +202,8 @@ class _Run:
             confirms=heard.marks,
             waits=made.waits,
             taken=making.handed.taken,
-            unchanged=tuple(sorted(making.handed.unchanged)) or None,
+            seen=tuple(sorted(making.handed.seen)) or None,
+            again=tuple(sorted(making.handed.again)) or None,
         ).forgetting(keys)
         self._store.write_state(state.to_json())
         sealed = Sealing(self._orders, making, heard, state, self._vault.sign, self._place, self._now).all()

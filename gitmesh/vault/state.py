@@ -93,8 +93,8 @@ class VaultState:
     value, and `recovered` is the epoch in which operators said that this store counts, 0 for none. `taken`
     are the digests of the handed files that a secret was ever taken from, and `revealed` says to whose key
     one was revealed, while the approval says that it be. `orphans` are the secrets that no assignment has,
-    kept for its data; `left` has the newest value of each id that no secret has now. `unchanged` are the
-    handed files that brought the value of the one before."""
+    kept for its data; `left` has the newest value of each id that no secret has now. `seen` are marks of
+    values that were handed over and replaced, and `again` the files that brought one back."""
 
     secrets: Mapping[SecretId, SecretState] = field(default_factory=dict)
     indexes: Mapping[Name, IndexState] = field(default_factory=dict)
@@ -106,7 +106,8 @@ class VaultState:
     revealed: Mapping[SecretId, RevealKey] = field(default_factory=dict)
     orphans: Mapping[Identity, SecretState] = field(default_factory=dict)
     left: Mapping[SecretId, NextValue] = field(default_factory=dict)
-    unchanged: tuple[Digest, ...] | None = None
+    seen: tuple[Digest, ...] | None = None
+    again: tuple[Digest, ...] | None = None
 
     def to_json(self) -> dict[str, Json]:
         """As the store keeps it."""

@@ -116,7 +116,7 @@ def test_status_says_where_the_same_value_was_handed_over_again(handing: World) 
         deploy(world)
         for _ in range(2):
             world.pull("delphi")
-        return "has the value that it had before" in status(world)
+        return "has a value that it had before" in status(world)
 
     run(world, "trust", "leave", "carol", *signed(world))
     assert not says_so()
@@ -124,6 +124,8 @@ def test_status_says_where_the_same_value_was_handed_over_again(handing: World) 
     assert says_so()
     by_plain_sops(world, TOKEN, "GMCANARYanother0123456789")
     assert not says_so()
+    hand(world)
+    assert says_so(), "also the one before the last"
 
 
 def test_nothing_is_handed_to_a_vault_that_is_put_out(handing: World) -> None:
