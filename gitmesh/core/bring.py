@@ -15,6 +15,7 @@ from gitmesh.core.declaration import (
     ContainerSpec,
     ProvisionSpec,
     SecretHole,
+    StampSpec,
     whole,
 )
 from gitmesh.core.model import Source
@@ -36,7 +37,7 @@ _PROGRAMS: Mapping[str, tuple[str, str]] = {
     ),
     "mariadb": (
         _AS_ROOT % "mariadb-dump --user={login} --single-transaction --routines --events "
-        "--add-drop-database --databases {name}",
+        "--add-drop-database --databases {name}{stamped}",
         # It can't rename a database: what was there stays in a file beside the server's data.
         r"sh -c 'export MYSQL_PWD=\$(cat {secret}); "
         r"cd \$(mariadb --user={login} -Ne SELECT\ @@datadir </dev/null) && if test -d {name}; then "
@@ -47,8 +48,14 @@ _PROGRAMS: Mapping[str, tuple[str, str]] = {
 """By adapter, what writes a resource to its output, and what reads it from its input. It takes the place of
 what is there, which is kept: a server that the consumer was at before still has all that it had then, and may
 turn out to be the only one that has anything."""
-_BETWEEN = {"restore": "pg_restore", "load": "mariadb --user={login}"}
-"""How each reads the dump of another provider."""
+_BETWEEN = {"restore": "pg_restore", "load": "mariadb --user={login}", "stamped": ""}
+"""How each reads the dump of another provider, and what MariaDB's ends with."""
+_COMMENT = r"ALTER\ DATABASE\ {name}\ COMMENT\ \\\"%s\\\""
+_STAMPS = {
+    "postgres": "psql --username={login} -d postgres -qc 'ALTER DATABASE {name} SET gitmesh.stamp = %s'",
+    "mariadb": _AS_ROOT % f"mariadb --user={{login}} -e {_COMMENT}",
+}
+"""By adapter, what leaves a stamp on a database, where its consumer can read it."""
 _INTO_MARIADB = (
     # Nothing is touched for a dump that was cut off, and none that fails halfway is left to be started on.
     # Views, triggers and routines run as whoever made them, who is not known here.
@@ -65,18 +72,40 @@ _PLAIN = re.compile(r"[A-Za-z0-9_./-]*", re.ASCII)
 
 
 def commands(
-    mesh: str, specs: Mapping[str, AssignmentSpec], id_: str, origins: Mapping[str, str]
+    mesh: str,
+    specs: Mapping[str, AssignmentSpec],
+    id_: str,
+    origins: Mapping[str, str],
+    stamps: Mapping[str, StampSpec] | None = None,
 ) -> dict[str, str]:
     """By requirement of an assignment, the command that brings its data from the provider in `origins`; none
-    where no program of the server does that. `mesh` is the mesh's name, `specs` are all assignments."""
+    where no program of the server does that. `mesh` is the mesh's name, `specs` are all assignments. A copy
+    that went through leaves what `stamps` has for it."""
     found = {}
     for name, old in origins.items():
         for new, contract, consumer in _served(specs, f"{id_}.{name}"):
-            dump = _program(mesh, specs, old, contract, 0, consumer.as_)
+            how, then = _BETWEEN, ""
+            if stamp := (stamps or {}).get(name):
+                if specs[new].provides[contract].adapter == "mariadb":
+                    # It loads a dump that failed without a word: the stamp is the last line of a whole one.
+                    how = {**how, "stamped": f" && echo {_COMMENT % stamp.stamp}"}
+                else:
+                    then = f" && {stamp.command}"
+            dump = _program(mesh, specs, old, contract, 0, consumer.as_, how=how)
             load = _program(mesh, specs, new, contract, 1, consumer.as_)
             if dump is not None and load is not None:
-                found[name] = f"{dump} | {load}"
+                found[name] = f"{dump} | {load}{then}"
     return found
+
+
+def stamp_of(mesh: str, specs: Mapping[str, AssignmentSpec], to: str, stamp: str) -> StampSpec | None:
+    """How the resource of the requirement `to` gets a `stamp`; None where its server has no way."""
+    for provider, contract, consumer in _served(specs, to):
+        program = _STAMPS.get(specs[provider].provides[contract].adapter or "")
+        command = program and _program(mesh, specs, provider, contract, program % stamp, consumer.as_)
+        if command:
+            return StampSpec(stamp, command)
+    return None
 
 
 def from_outside(mesh: str, specs: Mapping[str, AssignmentSpec], to: str, source: Source) -> str | None:
@@ -137,12 +166,12 @@ def _program(
     specs: Mapping[str, AssignmentSpec],
     provider: str,
     contract: str,
-    which: int,
+    which: int | str,
     name: str,
     *,
     how: Mapping[str, str] = _BETWEEN,
 ) -> str | None:
-    """One of a server's two programs, run in its container from any machine."""
+    """One of a server's two programs by its number, or another, run in its container from any machine."""
     spec = specs.get(provider, AssignmentSpec(""))
     provision = spec.provides.get(contract, ProvisionSpec())
     container = next((each for each, one in spec.containers.items() if _is_at(one, provision.port)), None)
@@ -154,7 +183,8 @@ def _program(
     if not (_PLAIN.fullmatch(provision.login or "") and _PLAIN.fullmatch(secret)):
         return None  # it stands in two shells' quotes
     words = {"login": provision.login, "name": name, "secret": secret}
-    program = programs[which].format(**words, **{key: each.format(**words) for key, each in how.items()})
+    text = which if isinstance(which, str) else programs[which]
+    program = text.format(**words, **{key: each.format(**words) for key, each in how.items()})
     module, _, node = provider.partition("@")
     return f'ssh root@{node} "podman exec --interactive {mesh}.{module}.{container} {program}"'
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from gitmesh.core.accounts import accounts_of
 from gitmesh.core.answer import Answered, Secret, consumer_identity, open_answers, private_name
-from gitmesh.core.bring import COPIED, commands, from_outside
+from gitmesh.core.bring import COPIED, commands, from_outside, stamp_of
 from gitmesh.core.compose_container import Composer
 from gitmesh.core.contract import narrow
 from gitmesh.core.declaration import (
@@ -26,6 +26,7 @@ from gitmesh.core.declaration import (
     ProvisionSpec,
     SecretHole,
     SecretSpec,
+    StampSpec,
     assignment_holes,
     holes,
 )
@@ -33,7 +34,7 @@ from gitmesh.core.identity import identity_of
 from gitmesh.core.model import Assignment, Json, Kind, Mesh, Module, Provision, Takes
 from gitmesh.core.orphans import moved_to
 from gitmesh.core.read import Reader, as_text
-from gitmesh.core.record import Orphan, Record, Recorded
+from gitmesh.core.record import Origin, Orphan, Record, Recorded
 from gitmesh.core.registries import registries_of
 from gitmesh.core.release import V0_2, reads
 from gitmesh.core.resolve import Resolution, used, waits
@@ -51,8 +52,9 @@ def compose(resolution: Resolution) -> dict[str, Declaration]:
     revoked = _revoked(mesh)
     on_node: dict[str, dict[str, AssignmentSpec]] = {}
     for id_, spec in specs.items():
-        if bring := _bring(resolution, specs, id_, revoked):
-            spec = replace(spec, bring=bring)
+        stamps = _stamps(resolution, specs, id_)
+        if bring := _bring(resolution, specs, id_, revoked, stamps):
+            spec = replace(spec, bring=bring, stamps={name: stamps[name] for name in bring if name in stamps})
         for name, source in mesh.assignments[id_].awaited.items():
             command = (
                 None if source.node in revoked else from_outside(mesh.name, specs, f"{id_}.{name}", source)
@@ -70,8 +72,23 @@ def compose(resolution: Resolution) -> dict[str, Declaration]:
     return declarations
 
 
+def _stamps(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_: str) -> dict[str, StampSpec]:
+    """By requirement that is back at a provider of before, what tells its data from what lay there."""
+    kept = resolution.record.of(id_)
+    found = {
+        name: stamp_of(resolution.mesh.name, specs, f"{id_}.{name}", each.orphan)
+        for name, each in kept.returns.items()
+        if kept.providers.get(name) == each.provider
+    }
+    return {name: each for name, each in found.items() if each is not None}
+
+
 def _bring(
-    resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_: str, revoked: Collection[str]
+    resolution: Resolution,
+    specs: Mapping[str, AssignmentSpec],
+    id_: str,
+    revoked: Collection[str],
+    stamps: Mapping[str, StampSpec],
 ) -> dict[str, str]:
     """By requirement, the command that brings its data from another provider. `moved` may be said too early,
     so each that it speaks of has an entry until it works there: an empty one where there is no command."""
@@ -97,7 +114,7 @@ def _bring(
         for name, source in assignment.from_.items()
         if assignment.was_copied(name) and name not in (*kept.leaving, *kept.had)
     }
-    return outside | dict.fromkeys(said, "") | commands(mesh, specs, id_, origins)
+    return outside | dict.fromkeys(said, "") | commands(mesh, specs, id_, origins, stamps)
 
 
 def _moving(kept: Recorded) -> dict[str, str]:
@@ -165,6 +182,7 @@ def _assignment(
         needs=tuple(sorted({each.by for each in mine if waits(mesh, each)} - {assignment.id})),
         checks=_checks(resolution, mine),
         moving=_moving(resolution.record.of(assignment.id)),
+        ran_as=resolution.record.of(assignment.id).ran_as,
     )
 
 
@@ -192,6 +210,13 @@ def _last_node(kept: Recorded, name: str) -> str | None:
     return None if last is None else last.node
 
 
+def _before_last(kept: Recorded, name: str, revoked: Collection[str]) -> tuple[Origin, ...]:
+    """Where else a directory's data may be than at the place that it is, or was last, to come from."""
+    places = kept.unconfirmed.get(name, ())
+    last = kept.moving.get(name, places[-1] if places else None)
+    return tuple(each for each in reversed(places) if each != last and each.node not in revoked)
+
+
 def _directories(
     mine: Iterable[Answered], module: Module, record: Record, id_: str, revoked: Collection[str]
 ) -> dict[str, DirectorySpec]:
@@ -215,6 +240,7 @@ def _directories(
             has_come(kept, each.requirement.name),
             earlier.get(each.requirement.name),
             kept.came.get(each.requirement.name),
+            _before_last(kept, each.requirement.name, revoked),
         )
         for each in mine
         if each.requirement.kind is Kind.HOST and each.requirement.contract == "directory"

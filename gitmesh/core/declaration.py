@@ -205,7 +205,8 @@ class DirectorySpec:
     revoked, so that its data comes from a backup. `moved`: a commit said that its data has come from another
     node, so that it is missed where it is not there. `earlier` is the version at its last place, where the
     image does not read that. `came` is its last arrival from another node; `lost` speaks of that one while it
-    is not moving. Without `owner` and `mode` its image tells them."""
+    is not moving. `unconfirmed` are the places before its last one, which its data may never have left, the
+    latest first. Without `owner` and `mode` its image tells them."""
 
     location: str
     owner: str = ""
@@ -218,6 +219,7 @@ class DirectorySpec:
     moved: bool = False
     earlier: str | None = None
     came: Arrival | None = None
+    unconfirmed: tuple[Origin, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -307,6 +309,19 @@ class AssignmentSpec:
     bring: Mapping[str, str] = field(default_factory=dict)
     """by requirement of `moving`: the command that a person runs to bring it over, where there is one. Also
     by one that a commit says moved, until it works there; empty where there is no command"""
+    ran_as: tuple[str, ...] = ()
+    """its ids on other machines, which have to report that it stopped before its data is taken for here"""
+    stamps: Mapping[str, StampSpec] = field(default_factory=dict)
+    """by requirement of `bring` whose provider has an older copy"""
+
+
+@dataclass(frozen=True, slots=True)
+class StampSpec:
+    """What tells a database that was brought over from the one of an earlier stay: the `stamp` that the copy
+    leaves on it, and the `command` that leaves it on one that came in another way."""
+
+    stamp: str
+    command: str
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,6 +36,10 @@ def _served_by(kept: Recorded, names: Mapping[str, str]) -> Recorded:
         providers=_renamed(kept.providers, names),
         leaving=_renamed(kept.leaving, names),
         data_at=_renamed(kept.data_at, names),
+        returns={
+            key: replace(each, provider=names.get(each.provider, each.provider))
+            for key, each in kept.returns.items()
+        },
     )
 
 
@@ -68,6 +72,12 @@ def under_new_nodes(mesh: Mesh, record: Record) -> Record:
             data_at=all_of(kept.data_at),
             moving={key: replace(at, node=names.get(at.node, at.node)) for key, at in kept.moving.items()},
             came={key: replace(at, node=names.get(at.node, at.node)) for key, at in kept.came.items()},
+            ran_as=tuple(map(of, kept.ran_as)),
+            unconfirmed={
+                key: tuple(replace(at, node=names.get(at.node, at.node)) for at in places)
+                for key, places in kept.unconfirmed.items()
+            },
+            returns={key: replace(each, provider=of(each.provider)) for key, each in kept.returns.items()},
         )
 
     assignments = {of(id_): there(kept) for id_, kept in record.assignments.items()}
@@ -115,7 +125,7 @@ def _carried(old: str, new: str, kept: Recorded) -> Recorded:
     if new.partition("@")[2] == node:
         return kept
     moving = {name: Origin(node, where) for name, where in kept.places.items()} | dict(kept.moving)
-    return replace(kept, ports={}, places={}, moving=moving)
+    return replace(kept, ports={}, places={}, moving=moving, ran_as=(*kept.ran_as, old))
 
 
 def _renamed(said: Mapping[str, str], names: Mapping[str, str]) -> dict[str, str]:

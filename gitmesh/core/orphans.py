@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from gitmesh.core.model import Json, Mesh, Module
-from gitmesh.core.record import Orphan, Record, Recorded
+from gitmesh.core.record import Orphan, Record, Recorded, Return
 from gitmesh.core.refusal import Answer, At, Code, Cost, Drop, Put, Refusal
 from gitmesh.core.release import V0_2, formats_of, reads
 
@@ -50,6 +50,19 @@ def orphaned(
     purging = {id_: orphans[id_] for id_ in mesh.purges if id_ in known and id_ in orphans}
     orphans = {id_: each for id_, each in orphans.items() if id_ not in purging}
     return replace(now, orphans=orphans, purging=purging, next_orphan=number), taken
+
+
+def with_returns(before: Record, now: Record, taken: Mapping[str, TakenUp]) -> Record:
+    """The record `now` with the resources that move to a provider at which they were orphaned: what is there
+    is older than their data. Older formats can't say it."""
+    assignments = dict(now.assignments)
+    for id_, each in taken.items() if now.formats is not None and reads(now.formats, V0_2) else ():
+        kept, name, provider = assignments[each.assignment], each.requirement, each.orphan.where
+        last = before.of(each.assignment).providers.get(name, provider)
+        if name in kept.leaving and last != provider == kept.providers[name]:
+            returns = {**kept.returns, name: Return(provider, id_)}
+            assignments[each.assignment] = replace(kept, returns=returns)
+    return replace(now, assignments=assignments)
 
 
 def _is_kept(mesh: Mesh, before: Record, orphan: Orphan) -> bool:

@@ -40,6 +40,15 @@ class Arrival:
 
 
 @dataclass(frozen=True, slots=True)
+class Return:
+    """A resource goes back to a `provider` that has it from an earlier stay. That was the `orphan` of this
+    id, which is given once, and so serves as the stamp of the copy that takes its place (G8)."""
+
+    provider: str
+    orphan: str
+
+
+@dataclass(frozen=True, slots=True)
 class Resource:
     """What a provider made for one requirement, a database for instance: it is called `as_` there."""
 
@@ -72,6 +81,10 @@ class Recorded:
     with what `begun` was then: wherever that provider is now, it is to have them. So is its node of
     the directories that it had on another machine, and the provider of one in `data_at` that it may never
     have left. `came` has, by directory, its last arrival from another machine.
+
+    Until nodes have confirmed a move: `ran_as` are its ids on other machines, where it may still run;
+    `unconfirmed` has, by directory, the places that `moved` said its data had left, the first one first; and
+    `returns` the resources that go back to a provider of before.
     """
 
     as_: str
@@ -91,6 +104,9 @@ class Recorded:
     secrets: Mapping[str, FixedSecret] = field(default_factory=dict)
     had: Mapping[str, int] = field(default_factory=dict)
     came: Mapping[str, Arrival] = field(default_factory=dict)
+    ran_as: tuple[str, ...] = ()
+    unconfirmed: Mapping[str, tuple[Origin, ...]] = field(default_factory=dict)
+    returns: Mapping[str, Return] = field(default_factory=dict)
 
     def has_moved(self, requirement: str) -> bool:
         """Whether it said that a requirement's data is there."""

@@ -89,6 +89,8 @@ def renamed(kept: Recorded, names: Mapping[str, str], firsts: Mapping[str, str])
         secrets=named(kept.secrets),
         had=named(kept.had),
         came=named(kept.came),
+        unconfirmed=named(kept.unconfirmed),
+        returns=named(kept.returns),
     )
 
 

@@ -35,7 +35,7 @@ from gitmesh.core.identity import identity_of, logins
 from gitmesh.core.model import Assignment, Contract, Kind, Mesh, Requirement
 from gitmesh.core.moves import check_moves, check_returns
 from gitmesh.core.newer_keys import check_newer_keys
-from gitmesh.core.orphans import TakenUp, check_orphans, left_on_the_way, orphaned
+from gitmesh.core.orphans import TakenUp, check_orphans, left_on_the_way, orphaned, with_returns
 from gitmesh.core.ports import Wanted, give
 from gitmesh.core.read import Reader
 from gitmesh.core.readable import check_readable
@@ -439,6 +439,7 @@ def _settle(
         renamed=renamed_nodes(mesh) if settling.counts else {},
     )
     record, taken = orphaned(mesh, before, standing, left)
+    record = with_returns(before, record, taken)
     refused = [*check_orphans(mesh, before, record, taken), *check_returns(mesh, before, record, taken)]
     record, unsaid = with_versions(mesh, before, record, taken, formats_of(mesh.gitmesh, before))
     return with_unassigned(before, record), taken, refused + unsaid

@@ -64,6 +64,16 @@ class Settling:
         )
         if not self.counts:
             return replace(found, secrets={})
+        found = replace(
+            found,
+            ran_as=_ran_as(self.mesh, kept, found),
+            unconfirmed=_unconfirmed(kept, now, moving, arrived),
+            returns={
+                name: each
+                for name, each in kept.returns.items()
+                if name in found.leaving and each.provider in (found.providers[name], found.leaving[name])
+            },
+        )
         return _with_dropped(
             self.mesh.modules[assignment.module], kept, self._counted(assignment, kept, found)
         )
@@ -91,6 +101,8 @@ class Settling:
             now,
             moving={name: origin for name, origin in now.moving.items() if name not in anew},
             data_at={name: provider for name, provider in now.data_at.items() if name not in anew},
+            unconfirmed={name: places for name, places in now.unconfirmed.items() if name not in anew},
+            returns={name: each for name, each in now.returns.items() if name not in anew},
             secrets={
                 name: made if name in anew else kept.secrets.get(name, made)
                 for name, made in now.secrets.items()
@@ -136,6 +148,29 @@ def _arrivals(
         if name in said and origin.node != assignment.node:
             came[name] = Arrival(origin.node, origin.location, came[name].moves + 1 if name in came else 1)
     return came
+
+
+def _ran_as(mesh: Mesh, kept: Recorded, now: Recorded) -> tuple[str, ...]:
+    """The ids under which it may still write to its data. Nobody waits for a machine that is revoked or gone,
+    nor for the end of what is assigned again."""
+    found = []
+    for id_ in dict.fromkeys(kept.ran_as if now.places or now.resources else ()):
+        node = mesh.nodes.get(id_.partition("@")[2])
+        if node is not None and node.state != "revoked" and id_ not in mesh.assignments:
+            found.append(id_)
+    return tuple(found)
+
+
+def _unconfirmed(
+    kept: Recorded, now: Recorded, moving: Mapping[str, Origin], said: Collection[str]
+) -> dict[str, tuple[Origin, ...]]:
+    """By directory the places that its data may never have left, with those of `moving` just `said` to be
+    here: the word may be too early, which only its node can tell (`core.leaving`)."""
+    found = {name: places for name, places in kept.unconfirmed.items() if name in now.places}
+    for name, origin in moving.items():
+        if name in said:
+            found[name] = (*(each for each in found.get(name, ()) if each != origin), origin)
+    return found
 
 
 def _doubted(kept: Recorded, now: Recorded, data_at: Mapping[str, str]) -> dict[str, int]:

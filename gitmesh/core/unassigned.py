@@ -44,6 +44,9 @@ def _lasting(kept: Recorded) -> Recorded:
         secrets=kept.secrets,
         data_at=kept.data_at,
         came=kept.came,
+        ran_as=kept.ran_as,
+        unconfirmed=kept.unconfirmed,
+        returns=kept.returns,
     )
 
 
@@ -92,6 +95,9 @@ def under_way(mesh: Mesh, record: Record, now: Recorded) -> Recorded:
         moving={name: origin for name, origin in left.moving.items() if origin in lying},
         data_at=data_at,
         came=left.came,
+        ran_as=left.ran_as,
+        unconfirmed=left.unconfirmed,
+        returns=left.returns,
     )
 
 

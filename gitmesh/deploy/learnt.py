@@ -11,6 +11,7 @@ from gitmesh.deploy.reports import SILENT, active, reports
 from gitmesh.deploy.standing import Origin, Standing
 from gitmesh.repo.transport import Damaged, RepoError
 from gitmesh.trust.documents import Report
+from gitmesh.trust.running import may_run
 from gitmesh.trust.verify import HEAD, Head
 
 
@@ -22,7 +23,8 @@ def with_reports(origin: Origin, stands: Standing) -> Standing:
         return replace(stands, time=max(origin.now, least))
     known, moving, purging = head.deploy.confirmed or (), _moving(stands), _purging(stands)
     first = () if head.deploy.rollout is None else head.deploy.rollout.first
-    asked = {*first, *(_node(each) for each in moving), *purging.values()}
+    left = [id_ for kept in stands.record.assignments.values() for id_ in kept.ran_as]
+    asked = {*first, *(_node(each) for each in (*moving, *left)), *purging.values()}
     try:
         found = {each.node: each for each in reports(origin, stands, head, asked)} if asked else {}
         time = _time(origin, stands, head, least)
@@ -32,7 +34,8 @@ def with_reports(origin: Origin, stands: Standing) -> Standing:
         return replace(stands, unheard=wrong, confirmed=known, time=max(origin.now, least))
     works = [each for each in moving if _works(found, head, each)]
     gone = [id_ for id_, node in purging.items() if node in found and found[node].purged(id_)]
-    return replace(stands, reports=found, confirmed=_few({*known, *works, *gone}), time=time)
+    stopped = [each for each in left if _has_stopped(found.get(_node(each)), head, each)]
+    return replace(stands, reports=found, confirmed=_few({*known, *works, *gone, *stopped}), time=time)
 
 
 def _moving(stands: Standing) -> list[str]:
@@ -43,7 +46,7 @@ def _moving(stands: Standing) -> list[str]:
     return [
         f"{id_}.{name}"
         for id_, kept in record.assignments.items()
-        for name in (*kept.leaving, *moving_within(id_, kept))
+        for name in (*kept.leaving, *moving_within(id_, kept), *kept.unconfirmed)
     ]
 
 
@@ -65,6 +68,13 @@ def _works(found: Mapping[str, Report], head: Head, requirement: str) -> bool:
     report = found.get(_node(requirement))
     assignment = requirement.partition(".")[0]
     return report is not None and report.deploy_seq == head.deploy.seq and report.works(assignment)
+
+
+def _has_stopped(report: Report | None, head: Head, assignment: str) -> bool:
+    """Whether its node has seen the deploy that stands, and has nothing of it any more."""
+    return (
+        report is not None and report.deploy_seq == head.deploy.seq and may_run(report, assignment) is False
+    )
 
 
 def _few(confirmed: Iterable[str]) -> tuple[str, ...]:

@@ -150,7 +150,11 @@ class Controller:
             return ()
         new = set(stands.confirmed) - set(head.deploy.confirmed or ())
         record = stands.record
-        moving = {f"{id_}.{name}" for id_, kept in record.assignments.items() for name in kept.moving}
+        moving = {
+            f"{id_}.{name}"
+            for id_, kept in record.assignments.items()
+            for name in (*kept.moving, *kept.unconfirmed)
+        }
         if new.isdisjoint(moving | (record.purging.keys() - set(stands.mesh.purges))):
             return ()
         return self._renew(stands, Deployed(stands.commit, 0, (), stands.tree.files)).pushed

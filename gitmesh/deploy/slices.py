@@ -98,7 +98,7 @@ def _slice(
 def _left(resolution: Resolution) -> dict[str, dict[str, Json]]:
     """By node who has no resource there any more, each with the key of its own node, if that has one yet:
     whose is orphaned, and who has `moved` to another provider, or away from a directory that is to be
-    purged (D5, D9)."""
+    purged (D5, D9). Also who has to stop on another node before its data comes to this one (G8)."""
     mesh, record = resolution.mesh, resolution.record
     found: dict[str, dict[str, Json]] = {}
 
@@ -119,6 +119,8 @@ def _left(resolution: Resolution) -> dict[str, dict[str, Json]]:
     for id_, kept in record.assignments.items():
         for provider in kept.leaving.values():
             found.setdefault(provider.partition("@")[2], {})[id_] = {**leaves(id_), "moved": True}
+        for old in kept.ran_as:
+            found.setdefault(id_.partition("@")[2], {}).setdefault(old, leaves(old))
     return found
 
 

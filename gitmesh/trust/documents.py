@@ -169,9 +169,9 @@ class Rollout:
 class Deploy:
     """Which approval is the newest, that it still is, and for whom first: `deploy.json`.
 
-    `confirmed` is what nodes reported: the requirements, `gitea@athens.database`, whose consumer works with
-    the provider that it moved to (D9), and the orphans, `o3`, that are purged (D5). The next resolution goes
-    by it, so that anybody can make it again.
+    `confirmed` is what nodes reported: the requirements, `gitea@athens.database`, that work where they
+    moved to (D9), the assignments that stopped where they were, and the orphans, `o3`, that are purged (D5).
+    The next resolution goes by it, so that anybody can make it again.
     """
 
     KIND: ClassVar[Kind] = Kind.DEPLOY
