@@ -500,6 +500,11 @@ class _Resting(_Leaving):
         self._since = before.since if rested else now
         self._why = {name: f"since {clock.in_utc(self._since)} {each}" for name, each in why_.items()}
 
+    def stop(self) -> None:
+        """Take its containers away; nobody is told to copy what one of them still writes to."""
+        super().stop()
+        self._why = {} if self._placed.failed else self._why
+
     def record(self, now: int) -> dict[str, AppliedAssignment]:
         """What it needs to go on: nothing of before runs again meanwhile."""
         failed = self._why | self._placed.failed

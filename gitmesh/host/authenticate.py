@@ -19,6 +19,10 @@ class NoCheck(Exception):
     """No check of this name; the text names it and those there are."""
 
 
+class Unstamped(Exception):
+    """The database lacks the stamp that it is to have (`core.bring`)."""
+
+
 def authenticate(
     check: str,
     fields: Mapping[str, str],
@@ -27,12 +31,14 @@ def authenticate(
     *,
     hosts: Mapping[str, str] | None = None,
     limit: float = LIMIT,
+    stamp: str | None = None,
 ) -> None:
     """Sign in with `login` and `secret` where the contract's `fields` say; returns when it worked.
 
     `hosts` are the declaration's private names with their addresses, which the node's resolver may not
     know. `none` does nothing: its reader confirms by being healthy (FORMATS "Contract"). Raises `Down`,
-    `Slow`, `Rejected` with the backend's own message, and `NoCheck`.
+    `Slow`, `Rejected` with the backend's own message, `NoCheck`, and `Unstamped` for a database that is to
+    have a `stamp`.
     """
     host = fields.get("host")
     if check in CHECKS and check != "none" and host and not may_reach((hosts or {}).get(host, host)):
@@ -41,9 +47,9 @@ def authenticate(
         case "none":
             return
         case "postgres":
-            _postgres(fields, secret, login, hosts or {}, limit)
+            _postgres(fields, secret, login, hosts or {}, limit, stamp)
         case "mariadb":
-            _mariadb(fields, secret, login, hosts or {}, limit)
+            _mariadb(fields, secret, login, hosts or {}, limit, stamp)
         case "redis":
             _redis(fields, secret, login, hosts or {}, limit)
         case "amqp":
@@ -53,7 +59,12 @@ def authenticate(
 
 
 def _postgres(
-    fields: Mapping[str, str], secret: Secret, login: str | None, hosts: Mapping[str, str], limit: float
+    fields: Mapping[str, str],
+    secret: Secret,
+    login: str | None,
+    hosts: Mapping[str, str],
+    limit: float,
+    stamp: str | None,
 ) -> None:
     from gitmesh.host.adapters.postgres_session import Session  # the driver is loaded where it is needed
 
@@ -62,10 +73,17 @@ def _postgres(
     tls = fields.get("tls", "disable")
     with Session(address, port, login, secret, fields["database"], tls=tls, limit=limit) as session:
         session.run("SELECT 1")
+        if stamp is not None and session.one("SELECT current_setting('gitmesh.stamp', true)") != stamp:
+            raise Unstamped
 
 
 def _mariadb(
-    fields: Mapping[str, str], secret: Secret, login: str | None, hosts: Mapping[str, str], limit: float
+    fields: Mapping[str, str],
+    secret: Secret,
+    login: str | None,
+    hosts: Mapping[str, str],
+    limit: float,
+    stamp: str | None,
 ) -> None:
     from gitmesh.host.adapters.mariadb_session import Session  # as above
 
@@ -73,6 +91,9 @@ def _mariadb(
     address, port = hosts.get(fields["host"], fields["host"]), _number("mariadb", fields, "port")
     with Session(address, port, login, secret, fields["database"], limit=limit) as session:
         session.run("SELECT 1")
+        comment = "SELECT SCHEMA_COMMENT FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = DATABASE()"
+        if stamp is not None and [row[0] for row in session.run(comment)] != [stamp]:
+            raise Unstamped
 
 
 def _redis(

@@ -162,6 +162,18 @@ class Directories:
         before = expected_in(self.root, folder.kept)
         return before is None or (isinstance(before, Marker) and before.moves < folder.marker.moves)
 
+    def outdate(self, name: str) -> None:
+        """Its service still runs where it comes from, so that what was copied by now is an older copy. The
+        next one brings the other machine's marker again, and is told by that."""
+        folder = _folder(self.filled.directories[name])
+        there = None if folder is None else marker_in(self.root, folder.location)
+        if folder is None or there is None or there != folder.marker:
+            return
+        if expected_in(self.root, folder.kept) != Awaited(there.begun, there.arrived):
+            early = replace(there, arrived=max(self.now, there.arrived + 1))
+            expect(self.root, folder.kept, Awaited(early.begun, early.arrived))
+            self.root.write(f"{folder.location}/{MARKER}", marker_blob(early), 0o444)
+
     def _left(self, each: FilledDirectory, folder: _Folder) -> int | None:
         """The `arrived` of what it had here before it moved to another machine. Nothing is copied from one
         that is lost, and any backup may take its place."""
@@ -355,8 +367,8 @@ class Directories:
             if came is not None:
                 source = f"{came.node}: {_rsync(came, here, older=True)}"
             return (
-                f"holds the older copy that stayed here when it moved away, and waits {since} for {wanted} "
-                f"from {source}; if it never ran there: rm {there}"
+                f"holds the older copy, from before it stopped on its last machine, and waits {since} for "
+                f"{wanted} from {source}; if it never ran there: rm {there}"
             )
         holds = {
             Whose.ANOTHERS: "" if lying.marker is None else _named(lying.marker, folder.marker.mesh),
@@ -381,6 +393,33 @@ def _folder(each: FilledDirectory) -> _Folder | None:
         return None
     came = each.came if each.moved and not each.lost else None
     return _Folder(each.location, each.marker, each.subs, each.fresh, each.moved, came)
+
+
+def is_awaited(root: Root, each: FilledDirectory) -> bool:
+    """Whether a directory's data is on its way here, and was not yet taken for there. Raises OSError."""
+    folder = _folder(each)
+    if folder is None or each.moving is not None:
+        return each.moving is not None
+    before = expected_in(root, folder.kept)
+    missed = before is None or (isinstance(before, Marker) and before.moves < folder.marker.moves)
+    return isinstance(before, Awaited) or (folder.moved and missed)
+
+
+def unless_it_never_left(id_: str, name: str, each: FilledDirectory, location: str, why: str) -> str:
+    """`why` a directory at `location` waits, after the earlier places that its data may still be at."""
+    node, ways = id_.partition("@")[2], []
+    for place in each.unconfirmed:
+        if place == Origin(node, each.location):
+            if each.moving is not None:
+                ways.append(f"here: say so: {assign(id_, f'--moved {name}')}")
+        elif place.node == node or each.earlier is not None:
+            ways.append(f"in {place.location} on {place.node}: bring it from there")
+        else:
+            ways.append(f"on {place.node}: {_rsync(place, location, older=True)}")
+    if not ways:
+        return why
+    doubt = "no node has confirmed an earlier `moved`: if that came before the copy, its data is"
+    return f"{doubt} {'; or, if the one before did too, '.join(ways)}; else {why}"
 
 
 def _has(root: Root, location: str, marker: Marker) -> bool:

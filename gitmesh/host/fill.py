@@ -142,6 +142,15 @@ def until_it_has(provider: str | None, spec: AssignmentSpec, name: str) -> str:
     )
 
 
+def until_it_is_stamped(provider: str | None, spec: AssignmentSpec, name: str) -> str:
+    """What is said of a requirement whose `provider` has what an earlier stay left, for all that one sees."""
+    return (
+        f"it is stopped, since what {provider} has seems to be of an earlier stay; if you put it there, and "
+        f"it is today's: {spec.stamps[name].command}; else {how_to_bring(spec, name)}; "
+        "then it starts by itself"
+    )
+
+
 def _left_behind(declaration: Declaration, values: Values, id_: str) -> dict[str, str]:
     """By requirement that a commit says moved, and whose login still is that of the provider before, why the
     assignment is stopped: what it wrote there would be missing from the copy."""
@@ -165,6 +174,7 @@ def _bring_over(declaration: Declaration, id_: str, name: str) -> str:
         )
     is_provider = "@" in spec.moving[name]
     back = "say that alone if you take back a move before anything was copied; " if is_provider else ""
+    back += "if that server is gone, restore a backup in place of the copy; " if is_provider else ""
     return (
         f"it is stopped, and its data is at {spec.moving[name]}: {how}; then, in the mesh's repository: "
         f"{assign(id_, f'--moved {name}')}; {back}or, to begin with nothing: {assign(id_, f'--fresh {name}')}"
@@ -228,6 +238,7 @@ class Filler:
             each.moved,
             each.earlier,
             None if each.came is None else Origin(each.came.node, each.came.location),
+            each.unconfirmed,
         )
 
     # what a hole is held against

@@ -46,6 +46,22 @@ class FilledFile:
 
 
 @dataclass(frozen=True, slots=True)
+class Unstopped:
+    """An assignment on a machine that was left, which has not reported its end. `seen`: it reports that it
+    still has it."""
+
+    assignment: str
+    seen: bool
+
+    def __str__(self) -> str:
+        node = self.assignment.partition("@")[2]
+        return (
+            f"{node} has not reported that {self.assignment} stopped, so copy nothing yet: let {node} pull, "
+            f"and resume it if it is paused; if that machine is gone for good: gitmesh node revoke {node}"
+        )
+
+
+@dataclass(frozen=True, slots=True)
 class FilledDirectory:
     """A directory of the host, and the paths below it that are made alike; `moving` is where its data was.
 
@@ -53,7 +69,8 @@ class FilledDirectory:
     itself. `fresh` is the command that has a commit say that it begins anew; empty where the mesh's formats
     can't. `moved`: its data is said to have come from another node. `earlier` is the version at its
     last place, where the image does not read that. `came` is where it was last said to have come from.
-    Without `owner` and `mode` its image tells them."""
+    `unconfirmed` are earlier places that it may never have left. `unstopped`: who may still write to what is
+    to come here. Without `owner` and `mode` its image tells them."""
 
     location: str
     owner: Owner | None
@@ -66,6 +83,8 @@ class FilledDirectory:
     moved: bool = False
     earlier: str | None = None
     came: Origin | None = None
+    unconfirmed: tuple[Origin, ...] = ()
+    unstopped: Unstopped | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,15 @@ from dataclasses import dataclass, field
 from gitmesh.core.condition import Reason
 from gitmesh.core.record import Origin
 from gitmesh.fsops import Outside, Owner, Root
-from gitmesh.host.content import ContentGone, Directories, OlderCopy, fetch_it, upgrade_it
+from gitmesh.host.content import (
+    ContentGone,
+    Directories,
+    OlderCopy,
+    fetch_it,
+    is_awaited,
+    unless_it_never_left,
+    upgrade_it,
+)
 from gitmesh.host.expected import holds_anything
 from gitmesh.host.filled import FilledAssignment, FilledDirectory, assign
 from gitmesh.host.runtimes.base import FILES, SECRETS, Item, Runtime
@@ -60,11 +68,21 @@ def place_directories(
             if origin is not None:
                 directories.await_content(name)
                 directories.check_free(name)
+            elif each.lost and is_awaited(root, each) and each.moving is None:
+                directories.await_content(name)  # any backup will do now
+            if each.unstopped is not None:
+                directories.await_content(name)
+                if each.unstopped.seen:
+                    directories.outdate(name)
             if each.moving is not None and each.earlier is not None:
                 directories.await_content(name)
-                raise ContentGone(_upgrade_it(filled.id, name, each.moving, each.earlier))
+                raise ContentGone(
+                    str(each.unstopped or _upgrade_it(filled.id, name, each.moving, each.earlier))
+                )
             if directories.missed_its_move(name):
                 directories.await_content(name)
+            if each.unstopped is not None and origin is None:
+                raise OlderCopy(str(each.unstopped))
             allowed = [] if origin is not None else directories.check(name, before.directories)
             for key, location in wanted.items():
                 shown = root.shown(location)
@@ -75,12 +93,16 @@ def place_directories(
             shown = root.shown(each.location)
             if origin is not None:
                 older = directories.has_older(name)
-                how = fetch_it(filled.id, name, origin, shown, older, each.lost)
+                how = str(each.unstopped or fetch_it(filled.id, name, origin, shown, older, each.lost))
                 raise OlderCopy(how) if older else ContentGone(how)
             placed.drifted += map(root.shown, directories.keep(allowed))
         except (OSError, Outside, RuntimeFailed) as error:
             placed.failed[shown] = why(error)
             if isinstance(error, ContentGone):
+                with suppress(OSError):
+                    if each.unconfirmed and each.unstopped is None and is_awaited(root, each):
+                        at = root.shown(each.location)
+                        placed.failed[shown] = unless_it_never_left(filled.id, name, each, at, why(error))
                 placed.gone[each.location] = why(error)
                 placed.reasons[shown] = Reason.DATA_MISSING
                 placed.outdated = placed.outdated or isinstance(error, OlderCopy)

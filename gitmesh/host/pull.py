@@ -15,6 +15,7 @@ from gitmesh.core import codec
 from gitmesh.core.condition import Reason, dated
 from gitmesh.fsops import Root
 from gitmesh.host import clock, conditions
+from gitmesh.host.arriving import until_arrived
 from gitmesh.host.confined import confined
 from gitmesh.host.connection import keep_connected
 from gitmesh.host.disks import NO_ROOM
@@ -57,7 +58,7 @@ from gitmesh.host.said import (
 )
 from gitmesh.host.served import ServedConsumers, about_to_serve, served_before
 from gitmesh.host.settle import Settled, forget_failures, settle
-from gitmesh.host.sign_in import authenticate_all, rest_until_copied
+from gitmesh.host.sign_in import authenticate_all
 from gitmesh.host.state import APPLIED, State
 from gitmesh.host.stopped import Reports
 from gitmesh.host.surroundings import Surroundings, disk_full, look_around
@@ -282,6 +283,7 @@ class Puller:
         if not self._root.exists(APPLIED_SINCE_BOOT):
             return self._take_again(accepted)
         self.pulled.seq = int(self._state.accepted_name().partition("-")[0] or 0)
+        self.pulled.runs = tuple(sorted(self._state.applied().assignments))  # a move away may wait for it
         return None
 
     def _apply(self, taken: Taken) -> Provided:
@@ -289,7 +291,8 @@ class Puller:
         self.pulled.failed += [Failed(subject, message) for subject, message in taken.refused]
         self.pulled.conditions += conditions.of_vault(taken.declaration, taken.refused)
         taken = self._hold_back(taken)
-        filled = rest_until_copied(self._root, taken, self._fill(taken))
+        reports = Reports(self._cache, self.installed, taken.verified, ())
+        filled = until_arrived(self._root, taken, self._fill(taken), reports)
         runtime = runtime_of(self._root, taken.declaration, taken.values, self.installed.runtime)
         self._runtime = runtime
         self.pulled.remarks += runtime.prepare()

@@ -26,7 +26,7 @@ class Pulled:
     remarks: list[str] = field(default_factory=list)
     runs: tuple[str, ...] | None = None
     """the assignments that anything is there of, also of one that left and could not be stopped; None where
-    nothing was applied"""
+    that was not looked at"""
     stands: tuple[Stands, ...] = ()
     proven: tuple[str, ...] = ()
     """modules of a rollout that have worked here for as long as it asks"""

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 
 from gitmesh.core.declaration import AssignmentSpec, CheckSpec, Declaration
@@ -11,9 +10,18 @@ from gitmesh.core.rotation import Phase
 from gitmesh.core.waiting import Waiting
 from gitmesh.fsops import Root
 from gitmesh.host.adapters.base import Down, Full, Gone, Rejected, Slow
-from gitmesh.host.authenticate import NoCheck, authenticate
-from gitmesh.host.fill import VAULT, Filler, SecretValue, Unfilled, Values, how_to_bring, until_it_has
-from gitmesh.host.filled import FilledDeclaration
+from gitmesh.host.authenticate import NoCheck, Unstamped, authenticate
+from gitmesh.host.fill import (
+    VAULT,
+    Filler,
+    SecretValue,
+    Unfilled,
+    Values,
+    how_to_bring,
+    until_it_has,
+    until_it_is_stamped,
+)
+from gitmesh.host.filled import FilledDeclaration, Unstopped
 from gitmesh.host.mailbox import load_outbox
 from gitmesh.host.provide import LONGEST, Provided, is_of
 from gitmesh.host.said import said_confirms
@@ -69,10 +77,16 @@ def authenticate_all(
                 _confirm(provided, check.secret, value)
 
 
-def rest_until_copied(root: Root, taken: Taken, filled: FilledDeclaration) -> FilledDeclaration:
+def rest_until_copied(
+    root: Root,
+    taken: Taken,
+    filled: FilledDeclaration,
+    unstopped: Callable[[Collection[str]], Unstopped | None],
+) -> FilledDeclaration:
     """`filled` with those at rest whose data a commit says moved to a provider that does not show it (G8).
 
     Their login there is older than the word, and proves nothing: the node signs in before anything starts.
+    `unstopped` tells who of its ids on other machines may still write to the provider before.
     """
     declaration, values, resting = taken.declaration, taken.values, dict[str, dict[str, str]]()
     vault, filler = taken.verified.trusted.root.roles.vault.seal, Filler(declaration, values)
@@ -83,12 +97,21 @@ def rest_until_copied(root: Root, taken: Taken, filled: FilledDeclaration) -> Fi
             last = said_confirms(load_outbox(root), id_.partition("@")[2], vault).get(check.secret)
             if value is None or (last is not None and last.authenticated and is_of(last, value)):
                 continue
+            if writes := unstopped(each.spec.ran_as):
+                resting.setdefault(id_, {})[name] = str(writes)
+                continue
+            stamp = each.spec.stamps[name].stamp if name in each.spec.stamps else None
             try:
-                with suppress(NoCheck, Full):
-                    _sign_in(declaration, filler, id_, check, value)
+                _sign_in(declaration, filler, id_, check, value, stamp)
+            except NoCheck:
+                continue
+            except Unstamped:
+                resting.setdefault(id_, {})[name] = until_it_is_stamped(by, each.spec, name)
             except Gone:
                 resting.setdefault(id_, {})[name] = until_it_has(by, each.spec, name)
-            except (Down, Slow, Rejected, Unfilled) as wrong:
+            except (Down, Full, Slow, Rejected, Unfilled) as wrong:
+                if isinstance(wrong, Full) and stamp is None:
+                    continue  # it was let in, which is all that there is to see
                 said = f"it is stopped until it can see that {by} has its data: {wrong}"
                 resting.setdefault(id_, {})[name] = said
     ready = {id_: each for id_, each in filled.assignments.items() if id_ not in resting}
@@ -103,7 +126,12 @@ def _if_gone(spec: AssignmentSpec, name: str) -> str:
 
 
 def _sign_in(
-    declaration: Declaration, filler: Filler, id_: str, check: CheckSpec, value: SecretValue
+    declaration: Declaration,
+    filler: Filler,
+    id_: str,
+    check: CheckSpec,
+    value: SecretValue,
+    stamp: str | None = None,
 ) -> None:
     fields = {}
     for name, text in check.fields.items():
@@ -111,7 +139,7 @@ def _sign_in(
         if isinstance(filled, str):
             fields[name] = filled
     login = declaration.secrets[check.secret].login(value.slot)
-    authenticate(check.check, fields, value.value, login, hosts=declaration.hosts)
+    authenticate(check.check, fields, value.value, login, hosts=declaration.hosts, stamp=stamp)
 
 
 def _confirm(provided: Provided, secret: str, value: SecretValue) -> None:

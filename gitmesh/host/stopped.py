@@ -6,12 +6,14 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from gitmesh.host.filled import Unstopped
 from gitmesh.host.installed import Installed
 from gitmesh.repo.objects import Malformed, read_file
 from gitmesh.repo.transport import RepoError, fetch
 from gitmesh.trust.documents import Left, Report, read_signed
 from gitmesh.trust.keys import raw_sign
 from gitmesh.trust.refused import Refused
+from gitmesh.trust.running import may_run
 from gitmesh.trust.verify import MACHINE, Verified
 
 
@@ -51,6 +53,16 @@ class Reports:
             return False
         report = None if left.sign is None else self._report(assignment.partition("@")[2], left)
         return report is None or not report.works(assignment)
+
+    def unstopped(self, ran_as: Collection[str]) -> Unstopped | None:
+        """The first of these assignments of other nodes whose end is not reported (G8)."""
+        for id_ in ran_as:
+            left, node = (self.verified.slice.left or {}).get(id_), id_.partition("@")[2]
+            if left is not None and left.sign is not None and node != self.installed.node:
+                runs = may_run(self._report(node, left), id_)
+                if runs is not False:
+                    return Unstopped(id_, seen=bool(runs))
+        return None
 
     def _report(self, node: str, left: Left) -> Report | None:
         if node not in self.found:

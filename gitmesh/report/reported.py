@@ -25,6 +25,7 @@ from gitmesh.report.status import (
 )
 from gitmesh.report.wording import at, in_utc
 from gitmesh.trust.documents import Pause, Report, Slice, State, Way, said_purged
+from gitmesh.trust.running import may_run
 
 _APART = 86_400
 """So many seconds two clocks may be apart."""
@@ -244,8 +245,16 @@ def _read_left(report: Report, record: Record, found: Reported) -> None:
     told = " ".join(each.why or "" for each in report.stands or () if each.way is Way.DRIFTED)
     found.remarks += [f"drifted, and repaired: {each}" for each in report.drift if each not in told]
     orphans = {id_: each for id_, each in record.orphans.items() if each.node == report.node}
+    writes = {
+        kept.as_: old
+        for kept in record.assignments.values()
+        for old in kept.ran_as
+        if old.partition("@")[2] == report.node and may_run(report, old) is not False
+    }
     found.remarks += [
-        f"orphaned: {id_}, {said(each)}, was {each.assignment}'s {each.requirement}"
+        f"still in use: {said(each)}, until {writes[each.as_]} has stopped"
+        if each.kind == "directory" and each.as_ in writes
+        else f"orphaned: {id_}, {said(each)}, was {each.assignment}'s {each.requirement}"
         for id_, each in orphans.items()
     ]
     listed = {each.where for each in orphans.values()}

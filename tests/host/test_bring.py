@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from gitmesh.core.bring import commands, from_outside
+from gitmesh.core.bring import commands, from_outside, stamp_of
 from gitmesh.core.declaration import (
     AssignmentSpec,
     CheckSpec,
@@ -32,6 +32,7 @@ from gitmesh.host.adapters.mariadb import MariaDB
 from gitmesh.host.adapters.mariadb_session import Session as MariaDBSession
 from gitmesh.host.adapters.postgres import Postgres
 from gitmesh.host.adapters.postgres_session import Session as PostgresSession
+from gitmesh.host.authenticate import Unstamped, authenticate
 from gitmesh.host.fill import Values, fill
 from gitmesh.host.provide import Provided
 from tests.host.benches import consumer, credential
@@ -62,6 +63,7 @@ def test_a_consumer_is_stopped_while_its_data_is_on_the_way(tmp_path: Path) -> N
             "database": "since 1970-01-01 00:02 UTC it is stopped, and its data is at store@sparta: "
             f"bring it over: {COMMAND}; then, in the mesh's repository: gitmesh assign app athens "
             "--moved database; say that alone if you take back a move before anything was copied; "
+            "if that server is gone, restore a backup in place of the copy; "
             "or, to begin with nothing: gitmesh assign app athens --fresh database"
         }
         assert not app.kept and APP not in done.running and not node.runtime.running[APP]
@@ -201,7 +203,19 @@ def test_the_command_brings_everything_over(kind: str) -> None:
             given.secret,
             "CREATE TABLE since_dropped (n int, FOREIGN KEY (n) REFERENCES kept (n))",
         )
-        command = commands("hellas", specs, APP, specs[APP].moving)["database"]
+        stamp, next_stamp = (stamp_of("hellas", specs, DATABASE, each) for each in ("o1", "o2"))
+        assert stamp is not None and next_stamp is not None
+
+        def is_stamped(wanted: str) -> bool:
+            fields = {"host": str(new.address), "port": str(new.port), "database": who.as_}
+            try:
+                authenticate(kind, fields, given.secret, given.login, stamp=wanted)
+            except Unstamped:
+                return False
+            return True
+
+        assert not is_stamped("o1")
+        command = commands("hellas", specs, APP, specs[APP].moving, {"database": stamp})["database"]
         # Both containers have one name, on two machines; here they are on one.
         first, pipe, second = command.partition(" | ")
         command = (
@@ -213,6 +227,9 @@ def test_the_command_brings_everything_over(kind: str) -> None:
         done = subprocess.run(["bash", "-c", command], env=environment, capture_output=True, text=True)
         assert (done.returncode, done.stderr) == (0, ""), (command, done.stderr)
         adapter.ensure(new, who, given)  # as the next pull does
+        assert is_stamped("o1")
+        vouch = next_stamp.command.replace("store.db", "store.db.delphi")
+        subprocess.run(["bash", "-c", vouch], env=environment, check=True)
         ask(new, given.login, given.secret, "CREATE TABLE since_dropped (n int)")
         ask(new, given.login, given.secret, "INSERT INTO kept VALUES (8)")
 
@@ -226,6 +243,7 @@ def test_the_command_brings_everything_over(kind: str) -> None:
         adapter.purge(old, who)
         done = subprocess.run(["bash", "-c", command], env=environment, capture_output=True, text=True)
         assert sorted(has(new)) == ["7", "8"], done.stderr
+        assert is_stamped("o2"), "a copy that failed stamps nothing"
         if kind == "postgres":
             adapter.purge(new, who)
             assert kept_aside(server, new, who.as_) == 0

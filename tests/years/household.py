@@ -70,6 +70,7 @@ class Household:
     told: list[str] = field(default_factory=list)
     """what was typed, and what was said to it"""
     _seen: dict[str, dict[str, str]] = field(default_factory=dict)
+    _failing: set[str] = field(default_factory=set)
 
     # --- what a person types ---------------------------------------------------------------------------
 
@@ -290,8 +291,10 @@ class Household:
         return self._seen.get(node) != self._shown(node)
 
     def _shown(self, node: str) -> dict[str, str]:
-        """What stands on origin but for what the node itself says, and what nodes report to people."""
-        ours = ("refs/gitmesh/report/", f"refs/gitmesh/confirms/{node}")
+        """What stands on origin but for what the node itself says, and what nodes report to people: one on
+        which something failed may wait for that too."""
+        reports = "refs/gitmesh/report/" + (node if node in self._failing else "")
+        ours = (reports, f"refs/gitmesh/confirms/{node}")
         found = pygit2.Repository(str(self.world.bare)).references.iterator()
         return {ref.name: str(ref.target) for ref in found if not ref.name.startswith(ours)}
 
@@ -300,6 +303,7 @@ class Household:
         deploy, so that the next may find something."""
         shown = self._shown(node)
         pulled = self.world.pull(node)
+        self._failing = self._failing | {node} if pulled.failed else self._failing - {node}
         started = self._play(node, {each.assignment for each in pulled.outcomes if each.result != APPLIED})
         did = started or any(not each.startswith("took deploy ") for each in pulled.new)
         self._seen[node] = {} if did else shown

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import re
+import subprocess
 from collections.abc import Iterator
 
 import pytest
 
+from gitmesh.host.pulled import Pulled
+from tests.world import World, git
 from tests.years.test_year import year as year
 from tests.years.year import Year
 
@@ -25,7 +29,11 @@ def lived(year: type[Year]) -> Iterator[Year]:
 def says(lived: Year, line: str, *pulling: str) -> None:
     """A command is typed, merged and deployed, and these machines pull until nothing is new."""
     lived.house.run(*line.split())
-    lived.house.publish(line)
+    merged(lived, line, *pulling)
+
+
+def merged(lived: Year, why: str, *pulling: str) -> None:
+    lived.house.publish(why)
     lived.house.deploy()
     for _ in range(4):
         lived.world.pass_time(60)
@@ -38,6 +46,10 @@ def runs(lived: Year) -> bool:
     return (lived.world.root("athens") / "var/lib/gitmesh/files/notes@athens/app.json").exists()
 
 
+def why(lived: Year, id_: str) -> str:
+    return " ".join(lived.house.states()[id_]["why"])
+
+
 @pytest.mark.parametrize("between", [("delphi", "athens"), ("delphi",)], ids=["stopped", "missed"])
 def test_nothing_starts_without_its_database(lived: Year, between: tuple[str, ...]) -> None:
     says(lived, "pin notes@athens database postgres@delphi", *between)
@@ -48,10 +60,9 @@ def test_nothing_starts_without_its_database(lived: Year, between: tuple[str, ..
     lived.holds()
 
 
-def test_the_old_copy_does_not_pass_on_a_machine_that_saw_nothing_of_the_move(lived: Year) -> None:
-    says(lived, "move notes@athens delphi", "delphi")
-    for why in lived.house.states()["notes@delphi"]["why"]:
-        lived.house.do(why)
+def test_the_old_copy_does_not_pass_on_a_machine_that_saw_nothing_of_the_way_back(lived: Year) -> None:
+    says(lived, "move notes@athens delphi", "athens", "delphi")
+    lived.house.do(why(lived, "notes@delphi"))
     says(lived, "assign notes delphi --moved files", "delphi", "sparta")
     lived.holds()
     lived.keep()
@@ -59,4 +70,109 @@ def test_the_old_copy_does_not_pass_on_a_machine_that_saw_nothing_of_the_move(li
     says(lived, "assign notes athens --moved files", *lived.house.nodes)
     assert "the older copy" in str(lived.house.states()["notes@athens"]["why"])
     lived.house.see_through()
+    lived.holds()
+
+
+def test_no_pull_of_the_consumer_has_other_trouble_after_a_pin(
+    lived: Year, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    trouble, pull = list[str](), type(lived.world).pull
+
+    def watched(world: World, node: str) -> Pulled:
+        pulled = pull(world, node)
+        if node == "athens":
+            trouble.extend([pulled.stale, *(each.message for each in pulled.failed)])
+        return pulled
+
+    monkeypatch.setattr(type(lived.world), "pull", watched)
+    lived.house.run("pin", "notes@athens", "database", "postgres@delphi")
+    lived.house.merge("another provider")
+    assert trouble and not [each for each in trouble if each and "it is stopped" not in each]
+
+
+@pytest.mark.parametrize("paused", [True, False], ids=["paused", "silent"])
+def test_a_move_waits_until_the_old_machine_has_stopped_it(lived: Year, paused: bool) -> None:
+    house, pulling = lived.house, ["sparta", "delphi", *["athens"] * paused]
+    if paused:
+        says(lived, "node pause athens --reason repair --until 2027-12-31", *pulling)
+    says(lived, "move notes@athens delphi", *pulling)
+    said = why(lived, "notes@delphi")
+    assert "athens has not reported" in said and "rsync" not in said and "--moved" not in said
+    there, here = (lived.world.root(node) / "var/lib/mesh/notes/files" for node in ("athens", "delphi"))
+    subprocess.run(["cp", "-a", f"{there}/.", here], check=True)
+    says(lived, "assign notes delphi --moved files", *pulling)
+    assert "athens has not reported" in why(lived, "notes@delphi")
+    assert "orphaned" not in house.run("status", expect=(0, 1))
+    lived.software[0].at(lived.world).keep("late")
+    lived.software[0].words.add("late")
+    if paused:
+        says(lived, "node resume athens")
+    house.settle()
+    assert "older copy" in why(lived, "notes@delphi"), "it was made while the service wrote on"
+    house.see_through()
+    lived.holds()
+
+
+def test_a_database_is_not_copied_while_the_old_machine_may_write_to_it(lived: Year) -> None:
+    lived.house.run("move", "notes@athens", "delphi")
+    says(lived, "pin notes@delphi database postgres@delphi", "sparta", "delphi")
+    assert "athens has not reported" in why(lived, "notes@delphi") and "ssh" not in why(lived, "notes@delphi")
+    lived.house.settle()
+    lived.house.see_through()
+    lived.holds()
+
+
+def test_nobody_waits_for_a_machine_that_is_revoked(lived: Year) -> None:
+    says(lived, "move notes@athens delphi", "delphi")
+    (way,) = re.findall(r"gitmesh (node revoke athens.*)", why(lived, "notes@delphi"))
+    says(lived, way, "delphi")
+    assert "restore a backup" in why(lived, "notes@delphi")
+
+
+@pytest.mark.parametrize("way", ["copied", "vouched for"])
+def test_the_database_of_an_earlier_stay_does_not_pass(lived: Year, way: str) -> None:
+    house = lived.house
+    house.run("pin", "notes@athens", "database", "postgres@delphi")
+    house.merge("there")
+    house.live(1)
+    if way == "copied":
+        lived.keep()
+    says(lived, "pin notes@athens database postgres@sparta", *house.nodes)
+    says(lived, "assign notes athens --moved database", *house.nodes)
+    assert not runs(lived) and "earlier stay" in why(lived, "notes@athens")
+    if way != "copied":
+        house.type(re.findall(r"today's: (ssh .*?\"); ", why(lived, "notes@athens"))[0])
+        house.settle()
+        assert runs(lived)
+    house.see_through()
+    lived.holds()
+
+
+def test_the_next_move_names_the_place_that_the_data_may_never_have_left(lived: Year) -> None:
+    house = lived.house
+    house.run("move", "notes@athens", "delphi")
+    says(lived, "assign notes delphi --moved files", *house.nodes)
+    says(lived, "move notes@delphi sparta", *house.nodes)
+    assert "athens:/var/lib/mesh/notes/files/" in why(lived, "notes@sparta")
+    says(lived, "assign notes sparta --moved files", *house.nodes)
+    assert house.do(why(lived, "notes@sparta").partition("; else")[0])
+    house.settle()
+    house.live(1)
+    lived.holds()
+    says(lived, "move notes@sparta delphi", *house.nodes)
+    assert "athens" not in why(lived, "notes@delphi"), "its node has confirmed it since"
+
+
+def test_the_revert_of_an_upgrade_that_never_happened_says_that_the_data_is_here(lived: Year) -> None:
+    house, module = lived.house, lived.world.mesh / "modules/postgres/module.yaml"
+    module.write_text(module.read_text().replace("postgres:17.6", "postgres:18.1"))
+    house.run("place", "postgres@delphi", "data", "/var/lib/mesh/postgres/data-18")
+    says(lived, "place postgres@sparta data /var/lib/mesh/postgres/data-18", *house.nodes)
+    says(lived, "assign postgres sparta --moved data", *house.nodes)
+    for commit in ("HEAD", "HEAD~2"):
+        git(lived.world.mesh, "revert", "--no-commit", commit)
+        merged(lived, "back", *house.nodes)
+    line = "assign postgres sparta --moved data"
+    assert f"its data is here: say so: gitmesh {line}" in why(lived, "postgres@sparta")
+    says(lived, line, *house.nodes)
     lived.holds()
