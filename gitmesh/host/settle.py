@@ -113,6 +113,9 @@ def settle(
         failed = {
             id_ for id_, each in tried.items() if _has_failed(each) and not _has_failed(before.get(id_))
         }
+    for id_ in chosen.runs.keys() & chosen.filled.alone & chosen.stays.keys():
+        with suppress(RuntimeFailed):
+            runtime.keep_trying(chosen.runs[id_])
     jobs = {id_: found for id_, each in chosen.runs.items() if (found := _failed_jobs(runtime, each))}
     lines, remarks, obstacles = {}, [], []
     with suppress(RuntimeFailed):

@@ -185,6 +185,17 @@ def test_a_first_job_that_takes_long_holds_up_no_pull_and_runs_once(machine: Mac
     assert sh(machine, "wc -l < /tmp/begun") == "1"
 
 
+def test_what_was_given_up_for_its_first_job_starts_once_that_runs_well(machine: Machine) -> None:
+    needs = JobSpec("init", "host", None, ContainerSpec("", command=("test", "-e", "/tmp/database")))
+    waits = declared(machine, {"needs": needs}, plain={"rollback": "never"})
+    assert machine.settle(waits)["jobs"]
+    machine.now += 1000
+    assert machine.settle()["failing"] and not container(machine)
+    sh(machine, "touch /tmp/database")
+    found = machine.until("works")
+    assert not found["jobs"] and not found["failing"]
+
+
 @pytest.mark.rule("G10")
 @pytest.mark.parametrize("where", ["in", "like", "host"])
 def test_a_job_that_hangs_is_ended_and_told_until_it_has_run_well(machine: Machine, where: str) -> None:

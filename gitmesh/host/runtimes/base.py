@@ -111,6 +111,9 @@ class Runtime(Protocol):
     def failed_jobs(self, filled: FilledAssignment) -> Mapping[str, str]:
         """The jobs that failed when they ran last, and why; each until it has run well."""
 
+    def keep_trying(self, filled: FilledAssignment) -> None:
+        """Pulls have given it up: try by itself, for ever, what never started since its first job failed."""
+
     def catch_up(self, filled: FilledAssignment) -> None:
         """Start the jobs whose turn came while a container was stopped; all of it works again."""
 

@@ -135,6 +135,9 @@ class FilesRuntime:
         """None runs."""
         return ()
 
+    def keep_trying(self, filled: FilledAssignment) -> None:
+        """None runs."""
+
     def catch_up(self, filled: FilledAssignment) -> None:
         """None runs."""
 

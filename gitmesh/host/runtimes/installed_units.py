@@ -112,6 +112,12 @@ class InstalledUnits:
             run("systemctl", "start", "--no-block", job)
             self.forget()
 
+    def keep_trying(self, unit: str) -> None:
+        """Start a service that is down, without a wait for it."""
+        if unit in self.known and self.known[unit].active in ("inactive", "failed"):
+            run("systemctl", "start", "--no-block", unit)
+            self.forget()
+
     def is_broken(self, timer: str) -> bool:
         """Whether a timer does not run though nobody said so, as where the machine lacks its time zone."""
         return not self._is_held(timer) and not self._runs(timer) and bool(self._files(timer))

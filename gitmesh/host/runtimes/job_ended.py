@@ -23,7 +23,7 @@ TEXT = f"""\
 failed=/{_FAILED}/$1 skipped=/{_SKIPPED}/$1
 test "$SERVICE_RESULT" = exec-condition && mkdir -p /{_SKIPPED} && exec touch "$skipped"
 rm -f "$skipped"
-test "$SERVICE_RESULT" = success && exec rm -f "$failed"
+test "${{SERVICE_RESULT:-success}}" = success && exec rm -f "$failed"
 {END_INSIDE}
 mkdir -p /{_FAILED}
 test "$(cat "$failed" 2> /dev/null)" = "$SERVICE_RESULT" || printf %s "$SERVICE_RESULT" > "$failed"

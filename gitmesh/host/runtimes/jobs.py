@@ -56,9 +56,11 @@ def _job(owned: Owned, filled: FilledAssignment, name: str, job: FilledJob) -> s
     unit += on_disks(places, looked_at)
     service = [("Type", "oneshot"), ("SyslogIdentifier", "%N"), *asked(looked_at)]
     service.append(("TimeoutStartSec", limit_of(job.spec.schedule, job.spec.spec.plain)))
-    service.append(("ExecStopPost", f"-+/bin/sh /{job_ended.SCRIPT} {called}"))
+    ended = f"-+/bin/sh /{job_ended.SCRIPT} {called}"
+    service.append(("ExecStopPost", ended))
     if job.spec.schedule == INIT and job.spec.where != "in":
-        service.append(("RemainAfterExit", "yes"))
+        # It is not stopped when it has run well.
+        service += [("RemainAfterExit", "yes"), ("ExecStartPost", ended)]
     if job.spec.schedule != INIT and filled.containers:
         containers = [f"{owned.unit(filled.id, each)}.service" for each in filled.containers]
         unit += behind(containers)

@@ -467,6 +467,11 @@ class PodmanRuntime:
                 found[name] = f"it failed; see `journalctl --unit={unit}`"
         return found
 
+    def keep_trying(self, filled: FilledAssignment) -> None:
+        """As `Runtime.keep_trying`; each try runs the jobs that come first."""
+        for name in filled.containers:
+            self._units.keep_trying(f"{self._owned.unit(filled.id, name)}.service")
+
     def catch_up(self, filled: FilledAssignment) -> None:
         """As `Runtime.catch_up`."""
         for name in filled.jobs:
