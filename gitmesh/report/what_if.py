@@ -101,6 +101,8 @@ def elsewhere(loss: Loss) -> list[str]:
     if not moves:
         return []
     said = [_FIRST[each] for each in _FIRST if each in loss.seats]
+    # Nothing that moves starts before its old node has said that it stopped, or is revoked.
+    said.append(f"gitmesh node revoke {loss.node}")
     said += [f"gitmesh move {each} {loss.to}" for each in moves]
     if _VAULT in loss.seats:
         said.append(
@@ -119,8 +121,7 @@ def elsewhere(loss: Loss) -> list[str]:
         said.append("git fetch")
         said += [f"gitmesh assign {id_.partition('@')[0]} {loss.to}{its}" for id_, its in moved.items()]
         said.append("git add -A && git commit -m 'The backups are there' && git push")
-    stolen = f"if somebody may have the machine: gitmesh node revoke {loss.node}"
-    return [*said, f"# once all runs: git rm nodes/{loss.node}.yaml; {stolen}"]
+    return [*said, f"# once all runs: git rm nodes/{loss.node}.yaml"]
 
 
 def in_its_place(loss: Loss) -> list[str]:
