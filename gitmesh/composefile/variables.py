@@ -9,6 +9,7 @@ from itertools import pairwise
 
 from gitmesh.composefile.account import NotTaken
 from gitmesh.composefile.embedded import ARGUMENTS, PASSWORD_OPTIONS
+from gitmesh.composefile.readers import other_reader
 from gitmesh.composefile.scene import Scene
 from gitmesh.composefile.texts import joined, spelt
 from gitmesh.composefile.value import END, UNSET, Value
@@ -105,6 +106,9 @@ def _put(scene: Scene, part: str, name: str, text: Text, into: dict[str, Json]) 
     facts = scene.facts(value)
     filed = value.get(FILED, name)
     file = filed.text if filed is not None else None if facts is None else facts.file_for(name)
+    reader = other_reader(scene, part, name) if file is not None and filed is None else ""
+    if reader:
+        file = None
     if file is None and name.isidentifier() and not _fits_env_file(scene, name, text):
         file = f"{name}_FILE"
         scene.exported.setdefault(part, {})[name] = (value.get("environment", name) or value).at
@@ -118,6 +122,8 @@ def _put(scene: Scene, part: str, name: str, text: Text, into: dict[str, Json]) 
     write_env({name: shown(text)})
     reason = f"Nothing says that {_image(value)} reads it from a file."
     there.setdefault("env-file", {"reason": reason, "env": {}})["env"][name] = spelt(text)
+    if reader:
+        there["env-file"]["reason"] = f"{reader.capitalize()} may read `{name}`, and knows of no file."
     return (
         "a secret, in the environment"
         if optional is None
@@ -172,6 +178,10 @@ def put_exports(scene: Scene, part: str) -> None:
         into["entrypoint"] = ["sh", "-ec", f'{script}exec "$@"', "sh", *start[0]]
         if start[1]:
             into["command"] = start[1]
+        # A health check starts beside the entrypoint, and has nothing of what that exports.
+        health = into.get("health")
+        if isinstance(health, dict) and "command" in health:
+            health["command"] = ["sh", "-ec", f'{script}exec "$@"', "sh", *health["command"]]
 
 
 def _image(part: Value) -> str:

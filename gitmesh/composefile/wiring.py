@@ -4,13 +4,10 @@ service that can't work."""
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Iterable, Iterator
-from itertools import islice
-from pathlib import Path
 
-from gitmesh.composefile.mounts import text_of
+from gitmesh.composefile.readers import contents, scalars
 from gitmesh.composefile.scene import Scene, image_of
 from gitmesh.composefile.servers import Server, server, unfit
 from gitmesh.composefile.value import END, UNSET, Value
@@ -26,8 +23,6 @@ _RUN = ("entrypoint", "command", "healthcheck", "post_start", "pre_stop")
 _JOINED = ("network_mode", "pid", "ipc", "volumes_from")
 _SUBCOMMAND = r":[A-Za-z]| (?:upgrade|migrate|push|seed|init)\b"
 """What follows a word that is a program's: `rails db:migrate`, `flask db upgrade`, `postgres://`."""
-_MOST_FILES = 300
-"""So many are read of a mounted folder, the uppermost first: it may hold a million pictures."""
 
 
 def find_servers(scene: Scene, mesh: Mesh) -> None:
@@ -38,6 +33,8 @@ def find_servers(scene: Scene, mesh: Mesh) -> None:
         if facts is None and (official := _official(value)):
             why = f"stays a container: only {official} is known to be a server that the mesh may stand in for"
             scene.account.take(value.at, part, why)
+            )
+            scene.account.take(value.at, part, f"stays a container: {why}")
         if facts is None or facts.contract is None or facts.contract not in mesh.contracts:
             continue
         if facts.contract not in provided:
@@ -109,7 +106,7 @@ def _missing(scene: Scene, found: Server, part: str, wired: dict[str, Text]) -> 
         if is_host or re.search(password, rest) or (name in wired and re.search(login, rest)):
             yield f"`{name}`"
     for key in (*_RUN, *_JOINED):
-        words = [each.text for each in _scalars(value.map[key])] if key in value.map else []
+        words = [each.text for each in scalars(value.map[key])] if key in value.map else []
         rest = " ".join(_literal(found.rewritten((each,)) if wired else (each,)) for each in words)
         # `-h db` gets the host alone, and the mesh's server has another port.
         is_partly = wired and (re.search(login, rest) or found.option.search(" ".join(words)))
@@ -124,7 +121,7 @@ def _missing(scene: Scene, found: Server, part: str, wired: dict[str, Text]) -> 
     for mount in (each for each in scene.mounts if each.part == part):
         if any(mount.same == each.same or mount.holds(each) or each.holds(mount) for each in own):
             yield f"the mount {mount.target}"
-    for target, text in _contents(scene, part):
+    for target, text in contents(scene, part):
         # In a file the name is as often a section's or a key's, or stands in a comment.
         lines = re.sub(r"(?m)^\s*(?:#.*|\[.*\]\s*$|[\"']?[\w.-]+[\"']?\s*(?::(?![0-9])|=))", " ", text)
         if re.search(host, lines) or re.search(password, text):
@@ -153,31 +150,3 @@ def _login(found: Server) -> str:
 
 def _literal(text: Text) -> str:
     return "\0".join(each for each in text if isinstance(each, str))
-
-
-def _scalars(value: Value) -> Iterator[Value]:
-    if value.text:
-        yield value
-    for each in (*value.map.values(), *value.items):
-        yield from _scalars(each)
-
-
-def _contents(scene: Scene, part: str) -> Iterator[tuple[str, str]]:
-    """The small texts that a service has mounted, each behind where."""
-    paths = [
-        (each.target, each.source.path)
-        for each in scene.mounts
-        if each.part == part and each.source.path and each.source.kind != "device"
-        if each.source.kind != "access" or os.path.isfile(each.source.path)  # noqa: PTH113 - never raises
-    ]
-    for target, grant in scene.project.parts[part].under("configs").items():
-        said = scene.project.sections.get("configs", {}).get(grant.map.get("source", grant).text or target)
-        if said is not None and "content" in said.map:
-            yield target, said.map["content"].text
-        elif said is not None and "file" in said.map:
-            paths.append((target, said.map["file"].text))
-    for target, path in paths:
-        inside = (Path(folder, name) for folder, _, names in os.walk(path) for name in names)
-        for file in (Path(path), *islice(inside, _MOST_FILES)):
-            if os.path.isfile(file) and (text := text_of(file)):  # noqa: PTH113 - never raises
-                yield target, text

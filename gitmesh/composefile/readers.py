@@ -1,0 +1,75 @@
+"""Who reads a service's variables besides its image's own start, which alone is known to take their files.
+A reader too many costs an `env-file`; one that is missed finds its variable unset."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+
+from gitmesh.composefile.mounts import text_of
+from gitmesh.composefile.scene import Scene, image_of
+from gitmesh.composefile.value import Value
+from gitmesh.core.recognize import repository
+
+_MOST_FILES = 300
+"""So many are read of a mounted folder, the uppermost first: it may hold a million pictures."""
+
+
+def other_reader(scene: Scene, part: str, variable: str) -> str:
+    """What else of the service may read the variable; empty where nothing does."""
+    value, seen = scene.project.parts[part], scene.seen(scene.project.parts[part])
+    config = {} if seen is None else seen.config
+    if "entrypoint" in value.map and value.map["entrypoint"].said is not None:
+        return "its own entrypoint"
+    command = [each.text for each in value.map.get("command", value).items]
+    usual = (repository(image_of(value)).rpartition("/")[2], *(config.get("Cmd") or ())[:1])
+    # Entrypoints read the files for their own server, and start any other program as it is.
+    if command and not command[0].startswith("-") and command[0] not in usual:
+        return "its own command"
+    named = re.compile(rf"(?<!\w){re.escape(variable)}(?!\w)")
+    health = " ".join(each.text for each in scalars(value.map.get("healthcheck", value.of(None))))
+    others = (each.text for each in value.under("environment").values() if variable not in each.variables)
+    texts = {
+        "its command": " ".join(command),
+        "its health check": f"{health} {config.get('Healthcheck') or ''}",
+        "another variable": " ".join(each for each in others if "$" in each),
+    }
+    for who, text in texts.items():
+        if named.search(text):
+            return who
+    # What is mounted may be on another machine, or too large to read.
+    if any(each.part == part and each.target in health for each in scene.mounts):
+        return "its health check"
+    return next(("a mounted file" for _, text in contents(scene, part) if named.search(text)), "")
+
+
+def scalars(value: Value) -> Iterator[Value]:
+    """The texts in a value, however deep."""
+    if value.text:
+        yield value
+    for each in (*value.map.values(), *value.items):
+        yield from scalars(each)
+
+
+def contents(scene: Scene, part: str) -> Iterator[tuple[str, str]]:
+    """The small texts that a service has mounted, each behind where."""
+    paths = [
+        (each.target, each.source.path)
+        for each in scene.mounts
+        if each.part == part and each.source.path and each.source.kind != "device"
+        if each.source.kind != "access" or os.path.isfile(each.source.path)  # noqa: PTH113 - never raises
+    ]
+    for target, grant in scene.project.parts[part].under("configs").items():
+        said = scene.project.sections.get("configs", {}).get(grant.map.get("source", grant).text or target)
+        if said is not None and "content" in said.map:
+            yield target, said.map["content"].text
+        elif said is not None and "file" in said.map:
+            paths.append((target, said.map["file"].text))
+    for target, path in paths:
+        inside = (Path(folder, name) for folder, _, names in os.walk(path) for name in names)
+        for file in (Path(path), *islice(inside, _MOST_FILES)):
+            if os.path.isfile(file) and (text := text_of(file)):  # noqa: PTH113 - never raises
+                yield target, text

@@ -1,0 +1,55 @@
+"""A secret variable becomes a file only where the image's own start is all that reads it."""
+
+import subprocess
+
+import pytest
+
+from tests.composefile.drafts import drafted, refused
+from tests.composefile.test_draft import folder
+
+__all__ = ["folder"]
+NAME = {"web.name": "a.example.org"}
+
+DB = "services:\n  db:\n    image: mysql:8\n    environment: {MYSQL_ROOT_PASSWORD: %s}\n    %s\n"
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        "entrypoint: [/backup]",
+        "entrypoint: []",
+        "command: [backup, --all]",
+        "command: ['--init-connect=$${MYSQL_ROOT_PASSWORD}']",
+        "healthcheck: {test: 'mysql -p$$MYSQL_ROOT_PASSWORD'}",
+        "volumes: ['./up.sh:/up.sh:ro']",
+        "volumes: ['/mnt/tools:/tools:ro']\n    healthcheck: {test: [CMD, /tools/up]}",
+        "configs: [up]\nconfigs: {up: {content: 'echo $$MYSQL_ROOT_PASSWORD'}}",
+    ],
+)
+def test_a_variable_that_another_may_read_stays(folder, more):
+    done = drafted(folder, DB % ("GMCANARY1", more), up__sh='mysql -p"$MYSQL_ROOT_PASSWORD"\n')
+    db = done.module["containers"]["db"]
+    assert "MYSQL_ROOT_PASSWORD_FILE" not in db.get("env", {})
+    assert list(db["env-file"]["env"]) == ["MYSQL_ROOT_PASSWORD"]
+
+
+@pytest.mark.parametrize("more", ["", "command: [--skip-log-bin]", "healthcheck: {test: mysqladmin ping}"])
+def test_one_that_the_image_alone_reads_is_a_file(folder, more):
+    done = drafted(folder, DB % ("GMCANARY1", more))
+    assert list(done.module["containers"]["db"]["env"]) == ["MYSQL_ROOT_PASSWORD_FILE"]
+
+
+def test_a_health_check_gets_what_no_env_file_can_hold(folder):
+    text = """\
+services:
+  app:
+    image: a/b:1
+    entrypoint: [serve]
+    environment: {SMTP_PASSWORD: 'GMCANARY"1'}
+    healthcheck: {test: 'printf %s "$$SMTP_PASSWORD"'}
+"""
+    done = drafted(folder, text)
+    (folder / "value").write_text('GMCANARY"1')
+    command = done.module["containers"]["app"]["health"]["command"]
+    assert subprocess.check_output(["env", f"SMTP_PASSWORD_FILE={folder}/value", *command]) == b'GMCANARY"1'
+    assert [each for each in refused(done, values=NAME) if not each.startswith("handed-missing")] == []
