@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -63,7 +63,7 @@ def hand(
         readers = _readers(opened, name, new)
         root = root_of(opened).root
         to, left_out = recipients(opened)
-        value = _value(name, file, stdin, keep)
+        value, cut = _bare(opened, readers or (name,), _value(name, file, stdin, keep))
         _check(name, value, readers)
         _check_formats(opened, value, readers)
         path = f"handed/{name}.yaml"
@@ -73,6 +73,7 @@ def hand(
         notes = (
             f"for {whose}; opened by the vault on {root.roles.vault.node} and "
             f"{len(to) - 1} recovery key{'s' * (len(to) != 2)}",
+            *cut,
             *left_out,
             f"git add {path} && git commit: the vault takes it up with the next deploy",
         )
@@ -168,6 +169,20 @@ def _ending(value: Secret, keep: bool | None) -> Secret:
     if keep is not False:
         return value
     return Secret(raw[: -2 if raw.endswith(b"\r\n") else -1])
+
+
+def _bare(opened: Opened, secrets: Iterable[str], value: Secret) -> tuple[Secret, list[str]]:
+    """The value without what its modules write around it, and what a person is told of that."""
+    from gitmesh.composefile.around import Twice, bare, texts_of
+    from gitmesh.trust.secret import Secret
+
+    raw = value.reveal()
+    try:
+        left = bare(raw, [each for id_ in secrets for each in texts_of(opened.mesh, id_)])
+    except Twice as twice:
+        raise Refused(str(twice)) from None
+    note = "its module writes the key's `base64:` or padding itself, so that is taken off"
+    return Secret(left), [note] * (left != raw)
 
 
 def _check(name: str, value: Secret, readers: Mapping[str, Asked]) -> None:
