@@ -104,14 +104,21 @@ def draft(
         order = sorted(project.parts, key=lambda part: places.get(called(part), len(places)))
         project = replace(project, parts={part: project.parts[part] for part in order})
     naming = Names()
-    done = _draft(project, name, mesh, images, unseen, naming)
+    done = _draft(project, name, mesh, images, unseen, naming, before)
     if before is None:
         return done
-    return _draft(project, name, mesh, images, unseen, Names(as_before(before, done.module, naming.given)))
+    naming = Names(as_before(before, done.module, naming.given))
+    return _draft(project, name, mesh, images, unseen, naming, before)
 
 
 def _draft(
-    project: Project, name: str, mesh: Mesh, images: Images, unseen: Mapping[str, str], naming: Names
+    project: Project,
+    name: str,
+    mesh: Mesh,
+    images: Images,
+    unseen: Mapping[str, str],
+    naming: Names,
+    before: Json,
 ) -> Drafted:
     account = Account()
     project = replace(project, parts={part: with_secrets_named(each) for part, each in project.parts.items()})
@@ -119,6 +126,10 @@ def _draft(
     hosts = host_names(project.parts, names)
     plain = {*hosts, *names.values(), *_plain(project)}
     secrets = gathered(project, plain, naming)
+    for secret in secrets.by_value.values():
+        # What runs with a key must not lose it because its value has left the files.
+        was = ((before or {}).get("requires") or {}).get(secret.name) or {}
+        secret.optional &= was.get("module") != "secret" or bool(was.get("optional"))
     secrets.doubts = doubts_in(project, plain)
     scene = Scene(project, images, unseen, account, secrets, names, hosts, domain=mesh.domain)
     scene.says_owners = not reads(mesh.gitmesh or FIRST, V0_2)
@@ -502,6 +513,14 @@ def _why_handed(secret: Secret) -> str:
     return f"others made this one: hand over what `${{{secret.name}:value}}` stands for in the module"
 
 
+def _why_unset(secret: Secret) -> str:
+    what = "it stays unset until you use it, and then" if secret.optional else "it can't stay unset, so"
+    return (
+        f"nobody gave it a value: {what} the vault makes one; if your shell had one that is still needed, "
+        f"say `source: operator` for `{secret.name}` in the module, and hand it over"
+    )
+
+
 def _drafted(scene: Scene, name: str, about: str) -> Drafted:
     scene.secrets.keep("\n".join(scene.handed))
     for secret in scene.secrets.by_value.values():
@@ -509,8 +528,11 @@ def _drafted(scene: Scene, name: str, about: str) -> Drafted:
             continue
         scene.requires[secret.name] = secret.requirement
         if secret.kind is Kind.HANDED:
-            command = f"--use {secret.name}" if secret.optional else f"gitmesh hand MODULE@NODE.{secret.name}"
-            scene.account.ask(secret.at, secret.variable, _why_handed(secret), command)
+            how = f"--use {secret.name}" if secret.optional else f"gitmesh hand MODULE@NODE.{secret.name}"
+            scene.account.ask(secret.at, secret.variable, _why_handed(secret), how)
+        elif secret.is_unset:
+            command = f"--use {secret.name}" if secret.optional else None
+            scene.account.ask(secret.at, secret.variable, _why_unset(secret), command)
         elif doubt := _doubt(scene, secret):
             why = f"the vault makes a new one; if {doubt}, say `source: operator` for `{secret.name}`"
             scene.account.ask(secret.at, secret.variable, f"{why} in the module, and hand it over")

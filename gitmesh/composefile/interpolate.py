@@ -10,6 +10,7 @@ from gitmesh.composefile.value import END, UNSET, Problem, Value, Variables, bla
 
 _START = re.compile(r"\$(?:(\$)|([A-Za-z_][A-Za-z0-9_]*)|(\{))")
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_INSISTS = re.compile(r"\$\{\w+:?\?")
 _OPERATOR = re.compile(r":?[-?+]")
 
 
@@ -41,7 +42,8 @@ def _read(value: Value, variables: Variables, problems: list[Problem]) -> Value 
         problems.append(Problem(value.at, "a `${` that compose can't read", answer))
         return None
     apart = tuple((name, variables[name]) for name in used if name in variables)
-    return replace(value, said=text, variables=tuple(used), apart=apart)
+    insists = _INSISTS.search(value.said) is not None
+    return replace(value, said=text, variables=tuple(used), apart=apart, insists=insists)
 
 
 def substitute(text: str, variables: Variables, used: list[str] | None = None) -> str:

@@ -15,7 +15,7 @@ from gitmesh.composefile.servers import Server
 from gitmesh.composefile.sources import Mount, mounts_of
 from gitmesh.composefile.texts import swapped
 from gitmesh.composefile.value import END, UNSET, Place, Value, blank
-from gitmesh.composefile.words import LISTS, called, is_secret
+from gitmesh.composefile.words import LISTS, Kind, called, is_secret, may_hold_login
 from gitmesh.core.model import Json
 from gitmesh.core.recognize import repository
 from gitmesh.core.reference import Ref, Text
@@ -117,9 +117,13 @@ class Scene:
 
     def _unset(self, variable: str, at: Place) -> Text:
         """The answer for a variable that nobody set."""
+        mark = f"{UNSET}{variable}{END}"
+        if mark in self.secrets.by_value:
+            return self.secrets.read(self.secrets.by_value[mark])
+        if may_hold_login(variable):
+            return self.secrets.read(self.secrets.add(variable, mark, at, Kind.HANDED))
         if is_secret(variable, "x"):
-            mark = f"{UNSET}{variable}{END}"
-            return self.secrets.read(self.secrets.by_value.get(mark) or self.secrets.add(variable, mark, at))
+            return self.secrets.read(self.secrets.add(variable, mark, at))
         name = called(variable)
         if name not in self.requires:
             name = self.require(variable, {"operator": {"type": "string"}})

@@ -25,16 +25,21 @@ from gitmesh.composefile.words import (
     is_usual,
     kind,
     looks_made,
+    may_hold_login,
     names_other,
     takes,
     words,
 )
 from gitmesh.core.model import Json
-from gitmesh.core.reference import Ref, Text
+from gitmesh.core.reference import Ref, Text, references
 
 _ADDRESS = re.compile(rf"(?P<head>[A-Za-z][A-Za-z0-9+.-]*://[^:/@\s]*:)(?P<value>{IN_ADDRESS})(?=@)")
 _DELIMITER = re.compile(r"[@\s\"'|;&)]")
 _OF_DATABASE = re.compile(r"(?:POSTGRES|POSTGRESQL|MYSQL|MARIADB|MONGODB)_PASSWORD")
+_STARTS_SERVER = re.compile(
+    r"(?:POSTGRES|POSTGRESQL|MYSQL|MARIADB|MONGODB|MONGO_INITDB|MSSQL)_(?:ROOT_|SA_)?PASSWORD"
+)
+"""Without these no database server starts, so that nothing ran without a value."""
 _LOGINS = frozenset(
     ("AUTH", "USER", "USERS", "LOGIN", "CREDENTIALS", "ACCOUNT", "ACCOUNTS", "SUPERUSER", "BASICAUTH")
 )
@@ -104,9 +109,14 @@ class Secret:
     @property
     def takes(self) -> str | None:
         """How a new value would be taken: the strictest that any of its names tells."""
-        names = {self.variable, *self.aliases}
+        names = {self.variable, _own_variable(self.value), *self.aliases}
         found = {"first-start" if _OF_DATABASE.fullmatch(each) else takes(each) for each in names}
         return next((each for each in ("never", "first-start") if each in found), None)
+
+    @property
+    def is_unset(self) -> bool:
+        """Whether no file of the project gives it a value."""
+        return bool(_own_variable(self.value)) and not self.in_file
 
     @property
     def may_be_shared(self) -> bool:
@@ -122,11 +132,11 @@ class Secret:
     @property
     def requirement(self) -> dict[str, Json]:
         """What the module says of it. Of its value only the form is told: a cipher may want that."""
+        more: dict[str, Json] = {"optional": True} if self.optional else {}
         if self.kind is Kind.HANDED:
-            more: dict[str, Json] = {"optional": True} if self.optional else {}
             more |= {"lines": "many"} if "\n" in self.value else {}
             return {"module": "secret", "source": "operator", **more}
-        said: dict[str, Json] = {"module": "secret"}
+        said: dict[str, Json] = {"module": "secret", **more}
         if _HEX.fullmatch(self.value):
             said |= {"form": "hex", "length": len(self.value)}
         elif padded := _BASE64.fullmatch(self._bare):
@@ -354,13 +364,26 @@ def _own_variable(value: str) -> str:
     return found[1] if found else ""
 
 
+def _is_unset_address(variable: str, value: str) -> bool:
+    """Whether a value that is still to come may have a login in it, as its form would tell of a given one."""
+    own = _own_variable(value)
+    return bool(own) and (may_hold_login(variable) or may_hold_login(own))
+
+
+def holds_password(text: str) -> bool:
+    """Whether an import would take a part of this text for a secret, by its form."""
+    return any(references(Secrets().hidden(Value(text, Place("", 1)), variable="value")))
+
+
 def gathered(project: Project, plain: Collection[str], naming: Names) -> Secrets:
     """The secrets that variables are named for, or that look drawn."""
     parts, variables = project.parts, project.variables
     found = Secrets(plain, naming, in_use=project.runs, called=" ".join(_names(project)).lower())
     for part in parts.values():
         for variable, value in part.under("environment").items():
-            if "://" not in value.text and (is_secret(variable, value.text) or looks_made(value.text)):
+            if _is_unset_address(variable, value.text):
+                found.add(variable, value.text, value.at, Kind.HANDED)
+            elif "://" not in value.text and (is_secret(variable, value.text) or looks_made(value.text)):
                 found.add(variable, value.text, value.at)
             for inner in _ADDRESS.finditer(value.text):
                 if not inner["value"].startswith("$"):
@@ -374,7 +397,11 @@ def gathered(project: Project, plain: Collection[str], naming: Names) -> Secrets
         if is_secret(name, text) and text in found.by_value:
             found.by_value[text].variable = name
     texts = [text for part in parts.values() for text in _texts(part)]
-    everywhere, alone = "\n".join(texts), Counter(texts)
+    everywhere = "\n".join(texts)
+    said = [each for part in parts.values() for each in part.under("environment").items()]
+    alone = Counter(value.text for _, value in said)
+    needed = {value.text for name, value in said if value.insists or _STARTS_SERVER.fullmatch(name)}
+    needed |= {f"{UNSET}{name}{END}" for name in project.sections.get("secrets", {})}
     given = [(part.map["image"].text, list(_values(part))) for part in parts.values() if "image" in part.map]
     ours = " ".join((project.name, *parts, *(image for image, _ in given))).lower()
     outside = {each["value"] for each in _ADDRESS.finditer(everywhere) if found.maker(each)}
@@ -384,8 +411,10 @@ def gathered(project: Project, plain: Collection[str], naming: Names) -> Secrets
         is_issued = UNSET not in secret.value and all(is_others_key(each, ours) for each in secret.aliases)
         if (is_issued or secret.value in outside) and len(secret.images) < 2:
             secret.kind = Kind.HANDED
-        is_unset = secret.kind is Kind.HANDED and bool(_own_variable(secret.value))
-        secret.optional = is_unset and everywhere.count(secret.value) == alone[secret.value]
+        if any(_is_unset_address(each, secret.value) for each in secret.aliases):
+            secret.kind = Kind.HANDED
+        may_lack = secret.is_unset and (secret.kind is Kind.HANDED or secret.value not in needed)
+        secret.optional = may_lack and everywhere.count(secret.value) == alone[secret.value]
     _join_files(found, project)
     return found
 

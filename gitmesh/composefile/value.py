@@ -47,7 +47,7 @@ class Value:
     """A scalar, map or list. `tag` is `reset` or `override`, where the file says so of another one's.
 
     `variables` are those that its text was made with; `apart` has the name and the value of each
-    that a file of variables gave.
+    that a file of variables gave. `insists`: compose does not start while one of them has none, `${X:?}`.
     """
 
     said: Scalar | dict[str, Value] | list[Value]
@@ -55,6 +55,7 @@ class Value:
     tag: str = ""
     variables: tuple[str, ...] = ()
     apart: tuple[tuple[str, str], ...] = ()
+    insists: bool = False
 
     @property
     def map(self) -> dict[str, Value]:

@@ -74,6 +74,7 @@ _VALUE = re.compile(r"(?i)|true|false|yes|no|on|off|none|null|[0-9]{1,6}|/[^:]*|
 _PADDED = re.compile(r"/(?=.*[+=])[A-Za-z0-9+/]+={0,2}")
 """Base64 that happens to begin as a path does."""
 _LAST = re.compile(r"(?i)(?:PASSWORD|PASSWD|_PASS|_PWD?|_TOKEN|(?:API|PUSHOVER_USER)_?KEY)$")
+_BACKENDS = frozenset(("DB", "DATABASE", "SQL", "JDBC", "BROKER", "CELERY", "AMQP", "CACHE", "SMTP", "MAIL"))
 _WHOSE = frozenset(("USER", "EMAIL", "LOGIN", "HOST"))
 """Before one of those endings these tell whose secret it is: `EMAIL_PASS`."""
 
@@ -91,6 +92,22 @@ def is_secret(name: str, value: str) -> bool:
     return named and (
         not said & _PLAIN or bool(said & _SURE and not said & {"FILE", "PATH", "LENGTH", "POLICY"})
     )
+
+
+def may_hold_login(name: str) -> bool:
+    """Whether a variable is an address, which may have a password in it. Only the one that people come by
+    is known to have none."""
+    said = [each.upper() for each in _SPLIT.split(name.rstrip("_0123456789")) if each]
+    if {*said} & {"DSN", "CONNECTIONSTRING", "CONNECTIONSTRINGS", "CONNSTR"}:
+        return last_word(name) not in _PLAIN - {"URL", "URI"}
+    if {*said} & {"CONNECTION", "CONN"} and {*said} & {"STRING", "STRINGS", "STR"}:
+        return True
+    if said and said[-1] in ("PROXY", "DATASOURCE"):
+        return not {*said} & {"NO", "TRUST", "TRUSTED", "BEHIND", "USE", "ENABLE", "REVERSE"}
+    if not said or not said[-1].endswith(("URL", "URI", "URLS", "URIS")):
+        return False
+    is_store = any(each.lower() in LISTS["stores"] or each in _BACKENDS for each in said)
+    return is_store or not (said == ["URL"] or {*said} & LISTS["outside"])
 
 
 def is_usual(value: str) -> bool:

@@ -1,0 +1,61 @@
+"""A variable without a value gets none unasked, and what may hold a login is never a plain value."""
+
+import pytest
+
+from gitmesh.composefile.account import Outcome
+from gitmesh.composefile.draft import draft
+from gitmesh.composefile.load import load
+from tests.composefile.drafts import Everything, drafted, refused, said, template
+from tests.composefile.test_draft import folder
+
+__all__ = ["folder"]
+NAME = {"web.name": "a.example.org"}
+
+APP = "services: {app: {image: 'a/b:1', %s}}\n"
+
+
+@pytest.mark.parametrize("variable", ["[ENCRYPTION_KEY]", "{ENCRYPTION_KEY: '${ENCRYPTION_KEY}'}"])
+def test_a_secret_without_a_value_is_optional(folder, variable):
+    done = drafted(folder, APP % f"environment: {variable}")
+    assert done.module["requires"]["encryption-key"]["optional"]
+    assert "env-file" not in done.module["containers"]["app"]
+    assert refused(done, values=NAME) == refused(done, values=NAME, uses=["encryption-key"]) == []
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        "environment: ['ENCRYPTION_KEY=${ENCRYPTION_KEY:?}']",
+        "environment: [ENCRYPTION_KEY], command: 'serve ${ENCRYPTION_KEY}'",
+        "environment: {POSTGRES_PASSWORD: '${ENCRYPTION_KEY}'}",
+    ],
+)
+def test_one_that_can_not_stay_away_is_drawn_and_said_to_be_new(folder, more):
+    done = drafted(folder, APP % more)
+    assert "optional" not in done.module["requires"]["encryption-key"]
+    assert any(each.startswith("nobody gave it a value") for each in said(done, Outcome.ASKS).values())
+    assert refused(done, values=NAME) == []
+
+
+@pytest.mark.parametrize(
+    "name", ["DATABASE_URL", "APP_DB_URI", "DB_DSN", "BROKER_URL", "HTTPS_PROXY", "ConnectionStrings__Main"]
+)
+@pytest.mark.parametrize("form", ["[%s]", "{%s: '${GIVEN}'}", "{X: '${%s}'}"])
+def test_an_address_without_a_value_is_handed_over(folder, name, form):
+    done = drafted(folder, APP % f"environment: {form % name}")
+    assert [each for name, each in done.module["requires"].items() if name not in ("http", "web")] == [
+        {"module": "secret", "source": "operator", "optional": True}
+    ]
+    assert refused(done, values=NAME) == []
+
+
+def test_the_address_that_people_come_by_is_no_secret(folder):
+    done = drafted(folder, APP % "environment: [BASE_URL]")
+    assert all(each.get("module") != "secret" for each in done.module["requires"].values())
+
+
+def test_a_secret_that_was_in_use_stays_when_its_value_leaves_the_files(folder):
+    before = drafted(folder, APP % "environment: {ENCRYPTION_KEY: GMCANARY1}").module
+    (folder / "compose.yaml").write_text(APP % "environment: [ENCRYPTION_KEY]")
+    done = draft(load([folder / "compose.yaml"]), "app", template().mesh, Everything(), before=before)
+    assert done.module == before
