@@ -17,8 +17,9 @@ from gitmesh.cli.draft import Draft, known_module, known_node, typed_value
 from gitmesh.cli.main import Failure, Misused, nearest
 from gitmesh.cli.opened import Opened, open_mesh
 from gitmesh.cli.options import repo_option
-from gitmesh.cli.written import editing, finish
+from gitmesh.cli.written import AS_SECRET, editing, finish
 from gitmesh.composefile.again import KEPT
+from gitmesh.composefile.sensitive import holds_password
 from gitmesh.core.adopt import Adoption, adopt
 from gitmesh.core.adopted import changes
 from gitmesh.core.compose import compose
@@ -214,7 +215,13 @@ def _draft(opened: Opened, node: str, adoption: Adoption) -> Draft:
     standing = opened.mesh.assignments.get(f"{adoption.module}@{node}")
     module = opened.mesh.modules[adoption.module]
     wanted: dict[tuple[str, ...], Json] = {("place", key): value for key, value in adoption.place.items()}
-    for key, text in adoption.values.items():
+    for name in adoption.uses:
+        draft.add("uses", name)
+    for key, text in list(adoption.values.items()):
+        if holds_password(text):
+            del adoption.values[key]
+            adoption.notes.append(f"its `{key}` seems to hold a password, and is not written: {AS_SECRET}")
+            continue
         try:
             wanted["values", key] = typed_value(opened.mesh, module, key, text)
         except Misused:

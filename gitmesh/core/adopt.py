@@ -5,17 +5,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from gitmesh.core.adopt_found import databases, left_behind, migrated
 from gitmesh.core.adopted import has_files
 from gitmesh.core.assignment_schema import is_handed, value_schemas
+from gitmesh.core.checking import Checking
+from gitmesh.core.definition_reads import spots
 from gitmesh.core.identity import mint
 from gitmesh.core.inspected import Inspected, Mounted
 from gitmesh.core.learn import Learnt, captured, learn, printing, reads_secret
 from gitmesh.core.model import Container, EnvFile, Json, Kind, Mesh, Module, Mount, Node, Requirement, Takes
 from gitmesh.core.recognize import is_called, repository
-from gitmesh.core.reference import Ref
+from gitmesh.core.reference import Ref, references
 
 _AS = re.compile(r"[a-z0-9_]{1,18}", re.ASCII)
 _PASSWORD = re.compile("(?i)pass|pwd|auth$")
@@ -44,6 +46,8 @@ class Adoption:
     """what a person should know besides"""
     needed: list[str] = field(default_factory=list)
     """the secrets that the vault would make anew, while the data there needs the old ones"""
+    uses: list[str] = field(default_factory=list)
+    """the optional secrets that what runs has a value for"""
     unbound: list[tuple[Inspected, str]] = field(default_factory=list)
     """the mounts, by their paths, of whose content the module's container will have nothing"""
 
@@ -231,13 +235,27 @@ def _called(mesh: Mesh, module: Module, learnt: Learnt) -> Iterator[tuple[str, s
 
 def _secrets(adoption: Adoption, mesh: Mesh, module: Module, node: str, *, is_imported: bool) -> None:
     """What runs has secrets of its own. Of those that can't change, the mesh has to be handed the same."""
+    if is_imported:
+        module = replace(
+            module, containers={name: _with_all(each) for name, each in module.containers.items()}
+        )
     for name, requirement in module.requires.items():
-        if requirement.contract != "secret" or requirement.optional:
+        if requirement.contract != "secret":
             continue
+        if requirement.optional:
+            # The shell that ran compose may have given what no file does.
+            if not (is_imported and _has_value(adoption, module, name)):
+                continue
+            adoption.uses.append(name)
         hand = _hand(adoption, module, node, name)
         if is_handed(requirement):
             if f"{module.name}@{node}.{name}" not in mesh.handed:
                 adoption.first.append(f"hand over its `{name}`: {hand}")
+        elif is_imported and not requirement.optional and _ran_without(adoption, mesh, module, name):
+            adoption.notes.append(
+                f"what runs has no `{name}`, and gets one of the vault's; to go on without, take it out of "
+                f"modules/{module.name}/module.yaml"
+            )
         elif requirement.takes is Takes.NEVER or _is_login(
             adoption, module, requirement, is_imported=is_imported
         ):
@@ -251,6 +269,45 @@ def _secrets(adoption: Adoption, mesh: Mesh, module: Module, node: str, *, is_im
             adoption.notes.append(
                 f"its `{name}` is the vault's from then on, and has to be set in it once (docs/adopting.md)"
             )
+
+
+def _with_all(container: Container) -> Container:
+    """The container with the variables of all its optional requirements."""
+    for each in container.when.values():
+        env, env_file = {**container.env, **each.env}, {**container.env_file, **each.env_file}
+        container = replace(container, env=env, env_file=env_file)
+    return container
+
+
+def _has_value(adoption: Adoption, module: Module, secret: str) -> bool:
+    """Whether a variable of what runs has something in the secret's place."""
+    for name, running in adoption.there.items():
+        container = module.containers[name]
+        bare = {key: "".join(map(str, text)) for key, text in container.env_file.items()}
+        bare = {key: text.replace(str(Ref(secret, "value")), "") for key, text in bare.items()}
+        given = {key: text for key, text in running.env.items() if text not in ("", bare.get(key))}
+        if reads_secret(container, replace(running, env=given), secret):
+            return True
+    return False
+
+
+def _ran_without(adoption: Adoption, mesh: Mesh, module: Module, secret: str) -> bool:
+    """Whether what runs surely has no value for a secret of an imported module. Only variables tell that:
+    `inspect` shows no file."""
+    ref = Ref(secret, "value")
+    places = [each for each in spots(Checking(module, mesh.contracts, {})) if ref in references(each.text)]
+    if any("files" in each.at.keys for each in places) or _has_value(adoption, module, secret):
+        return False
+    for name, running in adoption.there.items():
+        container = module.containers[name]
+        if reads_secret(container, running, secret):
+            return True
+        # An import makes a variable of a secret that stood in a command, and what runs never had that one.
+        commands = str((container.entrypoint, container.command, container.health))
+        for variable, said in {**container.env, **container.env_file}.items():
+            if ref in (said.text if isinstance(said, EnvFile) else said) and variable not in commands:
+                return True
+    return False
 
 
 def _is_login(adoption: Adoption, module: Module, secret: Requirement, *, is_imported: bool) -> bool:
