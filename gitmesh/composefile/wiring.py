@@ -19,6 +19,7 @@ from gitmesh.core.reference import Text
 from gitmesh.images import facts_of
 
 _SCHEMES = {"postgres-database": "a PostgreSQL database", "mariadb-database": "a MariaDB database"}
+_REDIS = "docker.io/library/redis"
 _RUN = ("entrypoint", "command", "healthcheck", "post_start", "pre_stop")
 _JOINED = ("network_mode", "pid", "ipc", "volumes_from")
 _SUBCOMMAND = r":[A-Za-z]| (?:upgrade|migrate|push|seed|init)\b"
@@ -33,6 +34,9 @@ def find_servers(scene: Scene, mesh: Mesh) -> None:
         if facts is None and (official := _official(value)):
             why = f"stays a container: only {official} is known to be a server that the mesh may stand in for"
             scene.account.take(value.at, part, why)
+        if facts is not None and _REDIS in facts.images:
+            why = (
+                "the mesh's Redis gives each application a key prefix, which nothing says that its users set"
             )
             scene.account.take(value.at, part, f"stays a container: {why}")
         if facts is None or facts.contract is None or facts.contract not in mesh.contracts:

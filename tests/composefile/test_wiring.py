@@ -83,3 +83,8 @@ def test_a_server_under_another_name_says_why_it_stays(folder):
 
 def test_waiting_for_a_service_that_is_not_there_is_left_out(folder):
     assert "`dbb`" in said(drafted(folder, project("depends_on: [dbb]")), Outcome.LEFT)["other.depends_on"]
+
+
+def test_the_list_says_why_a_redis_stays(tmp_path):
+    done = drafted(tmp_path, "services: {web: {image: 'a/b:1'}, cache: {image: 'redis:7'}}")
+    assert "key prefix" in said(done, Outcome.TAKEN)["cache"]
