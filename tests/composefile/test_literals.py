@@ -8,6 +8,9 @@ import pytest
 
 from gitmesh.composefile.account import Outcome
 from tests.composefile.drafts import drafted
+from tests.composefile.test_draft import folder
+
+__all__ = ["folder"]
 from tests.composefile.test_embedded import filled, is_hidden
 from tests.composefile.test_homelab import project
 
@@ -35,8 +38,8 @@ def mounted(folder, name, text):
         ("a.rb", "secret_key = ENV['SECRET_KEY']"),
     ],
 )
-def test_what_only_refers_to_a_secret_stays_unasked(tmp_path, name, text):
-    written, asked, done = mounted(tmp_path, name, text)
+def test_what_only_refers_to_a_secret_stays_unasked(folder, name, text):
+    written, asked, done = mounted(folder, name, text)
     assert (written, asked) == (text, [])
     assert [key for key, each in done.module["requires"].items() if "secret" in each.values()] == [
         "db-password"
@@ -71,8 +74,8 @@ def test_what_only_refers_to_a_secret_stays_unasked(tmp_path, name, text):
         ("run", "#!/usr/bin/env python3\npassword = word"),
     ],
 )
-def test_what_is_no_whole_literal_stays_and_is_asked_by_its_line(tmp_path, name, text):
-    written, asked, done = mounted(tmp_path, name, text)
+def test_what_is_no_whole_literal_stays_and_is_asked_by_its_line(folder, name, text):
+    written, asked, done = mounted(folder, name, text)
     assert written == text
     assert [each.about for each in asked] == ["web.volumes"]
     assert f"line {1 + text.startswith('#!')} of /{name}" in asked[0].said
@@ -94,17 +97,17 @@ def test_what_is_no_whole_literal_stays_and_is_asked_by_its_line(tmp_path, name,
         ("a.php", "$password = '«tulip»'; // why"),
     ],
 )
-def test_a_whole_literal_and_a_known_value_become_secrets(tmp_path, name, text):
-    written, _, _ = mounted(tmp_path, name, filled(text))
+def test_a_whole_literal_and_a_known_value_become_secrets(folder, name, text):
+    written, _, _ = mounted(folder, name, filled(text))
     assert is_hidden(text, written), written
 
 
-def test_a_config_of_the_compose_file_is_read_the_same(tmp_path):
+def test_a_config_of_the_compose_file_is_read_the_same(folder):
     configs = json.dumps({"c": {"content": "password: !secret a\ntoken: GMCANARY1\n"}})
-    done = drafted(tmp_path, f"{project('configs: [c]')}\nconfigs: {configs}")
+    done = drafted(folder, f"{project('configs: [c]')}\nconfigs: {configs}")
     assert done.module["containers"]["web"]["files"]["/c"] == "password: !secret a\ntoken: ${token:value}\n"
 
 
-def test_a_password_in_a_comment_is_dropped(tmp_path):
-    written, asked, _ = mounted(tmp_path, "a.ini", "# password = GMCANARY2\n;token = GMCANARY3\na = 1\n")
+def test_a_password_in_a_comment_is_dropped(folder):
+    written, asked, _ = mounted(folder, "a.ini", "# password = GMCANARY2\n;token = GMCANARY3\na = 1\n")
     assert (written, asked) == ("# password = ...\n;token = ...\na = 1\n", [])
