@@ -21,6 +21,7 @@ from gitmesh.host.manual import PAGE
 from gitmesh.host.metrics import metrics_file
 from gitmesh.host.runtimes import job_ended, job_turn, may_start
 from gitmesh.host.runtimes.base import FILES, SECRETS
+from gitmesh.host.runtimes.by_hand import LEAVES
 from gitmesh.host.runtimes.images import remove_all
 from gitmesh.host.runtimes.installed_units import started_by, unit_files
 from gitmesh.host.runtimes.programs import fitting, has_systemd, run, systemctl
@@ -142,6 +143,7 @@ def uninstall(root: Root, found: Found, kept_in: str, doing: Callable[[str], Non
         if live:
             doing("stopping the services")
             run("systemctl", "stop", *started, BOOT, "gitmesh-image-*", "gitmesh-git-*")
+            run("systemd-cat", f"--identifier={LEAVES}", "echo", "gitmesh is taken off this machine")
         if fitting(root.path) != "files" and not kept_in:
             doing("removing containers, networks, volumes and images")
             _remove_podmans(found.meshes)

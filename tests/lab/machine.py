@@ -33,7 +33,7 @@ runtime = "runc"
 """
 """What podman leaves alone: root of a lab's machine may raise no limit, and has no memory controller."""
 
-_HELPERS = 'helper_binaries_dir = ["{0}/lib/podman", "/usr/lib/podman"]\nconmon_path = ["{0}/bin/conmon"]\n'
+_HELPERS = 'helper_binaries_dir = ["{0}/lib/podman", "/usr/lib/podman"]\nconmon_path = ["/usr/bin/conmon"]\n'
 
 # What this machine starts at boot, and what belongs to whoever works on it, is not the new one's.
 _INSTALL = """\
@@ -114,6 +114,7 @@ class Machine:
             (self.files / "usr/bin/podman").unlink()
             (self.files / "usr/bin/podman").symlink_to(f"{newer}/bin/podman")
             self.write("etc/containers/containers.conf", _CONTAINERS + _HELPERS.format(newer))
+            self.write("etc/containers/registries.conf", "")
             # conda-forge's build has its own /etc, and its Quadlet a path that systemd can't read.
             shutil.rmtree(self.files / newer[1:] / "etc/containers")
             (self.files / newer[1:] / "etc/containers").symlink_to("/etc/containers")

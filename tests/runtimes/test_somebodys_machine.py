@@ -213,6 +213,30 @@ def test_a_job_that_hangs_is_ended_and_told_until_it_has_run_well(machine: Machi
     assert not machine.settle()["jobs"]
 
 
+def test_a_job_that_was_cut_off_or_put_off_is_made_up_for(machine: Machine) -> None:
+    job = "hellas.web.backup.job"
+    slow = box(machine.bench.image, command=("sh", "-c", "echo begun; sleep 4"))
+    machine.until("works", declared(machine, {"backup": JobSpec("every 1w", "in", "web", slow)}))
+
+    def has_run(times: int) -> bool:
+        begun = sh(machine, f"journalctl --sync; journalctl --output=cat -t {job}").split().count("begun")
+        return begun == times and sh(machine, f"systemctl is-active {job}", check=False) != "activating"
+
+    machine.settle()
+    assert has_run(0)
+    sh(machine, f"touch -d '8 days ago' /var/lib/gitmesh/job-runs/{job}.service")
+    machine.settle()
+    until(lambda: has_run(1))
+    machine.settle()
+    assert has_run(1)
+    sh(machine, f"systemctl start --no-block {job}; until pgrep -xf 'sleep 4'; do sleep 0.1; done")
+    sh(machine, f"systemctl stop {UNIT}")
+    until(lambda: has_run(2))
+    sh(machine, f"systemctl start {UNIT}")
+    assert not machine.until("works")["jobs"]
+    until(lambda: has_run(3))
+
+
 HANGS = """
 from gitmesh.host.adapters.base import Backend, Consumer, Slow
 from gitmesh.host.adapters.exec import Exec
@@ -428,3 +452,9 @@ def test_what_was_handed_over_is_taken_over_again(machine: Machine, runtime: str
     assert not machine.bench.apply(public, Values(), ["hellas.web.web"])[WEB].failed
     found = machine.until("works")
     assert not found["remarks"] and not found["paused"] and from_outside(machine)
+
+
+def test_after_a_leave_its_stops_are_not_taken_for_a_persons(machine: Machine) -> None:
+    sh(machine, "gitmesh leave --yes")
+    assert not machine.until("works")["remarks"]
+    assert sh(machine, "systemctl is-active hellas.web.backup.job.timer") == "active"

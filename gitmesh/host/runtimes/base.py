@@ -115,7 +115,7 @@ class Runtime(Protocol):
         """Pulls have given it up: try by itself, for ever, what never started since its first job failed."""
 
     def catch_up(self, filled: FilledAssignment) -> None:
-        """Start the jobs whose turn came while a container was stopped; all of it works again."""
+        """Start the jobs that missed their turn, as while a container was stopped; all of it works."""
 
     def remarks(self, filled: FilledAssignment) -> Iterable[str]:
         """What is to be known of it, and is no trouble."""

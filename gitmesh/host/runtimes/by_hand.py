@@ -16,6 +16,8 @@ from gitmesh.host.runtimes.units import ETC_UNITS, is_ours
 
 _STOPPED = "run/gitmesh/stopped"
 """By unit, who stopped it. The journal tells only that somebody did, and forgets that in time."""
+LEAVES = "gitmesh-leave"
+"""What `gitmesh leave` is called in the journal: the stops before its line were no person's."""
 _GITMESH, _PERSON = b"gitmesh", b"person"
 _DOWN = ("inactive", "failed")
 _OTHER_START = re.compile(rb"^\s*ExecStart\s*=", re.MULTILINE)
@@ -81,4 +83,6 @@ def _last_job(unit: str) -> str:
     run("journalctl", "--sync")
     kinds = (f"JOB_TYPE={each}" for each in ("start", "stop", "restart"))
     asked = ("journalctl", "--quiet", "--boot", "--lines=1", "--output=json", "_PID=1", f"UNIT={unit}")
-    return str(json.loads(run(*asked, *kinds).stdout or "{}").get("JOB_TYPE", ""))
+    return str(
+        json.loads(run(*asked, *kinds, "+", f"SYSLOG_IDENTIFIER={LEAVES}").stdout or "{}").get("JOB_TYPE", "")
+    )

@@ -105,10 +105,11 @@ class InstalledUnits:
             if unit.startswith(f"{self._owned.unit(assignment)}."):
                 by_hand.stops_itself(self._root, unit)
 
-    def catch_up(self, job: str) -> None:
+    def catch_up(self, job: str, at: str) -> None:
         """Start a job that left a turn out, unless a person has stopped its timer."""
         timer = f"{job.removesuffix('.service')}.timer"
-        if job_ended.was_skipped(self._root, job) and self._runs(timer) and not self.is_at_work(job):
+        due = job_ended.is_overdue(self._root, job, at, time.time()) or job_ended.was_skipped(self._root, job)
+        if due and self._runs(timer) and not self.is_at_work(job):
             run("systemctl", "start", "--no-block", job)
             self.forget()
 

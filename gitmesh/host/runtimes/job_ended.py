@@ -7,8 +7,9 @@ at work for ever.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 
+from gitmesh.core.schedule import seconds
 from gitmesh.fsops import Root
 from gitmesh.host.home import HOME
 from gitmesh.host.runtimes.inside import END_INSIDE
@@ -16,15 +17,25 @@ from gitmesh.host.runtimes.inside import END_INSIDE
 SCRIPT = f"{HOME}/job-ended"
 _FAILED = f"{HOME}/failed-jobs"
 _SKIPPED = f"{HOME}/skipped-jobs"
+_RUNS = f"{HOME}/job-runs"
+_LONG = 3600
+"""From this interval on a job's last start is kept: systemd counts anew at each boot and each reload."""
 TIMEOUT = "timeout"
 """What systemd calls the end of a service whose time was up."""
 TEXT = f"""\
-# gitmesh writes this file. systemd runs it with the name of a job that has ended.
+# gitmesh writes this file. systemd runs it with the name of a job that has ended, and the containers
+# beside it.
 failed=/{_FAILED}/$1 skipped=/{_SKIPPED}/$1
 test "$SERVICE_RESULT" = exec-condition && mkdir -p /{_SKIPPED} && exec touch "$skipped"
 rm -f "$skipped"
 test "${{SERVICE_RESULT:-success}}" = success && exec rm -f "$failed"
 {END_INSIDE}
+# A shutdown or the stop of a container has cut it off.
+shift
+if {{ systemctl is-system-running; test $# = 0 || systemctl is-active "$@"; }} |
+    grep -qxE 'stopping|deactivating|inactive'; then
+    mkdir -p /{_SKIPPED} && exec touch "$skipped"
+fi
 mkdir -p /{_FAILED}
 test "$(cat "$failed" 2> /dev/null)" = "$SERVICE_RESULT" || printf %s "$SERVICE_RESULT" > "$failed"
 """
@@ -43,8 +54,31 @@ def was_skipped(root: Root, unit: str) -> bool:
     return root.exists(f"{_SKIPPED}/{unit}")
 
 
+def keeping_starts(unit: str, at: str) -> Iterator[tuple[str, str]]:
+    """The line of a job's service that keeps when it started last, where that is needed."""
+    if _interval(at):
+        yield "ExecStartPre", f"-+/usr/bin/install -D -m 644 /dev/null /{_RUNS}/{unit}"
+
+
+def is_overdue(root: Root, unit: str, at: str, now: float) -> bool:
+    """Whether its interval is over since it started last, or since a pull first asked this."""
+    if not _interval(at):
+        return False
+    last = root.stat(f"{_RUNS}/{unit}")
+    if last is None or last.st_mtime > now + _LONG:  # or a clock was ahead
+        root.write(f"{_RUNS}/{unit}", b"")
+        return False
+    return now - last.st_mtime > _interval(at) + 60  # its timer comes first
+
+
+def _interval(at: str) -> int:
+    """In seconds, where it is a long one; else 0."""
+    every = seconds(at.removeprefix("every ")) if at.startswith("every ") else 0
+    return every if every >= _LONG else 0
+
+
 def forget_others(root: Root, units: Collection[str]) -> None:
     """Keep nothing of jobs that are no more."""
-    for folder in (_FAILED, _SKIPPED):
+    for folder in (_FAILED, _SKIPPED, _RUNS):
         for each in set(root.entries(folder)).difference(units):
             root.remove(f"{folder}/{each}")

@@ -56,13 +56,15 @@ def _job(owned: Owned, filled: FilledAssignment, name: str, job: FilledJob) -> s
     unit += on_disks(places, looked_at)
     service = [("Type", "oneshot"), ("SyslogIdentifier", "%N"), *asked(looked_at)]
     service.append(("TimeoutStartSec", limit_of(job.spec.schedule, job.spec.spec.plain)))
-    ended = f"-+/bin/sh /{job_ended.SCRIPT} {called}"
+    timed = job.spec.schedule != INIT
+    containers = [f"{owned.unit(filled.id, each)}.service" for each in filled.containers if timed]
+    ended = " ".join((f"-+/bin/sh /{job_ended.SCRIPT}", called, *containers))
+    service += job_ended.keeping_starts(called, job.spec.schedule)
     service.append(("ExecStopPost", ended))
-    if job.spec.schedule == INIT and job.spec.where != "in":
+    if not timed and job.spec.where != "in":
         # It is not stopped when it has run well.
         service += [("RemainAfterExit", "yes"), ("ExecStartPost", ended)]
-    if job.spec.schedule != INIT and filled.containers:
-        containers = [f"{owned.unit(filled.id, each)}.service" for each in filled.containers]
+    if containers:
         unit += behind(containers)
         timer = f"{called.removesuffix('.service')}.timer"
         service.append(("ExecCondition", f"+/bin/sh /{job_turn.SCRIPT} {timer} {' '.join(containers)}"))

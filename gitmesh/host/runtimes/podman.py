@@ -474,8 +474,8 @@ class PodmanRuntime:
 
     def catch_up(self, filled: FilledAssignment) -> None:
         """As `Runtime.catch_up`."""
-        for name in filled.jobs:
-            self._units.catch_up(job_unit(self._owned, filled.id, name))
+        for name, job in filled.jobs.items():
+            self._units.catch_up(job_unit(self._owned, filled.id, name), job.spec.schedule)
 
     def remarks(self, filled: FilledAssignment) -> Iterator[str]:
         """What a person did to its units, and a check that podman does not make."""
