@@ -58,7 +58,9 @@ def _job(owned: Owned, filled: FilledAssignment, name: str, job: FilledJob) -> s
     service.append(("TimeoutStartSec", limit_of(job.spec.schedule, job.spec.spec.plain)))
     timed = job.spec.schedule != INIT
     containers = [f"{owned.unit(filled.id, each)}.service" for each in filled.containers if timed]
-    ended = " ".join((f"-+/bin/sh /{job_ended.SCRIPT}", called, *containers))
+    # A job of the host may have stopped them itself, for a backup, and that it failed then is to be told.
+    cut_off_by = () if job.spec.where == "host" else containers
+    ended = " ".join((f"-+/bin/sh /{job_ended.SCRIPT}", called, *cut_off_by))
     service += job_ended.keeping_starts(called, job.spec.schedule)
     service.append(("ExecStopPost", ended))
     if not timed and job.spec.where != "in":
