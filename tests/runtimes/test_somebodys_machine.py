@@ -219,7 +219,7 @@ def test_a_job_that_was_cut_off_or_put_off_is_made_up_for(machine: Machine) -> N
     machine.until("works", declared(machine, {"backup": JobSpec("every 1w", "in", "web", slow)}))
 
     def has_run(times: int) -> bool:
-        begun = sh(machine, f"journalctl --sync; journalctl --output=cat -t {job}").split().count("begun")
+        begun = sh(machine, f"journalctl --sync; journalctl -b -o cat -t {job}").split().count("begun")
         return begun == times and sh(machine, f"systemctl is-active {job}", check=False) != "activating"
 
     machine.settle()
@@ -235,6 +235,15 @@ def test_a_job_that_was_cut_off_or_put_off_is_made_up_for(machine: Machine) -> N
     sh(machine, f"systemctl start {UNIT}")
     assert not machine.until("works")["jobs"]
     until(lambda: has_run(3))
+
+    begin = f"systemctl start --no-block {job}; until pgrep -xf 'sleep 4'; do sleep 0.1; done"
+    sh(machine, f"{begin}; systemctl stop {job}")
+    assert machine.settle()["jobs"] and has_run(4), "podman exec ends with 0 then, and a person's stop stands"
+    sh(machine, begin)
+    machine.bench.booted.reboot()
+    machine.until("works")
+    until(lambda: has_run(1))
+    assert not machine.settle()["jobs"]
 
 
 HANGS = """

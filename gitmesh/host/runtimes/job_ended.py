@@ -23,19 +23,21 @@ _LONG = 3600
 TIMEOUT = "timeout"
 """What systemd calls the end of a service whose time was up."""
 TEXT = f"""\
-# gitmesh writes this file. systemd runs it with the name of a job that has ended, and the containers
-# beside it.
+# gitmesh writes this file. systemd runs it with the name of a job and the containers beside it: once that
+# has run well, which sets no result, and once it is over.
 failed=/{_FAILED}/$1 skipped=/{_SKIPPED}/$1
-test "$SERVICE_RESULT" = exec-condition && mkdir -p /{_SKIPPED} && exec touch "$skipped"
-rm -f "$skipped"
-test "${{SERVICE_RESULT:-success}}" = success && exec rm -f "$failed"
+case $SERVICE_RESULT in
+'') exec rm -f "$failed" "$skipped" ;;
+exec-condition) mkdir -p /{_SKIPPED} && exec touch "$skipped" ;;
+# podman exec ends with 0 when it is stopped, as many a program does.
+success) test -e "$skipped" || exit 0 ;;
+esac
 {END_INSIDE}
 # A shutdown or the stop of a container has cut it off.
 shift
-if {{ systemctl is-system-running; test $# = 0 || systemctl is-active "$@"; }} |
-    grep -qxE 'stopping|deactivating|inactive'; then
-    mkdir -p /{_SKIPPED} && exec touch "$skipped"
-fi
+{{ systemctl is-system-running; test $# = 0 || systemctl is-active "$@"; }} |
+    grep -qxE 'stopping|deactivating|inactive' && exit
+rm -f "$skipped"
 mkdir -p /{_FAILED}
 test "$(cat "$failed" 2> /dev/null)" = "$SERVICE_RESULT" || printf %s "$SERVICE_RESULT" > "$failed"
 """
@@ -55,9 +57,10 @@ def was_skipped(root: Root, unit: str) -> bool:
 
 
 def keeping_starts(unit: str, at: str) -> Iterator[tuple[str, str]]:
-    """The line of a job's service that keeps when it started last, where that is needed."""
-    if _interval(at):
-        yield "ExecStartPre", f"-+/usr/bin/install -D -m 644 /dev/null /{_RUNS}/{unit}"
+    """The lines of a timed job's service that keep its start. It counts as left out until it has ended, so
+    that one which a power cut ended is made up for too."""
+    for folder in (_SKIPPED, _RUNS) if _interval(at) else (_SKIPPED,):
+        yield "ExecStartPre", f"-+/usr/bin/install -D -m 644 /dev/null /{folder}/{unit}"
 
 
 def is_overdue(root: Root, unit: str, at: str, now: float) -> bool:

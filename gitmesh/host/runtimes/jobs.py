@@ -61,11 +61,10 @@ def _job(owned: Owned, filled: FilledAssignment, name: str, job: FilledJob) -> s
     # A job of the host may have stopped them itself, for a backup, and that it failed then is to be told.
     cut_off_by = () if job.spec.where == "host" else containers
     ended = " ".join((f"-+/bin/sh /{job_ended.SCRIPT}", called, *cut_off_by))
-    service += job_ended.keeping_starts(called, job.spec.schedule)
-    service.append(("ExecStopPost", ended))
+    service += job_ended.keeping_starts(called, job.spec.schedule) if timed else ()
+    service += [("ExecStartPost", ended), ("ExecStopPost", ended)]
     if not timed and job.spec.where != "in":
-        # It is not stopped when it has run well.
-        service += [("RemainAfterExit", "yes"), ("ExecStartPost", ended)]
+        service.append(("RemainAfterExit", "yes"))
     if containers:
         unit += behind(containers)
         timer = f"{called.removesuffix('.service')}.timer"
