@@ -144,7 +144,7 @@ def _overruled(
         with suppress(RuntimeFailed, OSError):  # which applying it tells
             if _moves(newest.assignments.get(id_), applied[id_]):
                 runtime.resume(id_)
-            if why_ := runtime.overruled(id_):
+            elif why_ := runtime.overruled(id_):
                 found[id_] = f"left alone: {why_}"
     return found
 

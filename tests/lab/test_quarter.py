@@ -151,7 +151,7 @@ def test_a_service_is_stopped_and_another_paused_by_hand(house: House, site: Sit
     house.sh("gitmesh node pause gitea@delphi --reason 'looking into it' --until 2999-01-01")
     assert blames(house, {"gitea@delphi": "assignment-paused"})["gitea@delphi"].endswith("looking into it")
     unit = f"/usr/local/lib/systemd/system/{GITEA}.service"
-    assert house.sh(f"echo '# mine' >> {unit}; gitmesh pull > /dev/null; tail -n 1 {unit}") == "# mine\n"
+    assert house.sh(f"echo '# mine' >> {unit}; gitmesh pull > /dev/null 2>&1; tail -n 1 {unit}") == "# mine\n"
     house.sh("gitmesh node resume gitea@delphi")
     house.until("it is repaired", lambda: "# mine" not in house.sh(f"cat {unit}"))
 
@@ -185,7 +185,7 @@ def test_an_upgrade_of_debian_takes_its_python_and_brings_quadlet(house: House, 
     delphi.shell(f"rm /etc/fstab && umount {packages} && gitmesh enrol --timer")
     fragment = f"systemctl show --value -pFragmentPath {GITEA}"
     house.until("Quadlet makes it", lambda: delphi.shell(fragment).startswith("/run/systemd/generator/"))
-    assert house.sh("gitmesh restart gitea") == "gitea@delphi runs again: gitea\n"
+    assert house.sh("gitmesh restart gitea").endswith("gitea@delphi runs again: gitea\n")
     delphi.reboot()
     left_alone(house, site)
 

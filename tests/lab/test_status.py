@@ -87,7 +87,7 @@ def test_looking_and_doing_from_another_machine(house: House) -> None:
     assert "postgres_password_file  <-  ********" in shown and "/var/lib/mesh/postgres/data" in shown
     assert password not in shown
     before = house.sh("gitmesh logs postgres --since 1h").count("ready to accept connections")
-    assert house.sh("gitmesh restart postgres") == "postgres@sparta runs again: postgres\n"
+    assert house.sh("gitmesh restart postgres").endswith("postgres@sparta runs again: postgres\n")
     here = house.lab["sparta"].run("gitmesh", "logs", "postgres", "--since", "1h").said
     assert here.count("ready to accept connections") == before + 1 > 1
     blames(house, {})

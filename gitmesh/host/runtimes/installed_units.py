@@ -79,15 +79,15 @@ class InstalledUnits:
 
     def overruled(self, assignment: str) -> str:
         """What a person did that keeps a container of it from running as declared; empty where nothing."""
-        container = re.compile(rf"{re.escape(self._owned.unit(assignment))}\.([^.]+)\.service")
-        mine = (
-            each
-            for each in self.known
-            if container.fullmatch(each) and self.has(each.removesuffix(".service"))
-        )
-        return next(
-            filter(None, [by_hand.overruled(self._root, each, self.known[each]) for each in mine]), ""
-        )
+        whys = [
+            by_hand.overruled(self._root, each, self.known[each]) for each in self._containers(assignment)
+        ]
+        return next(filter(None, whys), "")
+
+    def _containers(self, assignment: str) -> list[str]:
+        """Their services. Those of jobs have one part more."""
+        its = re.compile(rf"{re.escape(self._owned.unit(assignment))}\.[^.]+\.service")
+        return [each for each in self.known if its.fullmatch(each) and self._files(each)]
 
     def edited(self, assignment: str) -> Iterator[str]:
         """Everything else that a person did to its units."""
@@ -100,10 +100,9 @@ class InstalledUnits:
                 yield from [held] if held else by_hand.added_to(self._root, unit, known)
 
     def resume(self, assignment: str) -> None:
-        """Let pulls start again what a person stopped of it."""
-        for unit in self.known:
-            if unit.startswith(f"{self._owned.unit(assignment)}."):
-                by_hand.stops_itself(self._root, unit)
+        """Let pulls start again the containers of it that a person stopped, or is about to."""
+        for unit in self._containers(assignment):
+            by_hand.stops_itself(self._root, unit)
 
     def catch_up(self, job: str, at: str) -> None:
         """Start a job that left a turn out, unless a person has stopped its timer."""
