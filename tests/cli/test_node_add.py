@@ -329,7 +329,7 @@ def test_what_enrolment_leaves_on_the_machine(mesh: Begun) -> None:
     held = {path for path in contents(root) if not path.startswith("var/lib/gitmesh/git/")}
     assert held == {
         "etc/gitmesh/keys/sign", "etc/gitmesh/keys/seal", "etc/gitmesh/node.yaml",
-        f"{UNITS}/{SERVICE}", f"{UNITS}/{TIMER}",
+        f"{UNITS}/{SERVICE}", f"{UNITS}/{TIMER}", "usr/local/share/man/man8/gitmesh.8",
     }  # fmt: skip
     before = contents(root / "etc")
     again = enrol(mesh, added, "--no-pull")
@@ -344,7 +344,9 @@ def test_systemd_takes_the_units(mesh: Begun) -> None:
     enrol(mesh, add(mesh), "--no-pull")
     folder = mesh.root("thebes") / UNITS
     units = [folder / SERVICE, folder / TIMER]
-    done = subprocess.run(["systemd-analyze", "verify", *units], capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        ["systemd-analyze", "verify", "--man=no", *units], capture_output=True, text=True, check=False
+    )
     wrong = [each for each in done.stderr.splitlines() if "gitmesh" in each]
     assert (done.returncode, wrong) == (0, [])
     assert "SuccessExitStatus=75" in units[0].read_text()

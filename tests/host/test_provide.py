@@ -406,7 +406,7 @@ def sign_in(
 ) -> tuple[Provided, list[str | None]]:
     logins: list[str | None] = []
 
-    def authenticate(check: str, fields: object, value: Secret, login: str | None, hosts: object) -> None:
+    def authenticate(check: str, fields: object, value: Secret, login: str | None, **_: object) -> None:
         assert check == "postgres" and fields == {"host": "sparta", "port": "1"}
         logins.append(login)
         answer()

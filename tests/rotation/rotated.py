@@ -163,6 +163,7 @@ def backend(servers: Servers) -> Iterator[None]:
         login: str | None = None,
         *,
         hosts: Mapping[str, str],
+        stamp: str | None = None,
     ) -> None:
         if check == "postgres":
             servers.of(hosts[fields["host"]]).sign_in(login or "", secret, fields["database"])
