@@ -14,6 +14,9 @@ CACHE = PROJECT / ".venv/quadlet"
 """Kept between runs, and gone with the environment that `./dev` makes."""
 _FETCH = """\
 set -eu
+# Two files of tests may ask at once.
+exec 9> lock && flock 9
+test ! -e quadlet || exit 0
 mkdir -p lists/partial archives/partial
 mirror=$(apt-get indextargets --format '$(SITE)' 'Created-By: Packages' | grep -m 1 '/debian/*$')
 echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" > trixie.list
