@@ -54,11 +54,13 @@ def public_parts(
     free = [name for name in parts if name not in stores]
     alone = [name for name in free if name not in used] or free
     if not any(_targets(parts[name]) or name in known for name in alone):
-        # A sidecar waits for the application, and answers nobody. Many have its image.
+        # A sidecar waits for the application, and answers nobody. Many have its image, or Docker's socket.
         images = {_image(parts[name]) for name in alone}
+        are_agents = all(_has_socket(parts[name]) for name in alone)
         alone = (
             [name for name in free if parts[name].under("ports") and _speaks_http(parts[name], None)]
             or [name for name in free if _fetched_port(parts[name]) and images == {_image(parts[name])}]
+            or [name for name in free if are_agents and name in known and is_web(known[name])]
             or alone
         )
     ranked = sorted(alone, key=lambda name: _rank(name, parts[name], known.get(name), project), reverse=True)
@@ -194,9 +196,9 @@ def is_web(port: int) -> bool:
 
 
 def is_guess(part: ComposeValue, port: int) -> bool:
-    """Whether nothing but its place among several tells that `port` is the one for HTTP."""
-    is_doubtful = port not in _WEB or _fetched_port(part) not in (None, port)
-    return is_doubtful and not _labelled(part) and len(set(filter(is_web, _targets(part)))) > 1
+    """Whether nothing tells that `port` is the one for HTTP: no label, health check or usual number."""
+    fetched = _fetched_port(part)
+    return not _labelled(part) and (port != fetched if fetched else port not in _SURELY_WEB)
 
 
 def port_ranges(numbers: Collection[int]) -> list[range]:

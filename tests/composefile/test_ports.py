@@ -29,10 +29,13 @@ def test_localhost_is_no_name_that_makes_a_bound_port_public(tmp_path, host, is_
 @pytest.mark.parametrize(
     ("ports", "fetched", "routed", "is_asked"),
     [
-        ("'8082:8082', '5000-5003:5000-5003'", 8082, 8082, True),
+        ("'8082:8082', '5000-5003:5000-5003'", 8082, 8082, False),
         ("'8082:8082', '5000-5500:5000-5500'", None, 8082, True),
         ("'8080:8080', '8081:8081'", 8081, 8080, True),
         ("'8080:8080', '8081:8081'", 8080, 8080, False),
+        ("'5432:5432', '6543:6543'", None, 6543, True),
+        ("'9000:9000'", None, 9000, True),
+        ("'7575:7575'", 7575, 7575, False),
     ],
 )
 def test_the_route_is_chosen_by_what_the_file_says_too(tmp_path, ports, fetched, routed, is_asked):
@@ -49,3 +52,9 @@ def test_a_long_range_is_left_out_alone(tmp_path):
     done = drafted(tmp_path, f"services: {{app: {{image: a/b:1, ports: [{ports}]}}}}")
     assert done.module["containers"]["app"]["publish"] == ["http", "ssh", "port-7000", "port-7001"]
     assert said(done, Disposition.LEFT)["app.ports"].endswith("they are 5000-5500/udp")
+
+
+def test_an_agent_with_the_socket_of_docker_leaves_the_route_to_what_it_waits_for(tmp_path):
+    side = "{image: a/b:1, depends_on: [main], volumes: ['/var/run/docker.sock:/var/run/docker.sock']}"
+    done = drafted(tmp_path, f"services: {{main: {{image: grafana/grafana}}, side: {side}}}")
+    assert done.module["containers"]["main"].get("publish") == ["http"]
