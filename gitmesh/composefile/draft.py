@@ -17,7 +17,7 @@ from gitmesh.composefile.ledger import Ledger, UnsupportedValueError
 from gitmesh.composefile.leftovers import ask_of_leftovers
 from gitmesh.composefile.load import Project
 from gitmesh.composefile.mount_sources import put_mounts, reader_of
-from gitmesh.composefile.names import NameAllocator, keep_previous_names
+from gitmesh.composefile.names import NameAllocator, choose_names
 from gitmesh.composefile.once import find_once, is_passing
 from gitmesh.composefile.options import OF_PARTS, OF_SECTIONS, KnownOptions, unknown_options
 from gitmesh.composefile.order import name_jobs, put_order
@@ -59,6 +59,7 @@ _ORDER = (
 _IMAGE = re.compile(r"[][A-Za-z0-9_./:@-]+")
 _ANYWAY = "a mesh does so anyway"
 _NO_JOBS = "only a job that is `like` a container has that"
+_UNTOLD = "`{}` is not told it, and may ask for the old one"
 _NONE: Mapping[str, str] = {}
 
 
@@ -98,9 +99,9 @@ def draft(
         project = replace(project, parts={part: project.parts[part] for part in _as_before(project, before)})
     naming = NameAllocator()
     done = _draft(project, name, mesh, images, unseen, naming, before)
-    if before is None:
+    if before is None and not naming.numbered:
         return done
-    naming = NameAllocator(keep_previous_names(before, done.remembered, naming.given, in_use))
+    naming = NameAllocator(choose_names(before or {}, done.remembered, naming, in_use))
     return _draft(project, name, mesh, images, unseen, naming, before)
 
 
@@ -441,8 +442,18 @@ def _why_handed(secret: ComposeSecret, server: str | None) -> str:
             f"it may be a secret: hand over what `${{{secret.name}:value}}` stands for in the module; "
             "if it is none, write it there, and remove the requirement"
         )
-    why = f"`{server}` is not told it, and would not know a new one" if server else "others made this one"
+    why = _UNTOLD.format(server) if server else "others made this one"
     return f"{why}: hand over what `${{{secret.name}:value}}` stands for in the module"
+
+
+def _why_made(secret: ComposeSecret, server: str | None) -> str:
+    usual = (
+        "if you go on with data that you have, or anything else knows the old one, "
+        "or only the application can make one"
+    )
+    when = f"{_UNTOLD.format(server)}: if the login fails" if server else usual
+    how = f"say `source: operator` for `{secret.name}` in the module, as adopt does, and hand it over"
+    return f"the vault makes its own; {when}, {how}"
 
 
 def _why_unset(secret: ComposeSecret) -> str:
@@ -466,8 +477,8 @@ def _drafted(context: ImportContext, name: str) -> ModuleDraft:
         if secret.name not in context.secrets.used or secret.name in context.requires:
             continue
         was = section(context.before, "requires").get(secret.name, {})
-        # What the vault has made since the last import stays, and so does the padding around a key.
-        if secret.name in untold and (not was or "source" in was) and len(secret.text) == 1:
+        # What the vault has made since the last import stays: the server may have learnt it by now.
+        if secret.name in untold and (not was or "source" in was):
             secret.kind = SecretOrigin.HANDED
         context.requires[secret.name] = secret.requirement
         if secret.is_unset and was.get("module") == "secret" and not was.get("optional"):
@@ -479,11 +490,7 @@ def _drafted(context: ImportContext, name: str) -> ModuleDraft:
             command = f"--use {secret.name}" if secret.optional else None
             context.account.ask(secret.at, secret.variable, _why_unset(secret), command)
         else:
-            why = (
-                "the vault makes its own; if you go on with data that you have, or anything else knows the "
-                "old one, or only the application can make one, say `source: operator` for "
-                f"`{secret.name}` in the module, as adopt does, and hand it over"
-            )
+            why = _why_made(secret, untold.get(secret.name))
             context.account.ask(secret.at, secret.variable, why, f"gitmesh hand MODULE@NODE.{secret.name}")
     how = "it ran before" if context.project.runs else "its compose file ran it"
     module: dict[str, Json] = {

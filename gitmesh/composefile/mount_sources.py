@@ -23,7 +23,7 @@ from gitmesh.composefile.sources import ServiceMount, is_project_folder
 from gitmesh.composefile.texts import answers_in, format_text
 from gitmesh.composefile.value import END, UNSET, ComposeLine, ComposeValue, blank_unset
 from gitmesh.composefile.variables import FILED
-from gitmesh.composefile.words import LISTS, is_secret, to_module_name
+from gitmesh.composefile.words import LISTS, is_secret, to_module_name, words
 from gitmesh.core.definition.files import is_at_or_below
 from gitmesh.core.model.database_images import server_in
 from gitmesh.core.model.format_versions import V0_2
@@ -162,6 +162,10 @@ def _put(context: ImportContext, part: str, mount: ServiceMount, into: dict[str,
                 {"from": name, "read-only": True} if mount.read_only else name
             )
             account.take(at, mount.about, f"`{name}`, {_KINDS[mount.source.kind]}")
+            is_cache = words(f"{mount.spelling} {mount.target}") & LISTS["cache"]
+            if mount.source.kind == "volume" and not is_cache:
+                how = f"if it has data that you need, make `{name}` `{{host: directory}}`"
+                account.ask(at, mount.about, f"{mount.target} is a volume, which may be lost: {how}")
         case _:
             account.leave(at, mount.about, f"a module mounts no {mount.source.kind}")
 
@@ -206,7 +210,8 @@ def _requirement(context: ImportContext, part: str, mount: ServiceMount) -> str:
         asks["allow"] = "read" if mount.read_only else "write"
     # The folder of every volume that an engine has made is called `_data`.
     outside = "" if context.project.runs else PurePosixPath(blank_unset(mount.spelling)).name
-    name = context.sources[key] = context.require(outside or inside, asks)
+    fuller = f"{part}-{'data' if inside in ('', part) else inside}" if source.kind == "directory" else ""
+    name = context.sources[key] = context.require(outside or inside, asks, fuller)
     if source.kind == "directory" and mount.spelling:
         # The project's folder may lie elsewhere at the next import.
         beside = context.project.folder.resolve()

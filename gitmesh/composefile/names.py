@@ -1,7 +1,7 @@
 """What requirements are called. Pure.
 
-Data and keys belong to a name, and two `data` are told apart by a number. So a later import must not count
-anew: it knows each requirement by the places that use it.
+Data and keys belong to a name, and which of two gets `data` depends on their order. So a later import
+must not choose anew: it knows each requirement by the places that use it.
 """
 
 from __future__ import annotations
@@ -28,16 +28,23 @@ class NameAllocator(Struct):
 
     instead: Mapping[str, str] = field(default_factory=dict)
     given: set[str] = field(default_factory=lambda: set(_OWN_MEANING))
+    fuller: dict[str, str] = field(default_factory=dict)
+    """By name, one that tells more, for where it is taken."""
+    numbered: set[str] = field(default_factory=set)
+    """Those of them that got a number."""
 
     def next(self, wish: str) -> str:
         """What `new` would answer now."""
         name = first_free_name(to_module_name(wish), self.given)
         return self.instead.get(name, name)
 
-    def new(self, wish: str) -> str:
-        """`wish`, or a name near it."""
+    def new(self, wish: str, fuller: str = "") -> str:
+        """`wish`, or a name near it. `choose_names` puts the `fuller` one in the place of a number."""
         name = first_free_name(to_module_name(wish), self.given)
         self.given.add(name)
+        if fuller:
+            self.fuller[name] = to_module_name(fuller)
+            self.numbered |= {name} - {to_module_name(wish)}
         return self.instead.get(name, name)
 
 
@@ -49,11 +56,12 @@ def first_free_name(wish: str, taken: Container[str]) -> str:
     return name
 
 
-def keep_previous_names(
-    before: Json, current: Json, given: set[str], in_use: Container[str]
+def choose_names(
+    before: Json, current: Json, naming: NameAllocator, in_use: Container[str]
 ) -> dict[str, str]:
-    """For the names that were `given` for the `current` module, those that keep what it had `before`. What
-    is new gets no name that is still `in_use` for something else."""
+    """For the names that `naming` gave for the `current` module, those that keep what it had `before`. What
+    is new gets no name that is still `in_use` for something else, and a fuller one rather than a number."""
+    given = naming.given
     had: dict[Use, list[str]] = {}
     for use, name in _uses(before):
         had.setdefault(use, []).append(name)
@@ -94,8 +102,9 @@ def keep_previous_names(
             instead.setdefault(name, name)
     taken = given.union(section(before, "requires"))
     others = {name for names in had.values() for name in names if name in in_use} - _operators(before)
-    for name in sorted((given - instead.keys()) & {*instead.values(), *others}):
-        instead[name] = first_free_name(_NUMBER.sub("", name), {*taken, *instead.values()})
+    for name in sorted((given - instead.keys()) & {*instead.values(), *others, *naming.numbered}):
+        wish = naming.fuller.get(name, _NUMBER.sub("", name))
+        instead[name] = first_free_name(wish, {*taken, *instead.values()})
     return instead
 
 

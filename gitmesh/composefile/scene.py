@@ -103,9 +103,9 @@ class ImportContext:
         """Whether a service has the file at `path` where it lies, and no copy of it."""
         return any(is_at_or_below(path, each) for each in self.service(part).get("mounts", ()))
 
-    def require(self, wish: str, requirement: dict[str, Json]) -> str:
-        """The name of a new requirement, `wish` or near it."""
-        name = self.secrets.naming.new(wish)
+    def require(self, wish: str, requirement: dict[str, Json], fuller: str = "") -> str:
+        """The name of a new requirement: `wish`, else the `fuller` one, or near it."""
+        name = self.secrets.naming.new(wish, fuller)
         self.requires[name] = requirement
         return name
 

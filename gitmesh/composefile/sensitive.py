@@ -47,7 +47,6 @@ from gitmesh.core.model.reference import Ref, Text, references
 
 _ADDRESS = re.compile(rf"(?P<head>[A-Za-z][A-Za-z0-9+.-]*://[^:/@\s]*:)(?P<value>{IN_ADDRESS})(?=@)")
 _DELIMITER = re.compile(r"[@\s\"'|;&)]")
-_OF_DATABASE = re.compile(r"(?:POSTGRES|POSTGRESQL|MYSQL|MARIADB|MONGODB)_PASSWORD")
 _STARTS_SERVER = re.compile(
     r"(?:POSTGRES|POSTGRESQL|MYSQL|MARIADB|MONGODB|MONGO_INITDB|MSSQL)_(?:ROOT_|SA_)?PASSWORD"
 )
@@ -96,7 +95,7 @@ _BASE64 = re.compile(
     r"(?=.*[0-9])(?=.*[A-Z])(?=.*[a-z])([A-Za-z0-9+/]{16,512}|[A-Za-z0-9_-]{16,512})(={1,2})"
 )
 _NONE: Variables = {}
-_LENGTHS = (16, 24, 32, 64)
+_LENGTHS = (16, 24, 32)
 """Lengths that a key has because its cipher wants them."""
 _LONGEST = 4096
 """The vault makes no longer value."""
@@ -128,7 +127,7 @@ class ComposeSecret:
     def takes(self) -> str | None:
         """How a new value would be taken: the strictest that any of its names tells."""
         names = {self.variable, _own_variable(self.value), *self.aliases}
-        found = {"first-start" if _OF_DATABASE.fullmatch(each) else rotation_mode_of(each) for each in names}
+        found = set(map(rotation_mode_of, names))
         return next((each for each in ("never", "first-start") if each in found), None)
 
     @property
@@ -153,9 +152,8 @@ class ComposeSecret:
                 "length": len(padded[1]),
             }
         elif UNSET not in old and (
-            # An application may refuse a shorter one than it had.
-            len(old) > MADE_LENGTH
-            or (len(old) in _LENGTHS and (self.takes == "never" or "KEY" in words(self.variable)))
+            # An application may refuse a shorter one than it had, and use any but a password as a key.
+            len(old) > MADE_LENGTH or (len(old) in _LENGTHS and self.takes != "first-start")
         ):
             entry["length"] = min(len(old), _LONGEST)
         return entry | ({"takes": self.takes} if self.takes else {})
@@ -232,8 +230,7 @@ class Secrets:
     def keep(self, text: str) -> None:
         """Let the secrets keep their values that stand in `text`, which is handed over as it is."""
         for value, secret in self.by_value.items():
-            # The padding of a key is written out already.
-            if len(secret.text) == 1 and re.search(rf"(?<!\w){re.escape(value)}(?!\w)", text):
+            if re.search(rf"(?<!\w){re.escape(value)}(?!\w)", text):
                 secret.kind = SecretOrigin.HANDED
 
     def without_words(self, text: Text, shortest: int) -> Text:

@@ -77,8 +77,12 @@ _DRAWN = re.compile(r"[A-Za-z0-9+/_=]{16,}|eyJ[\w.-]{20,}")
 _PIECE = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|[0-9]+")
 _HARD = "[b-df-hj-np-tv-xz]"
 _UNSPOKEN = re.compile(rf"(?i)(?!.?.?ql)(?={_HARD}{{4}}|[qjxzv]{_HARD}|{_HARD}[qjxz])")
-_WORD = re.compile(r"(?<![\w+/.:-])[\w+/]{16,}==?(?![\w=])|(?<!sha256:)(?<![\w+-])[\w+][\w+-]*(?:==?(?!\S))?")
-"""Base64, or a word between the signs of an address, a path or a list. A digest is none."""
+_PAIRED = frozenset(each[0] + follower for each in LISTS["followers"] for follower in each[1:])
+_WORD = re.compile(
+    r"(?<![\w+/.:-])[\w+/]{16,}==?(?![\w=])|(?<!sha256:)(?<![\w+])(?<![\w+-]-)[\w+][\w+-]*(?:==?(?!\S))?"
+)
+"""Base64, or a word between the signs of an address, a path or a list. A digest is none, nor is the name of
+a `--long-option`; a key may begin with one dash."""
 _HEX = re.compile(r"(?=[0-9-]*[a-f])[0-9a-f](?:-?[0-9a-f]){15}")
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _VALUE = re.compile(r"(?i)|true|false|yes|no|on|off|none|null|[0-9]{1,6}|/[^:]*|[0-9]+[smhd]")
@@ -161,7 +165,17 @@ def drawn_words(text: str) -> list[str]:
     """The words that may be drawn, the longest first, by the widest test: none is written unasked."""
     found = _WORD.findall(re.sub(PUBLIC_KEY, " ", text))
     long = sorted((each for each in found if len(each) >= 12), key=len, reverse=True)
-    return [each for each in long if _lacks_words(each) or looks_generated(each) or _is_unbroken(each)]
+    tests = (_lacks_words, looks_generated, _is_unbroken, _is_misspelt)
+    return [each for each in long if any(test(each) for test in tests)]
+
+
+def _is_misspelt(word: str) -> bool:
+    """Whether it has both cases, and letters meet as they seldom do in words. A key may have its capitals
+    where `camelCase` has them, but hardly ever the letters too. Names of one case are full of acronyms."""
+    runs, pieces = re.findall("[A-Za-z0-9]+", word), _PIECE.findall(word)
+    odd = sum(a + b not in _PAIRED for each in pieces if each.isalpha() for a, b in pairwise(each.lower()))
+    is_mixed = any(each[1:] != each[1:].lower() and each != each.upper() for each in runs)
+    return is_mixed and odd > 1 and len(pieces) - len(runs) + odd >= 0.3 * sum(map(len, runs))
 
 
 def _is_unbroken(word: str) -> bool:
@@ -202,19 +216,20 @@ def is_others_key(name: str, ours: str) -> bool:
 
 def rotation_mode_of(name: str) -> str | None:
     """How a new value of it would be taken, where the name tells: what may encrypt data never changes, and
-    a first user's password is read once."""
+    a password may be stored at the first start, as that of a first user or a database is."""
     terms = words(name)
     if terms & LISTS["encrypts"]:
         return "never"
-    if terms & _FIRST and (
-        terms & {"PASSWORD", "PASS", "PASSWD", "PWD"} or name.upper().endswith("PASSWORD")
-    ):
-        return "first-start"
     whose = {found[1] for each in terms if (found := _KEY.fullmatch(each))}
     may_encrypt = (terms | whose) & _KEEPS or not (terms | whose) & LISTS["admits"]
     if name.upper().endswith("SECRET_KEY") or (whose and may_encrypt):
         return "never"
-    return None
+    return "first-start" if is_password(name) else None
+
+
+def is_password(name: str) -> bool:
+    """Whether a secret variable is called a password."""
+    return bool(words(name) & {"PASSWORD", "PASS", "PASSWD", "PWD"}) or name.upper().endswith("PASSWORD")
 
 
 def holds_host(name: str) -> bool:

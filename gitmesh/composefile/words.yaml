@@ -41,6 +41,13 @@ codes: [PIN, CODE, PASSCODE]
 # A file that is called so holds nothing but logins and keys.
 logins: [userlist, credentials, creds, secrets, passwords, htpasswd, netrc, pgpass, auth, login]
 
+# Each letter, and behind it those that often follow it in the words of programmers.
+followers:
+  [abcdgiklmnprstuvwxy, baeijlorsuy, cacehiklmorstu, dabdeilorsu, eabcdefglmnopqrstvwxy, faefilorstu,
+   gaehilnorsu, haeiopt, iabcdefglmnoprstvxz, josw, keis, ladeilopstuy, mabdeilmopsuy, nacdefgiklnopstuv,
+   oabcdfgiklmnoprstuvw, paehiloprstuy, qlu, racdefgiklmnoprstuvy, sacehiklopqstuwy, tacdefhilmoprstuy,
+   uabcefilmnprst, vaei, waehinorst, xept, ynpst, zeo]
+
 # Who issues keys besides the vault: with one of these a secret is handed over.
 others:
   [SMTP, MAIL, MAILER, MAILGUN, SENDGRID, POSTMARK, RESEND, S3, AWS, AZURE, GCS, GCP, GOOGLE, GITHUB,

@@ -81,6 +81,15 @@ def test_every_long_key_of_one_case_is_in_doubt(letters):
     assert not drawn_words("AllowOverrideDirective ASPNETCORE_FORWARDEDHEADERS 10000000000000000000000")
 
 
+@pytest.mark.parametrize(("more", "length", "most"), [("", 12, 5), ("", 16, 1), ("-_", 22, 1)])
+def test_a_key_of_both_cases_hardly_ever_passes_for_words(more, length, most):
+    chance, letters = random.Random(1), string.ascii_letters + string.digits + more
+    keys = ["".join(chance.choices(letters, k=length)) for _ in range(3000)]
+    assert len([each for each in keys if not drawn_words(each)]) <= most
+    assert not drawn_words("MaxRAMPercentage PostgreSQLDialect preferIPv4Stack UseConcMarkSweepGC")
+    assert not drawn_words("--certificatesresolvers.a.acme.tlschallenge=true")
+
+
 def test_no_part_of_base64_in_the_path_of_an_address_stays(app):
     chance = random.Random(1)
     keys = [b64encode(chance.randbytes(32)).decode() for _ in range(60)]

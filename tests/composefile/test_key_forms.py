@@ -69,13 +69,14 @@ def test_one_with_a_header_or_a_signature_is_not_drawn(tmp_path, value):
         ("JWTSECRET", None),
         ("SESSION_SECRET", None),
         ("JWT_SIGNING_KEY", None),
-        ("DB_PASSWORD", None),
+        ("DB_PASSWORD", "first-start"),
+        ("ELASTIC_PASS", "first-start"),
     ],
 )
 def test_a_key_is_rotated_only_where_its_name_says_that_no_data_needs_it(tmp_path, name, takes):
     assert secret_of(tmp_path, name, "tulip-seven").get("takes") == takes
 
 
-@pytest.mark.parametrize(("name", "length"), [("MASTERKEY", 32), ("CRYPTO_SECRET", 32), ("PASSWORD", None)])
+@pytest.mark.parametrize(("name", "length"), [("MASTERKEY", 32), ("COOKIE_SECRET", 32), ("PASSWORD", None)])
 def test_what_may_be_a_ciphers_key_keeps_its_length(tmp_path, name, length):
     assert secret_of(tmp_path, name, LONG[:32]).get("length") == length

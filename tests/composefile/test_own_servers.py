@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 from msgspec.structs import replace
 
@@ -9,7 +11,7 @@ from gitmesh.composefile.draft import draft
 from gitmesh.composefile.ledger import Disposition
 from gitmesh.composefile.load import load
 from gitmesh.images.registry import RemoteImage
-from tests.composefile.drafts import DIGEST, drafted, refused, said, template
+from tests.composefile.drafts import DIGEST, Everything, drafted, refused, said, template
 
 DATA = "/var/lib/postgresql/data"
 
@@ -61,6 +63,89 @@ def test_the_vault_makes_a_login_only_if_its_server_is_told_it(tmp_path, login, 
   queue: {{image: rabbitmq, environment: {{RABBITMQ_DEFAULT_PASS: {"guest" if is_told else "other"}}}}}
 """,
     )
-    handed = [name for name, each in done.module["requires"].items() if each.get("source") == "operator"]
-    assert [name[:4] for name in handed] == ([] if is_told else ["amqp"])
+    assert [name[:4] for name in handed(done)] == ([] if is_told else ["amqp"])
     assert any("`queue` is not told" in each for each in said(done, Disposition.ASKS).values()) is not is_told
+
+
+def handed(done):
+    return [name for name, each in done.module["requires"].items() if each.get("source") == "operator"]
+
+
+def with_queue(login, more="", image="rabbitmq"):
+    app = f"{{image: a, environment: {{{login}, ADMIN_PASSWORD: tulip-seven}}, {more}}}"
+    return f"services: {{app: {app}, queue: {{image: {image}}}}}"
+
+
+@pytest.mark.parametrize(
+    ("login", "more", "image"),
+    [
+        ("AMQP_HOST: queue, AMQP_PASSWORD: Tulip1abcdefTulipSeven==", "", "rabbitmq"),
+        ("BROKER_HOST: queue, RMQ_PASSWORD: guest", "", "rabbitmq"),
+        ("RMQ_PASSWORD: guest", "depends_on: [queue]", "rabbitmq"),
+        ("RABBITMQ_ADMIN_PASSWORD: guest", "", "rabbitmq"),
+        ("MQTT_HOST: queue, MQTT_PASSWORD: public", "", "emqx"),
+    ],
+)
+def test_so_it_is_in_any_form_and_under_any_name(tmp_path, login, more, image):
+    done = drafted(tmp_path, with_queue(login, more, image))
+    assert len(handed(done)) == 1 and handed(done) != ["admin-password"]
+    assert not [each for each in refused(done, values={"web.name": "a.net"}) if "handed-missing" not in each]
+
+
+def test_a_password_that_another_program_has_too_is_not_for_the_store(tmp_path):
+    both = "environment: {RPC_PASSWORD: tulip}, depends_on: [queue]"
+    text = f"services: {{a: {{image: a, {both}}}, b: {{image: b, {both}}}, queue: {{image: redis}}}}"
+    assert not handed(drafted(tmp_path, text))
+
+
+def test_a_padded_key_that_a_file_repeats_keeps_its_value(tmp_path):
+    key = "Tulip1abcdefTulipSeven=="
+    app = f"image: a, environment: {{APP_KEY: {key}}}, volumes: ['./secrets.yaml:/secrets.yaml']"
+    text = f"services: {{app: {{{app}}}}}"
+    assert "app-key" in handed(drafted(tmp_path, text, secrets__yaml=f"key: {key}\n"))
+
+
+def test_a_login_that_the_vault_has_made_since_the_last_import_stays_and_is_asked_about(tmp_path):
+    before = drafted(tmp_path, with_queue("AMQP_HOST: queue, AMQP_PASSWORD: guest")).remembered
+    before["requires"]["amqp-password"] = {"module": "secret"}
+    done = draft(load([tmp_path / "compose.yaml"]), "app", template().mesh, Everything(), before=before)
+    assert not handed(done)
+    assert "`queue` is not told" in said(done, Disposition.ASKS)["AMQP_PASSWORD"]
+
+
+def test_a_volume_that_nothing_calls_a_cache_is_asked_about(tmp_path):
+    done = drafted(tmp_path, "services: {app: {image: a, volumes: ['/srv/uploads', 'cache:/srv/c', '/tmp']}}")
+    asked = [each.message for each in done.account.of(Disposition.ASKS) if each.about == "app.volumes"]
+    assert len(asked) == 1 and "/srv/uploads" in asked[0]
+
+
+FOLDERS = """services:
+  app: {image: a, volumes: ['./app/data:/data', 'web:/app/keys']}
+  search: {image: b, volumes: ['./search/data:/var/data']}
+  database: {image: postgres, environment: {PGDATA: /database}}
+"""
+
+
+def directories(done):
+    return [name for each in done.module["containers"].values() for name in each["mounts"].values()]
+
+
+def test_a_directory_whose_name_is_taken_is_called_after_its_service(tmp_path):
+    names = directories(drafted(tmp_path, FOLDERS))
+    assert names[:4] == ["data", "app-keys", "search-data", "database-data"]
+
+
+@pytest.mark.parametrize("is_numbered", [False, True])
+@pytest.mark.parametrize("has_folders", [False, True])
+def test_directories_keep_the_names_that_they_had(tmp_path, is_numbered, has_folders):
+    first = drafted(tmp_path, FOLDERS)
+    text = json.dumps(first.remembered if has_folders else first.module)
+    numbered = {"app-keys": "web-2", "search-data": "data-2", "database-data": "database-2"}
+    for new, old in numbered.items() if is_numbered else ():
+        text = text.replace(new, old)
+    had = [numbered.get(each, each) if is_numbered else each for each in directories(first)]
+    more = "services:\n  new: {image: c, volumes: ['./new/data:/data']}"
+    (tmp_path / "compose.yaml").write_text(FOLDERS.replace("services:", more))
+    project = load([tmp_path / "compose.yaml"])
+    done = draft(project, "app", template().mesh, Everything(), before=json.loads(text), in_use=had)
+    assert directories(done) == [*had, "new-data"]
