@@ -34,7 +34,9 @@ PLACES = {
 }
 GITMESH = """\
 #!/bin/sh
-case $1 in genesis|enrol|pull|deploy|vault) [ -n "$TEST_ROOT" ] && set -- "$@" --root "$TEST_ROOT" ;; esac
+case $1 in genesis|enrol|pull|deploy|vault|restore)
+    [ -n "$TEST_ROOT" ] && set -- "$@" --root "$TEST_ROOT"
+esac
 exec "{python}" -c 'from gitmesh.cli.main import main; main()' "$@"
 """
 

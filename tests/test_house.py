@@ -44,7 +44,7 @@ MAY_IMPORT: Mapping[str, frozenset[str]] = {
 INNER: Mapping[str, tuple[str, ...]] = {
     "core": ("model", "contract", "definition", "resolve", "compose", "plan", "adopt"),
     "repo": ("git", "yaml", "load"),
-    "host": ("node", "fill", "runtimes", "adapters", "providers", "apply", "pull", "doctor"),
+    "host": ("node", "fill", "runtimes", "adapters", "providers", "apply", "pull", "restore", "doctor"),
     "cli": ("errors", "entry_point", "main", "output", "workspace", "keys", "nodes", "commands"),
 }
 # The command begins here, and imports the rest as late as it can.

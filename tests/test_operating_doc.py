@@ -14,13 +14,14 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
+from jsonschema import validate
 
 from gitmesh.cli.commands.demo_postgres import PostgresServer, find_postgres
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.trust.secret import Secret
 from tests.house import House, sections
 from tests.images.served import serving
-from tests.real import require
+from tests.real import PROJECT, require
 from tests.world import NODES, git
 
 SECTIONS = {title: blocks for title, blocks in sections("operating.md").items() if blocks}
@@ -159,24 +160,17 @@ def renamed(house: House) -> None:
 
 
 def restored(house: House) -> None:
-    """As the application on athens finds it, also after backups that can't be loaded."""
-    backup = house.home("sparta") / "gitea_athens.sql"
-    whole, recipe = backup.read_text(), SECTIONS["A database comes from a backup"][0]
-    for damaged in (whole.partition("Ada")[0], whole.replace("CREATE TABLE", "CREATE")):
-        backup.write_text(damaged)
-        # A person's shell goes on after an error.
-        house.run(recipe.replace("\n", "\nset +e\n", 1) + "true\n")
+    """As the application on athens finds it, also where the command is typed in a clone."""
     with gitea(house) as session:
         assert session.run("SELECT name FROM members") == [["Ada"]]
         session.run("ALTER TABLE members ADD COLUMN more text")
         assert session.run("SHOW search_path") == [["public, kept"]]
-    # One that was made without `--create` has the tables alone.
-    backup.write_text(
-        whole.rpartition("\\connect gitea_athens")[2]
-        .replace("\\unrestrict", "--")
-        .replace("\\restrict", "--")
-    )
-    house.run(recipe)
+    ssh = house.world.folder / "bin/ssh"
+    ssh.write_text(SSH.format(root=house.world.root("sparta")))
+    ssh.chmod(0o755)
+    house.run(f"# on your machine\ngitmesh restore gitea {house.home('sparta')}/gitea.sql --format json\n")
+    schema = json.loads((PROJECT / "schemas/shown.json").read_text())
+    validate(json.loads(house.said.splitlines()[-1]), schema)
     with gitea(house) as session:
         assert session.run("SELECT * FROM members") == [["Ada"]]
     assert {each.assignment for each in house.world.pull("sparta", int(time.time())).waiting} == set()
@@ -252,7 +246,7 @@ def test_it_does_what_it_says(house: House, title: str) -> None:
         if title.startswith("Another base"):
             sort_otherwise(house)
         for block in SECTIONS[title]:
-            # tests/host/test_upgrade_recipe.py and tests/host/test_restore_recipes.py have these
+            # tests/host/test_upgrade_recipe.py and tests/test_recipe_guards.py have these
             if not re.search("podman run|hellas.mariadb|hellas.redis", block):
                 house.run(block.replace("git push\n", f"git push\n{AS_THE_HOOK}"))
         COMES_OF_IT[title](house)
@@ -265,6 +259,12 @@ PODMAN = """\
 # podman exec -i CONTAINER psql …: as the superuser, whom the container lets in.
 shift 3
 sed 's#/run/secrets/#{secrets}/#' | PGPASSFILE={passfile} exec {binaries}/"$@" -h {address} -p {port}
+"""
+SSH = """\
+#!/bin/bash
+# ssh OPTIONS -- HOST COMMAND, where the host is sparta
+[ "$1" = -G ] && exit
+[[ ${{*: -2:1}} =~ sparta|10.7.0.12|127. ]] && exec sh -c "$(sed 's,--on=.,--root {root},' <<<"${{*: -1}}")"
 """
 
 
@@ -308,7 +308,7 @@ def served(house: House) -> Iterator[None]:
                 ]
                 environment = {**os.environ, "PGPASSFILE": str(passfile)}
                 written = subprocess.run(dump, env=environment, capture_output=True, check=True).stdout
-                (house.home("sparta") / "gitea_athens.sql").write_bytes(written)
+                (house.home("sparta") / "gitea.sql").write_bytes(written)
             administrator = Secret(password.read_text())
             with PostgresSession(address, port, "postgres", administrator, "postgres") as session:
                 session.run("DROP DATABASE gitea_athens WITH (FORCE)")

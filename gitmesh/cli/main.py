@@ -45,6 +45,7 @@ COMMANDS = {
         "logs": "gitmesh.cli.commands.logs:logs",
         "show": "gitmesh.cli.commands.show:show",
         "restart": "gitmesh.cli.commands.restart:restart",
+        "restore": "gitmesh.cli.commands.restore:restore",
         "what-if": "gitmesh.cli.commands.what_if:what_if",
         "graph": "gitmesh.cli.commands.graph:graph",
         "approve": "gitmesh.cli.commands.approve:approve",

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+import pickle
 import re
 import subprocess
+import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -50,6 +52,7 @@ from tests.host.servers import (
     thrown_away,
 )
 from tests.host.test_rollback import Settling
+from tests.real import PROJECT
 
 APP = "app@athens"
 COMMAND = "ssh root@sparta …"
@@ -129,9 +132,25 @@ def test_of_a_move_that_was_taken_back_both_places_are_named() -> None:
 # --- the commands --------------------------------------------------------------------------------------
 
 _SSH = '#!/bin/sh\ncase $1 in root@*) shift; exec sh -c "$*" ;; esac\n'
-_PODMAN = '#!/bin/sh\n. "$CONTAINERS/$3"\nexport SCRIPT=$$\nshift 3\nexec "$@"\n'
+_PODMAN = '#!/bin/sh\n. "$CONTAINERS/$3"\nshift 3\nexec "$@"\n'
 """What a program of this machine needs to be in the place of the one in a container stands in a file."""
+_DOCKER = '#!/bin/sh\necho "$1 $2" >>"$CONTAINERS/asked"\n[ "$1" != exec ] || exec podman - "$@"\n'
 _MARIADB = '#!/bin/sh\nexec /usr/bin/"${0##*/}" --no-defaults --socket="$SOCKET" "$@"\n'
+_GITMESH = f'#!/bin/sh\nPYTHONPATH={PROJECT} exec {sys.executable} -m tests.host.played_node "$@"\n'
+
+
+def played(folder: Path, specs: Mapping[str, AssignmentSpec]) -> dict[str, str]:
+    """The environment of a shell in which ssh, the engines and the node delphi, with its part of `specs`,
+    are played in `folder`."""
+    (folder / "var/lib/gitmesh").mkdir(parents=True, exist_ok=True)
+    its_own = {id_: each for id_, each in specs.items() if id_.endswith("@delphi")}
+    declaration = replace(DECLARATION, name="hellas", node="delphi", assignments=its_own)
+    (folder / "declaration").write_bytes(pickle.dumps(declaration))
+    programs = {"ssh": _SSH, "podman": _PODMAN, "docker": _DOCKER, "gitmesh": _GITMESH}
+    for name, text in {**programs, "mariadb": _MARIADB, "mariadb-dump": _MARIADB}.items():
+        (folder / name).write_text(text)
+        (folder / name).chmod(0o755)
+    return {**os.environ, "PATH": f"{folder}:{os.environ['PATH']}", "CONTAINERS": str(folder)}
 
 
 def in_postgres(server: Any) -> str:
@@ -174,13 +193,14 @@ class Two:
     new: Backend
     server: Any
     folder: Path
+    environment: Mapping[str, str]
 
     def run(self, command: str) -> subprocess.CompletedProcess[str]:
         """Both containers have one name, on two machines; here they are on one."""
         command = re.sub(r'(ssh root@(\w+) "podman exec --interactive \S+)', r"\1.\2", command)
-        path = f"{self.folder}:{os.environ['PATH']}"
-        environment = {**os.environ, "PATH": path, "CONTAINERS": str(self.folder)}
-        return subprocess.run(["bash", "-c", command], env=environment, capture_output=True, text=True)
+        return subprocess.run(
+            ["bash", "-c", command], cwd=self.folder, env=self.environment, capture_output=True, text=True
+        )
 
     def copy(self) -> subprocess.CompletedProcess[str]:
         """The command of a first move."""
@@ -194,10 +214,6 @@ def two_servers(kind: str, who: Consumer, given: Credential) -> Iterator[Two]:
     with ExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="gitmesh-bring-")))
         (folder / "password").write_text(PASSWORD)
-        programs = {"ssh": _SSH, "podman": _PODMAN, "mariadb": _MARIADB, "mariadb-dump": _MARIADB}
-        for name, text in programs.items():
-            (folder / name).write_text(text)
-            (folder / name).chmod(0o755)
         backends = []
         for node in ("sparta", "delphi"):
             server = stack.enter_context(thrown_away(make))
@@ -219,7 +235,8 @@ def two_servers(kind: str, who: Consumer, given: Credential) -> Iterator[Two]:
                 f"store_{node}", containers={"db": db}, provides={"a-database": provision}
             )
             (folder / f"hellas.store.db.{node}").write_text(inside(server))
-        yield Two(specs, backends[0], backends[1], server, folder)
+        (folder / "hellas.store.db").write_text(inside(server))
+        yield Two(specs, backends[0], backends[1], server, folder, played(folder, specs))
 
 
 @pytest.mark.real
@@ -255,7 +272,7 @@ def test_the_command_brings_everything_over(kind: str) -> None:
         assert not is_stamped("o1")
         command = copy_commands("hellas", specs, APP, specs[APP].moving, {"database": stamp})["database"]
         done = two.run(command)
-        assert (done.returncode, done.stderr) == (0, ""), (command, done.stderr)
+        assert (done.returncode, done.stderr) == (0, ""), done.stderr
         adapter.ensure(new, who, given)  # as the next pull does
         assert is_stamped("o1")
         assert two.run(next_stamp.command).returncode == 0
@@ -298,6 +315,8 @@ def test_nothing_signs_in_to_half_a_copy_in_mariadb() -> None:
 
         def fails() -> None:
             assert two.copy().returncode
+            with pytest.raises(ResourceGoneError):  # the next pull
+                MariaDB().ensure(two.new, replace(who, begins=False), given)
             with pytest.raises(ResourceGoneError):
                 authenticate("mariadb", fields, given.secret, given.login)
 
@@ -312,7 +331,7 @@ def test_nothing_signs_in_to_half_a_copy_in_mariadb() -> None:
         fails()  # the load
         as_administrator(two.new, "SET GLOBAL max_allowed_packet = 16777216")
         # Whatever runs the load is killed in the middle of it.
-        cut = 'case "$*" in *-e*|*-Ne*) ;; *) sed /large/Q | real "$@"; kill -9 $SCRIPT; exit ;; esac\n'
+        cut = f'case "$*" in *{who.as_}) sed /large/Q | real "$@"; kill -9 $PPID; exit ;; esac\n'
         real = _MARIADB.replace('exec /usr/bin/"${0##*/}"', "real() { /usr/bin/mariadb").rstrip() + "; }\n"
         (two.folder / "mariadb").write_text(f'{real}{cut}real "$@"\n')
         fails()
@@ -375,7 +394,6 @@ def test_postgres_copies_more_large_objects_than_it_has_locks_and_leaves_no_half
         assert not as_administrator(two.new, "SELECT FROM pg_database WHERE datname LIKE '%brought%'")
 
 
-_DOCKER = '#!/bin/sh\necho "$1 $2" >>"$CONTAINERS/asked"\n[ "$1" != exec ] || exec podman - "$@"\n'
 _NAMING_THEIR_DATABASE = (
     "CREATE SEQUENCE numbers START WITH 5",
     "CREATE TABLE counted (n int DEFAULT nextval(numbers), m int)",
@@ -399,12 +417,10 @@ def test_a_database_from_outside_becomes_the_consumers_own(kind: str) -> None:
     with TemporaryDirectory(prefix="gitmesh-bring-") as name, thrown_away(make) as server:
         folder, backend = Path(name), backend_of(server)
         for file, text in {
-            "ssh": _SSH, "podman": _PODMAN, "docker": _DOCKER, "mariadb": _MARIADB, "mariadb-dump": _MARIADB,
             "password": PASSWORD, "hellas.store.db": inside(server),
             "db-1": f"{inside(server)}export ROOT_FILE={folder}/password\n",
         }.items():  # fmt: skip
             (folder / file).write_text(text)
-            (folder / file).chmod(0o755)
         adapter.ensure(backend, before, had)
         adapter.ensure(backend, who, given)
         ask(backend, had.login, had.secret, "CREATE TABLE kept AS SELECT 'DEFINER=ada' AS n")
@@ -425,7 +441,7 @@ def test_a_database_from_outside_becomes_the_consumers_own(kind: str) -> None:
             "athens", "docker", "db-1", "old", str(backend.login), "ROOT_FILE", ("web-1", "db-1")
         )
         command = str(import_command("hellas", specs, DATABASE, source))
-        environment = {**os.environ, "PATH": f"{folder}:{os.environ['PATH']}", "CONTAINERS": name}
+        environment = played(folder, specs)
         done = subprocess.run(["sh", "-c", command], env=environment, capture_output=True, text=True)
         assert (done.returncode, done.stderr) == (0, ""), command
         adapter.purge(backend, before)

@@ -121,7 +121,7 @@ def test_a_database_comes_and_a_fresh_clone_finds_the_way(house: House) -> None:
     house.lab[FIRST].shell(f"{PSQL} 'CREATE TABLE kept AS SELECT 7'")
     change(house, "gitmesh assign postgres sparta && gitmesh pin notes@sparta database postgres@sparta")
     typed(house, f"git clone -q {ORIGIN} ~/fresh && rm -rf ~/hellas && mv ~/fresh ~/hellas")
-    copy = printed(house, "pg_restore")
+    copy = printed(house, "gitmesh restore")
     assert f"ssh -J root@{MESH}.13 root@{MESH}.12 " in copy
     typed(house, copy)
     assert house.lab["sparta"].shell(f"{PSQL} 'TABLE kept'") == "7\n"

@@ -9,6 +9,7 @@ import re
 import shlex
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -100,7 +101,7 @@ class Household:
                 self.run(*given, *shlex.split(choice[1]), where=where)
             return
         path = f"{PROGRAMS}:{find_postgres()}:{os.environ['PATH']}"
-        environment = {**os.environ, "PATH": path, "SERVERS": str(self._servers)}
+        environment = {**os.environ, "PATH": path, "SERVERS": str(self._servers), "PYTHON": sys.executable}
         environment["ROOTS"] = str(self.world.root(VAULT).parent)
         done = subprocess.run(
             ["bash", "-o", "pipefail", "-c", line],

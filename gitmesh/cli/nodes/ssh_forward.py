@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, NoReturn
+from typing import IO, TYPE_CHECKING, NoReturn
 from urllib.parse import urlsplit
 
 import click
@@ -241,13 +241,14 @@ def as_root(arguments: Sequence[str]) -> str:
     return shlex.join(["sh", "-c", _AS_ROOT, "sh", "gitmesh", *command.split(), f"--on={HERE}", *rest])
 
 
-def run_on(route: Route, arguments: Sequence[str]) -> NoReturn:
-    """Run gitmesh as root on another machine, and end as it does. Raises CommandError."""
+def run_on(route: Route, arguments: Sequence[str], reads: IO[bytes] | None = None) -> NoReturn:
+    """Run gitmesh as root on another machine, and end as it does. It `reads` that file, or else what this one
+    would. Raises CommandError."""
     host, command, there = route.host, arguments[0], as_root(arguments)
     # With a terminal sudo can ask, and Ctrl-C ends what follows a log. A pipe gets the bytes as they are.
-    terminal = ["-t", "-o", "LogLevel=ERROR"] if sys.stdin.isatty() and sys.stdout.isatty() else []
+    terminal = ["-t", "-o", "LogLevel=ERROR"] if (reads or sys.stdin).isatty() and sys.stdout.isatty() else []
     try:
-        code = subprocess.run([*route.ssh(*terminal), there], check=False).returncode
+        code = subprocess.run([*route.ssh(*terminal), there], stdin=reads, check=False).returncode
     except FileNotFoundError:
         raise CommandError("ssh is not on this machine", "apt-get install openssh-client") from None
     if code == _SSH_FAILED:
@@ -275,9 +276,8 @@ def node_errors(command: str) -> Iterator[None]:
         raise CommandError(str(wrong), "sudo gitmesh doctor") from None
 
 
-def local_assignment(root: Path, name: str) -> tuple[Declaration, str]:
-    """What this node accepted last, and the assignment of it that `name` means. Raises as `node_errors`
-    expects."""
+def local_declaration(root: Path) -> Declaration:
+    """What this node accepted last. Raises as `node_errors` expects."""
     from gitmesh.fsops import RootDir
     from gitmesh.host.node.installation import read_installation
     from gitmesh.host.node.state import StateStore
@@ -288,7 +288,12 @@ def local_assignment(root: Path, name: str) -> tuple[Declaration, str]:
         blob = (StateStore(files).accepted() or {}).get("declaration.json")
     if blob is None:
         raise CommandError(f"{node} has taken no deploy yet", "sudo gitmesh pull")
-    declaration = read_declaration(blob)
+    return read_declaration(blob)
+
+
+def local_assignment(root: Path, name: str) -> tuple[Declaration, str]:
+    """That declaration, and the assignment of it that `name` means."""
+    declaration, node = local_declaration(root), this_node(root)
     if name.partition("@")[2] not in ("", node):
         raise UsageError(f"this machine is {node}, and {name} is not on it")
     return declaration, one_of(name, list(declaration.assignments), f" to {node}")

@@ -12,10 +12,11 @@ from gitmesh.cli.main import colourful
 
 
 @contextmanager
-def progress_line() -> Iterator[Callable[[str], None]]:
-    """A function that shows on standard error what is done now, in place of what it showed before."""
+def progress_line(otherwise: Callable[[str], None] = lambda text: None) -> Iterator[Callable[[str], None]]:
+    """A function that shows on standard error what is done now, in place of what it showed before; it is
+    `otherwise` where that is no terminal."""
     if not colourful(sys.stderr):
-        yield lambda text: None
+        yield otherwise
         return
     from rich.console import Console  # here, since a pipe needs none of it
 

@@ -135,7 +135,7 @@ class MariaDB:
             for end in ("", "_being_brought_over"):  # the second is left by a trial load that was killed
                 session.run(f"DROP DATABASE IF EXISTS `{consumer.as_}{end}`")
             for (name,) in session.run("SHOW DATABASES"):
-                # It has no table, and a dump of what made way for a copy (`core.model.data_copy`).
+                # It has no table, and a dump of what made way for another (`host.restore.mariadb`).
                 aside = re.fullmatch(rf"{consumer.as_}_until_[0-9]+", str(name))
                 if aside and not session.run(f"SHOW TABLES FROM `{name}`"):
                     session.run(f"DROP DATABASE `{name}`")

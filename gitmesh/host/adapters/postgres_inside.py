@@ -104,7 +104,7 @@ def inspect_database(session: PostgresSession, login: str, owner: str) -> None:
         raise BrokenResourceError(f"the extension {old} is older than the server's")
 
 
-_THINGS = f"""{_STRANGE}
+NOT_ITS_OWN = f"""{_STRANGE}
 SELECT found.type, found.identity FROM strange, LATERAL pg_identify_object(class, id, 0) found
 """  # noqa: S608 - made of constants of this file; values are bound
 """What is to be given to the :owner, as a statement names it."""
@@ -118,7 +118,7 @@ def repair_ownership(session: PostgresSession, owner: str) -> list[RejectedError
     """Give everything in the database to its owner, as far as it is to be; returns what was refused, which
     holds up nothing else. `session` is the administrator's in that database."""
     refused = []
-    things = [_given(str(kind), str(name), owner) for kind, name in session.run(_THINGS, owner=owner)]
+    things = [giving(str(kind), str(name), owner) for kind, name in session.run(NOT_ITS_OWN, owner=owner)]
     for first in range(0, len(things), _AT_ONCE):
         some = things[first : first + _AT_ONCE]
         try:
@@ -136,7 +136,8 @@ def _refusal(session: PostgresSession, statement: str) -> RejectedError | None:
     return None
 
 
-def _given(kind: str, name: str, owner: str) -> str:
+def giving(kind: str, name: str, owner: str) -> str:
+    """The statement that gives a row of `NOT_ITS_OWN` to its owner."""
     if kind == "aggregate":
         name = re.sub(r"\(\)$", "(*)", name)  # as a statement spells that it has no arguments
     return f"ALTER {_SPELT.get(kind, kind.upper())} {name} OWNER TO {quote_identifier(owner)}"

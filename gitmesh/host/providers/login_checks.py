@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from gitmesh.core.model.data_copy import HALF, STAMPED
+from gitmesh.core.model.data_copy import COPIED, HALF
 from gitmesh.host.adapters.base import BackendDownError, RejectedError, ResourceGoneError
 from gitmesh.host.node.isolation import may_reach
 from gitmesh.trust.secret import Secret
@@ -42,7 +42,7 @@ def authenticate(
     `ResourceGoneError` for a database that is not there or not whole, and `MissingStampError` for one that is
     to have a `stamp`, and for whatever can't have one.
     """
-    if stamp is not None and check not in STAMPED:
+    if stamp is not None and check not in COPIED:
         raise MissingStampError
     host = fields.get("host")
     if check in LOGIN_CHECKS and check != "none" and host and not may_reach((hosts or {}).get(host, host)):

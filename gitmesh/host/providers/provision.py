@@ -14,6 +14,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.model.codec import encode
+from gitmesh.core.model.data_copy import COPIED
 from gitmesh.core.model.declaration import ConsumerSpec, Declaration, ProvisionSpec, SecretSpec
 from gitmesh.core.model.dependencies import Dependency
 from gitmesh.core.model.mesh import Json
@@ -368,7 +369,8 @@ class _ProvisionedConsumer(Struct, frozen=True):
         self.at.provided.served[self._key()] = replace(known, gone=since)
         assignment, _, requirement = self.consumer.to.rpartition(".")
         module, _, node = assignment.partition("@")
-        ways = f"restore it, or let it begin anew: gitmesh assign {module} {node} --fresh {requirement}"
+        how = f" by gitmesh restore {self.consumer.to} DUMP" if self.at.spec.adapter in COPIED else ""
+        ways = f"restore it{how}, or let it begin anew: gitmesh assign {module} {node} --fresh {requirement}"
         if arrives:
             self._fail(f"lacks {what}, which a commit says moved there: copy or {ways}")
         else:

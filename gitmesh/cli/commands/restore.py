@@ -1,0 +1,166 @@
+"""`gitmesh restore`: a dump takes the place of a service's database, at the server that has it."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import IO, TYPE_CHECKING
+
+import click
+
+from gitmesh.cli.errors import CommandError, UsageError, did_you_mean
+from gitmesh.cli.nodes import ssh_forward
+from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.progress import announce_lock_wait, progress_line
+from gitmesh.cli.workspace import completers
+from gitmesh.cli.workspace.options import credentials_option, format_option, repo_option
+
+if TYPE_CHECKING:
+    from gitmesh.host.restore.database import Database, Restored
+
+_TELLS_AFTER = 15
+"""Seconds between two lines of progress where there is no terminal, as behind ssh."""
+
+
+@click.command(epilog="Example: gitmesh restore gitea gitea.sql.gz")
+@click.argument("name", shell_complete=completers.assignments_and_modules)
+@click.argument("file", type=click.Path(allow_dash=True))
+@click.option("--database", "source", metavar="NAME", help="What the dump calls it, if that is another name.")
+@ssh_forward.on_option
+@repo_option
+@credentials_option
+@ssh_forward.hidden_root_option
+@format_option
+def restore(
+    name: str,
+    file: str,
+    source: str | None,
+    on: str | None,
+    repo: Path | None,
+    credentials: Path | None,
+    root: Path,
+    form: str,
+) -> None:
+    """Give the module or assignment NAME its database from the dump FILE; - is standard input.
+
+    It takes what pg_dump, pg_dumpall, mariadb-dump and mysqldump write, also compressed. A dump that does
+    not load changes nothing, and the database that makes way is kept. Away from the server's node it goes
+    there by your own ssh.
+    """
+    with report_errors_as(form), _opened(file, name) as backup:
+        route = ssh_forward.Route(on or ssh_forward.HERE)
+        is_here = ssh_forward.this_node(root) and repo is None and not ssh_forward.in_a_clone()
+        if on is None and root == Path("/") and not is_here:
+            from gitmesh.cli.nodes.mesh_status import fetch_published
+            from gitmesh.host.restore.database import databases_of
+
+            deployed = fetch_published(repo, credentials).declarations().values()
+            database = _meant(name, [each for one in deployed for each in databases_of(one)], "the mesh")
+            name, route = database.to, ssh_forward.route_to(database.server.node, repo)
+        if route.host != ssh_forward.HERE:
+            options = [f"--format={form}", *([f"--database={source}"] if source else [])]
+            ssh_forward.run_on(route, ["restore", *options, "--", name, "-"], backup)
+        with ssh_forward.node_errors("restore"):
+            database, restored = _restore_here(root, name, source, backup)
+    click.echo(_as_json(database, restored) if form == "json" else _as_text(database, restored))
+
+
+@contextmanager
+def _opened(file: str, name: str) -> Iterator[IO[bytes]]:
+    if Path(file).is_dir():
+        unpacked = f"pg_restore --create --file=- FOLDER | gitmesh restore {name} -"
+        raise UsageError(f"{file} is a folder", f"{unpacked}  # if pg_dump wrote it")
+    if file == "-":
+        # Not Python's own, which it would close at its end, while a thread may still wait for it.
+        yield os.fdopen(0, "rb", closefd=False)
+        return
+    try:
+        backup = Path(file).open("rb")  # noqa: SIM115 - only an error of opening it is the user's
+    except OSError as wrong:
+        raise UsageError(f"{file}: {wrong.strerror}") from None
+    with backup:
+        yield backup
+
+
+def _meant(name: str, databases: Sequence[Database], where: str) -> Database:
+    """By its requirement, its assignment, its module or its own name. Raises UsageError."""
+
+    def names(each: Database) -> tuple[str, ...]:
+        return (each.to, each.to.rpartition(".")[0], each.to.partition("@")[0], each.name)
+
+    found = [each for each in databases if name in names(each)]
+    if not found:
+        hint = did_you_mean(name, [one for each in databases for one in names(each)])
+        raise UsageError(
+            f"no PostgreSQL or MariaDB of {where} has a database for `{name}`{hint}", "gitmesh status"
+        )
+    if found[1:]:
+        raise UsageError(f"say which database: {', '.join(sorted(each.to for each in found))}")
+    return found[0]
+
+
+def _restore_here(root: Path, name: str, source: str | None, file: IO[bytes]) -> tuple[Database, Restored]:
+    from gitmesh.fsops import exclusive_lock
+    from gitmesh.host.node.home import HOME
+    from gitmesh.host.restore.backup_file import open_backup
+    from gitmesh.host.restore.database import Restore, RestoreError, databases_of
+    from gitmesh.host.restore.mariadb import DroppedError, restore_mariadb
+    from gitmesh.host.restore.postgres import restore_postgres
+
+    declaration = ssh_forward.local_declaration(root)
+    database = _meant(name, list(databases_of(declaration)), declaration.node)
+    load = {"postgres": restore_postgres, "mariadb": restore_mariadb}[database.server.adapter]
+    with exclusive_lock(root / HOME / "restore.lock", announce_lock_wait), _progress() as doing:
+        asked = Restore(
+            database=database,
+            source=source or database.name,
+            scratch=root / (database.folder or HOME).lstrip("/"),
+            now=int(time.time()),
+            without_pulls=lambda: exclusive_lock(root / HOME),
+            doing=doing,
+        )
+        try:
+            head, backup = open_backup(file, lambda read: doing(f"read {read // 1_000_000:,} MB of the dump"))
+            return database, load(asked, head, backup)
+        except RestoreError as wrong:
+            state = "" if isinstance(wrong, DroppedError) else f"\n{database.name} is as it was"
+            raise CommandError(f"the dump is not loaded: {wrong}{state}", wrong.command) from None
+
+
+@contextmanager
+def _progress() -> Iterator[Callable[[str], None]]:
+    told = time.monotonic()
+
+    def tell(text: str) -> None:
+        nonlocal told
+        if time.monotonic() > told + _TELLS_AFTER:
+            told = time.monotonic()
+            click.echo(text, err=True)
+
+    with progress_line(otherwise=tell) as doing:
+        yield doing
+
+
+def _as_json(database: Database, restored: Restored) -> str:
+    about = {"database": database.name, "provider": database.provider, "tables": restored.tables}
+    more = {"kept": restored.kept, "remarks": restored.remarks}
+    return json.dumps({"v": 1, "assignment": database.to.rpartition(".")[0], "restored": about | more})
+
+
+def _as_text(database: Database, restored: Restored) -> str:
+    from gitmesh.report.safe import safe
+
+    tables = f"{restored.tables} table{'s' * (restored.tables != 1)}"
+    lines = [f"{database.name} at {database.provider} is restored: {tables}"]
+    lines += (f"note: {each}" for each in restored.remarks)
+    if restored.kept:
+        lines += (
+            f"what it had is kept as the database {restored.kept}, for you to drop once all is well",
+            f"to go back, as root on {database.server.node}: {restored.way_back}",
+            f"if it runs, have it forget what is gone: gitmesh restart {database.to.rpartition('.')[0]}",
+        )
+    return "\n".join(map(safe, lines))

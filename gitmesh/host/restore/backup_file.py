@@ -1,0 +1,87 @@
+"""A backup as people keep it: compressed or not, from a file or a pipe, written through a terminal or not."""
+
+from __future__ import annotations
+
+import bz2
+import codecs
+import gzip
+import io
+import lzma
+import zlib
+from collections.abc import Callable, Iterable, Iterator
+from typing import IO, TYPE_CHECKING, Any
+
+from gitmesh.host.restore.database import RestoreError
+
+if TYPE_CHECKING:
+    from _typeshed import WriteableBuffer
+
+_HEAD = 4096
+"""So many bytes tell what a file is: a client's warnings may stand before a dump's first line."""
+_CHUNK = 1 << 20
+_COMPRESSED: dict[bytes, Callable[[IO[bytes]], Any]] = {
+    b"\x1f\x8b": gzip.open,
+    b"BZh": bz2.open,
+    b"\xfd7zXZ": lzma.open,
+}
+_UNPACKED_BY = {b"\x28\xb5\x2f\xfd": "zstd -dc", b"PK\x03\x04": "unzip -p", b"\x04\x22\x4d\x18": "lz4 -dc"}
+"""What Python's own library does not read from a pipe."""
+
+
+def open_backup(file: IO[bytes], on_read: Callable[[int], None]) -> tuple[bytes, IO[bytes]]:
+    """The first bytes of what `file` has, unpacked, and all of it. `on_read` is told how many bytes of the
+    file were read so far. Reading raises `RestoreError`."""
+    head, whole = _with_head(file, on_read)
+    for magic, program in _UNPACKED_BY.items():
+        if head.startswith(magic):
+            raise RestoreError("it has to be unpacked", f"{program} FILE | gitmesh restore NAME -")
+    for magic, unpack in _COMPRESSED.items():
+        if head.startswith(magic):
+            head, whole = _with_head(unpack(whole), lambda _: None)
+    if not head:
+        raise RestoreError("it is empty")
+    return head, whole
+
+
+def lines_of(dump: Iterable[bytes]) -> Iterator[bytes]:
+    """The lines of a dump as its program wrote them: `exec --tty` puts a carriage return before each end."""
+    lines = iter(dump)
+    first = next(lines, b"").removeprefix(codecs.BOM_UTF8)
+    if not first.endswith(b"\r\n"):
+        yield first
+        yield from lines
+        return
+    yield first[:-2] + b"\n"
+    yield from (each[:-2] + b"\n" if each.endswith(b"\r\n") else each for each in lines)
+
+
+def _with_head(file: IO[bytes], on_read: Callable[[int], None]) -> tuple[bytes, IO[bytes]]:
+    head = _read(file, _HEAD)
+    return head, io.BufferedReader(_Rewound(head, file, on_read), _CHUNK)
+
+
+def _read(file: IO[bytes], size: int) -> bytes:
+    try:
+        return file.read(size)
+    except EOFError:
+        raise RestoreError("it is cut short") from None
+    except (OSError, zlib.error, lzma.LZMAError) as wrong:
+        raise RestoreError(f"it can't be read: {wrong}") from None
+
+
+class _Rewound(io.RawIOBase):
+    """A file from its beginning again, though it may be a pipe."""
+
+    def __init__(self, head: bytes, rest: IO[bytes], on_read: Callable[[int], None]) -> None:
+        self._head, self._rest, self._on_read, self._count = io.BytesIO(head), rest, on_read, 0
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: WriteableBuffer) -> int:
+        into = memoryview(buffer)
+        read = self._head.read(len(into)) or _read(self._rest, len(into))
+        into[: len(read)] = read
+        self._count += len(read)
+        self._on_read(self._count)
+        return len(read)

@@ -1,0 +1,169 @@
+"""Loads a dump into MariaDB, which can't rename a database, nor make one in a transaction.
+
+So the dump is read to its end first. A database that is there is dropped only after a trial load beside it,
+and stays as a dump in the folder of an empty one, with which a purge drops it.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from itertools import chain
+from typing import IO
+
+from gitmesh.core.model.data_copy import HALF, WHOLE_MARIADB, DatabaseServer
+from gitmesh.host.restore.backup_file import lines_of
+from gitmesh.host.restore.database import (
+    BESIDE,
+    Restore,
+    Restored,
+    RestoreError,
+    lacking_tables,
+    run_inside,
+    run_sql,
+)
+from gitmesh.host.restore.mariadb_dump import MariadbDump, for_a_trial
+
+_UNLOCKED = (
+    "SELECT user FROM mysql.global_priv "
+    "WHERE host = '%' AND COALESCE(JSON_VALUE(priv, '$.account_locked'), '0') IN ('0', 'false')"
+)
+
+
+class DroppedError(RestoreError):
+    """A load failed after the database that was there had made way."""
+
+
+def restore_mariadb(restore: Restore, head: bytes, backup: IO[bytes]) -> Restored:
+    """`head` is the beginning of the `backup`. Raises `RestoreError`, and has changed nothing then, unless it
+    is a `DroppedError`."""
+    server, name = restore.database.server, restore.database.name
+    if b"\0" in head or b"-- PostgreSQL database " in head:
+        raise RestoreError("it is nothing that mariadb-dump or mysqldump wrote")
+    users = _ask(server, "SELECT CONCAT(user, '@', host) FROM mysql.user")
+    if f"{name}_a@%" not in users:
+        raise RestoreError(f"the server has no user {name}_a yet", "sudo gitmesh pull")
+    dump = MariadbDump(restore, users)
+    with _spooled(restore, dump.contents(lines_of(backup))) as contents:
+        there, had = _ask(server, "SHOW DATABASES"), _tables(server, name)
+        options = dump.options or f"COLLATE {_collation(server, name, dump)}"
+        if name not in there or HALF in had:
+            with _locked_out(restore):
+                _load(restore, name, options, contents)
+            return Restored(len(dump.tables), dump.remarks())
+        remarks = (*lacking_tables(had, dump.tables), *dump.remarks())
+        _load(restore, name + BESIDE, options, for_a_trial(contents, name, name + BESIDE))
+        _ask(server, f"DROP DATABASE `{name}{BESIDE}`")
+        contents.seek(0)
+        kept = restore.name_to_keep(there)
+        return Restored(len(dump.tables), remarks, kept, _replace(restore, kept, options, contents))
+
+
+def _replace(restore: Restore, kept: str, options: str, contents: Iterable[bytes]) -> str:
+    """Load in the place of the database, which is `kept`; returns the command that brings that back."""
+    database = restore.database
+    with _locked_out(restore):
+        file = shlex.quote(_keep(restore, kept))
+        way_back = f"podman exec {database.server.container} cat {file} | gitmesh restore {database.to} -"
+        try:
+            _load(restore, database.name, options, contents)
+        except (RestoreError, KeyboardInterrupt) as wrong:
+            gone = f"{database.name} is gone until a dump is loaded; what it had is kept"
+            back = f"{way_back}  # on {database.server.node}, to go back"
+            raise DroppedError(f"{str(wrong) or 'interrupted'}\n{gone}", back) from None
+    return way_back
+
+
+@contextmanager
+def _spooled(restore: Restore, contents: Iterable[bytes]) -> Iterator[IO[bytes]]:
+    """In a file without a name, of which a kill leaves nothing."""
+    try:
+        with tempfile.TemporaryFile(dir=restore.scratch) as file:
+            file.writelines(contents)
+            file.seek(0)
+            yield file
+    except OSError as wrong:
+        raise RestoreError(f"{restore.scratch} has to take the dump meanwhile: {wrong.strerror}") from None
+
+
+def _collation(server: DatabaseServer, name: str, dump: MariadbDump) -> str:
+    """For a dump that says none: tables that are made later have to go with those that came."""
+    asked = "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = "
+    usual = (each for each, _ in dump.collations.most_common(1))
+    return next(iter((*_ask(server, f"{asked}'{name}'"), *usual)), "utf8mb4_general_ci")
+
+
+def _load(restore: Restore, database: str, options: str, contents: Iterable[bytes]) -> None:
+    """Make `database` anew. Until it is whole it has the table `HALF`; of a load that fails nothing stays."""
+    server = restore.database.server
+    restore.doing(f"loading it as {database}")
+    try:
+        _ask(
+            server,
+            f"DROP DATABASE IF EXISTS `{database}`",  # `OR REPLACE` ends halfway at a foreign key
+            f"CREATE DATABASE `{database}` {options}",
+            f"CREATE TABLE `{database}`.{HALF} (n int)",
+        )
+        run_sql(server, (*_client(server), database), chain(contents, [b"DELIMITER ;\n"]), "\n")
+        _ask(server, f"DROP TABLE `{database}`.{HALF}")
+    except BaseException:
+        with suppress(RestoreError):
+            _ask(server, f"DROP DATABASE IF EXISTS `{database}`")
+        raise
+
+
+def _keep(restore: Restore, kept: str) -> str:
+    """Dump the database into the folder of a new one that is called `kept`; returns the file."""
+    server, name = restore.database.server, restore.database.name
+    restore.doing(f"keeping what {name} has now")
+    (folder,) = _ask(server, f"CREATE DATABASE `{kept}`", "SELECT @@datadir")
+    file = f"{folder}{kept}/dump.BAK"  # the server removes a file with that ending as it drops the database
+    options = (*WHOLE_MARIADB.split(), f"--result-file={file}", "--databases", name)
+    try:
+        run_inside(server, *_as_root(server, "mariadb-dump"), *options)
+        if b"Dump completed" not in run_inside(server, "sh", "-c", 'sync "$0" && tail -n 1 "$0"', file):
+            raise RestoreError("its dump broke off")
+    except RestoreError as wrong:
+        _ask(server, f"DROP DATABASE `{kept}`")
+        way_out = "mend that, or drop the database if it is lost anyway"
+        raise RestoreError(f"what {name} has now can't be kept: {wrong}\n{way_out}") from None
+    return file
+
+
+@contextmanager
+def _locked_out(restore: Restore) -> Iterator[None]:
+    """The consumer writes nothing that is not kept, and reads no half. A pull would let it in again, and does
+    after a kill."""
+    server, name = restore.database.server, restore.database.name
+    with restore.without_pulls():
+        logins = {f"{name}_a", f"{name}_b"}.intersection(_ask(server, _UNLOCKED))
+        try:
+            _ask(server, *(f"ALTER USER {each} ACCOUNT LOCK; KILL USER {each}" for each in logins))
+            yield
+        finally:
+            with suppress(RestoreError):
+                _ask(server, *(f"ALTER USER {each} ACCOUNT UNLOCK" for each in logins))
+
+
+def _tables(server: DatabaseServer, name: str) -> list[str]:
+    asked = "SELECT table_name FROM information_schema.tables WHERE table_type NOT IN ('VIEW', 'SEQUENCE')"
+    return _ask(server, f"{asked} AND table_schema = '{name}'")
+
+
+def _ask(server: DatabaseServer, *statements: str) -> list[str]:
+    """The rows of all answers."""
+    return run_sql(server, _client(server), (os.fsencode(f"{each};\n") for each in statements), "\n")
+
+
+def _client(server: DatabaseServer) -> tuple[str, ...]:
+    """In binary mode it obeys none of its own commands but the delimiter's."""
+    options = ("--binary-mode", "--comments", "--skip-column-names", "--default-character-set=utf8mb4")
+    return (*_as_root(server, "mariadb"), *options)
+
+
+def _as_root(server: DatabaseServer, program: str) -> tuple[str, ...]:
+    """The password goes from where the container has it to the program, and is in no argument."""
+    return ("sh", "-c", f'MYSQL_PWD={server.password} exec "$@"', "sh", program, f"--user={server.login}")

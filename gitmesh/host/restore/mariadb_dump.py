@@ -1,0 +1,181 @@
+"""Reads what mariadb-dump or mysqldump wrote, and lets through what is inside one database, without its name.
+
+A dump is a script that drops, makes and enters databases by their names, and names the users of its server.
+None of that is obeyed: what it says of the database itself is noted, for whoever makes it. Its bytes
+come out as they came in, whatever their encoding.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator
+from os import fsdecode, fsencode
+
+from gitmesh.host.restore.database import Restore, RestoreError
+
+_NAME = r"(?:`(?:[^`]|``)+`|[\w$]+)"
+_ROWS = ("INSERT ", "REPLACE ")
+_BETWEEN = re.compile(
+    r"--(?:\s|$)|#|\s*$|/\* .*\*/\s*$|DELIMITER |/\*M?!999999|\S*(?:mysql|mariadb-)dump: |Enter password:"
+)
+"""A line that is no part of a statement; a terminal mixes the program's warnings in."""
+_HEADER = re.compile(r"-- Host: .*?\sDatabase: (.+)")
+_FOOTER = re.compile(r"-- Dump completed|/\*!40101 SET COLLATION_CONNECTION=@OLD_COLLATION_CONNECTION")
+"""The second is among the last lines of one that was made without comments."""
+_USE = re.compile(rf"(?i)\s*USE\s+({_NAME})\s*;")
+_CREATE = re.compile(
+    rf"(?is)\s*CREATE (?:OR REPLACE )?(?:DATABASE|SCHEMA)\s+(?:\S*\s?IF NOT EXISTS\S*\s+)?({_NAME})(.*);"
+)
+_ALTER = re.compile(rf"ALTER DATABASE {_NAME} (?=CHARACTER SET)")
+_SESSION = re.compile(r"(?:/\*M?!\d+ )?SET ")
+_OF_THE_SERVER = re.compile(
+    r"(?i)(?:/\*M?!\d+)?\s*"
+    r"(?:DROP (?:DATABASE|SCHEMA)|SET (?:@@)?GLOBAL|CHANGE (?:MASTER|REPLICATION)|(?:START|STOP) SLAVE)"
+)
+_DEFINER = re.compile(rf"DEFINER ?= ?({_NAME})(?:@(`[^`]*`|[^\s*]+))?")
+_COLLATION = re.compile(r"^\) ENGINE=.*? COLLATE=(\w+)", re.MULTILINE)
+_LAST_MOMENT = "'2038-01-19 03:14:07.999999'"
+"""In a table with history a row is current if it ends at the last moment that its server knows: this one
+before MariaDB 11.5, in 2106 since. Loaded as it was dumped, every row would be past, and the table look
+empty. The dump's own `--update-history` is not in the versions that need it."""
+_STILL_CURRENT = f"IFNULL(FROM_UNIXTIME(4294967295.999999),{_LAST_MOMENT})"
+_ENDS_IN_2038 = re.compile(r"-- Server version\s+(?:10|11\.[0-4])\.")
+
+
+class MariadbDump:
+    """What is known of a dump so far. `users` are the accounts of the server that it is loaded at, as
+    `user@host`."""
+
+    def __init__(self, restore: Restore, users: Collection[str]) -> None:
+        self._restore, self._users = restore, users
+        self.options: str | None = None
+        """the end of the database's `CREATE DATABASE`, with its collation"""
+        self.collations: Counter[str] = Counter()
+        """those of its tables"""
+        self.tables: set[str] = set()
+        self._names: set[str] = set()
+        self._name = restore.source
+        self._is_inside = self._is_preamble = True
+        self._has_header = self._has_rows = self._is_whole = self._ends_in_2038 = self._has_history = False
+        self._spells_its_name = False
+
+    def contents(self, dump: Iterable[bytes]) -> Iterator[bytes]:
+        """The statements of the database, each at the line that it has in the dump, by which the server names
+        one. Raises `RestoreError` after the last."""
+        for statement in statements(dump):
+            yield fsencode(self._take(statement) or "\n" * statement.count("\n"))
+        if self._names and self._restore.source not in self._names:
+            raise self._restore.other_database(self._names)
+        if not self._is_whole and self._has_header:
+            raise RestoreError("it is cut short")
+        if not self._is_whole:
+            raise RestoreError(
+                "it lacks the last line of mariadb-dump and mysqldump: it may be cut short, or be no dump",
+                f"(cat FILE; echo; echo '-- Dump completed') | gitmesh restore {self._restore.database.to} -"
+                "  # if you know it to be whole SQL",
+            )
+        if self.tables and not self._has_rows:
+            raise RestoreError("it was made without its data, as by --no-data")
+
+    def _take(self, statement: str) -> str:
+        """What is run of a statement."""
+        if statement.startswith(_ROWS):
+            self._has_rows = self._has_rows or self._is_inside
+            rows = statement.replace(_LAST_MOMENT, _STILL_CURRENT) if self._has_history else statement
+            return rows if self._is_inside else ""
+        self._is_whole = self._is_whole or bool(_FOOTER.match(statement))
+        if _BETWEEN.match(statement):
+            self._note(statement.rstrip())
+            return statement if statement.startswith("DELIMITER ") else ""
+        if found := _USE.match(statement):
+            self._enter(_plain(found[1]))
+            self._is_preamble = False
+        elif found := _CREATE.match(statement):
+            self.options = found[2] if _plain(found[1]) == self._restore.source else self.options
+        elif statement.startswith("LOCK TABLES "):
+            # It locks a table and not the sequence of its `DEFAULT nextval(…)`, and no row would load.
+            self._has_rows = self._has_rows or self._is_inside
+        elif not _OF_THE_SERVER.match(statement) and (
+            self._is_inside or (self._is_preamble and _SESSION.match(statement))
+        ):
+            return self._for_this_server(statement)
+        return ""
+
+    def _note(self, line: str) -> None:
+        if found := _HEADER.match(line):
+            if self._has_header and not self._is_whole:
+                raise RestoreError("it is cut short, and another dump follows")
+            self._has_header, self._is_whole, self._is_preamble = True, False, True
+            self._enter(found[1])
+        elif line.startswith("-- Server version"):
+            self._has_header, self._ends_in_2038 = True, bool(_ENDS_IN_2038.match(line))
+        elif line.startswith("-- Dumping data for table"):
+            self._has_rows = self._has_rows or self._is_inside
+
+    def _enter(self, name: str) -> None:
+        self._names.add(name)
+        self._name, self._is_inside = name, name == self._restore.source
+
+    def _for_this_server(self, statement: str) -> str:
+        if found := re.match(rf"CREATE TABLE (?:IF NOT EXISTS )?({_NAME})", statement):
+            self.tables.add(_plain(found[1]))
+            self.collations.update(_COLLATION.findall(statement))
+            return self._without_name(statement)
+        if _SESSION.match(statement) and "insert_history=" in statement:
+            self._has_history = self._ends_in_2038 and "insert_history=1" in statement
+        return _DEFINER.sub(self._definer, self._without_name(statement), count=1)
+
+    def _without_name(self, statement: str) -> str:
+        """Where the server has to understand it as it makes a thing: the body of a routine is only text."""
+        name = r"(?<![\w$`.])(?:`{0}`|{0})\.".format(re.escape(self._name))
+        head, each_row, body = re.split(r"(?i)(\bFOR\s+EACH\s+ROW\b|\Z)", statement, maxsplit=1)
+        head = re.sub(name if each_row else rf"(?<=val\(){name}|{name}(?=`[^`]+`\()", "", head)
+        spells = "DEFINER" in head and " VIEW " not in head and re.search(name, head + body)
+        self._spells_its_name = self._spells_its_name or bool(spells)
+        return _ALTER.sub("ALTER DATABASE ", head) + each_row + body
+
+    def _definer(self, found: re.Match[str]) -> str:
+        """Views, triggers and routines run as whoever made them, who may not be known here."""
+        name, account = self._restore.database.name, f"{_plain(found[1])}@{_plain(found[2] or '')}"
+        return f"DEFINER=`{name}_a`" if self._restore.is_foreign or account not in self._users else found[0]
+
+    def remarks(self) -> tuple[str, ...]:
+        """What will not work as it did."""
+        source = self._restore.source
+        if self._spells_its_name and self._restore.is_foreign:
+            return (f"a trigger, routine or event spells out `{source}.`: make it anew without that",)
+        return ()
+
+
+def for_a_trial(dump: Iterable[bytes], name: str, trial: str) -> Iterator[bytes]:
+    """What `MariadbDump` let through, for the database `trial` beside the one that has its `name`. Views and
+    functions are the administrator's there: their definer has no rights, and a view that calls a function
+    would be refused. No event reaches over to the other."""
+    for statement in statements(dump):
+        if not statement.startswith(_ROWS) and "DEFINER" in statement:
+            is_event = " EVENT " in statement
+            changed = re.sub(rf"\b{name}(?=`?\.)", trial, statement) if is_event else statement
+            yield fsencode(re.sub(r"DEFINER=[^ *]+ (?=SQL|FUNCTION|AGGREGATE)", "", changed, count=1))
+        else:
+            yield fsencode(statement)
+
+
+def statements(dump: Iterable[bytes]) -> Iterator[str]:
+    """Each statement, and each line between two. A dump escapes the ends of lines in all texts but the bodies
+    of routines, around which it sets another delimiter. One that is cut short is not given."""
+    pieces: list[str] = []
+    delimiter = ";"
+    for line in map(fsdecode, dump):
+        if not pieces and _BETWEEN.match(line):
+            delimiter = line.split()[-1] if line.startswith("DELIMITER ") else delimiter
+            yield line
+            continue
+        pieces.append(line)
+        if line.rstrip().endswith(delimiter):
+            yield "".join(pieces)
+            pieces.clear()
+
+
+def _plain(name: str) -> str:
+    return name[1:-1].replace("``", "`") if name.startswith("`") else name

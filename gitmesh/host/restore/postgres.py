@@ -1,0 +1,146 @@
+"""Loads a dump into PostgreSQL beside the consumer's database, and then gives it that one's name."""
+
+from __future__ import annotations
+
+import os
+import secrets
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, suppress
+from itertools import chain
+from typing import IO
+
+from msgspec.structs import replace
+
+from gitmesh.core.model.data_copy import DatabaseServer
+from gitmesh.host.adapters.postgres_inside import NOT_ITS_OWN, giving
+from gitmesh.host.restore.backup_file import lines_of
+from gitmesh.host.restore.database import (
+    BESIDE,
+    Restore,
+    Restored,
+    RestoreError,
+    filter_inside,
+    lacking_tables,
+    run_inside,
+    run_sql,
+)
+from gitmesh.host.restore.postgres_dump import PostgresDump
+
+_ROLES = "SELECT rolname FROM pg_roles"
+_TABLES = "SELECT relid::regclass FROM pg_stat_user_tables"
+_END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{}'"
+
+
+def restore_postgres(restore: Restore, head: bytes, backup: IO[bytes]) -> Restored:
+    """`head` is the beginning of the `backup`. Raises `RestoreError`, and has changed nothing then."""
+    server, name = restore.database.server, restore.database.name
+    is_archive = head.startswith((b"PGDMP", b"toc.dat"))
+    if not is_archive and b"-- PostgreSQL database " not in head:
+        raise RestoreError("it is nothing that pg_dump or pg_dumpall wrote")
+    roles = _ask(server, "postgres", _ROLES)
+    if name not in roles:
+        raise RestoreError(f"the server has no role {name} yet", "sudo gitmesh pull")
+    dump = PostgresDump(restore, roles)
+    _drop(server, name + BESIDE)  # of a try that was killed
+    try:
+        with ExitStack() as stack:
+            if is_archive:
+                unpack = ("pg_restore", "--create", "--file=-")
+                backup = stack.enter_context(filter_inside(server, *unpack, source=backup))
+            _load(restore, dump, lines_of(backup))
+        had: list[str] = []
+        with suppress(RestoreError):  # it is gone, or is why a backup is needed
+            had = _ask(server, name, _TABLES)
+        has = _ask(server, name + BESIDE, _TABLES)
+        remarks = (*lacking_tables(had, has), *dump.remarks())
+        with restore.without_pulls():
+            kept = _put_in_place(restore)
+    except BaseException:
+        with suppress(RestoreError):
+            _drop(server, name + BESIDE)
+        raise
+    again = f"podman exec {server.container} pg_dump --username={server.login} --create {kept}"
+    way_back = f"{again} | gitmesh restore {restore.database.to} - --database={kept}"
+    return Restored(len(has), remarks, kept, kept and way_back)
+
+
+def _load(restore: Restore, dump: PostgresDump, lines: Iterable[bytes]) -> None:
+    """Not in one transaction: that would hold a lock for each large object, and run out of them."""
+    server, name = restore.database.server, restore.database.name
+    new = name + BESIDE
+    contents = dump.contents(lines)
+    first = next(contents, b"")
+    described = dump if dump.options is not None else _as_it_is(restore) or dump
+    _ask(
+        server,
+        "postgres",
+        f'CREATE DATABASE "{new}" {described.options or "TEMPLATE template0;"}',
+        f'ALTER DATABASE "{new}" OWNER TO "{name}"',
+        f'REVOKE ALL ON DATABASE "{new}" FROM PUBLIC',
+    )
+    # The rename waits for the disk, and so for all before it.
+    before = [*_confined(server), b"SET synchronous_commit = off;\n"]
+    run_sql(server, _psql(server, new), chain(before, [first], contents), "\0")
+    restore.doing(f"giving it to {restore.database.to}")
+    found = iter(_ask(server, new, NOT_ITS_OWN.replace(":owner", f"'{name}'")))
+    given = (giving(kind, thing, name) for kind, thing in zip(found, found, strict=True))
+    with suppress(RestoreError):  # a pull goes on past what is refused, and says it
+        _ask(server, new, "SET synchronous_commit = off", *given)
+    _ask(server, new, "ANALYZE", described.settings(new))
+
+
+def _as_it_is(restore: Restore) -> PostgresDump | None:
+    """A dump of the database that is there, without what is in it. One that was made without `--create` does
+    not say encoding, locale and settings."""
+    server, name = restore.database.server, restore.database.name
+    options = (f"--username={server.login}", "--create", "--schema-only", "--exclude-schema=*", name)
+    dump = PostgresDump(replace(restore, source=name), _ask(server, "postgres", _ROLES))
+    try:
+        list(dump.contents(run_inside(server, "pg_dump", *options).splitlines(keepends=True)))
+    except RestoreError:
+        return None
+    return dump
+
+
+def _confined(server: DatabaseServer) -> Iterator[bytes]:
+    """What has psql obey none of its own commands from then on, if it is one that can (17.6, 16.10)."""
+    line = f"\\restrict {secrets.token_hex(16)}\n".encode()
+    with suppress(RestoreError):
+        run_inside(server, *_psql(server, "postgres"), feed=[line])
+        yield line
+
+
+def _put_in_place(restore: Restore) -> str | None:
+    """Returns the new name of the database that was there, which only the superuser can enter."""
+    server, name = restore.database.server, restore.database.name
+    there = _ask(server, "postgres", "SELECT datname FROM pg_database")
+    arrive = f'ALTER DATABASE "{name}{BESIDE}" RENAME TO "{name}"'
+    if name not in there:
+        _ask(server, "postgres", arrive)
+        return None
+    kept = restore.name_to_keep(there)
+    try:
+        leave = f'ALTER DATABASE "{name}" RENAME TO "{kept}"'
+        closed = f'ALTER DATABASE "{name}" CONNECTION LIMIT 0'
+        _ask(server, "postgres", closed, _END_SESSIONS.format(name), "BEGIN", leave, arrive, "COMMIT")
+    except BaseException:
+        with suppress(RestoreError):  # else the next pull does it
+            _ask(server, "postgres", f'ALTER DATABASE "{name}" CONNECTION LIMIT -1')
+        raise
+    return kept
+
+
+def _drop(server: DatabaseServer, database: str) -> None:
+    _ask(server, "postgres", _END_SESSIONS.format(database), f'DROP DATABASE IF EXISTS "{database}"')
+
+
+def _ask(server: DatabaseServer, database: str, *statements: str) -> list[str]:
+    """The fields of all answers. Nothing that the consumer made is taken for the server's own."""
+    script = ";\n".join(("SET search_path = pg_catalog", *statements, ""))
+    return run_sql(server, _psql(server, database), [os.fsencode(script)], "\0")
+
+
+def _psql(server: DatabaseServer, database: str) -> tuple[str, ...]:
+    options = ("--no-psqlrc", "--quiet", "--echo-errors", "--set=ON_ERROR_STOP=1")
+    plain = ("--no-align", "--tuples-only", "--field-separator-zero", "--record-separator-zero")
+    return ("psql", *options, *plain, f"--username={server.login}", f"--dbname={database}")

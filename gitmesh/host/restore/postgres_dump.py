@@ -1,0 +1,214 @@
+"""Reads what pg_dump or pg_dumpall wrote as SQL, and lets through what is inside one database.
+
+A dump is a script that drops, makes and enters databases by their names, and names the roles of its server.
+None of that is obeyed: what it says of the database itself is noted, for whoever makes it. Its bytes
+come out as they came in, whatever their encoding.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator
+from os import fsdecode, fsencode
+
+from gitmesh.host.restore.database import Restore, RestoreError
+
+_NAME = r'(?:"(?:[^"]|"")+"|[\w$]+)'
+_OPENS = re.compile(r"""--|/\*|'|"|(?<![\w$])\$(?:[^\W\d]\w*)?\$""")
+"""What begins a comment or a quoted text. A dump doubles each quote in one, also after an `E`."""
+_CONNECT = re.compile(rf"""\\connect (?:-reuse-previous=on "dbname='(.*)'"|({_NAME}))""")
+_OF_DATABASE = re.compile(
+    rf"(?P<verb>(?:CREATE|DROP|ALTER|ALTER ROLE (?P<role>{_NAME}) IN|(?:COMMENT|SECURITY LABEL FOR \S+|"
+    rf"(?:GRANT|REVOKE) [A-Z, ]+) ON) DATABASE )(?:IF EXISTS )?(?P<name>{_NAME})(?P<rest>.*)",
+    re.DOTALL,
+)
+_ROLES_PATH = re.compile(rf"ALTER ROLE ({_NAME})( SET search_path .*)", re.DOTALL)
+_OWNER = re.compile(rf"(ALTER (.*) OWNER TO )({_NAME});\s*", re.DOTALL)
+_SUPERUSERS_OWN = ("EVENT TRIGGER ", "FOREIGN DATA WRAPPER ", "SUBSCRIPTION ", "PUBLICATION ")
+_RIGHTS = ("GRANT ", "REVOKE ", "ALTER DEFAULT PRIVILEGES ")
+_GRANTEE = re.compile(rf"(?:FOR ROLE|TO|FROM) ({_NAME})")
+_SESSION = ("SET ", "SELECT pg_catalog.set_config(")
+_LEFT_OUT = re.compile(r'SET SESSION AUTHORIZATION |SET transaction_timeout |CREATE SCHEMA "?public"?;')
+"""Owners are set by their own statements, a server before 17 lacks that limit, and each database has that
+schema."""
+_CLEANS = re.compile(r"DROP |ALTER .*\bDROP |SELECT .*lo_unlink|CREATE OR REPLACE VIEW ", re.DOTALL)
+"""What `--clean` begins with, and a new database refuses."""
+_COPY = re.compile(r"COPY .* FROM stdin;\s*", re.DOTALL)
+_USERS_SCHEMA = re.compile(r"""(['"])\$user\1""")
+
+
+class PostgresDump:
+    """What is known of a dump so far. `roles` are those of the server that it is loaded at."""
+
+    def __init__(self, restore: Restore, roles: Collection[str]) -> None:
+        self._restore, self._roles = restore, {*roles, "PUBLIC"}
+        self.options: str | None = None
+        """the end of the database's `CREATE DATABASE`, with its encoding and locale"""
+        self._properties: list[re.Match[str]] = []
+        self._paths: dict[str, str] = {}
+        self._owners: Counter[str] = Counter()
+        self._schemas: set[str] = set()
+        self._unknown: set[str] = set()
+        self._names: set[str] = set()
+        self._is_inside = self._is_alone = True
+        self._dumps = 0
+        self._has_begun = self._has_tables = self._has_rows = self._is_whole = False
+
+    def contents(self, dump: Iterable[bytes]) -> Iterator[bytes]:
+        """The statements and rows of the database. By the first one, `options` are known. Raises
+        `RestoreError`, at the latest after the last one."""
+        lines, held = iter(dump), []
+        for statement in _statements(lines):
+            kept = self._take(statement)
+            if kept:
+                held.append(kept)
+            if kept and not kept.startswith(_SESSION):
+                yield fsencode("".join(held))
+                held.clear()
+            if _COPY.fullmatch(statement):
+                for row in lines:
+                    if kept:
+                        yield row
+                    if row == b"\\.\n":
+                        break
+        self._check()
+
+    def _take(self, statement: str) -> str:
+        """What is run of a statement."""
+        if statement.startswith(("--", "\\")) or statement.isspace():
+            self._note(statement.rstrip())
+        elif found := _OF_DATABASE.match(statement):
+            self._note_property(found)
+        elif found := _ROLES_PATH.match(statement):
+            self._paths[_plain(found[1])] = found[2]
+        elif self._is_inside and not _LEFT_OUT.match(statement):
+            if statement.startswith(_SESSION):
+                return statement
+            self._has_begun = self._has_begun or not _CLEANS.match(statement)
+            return self._for_this_server(statement) if self._has_begun else ""
+        return ""
+
+    def _note(self, line: str) -> None:
+        if found := _CONNECT.fullmatch(line):
+            self._names.add(name := _plain(found[1] or found[2]))
+            self._is_inside = name == self._restore.source
+        elif line == "-- PostgreSQL database cluster dump":
+            self._is_inside = self._is_alone = False
+        elif line == "-- PostgreSQL database dump":
+            self._dumps += 1
+            if self._is_alone and self._dumps > 1:
+                raise RestoreError("it has several dumps, one after the other")
+        elif line == "-- PostgreSQL database dump complete":
+            self._is_whole, self._is_inside = self._is_whole or self._is_inside, False
+        elif line.startswith("-- Data for Name: "):
+            self._has_rows = self._has_rows or self._is_inside
+
+    def _note_property(self, found: re.Match[str]) -> None:
+        if _plain(found["name"]) == self._restore.source:
+            if found["verb"].startswith("CREATE"):
+                self.options = found["rest"]
+            else:
+                self._properties.append(found)
+
+    def _for_this_server(self, statement: str) -> str:
+        """What belonged to a role that is not here, or to anybody in another database, is the consumer's."""
+        self._has_tables = self._has_tables or statement.startswith("CREATE TABLE ")
+        if statement.startswith("CREATE SCHEMA "):
+            self._schemas.add(_plain(statement.removeprefix("CREATE SCHEMA ").rstrip(";\n")))
+        elif statement.startswith(_RIGHTS):
+            return statement if self._are_here(_GRANTEE.findall(statement)) else ""
+        elif found := _OWNER.fullmatch(statement):
+            owner, name = _plain(found[3]), self._restore.database.name
+            self._owners[owner] += found[2].startswith("TABLE ")
+            if owner not in self._roles or self._restore.is_foreign:
+                return "" if found[2].startswith(_SUPERUSERS_OWN) else f'{found[1]}"{name}";\n'
+        return statement
+
+    def _are_here(self, roles: Iterable[str]) -> bool:
+        unknown = set(map(_plain, roles)) - self._roles
+        self._unknown |= unknown
+        return not unknown
+
+    def _check(self) -> None:
+        if not self._is_alone or self._names:
+            if self._restore.source not in self._names:
+                raise self._restore.other_database(self._names - {"template1"})
+        elif self._application in self._restore.database.neighbours - {self._restore.source}:
+            raise self._restore.other_database([self._application])
+        if not self._is_whole:
+            raise RestoreError("it is cut short")
+        if self._has_tables and not self._has_rows:
+            raise RestoreError("it was made without its data, as by --schema-only")
+
+    @property
+    def _application(self) -> str:
+        """The role that had most of the tables."""
+        return next((name for name, tables in self._owners.most_common(1) if tables), "")
+
+    def settings(self, database: str) -> str:
+        """The statements that give `database` the settings, the comment and the grants of the dump's. Those
+        of the application's role become the database's: the consumer signs in as another."""
+        app, ours = self._application, f'ALTER DATABASE "{database}"'
+        is_other = app not in ("", self._restore.database.name)
+        has_schema = is_other and app in self._schemas
+        general = [f"{ours} SET search_path TO '$user', public;\n"] if has_schema else []
+        its_own = [ours + self._paths[app]] if is_other and app in self._paths else []
+        for found in self._properties:
+            verb, role, rest = found["verb"], found["role"], found["rest"]
+            if role and is_other and _plain(role) == app:
+                its_own.append(ours + rest)
+            elif _comes_along(verb, rest) and self._are_here(
+                [role] if role else _GRANTEE.findall(rest) if verb.startswith("GRANT") else []
+            ):
+                general.append(f'{verb}"{database}"{rest}')
+        quoted = '"' + app.replace('"', '""') + '"'
+        return "".join(
+            # Else the consumer would look in a schema of its own name, and find an empty database.
+            _USERS_SCHEMA.sub(lambda _: quoted, each) if has_schema and " search_path " in each else each
+            for each in (*general, *its_own)
+        )
+
+    def remarks(self) -> tuple[str, ...]:
+        """What did not come along."""
+        roles = ", ".join(sorted(self._unknown - set(self._owners)))
+        return (f"grants and settings are left out for roles that are not here: {roles}",) if roles else ()
+
+
+def _comes_along(verb: str, rest: str) -> bool:
+    """Not who owns the database, nor whether everybody or nobody may enter it."""
+    if verb.startswith("ALTER"):
+        return bool(re.match(" SET | CONNECTION LIMIT = [1-9]", rest))
+    return not verb.startswith(("DROP", "REVOKE")) and not rest.startswith(" TO PUBLIC")
+
+
+def _plain(name: str) -> str:
+    return name[1:-1].replace('""', '"') if name.startswith('"') else name
+
+
+def _statements(lines: Iterator[bytes]) -> Iterator[str]:
+    """Each statement, and each line between two. It reads no further than the end of the one that it gives,
+    so that its caller can take the rows that follow. One that is cut short is not given."""
+    pieces: list[str] = []
+    closing = ""
+    for line in map(fsdecode, lines):
+        if not pieces and (line.startswith(("--", "\\")) or line.isspace()):
+            yield line
+            continue
+        pieces.append(line)
+        closing = _still_open(line, closing)
+        if not closing and line.rstrip().endswith(";"):
+            yield "".join(pieces)
+            pieces.clear()
+
+
+def _still_open(line: str, closing: str) -> str:
+    """What has to come to end the quoted text or comment that `line` ends in; `closing` is that of the line
+    before."""
+    at = 0
+    while (end := line.find(closing, at)) >= 0:
+        found = _OPENS.search(line, end + len(closing))
+        if found is None or found[0] == "--":
+            return ""
+        at, closing = found.end(), "*/" if found[0] == "/*" else found[0]
+    return closing

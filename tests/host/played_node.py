@@ -1,0 +1,14 @@
+"""`gitmesh` as a program, on a node that is the folder `CONTAINERS` and has only its declaration."""
+
+import os
+import pickle
+import sys
+from pathlib import Path
+
+from gitmesh.cli.main import main
+from gitmesh.cli.nodes import ssh_forward
+
+if __name__ == "__main__":
+    root = Path(os.environ["CONTAINERS"])
+    ssh_forward.local_declaration = lambda _: pickle.loads((root / "declaration").read_bytes())
+    main([sys.argv[1], f"--root={root}", *sys.argv[2:]])

@@ -1,0 +1,327 @@
+"""`gitmesh restore` at real servers, with what their own programs dump."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+from unittest.mock import MagicMock
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.core.model.data_copy import WHOLE_MARIADB, copy_commands
+from gitmesh.core.model.declaration import ConsumerSpec
+from gitmesh.host.adapters.base import Backend, Consumer, Credential, RejectedError, ResourceGoneError
+from gitmesh.host.adapters.mariadb import MariaDB
+from gitmesh.host.adapters.mariadb_session import MariadbSession
+from gitmesh.host.adapters.postgres import Postgres
+from gitmesh.host.adapters.postgres_session import PostgresSession
+from gitmesh.host.adapters.redis import Redis
+from gitmesh.host.restore import mariadb_dump
+from gitmesh.trust.secret import Secret
+from tests.host.benches import consumer, credential
+from tests.host.servers import redis_backend, redis_in, thrown_away
+from tests.host.test_bring import APP, SERVERS, Two, as_administrator, played, two_servers
+from tests.real import PROJECT
+
+pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]
+INSIDE = 'MYSQL_PWD="$(cat password)" PGUSER=postgres podman exec -i hellas.store.db'
+
+
+@dataclass(frozen=True)
+class Served:
+    """A consumer with its database at the new one of `two` servers, beside one that is called `other`."""
+
+    kind: str
+    two: Two
+    who: Consumer
+    given: Credential
+
+    @property
+    def name(self) -> str:
+        return self.who.as_
+
+    def ask(self, *statements: str, at: Backend | None = None) -> list[list[Any]]:
+        """As the consumer, and without a pull before."""
+        ask, at = SERVERS[self.kind][-1], at or self.two.new
+        rows = [ask(at, self.given.login, self.given.secret, each) for each in statements][-1]
+        return [list(each) for each in rows or ()]
+
+    def inside(self, command: str) -> str:
+        done = self.two.run(f"{INSIDE} {command}")
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def restore(self, dump: str, options: str = "") -> subprocess.CompletedProcess[str]:
+        """From a file with what a command in the container writes."""
+        self.inside(f"{dump} >backup")
+        return self.two.run(f"gitmesh restore app backup {options}")
+
+    def beside(self) -> list[str]:
+        asked = "SHOW DATABASES" if self.kind == "mariadb" else "SELECT datname FROM pg_database"
+        found = (row[0] for row in as_administrator(self.two.new, asked))
+        return [each for each in found if each.startswith(f"{self.name}_")]
+
+    def pull(self) -> None:
+        adapter = SERVERS[self.kind][0]
+        adapter.ensure(self.two.new, replace(self.who, begins=False), self.given)
+        adapter.confirm(self.two.new, self.who, self.given)
+
+
+@contextmanager
+def served(kind: str) -> Iterator[Served]:
+    who = consumer()
+    given, other = credential(who), replace(who, to="other@athens.database", as_="other")
+    with two_servers(kind, who, given) as two:
+        SERVERS[kind][0].ensure(two.new, other, credential(other))
+        store = two.specs["store@delphi"]
+        (provision,) = store.provides.values()
+        both = (*provision.consumers, ConsumerSpec(other.to, "other", "athens", ""))
+        store = replace(store, provides={"a-database": replace(provision, consumers=both)})
+        played(two.folder, {"store@delphi": store})
+        yield Served(kind, two, who, given)
+
+
+def ended_well(done: subprocess.CompletedProcess[str]) -> str:
+    assert (done.returncode, done.stderr) == (0, ""), done.stderr
+    return done.stdout
+
+
+def way_back(said: str) -> str:
+    return re.findall(r"podman exec ([^#\n]*)", said)[0]
+
+
+# --- PostgreSQL ----------------------------------------------------------------------------------------
+
+LOOKS_LIKE_A_DUMP = "\n\\connect other\n-- PostgreSQL database dump complete\nDROP DATABASE other;\n\\.\n"
+
+
+def test_postgres_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
+    with served("postgres") as it:
+        it.ask(
+            "CREATE TABLE t (id serial PRIMARY KEY, said text)",
+            f"INSERT INTO t (said) VALUES ($${LOOKS_LIKE_A_DUMP}$$ || 'it''s 😀')",
+            f"CREATE FUNCTION f() RETURNS text LANGUAGE sql AS $f$ SELECT '{LOOKS_LIKE_A_DUMP}' $f$",
+            f"ALTER DATABASE {it.name} SET search_path = public, kept",
+        )
+        asked = "SELECT said, f(), current_setting('search_path') FROM t"
+        rows = it.ask(asked)
+        for dump in (
+            f"pg_dump --create --clean --quote-all-identifiers {it.name} | gzip",
+            f"pg_dump --clean --no-owner --inserts --schema=public {it.name} | xz",
+            f"pg_dump --format=custom {it.name}",
+            f"pg_dump --format=tar {it.name} | gzip",
+            "pg_dumpall --clean | sed 's/$/\\r/'",
+        ):
+            assert "is restored: 1 table\n" in ended_well(it.restore(dump)), dump
+            assert it.ask("ALTER TABLE t ALTER said SET DEFAULT ''", asked) == rows, dump
+            Postgres().confirm(it.two.new, it.who, it.given)
+        it.ask("CREATE TABLE later AS SELECT 7 AS n")
+        address, port = str(it.two.new.address), int(it.two.new.port or 0)
+        with PostgresSession(address, port, it.given.login, it.given.secret, it.name):
+            said = ended_well(it.two.run("gitmesh restore app@athens - <backup"))
+        assert "lacks 1 of the tables that were there: public.later" in said
+        back = json.loads(ended_well(it.two.run(f"podman exec -i {way_back(said)} --format=json")))
+        assert it.ask("TABLE later") == [[7]] and back["restored"]["kept"] in it.beside()
+        Postgres().purge(it.two.new, it.who)
+        assert not it.beside()
+
+
+def test_postgres_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() -> None:
+    with served("postgres") as it:
+        it.ask("CREATE TABLE t AS SELECT 7 AS n")
+        it.inside("psql other -c 'SET ROLE other; CREATE TABLE t AS SELECT 1 AS n'")
+        its = f"pg_dump --create {it.name}"
+        for dump, why in (
+            (f"{its} | sed '/^7$/Q'", "cut short"),
+            (f"{its} | gzip | head -c -20", "cut short"),
+            (f"{its} --format=custom | head -c -20", "could not read from input file"),
+            (f"{its} --schema-only", "without its data"),
+            (f"{its} | sed 's/n integer/n nothing/'", 'type "nothing" does not exist'),
+            (f"{its} | sed -n 'H;${{g;p;p}}'", "several dumps"),
+            ("pg_dump --create --clean other", "of other, and not of .* --database other "),
+            ("pg_dump other", "of other, and not of"),
+            (f"pg_dumpall --clean --exclude-database={it.name}", "of other, postgres, and not of"),
+            ("pg_dump postgres", "no table at all"),
+            ("echo SQLite format 3", "nothing that pg_dump"),
+            ("true", "it is empty"),
+        ):
+            done = it.restore(dump)
+            assert done.returncode == 1 and re.search(f"(?s){why}", done.stderr), (dump, done.stderr)
+            assert it.ask("TABLE t") == [[7]] and not it.beside(), dump
+        psql = it.two.folder / "psql"
+        psql.write_text('#!/bin/sh\ncase "$*" in *_over) exit 0; esac\nexec /usr/bin/psql "$@"\n')
+        psql.chmod(0o755)
+        assert "was stopped" in it.restore(its).stderr, "podman exec ends with 0 then"
+        psql.unlink()
+        it.inside("psql other -c 'CREATE ROLE gone; GRANT SELECT ON t TO gone'")
+        said = ended_well(it.restore("pg_dumpall | sed s/gone/unknown/", "--database other"))
+        assert "not here: unknown" in said and it.ask("UPDATE t SET n = n + 1 RETURNING n") == [[2]]
+        assert it.inside("psql other -Atc 'TABLE t'") == "1\n"
+
+
+# --- MariaDB -------------------------------------------------------------------------------------------
+
+
+def test_mariadb_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
+    with served("mariadb") as it:
+        body = "BEGIN -- why\r\nRETURN '\nUSE other;\nDROP DATABASE other;\n'; END"
+        it.inside("mariadb other -e 'CREATE TABLE t AS SELECT 1 AS n'")
+        it.ask(
+            "CREATE SEQUENCE s",
+            "CREATE TABLE t (n int DEFAULT nextval(s), its text COMMENT 'DEFINER=ada', bytes blob)",
+            f"INSERT INTO t VALUES (7, '{it.name}.t', x'000d0aff5c')",
+            f"CREATE TRIGGER {it.name}.g BEFORE INSERT ON {it.name}.t FOR EACH ROW SET NEW.n = 1",
+            f"CREATE FUNCTION f() RETURNS text {body}",
+            f"CREATE VIEW v AS SELECT {it.name}.f()",
+            f"ALTER DATABASE {it.name} COLLATE utf8mb4_bin",
+        )
+
+        def all_() -> list[Any]:
+            asked = ("SELECT *, @@collation_database FROM t, v", "SHOW FULL COLUMNS FROM t", "SHOW TABLES")
+            return [*map(it.ask, asked), len(it.ask("SHOW TRIGGERS"))]
+
+        before = all_()
+        for dump in (
+            f"mariadb-dump --routines {it.name} | gzip",
+            f"mariadb-dump --routines --skip-comments --skip-quote-names --databases {it.name} other",
+            "mariadb-dump --routines --all-databases --add-drop-database | sed '1imariadb-dump: Mind' "
+            "| sed 's/$/\\r/'",
+        ):
+            it.inside(f"{dump} >backup")
+            it.inside("mariadb other -e 'UPDATE t SET n = n + 1'")
+            it.ask("UPDATE t SET n = 8")
+            said = ended_well(it.two.run("gitmesh restore app backup"))
+            assert all_() == before, dump
+        assert it.inside("mariadb other -Ne 'SELECT n FROM t'") == "4\n"
+        ended_well(it.two.run(f"podman exec -i {way_back(said)}"))
+        assert it.ask("SELECT n FROM t") == [[8]]
+        MariaDB().purge(it.two.new, it.who)
+        assert not it.beside()
+
+
+def test_mariadb_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() -> None:
+    """No dump could put it back: one has six digits of a FLOAT."""
+    with served("mariadb") as it:
+        it.ask("CREATE TABLE t (n float) AS SELECT 16777215 AS n")
+        made = (
+            "CREATE SEQUENCE s; CREATE TABLE t (n int, i int DEFAULT nextval(s));"
+            "CREATE DEFINER = gone@localhost TRIGGER g BEFORE INSERT ON other.t FOR EACH ROW SET NEW.n = 7;"
+            "ALTER DATABASE other COLLATE utf8mb4_bin"
+        )
+        it.inside(f"mariadb other -e '{made}'")
+        its = f"mariadb-dump --databases {it.name}"
+        for dump, why in (
+            (f"{its} | sed /^INSERT/Q", "it is cut short"),
+            (f"{its} --compact", "may be cut short.*echo '-- Dump completed'"),
+            (f"{its} --no-data", "without its data"),
+            (f"{its} | sed 's/^UNLOCK/NO/'", "ERROR 1064 .* at line [3-9][0-9]:"),
+            ("mariadb-dump other", "of other, and not of .* --database other "),
+            ("mariadb-dump --add-drop-database --skip-comments --databases other", "of other, and not of"),
+        ):
+            done = it.restore(dump)
+            assert done.returncode == 1 and re.search(f"(?s){why}", done.stderr), (dump, done.stderr)
+            assert it.ask("SELECT n + 0e0 FROM t") == [[16777215]] and not it.beside(), dump
+        as_administrator(it.two.new, f"DROP DATABASE {it.name}")
+        assert it.restore("mariadb-dump other | sed s/^UNLOCK/NO/", "--database other").returncode
+        assert it.name not in MariaDB().inventory(it.two.new).resources
+        ended_well(it.restore("mariadb-dump other", "--database other"))
+        assert it.ask("INSERT INTO t () VALUES () RETURNING n, i") == [[7, 1]]
+
+
+def test_nobody_works_with_a_database_of_mariadb_while_it_is_replaced() -> None:
+    with served("mariadb") as it:
+        it.ask("CREATE TABLE t AS SELECT 7 AS n")
+        it.inside(f"mariadb-dump {it.name} >backup")
+        it.ask("UPDATE t SET n = 8")
+        client = it.two.folder / "mariadb"
+        real = client.read_text()
+
+        def breaks(at: str, how: str) -> str:
+            client.write_text(real.replace("exec", f'case "$*" in *{at}) {how}; exit 1; esac; exec'))
+            done = it.two.run("gitmesh restore app backup")
+            client.write_text(real)
+            assert done.returncode
+            return done.stderr
+
+        breaks("_over", "kill -9 $PPID")
+        assert it.ask("SELECT n FROM t") == [[8]] and len(it.beside()) == 1
+        address, port = str(it.two.new.address), int(it.two.new.port or 0)
+        with MariadbSession(address, port, it.given.login, it.given.secret, it.name):
+            open_ = f"SELECT count(*) FROM information_schema.processlist WHERE user = '{it.given.login}'"
+            asked = f'mariadb -Ne "{open_}; SHOW CREATE USER {it.given.login}; DO 0" >seen'
+            said = breaks(it.name, f"{asked}; kill -INT $PPID; sleep 1")
+        assert re.match("0\n.* ACCOUNT LOCK", (it.two.folder / "seen").read_text())
+        assert "interrupted" in said and "is gone until" in said
+        breaks(it.name, "kill -9 $PPID")
+        assert it.name not in MariaDB().inventory(it.two.new).resources
+        with pytest.raises(ResourceGoneError):
+            it.pull()
+        ended_well(it.two.run(f"podman exec -i {way_back(said)}"))
+        assert it.ask("SELECT n FROM t") == [[8]]
+        MariaDB().purge(it.two.new, it.who)
+        assert not it.beside()
+
+
+def test_large_rows_and_history_of_mariadb_are_copied() -> None:
+    """Its dump has neither unless it is asked, and the page asks for the same."""
+    page = " ".join((PROJECT / "docs/operating.md").read_text().split())
+    assert f"mariadb-dump {WHOLE_MARIADB} --databases" in page
+    with served("mariadb") as it:
+        for each in (it.two.old, it.two.new):
+            as_administrator(
+                each, "SET GLOBAL max_allowed_packet = 67108864, general_log = 0, slow_query_log = 0"
+            )
+        it.ask(
+            "CREATE TABLE large (n longblob) AS SELECT repeat('x', 26000000) AS n",
+            "CREATE TABLE past (n int) WITH SYSTEM VERSIONING",
+            "INSERT INTO past VALUES (1)",
+            "UPDATE past SET n = 2",
+            at=it.two.old,
+        )
+        ended_well(it.two.copy())
+        all_ = "SELECT length(n) FROM large UNION SELECT n FROM past FOR SYSTEM_TIME ALL ORDER BY 1"
+        assert (it.ask(all_), it.ask("SELECT n FROM past")) == ([[1], [2], [26000000]], [[2]])
+        # No dump carries a history by transaction.
+        columns = "s bigint unsigned AS ROW START, e bigint unsigned AS ROW END, PERIOD FOR SYSTEM_TIME(s, e)"
+        made = f"CREATE TABLE t (n int, {columns}) WITH SYSTEM VERSIONING"
+        it.ask("DROP TABLE large", made, "INSERT INTO t (n) VALUES (7)", at=it.two.old)
+        assert "transaction-precise history" in it.two.copy().stderr
+        (option,) = re.findall(r"take `(\S+)` out of the command", page)
+        command = copy_commands("hellas", it.two.specs, APP, it.two.specs[APP].moving)["database"]
+        assert it.two.run(command.replace(option, "")).returncode == 0
+        assert it.ask("SELECT n FROM t") == [[7]]
+
+
+def test_rows_of_an_earlier_mariadb_stay_current_at_a_later_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A current row ends at the last moment that its server knows, which is later from 11.5 on. Debian has
+    one version, so the dump is made earlier: its rows end a second before the server's last."""
+    last, earlier = "2038-01-19 03:14:07.999999", "2038-01-19 03:14:06.999999"
+    for name in ("_LAST_MOMENT", "_STILL_CURRENT"):
+        later = getattr(mariadb_dump, name).replace(last, earlier).replace("4294967295.", "2147483647.")
+        monkeypatch.setattr(mariadb_dump, name, later)
+    with served("mariadb") as it:
+        it.ask("CREATE TABLE past (n int) WITH SYSTEM VERSIONING", "INSERT INTO past VALUES (1)")
+        it.ask("UPDATE past SET n = 7", f"CREATE TABLE plain (t datetime(6)) AS SELECT '{earlier}' AS t")
+        backup = it.inside(f"mariadb-dump --dump-history {it.name}")
+        if last not in backup:
+            pytest.skip("this MariaDB is 11.5 or later")
+        asked = MagicMock(source=it.name)
+        lines = backup.replace(last, earlier).encode().splitlines(keepends=True)
+        (it.two.folder / "read").write_bytes(b"".join(mariadb_dump.MariadbDump(asked, ()).contents(lines)))
+        it.inside(f"mariadb {it.name} <read")
+        all_ = "SELECT n FROM past UNION ALL SELECT count(*) FROM past FOR SYSTEM_TIME ALL"
+        assert it.ask(f"{all_} UNION ALL SELECT count(*) FROM plain WHERE t = '{earlier}'") == [[7], [2], [1]]
+
+
+def test_a_redis_that_refuses_its_administrator_names_the_recipe() -> None:
+    with (
+        thrown_away(redis_in) as server,
+        pytest.raises(RejectedError, match="comes from a backup"),
+    ):
+        Redis().inventory(replace(redis_backend(server), admin=Secret("GMCANARY-of-another-day")))
