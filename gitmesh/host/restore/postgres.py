@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-import secrets
+import uuid
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, suppress
 from itertools import chain
@@ -104,7 +104,7 @@ def _as_it_is(restore: Restore) -> PostgresDump | None:
 
 def _confined(server: DatabaseServer) -> Iterator[bytes]:
     """What has psql obey none of its own commands from then on, if it is one that can (17.6, 16.10)."""
-    line = f"\\restrict {secrets.token_hex(16)}\n".encode()
+    line = f"\\restrict {uuid.uuid4().hex}\n".encode()
     with suppress(RestoreError):
         run_inside(server, *_psql(server, "postgres"), feed=[line])
         yield line
