@@ -246,8 +246,8 @@ def test_it_does_what_it_says(house: House, title: str) -> None:
         if title.startswith("Another base"):
             sort_otherwise(house)
         for block in SECTIONS[title]:
-            # tests/host/test_upgrade_recipe.py and tests/test_recipe_guards.py have these
-            if not re.search("podman run|hellas.mariadb|hellas.redis", block):
+            # tests/lab/test_upgrade.py and tests/test_recipe_guards.py have these
+            if not re.search("pull --upgrade|hellas.redis", block):
                 house.run(block.replace("git push\n", f"git push\n{AS_THE_HOOK}"))
         COMES_OF_IT[title](house)
 

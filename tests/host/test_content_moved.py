@@ -12,10 +12,18 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.core.model.declaration import Declaration, DirectorySpec
+from gitmesh.core.model.declaration import (
+    AssignmentSpec,
+    ContainerSpec,
+    Declaration,
+    DirectorySpec,
+    MountSpec,
+)
 from gitmesh.core.model.guarded_command import GUARDED
 from gitmesh.core.model.record import Arrival, DataOrigin
+from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.node.expectations import MARKER, folder_of, marker_blob
+from gitmesh.host.pull import upgrade
 from gitmesh.host.runtimes import may_start
 from tests.host.declared import DECLARATION, with_assignment
 from tests.host.test_content import APP, DATA, MINE, NEWER, OTHERS, Machine, as_found
@@ -81,6 +89,22 @@ def test_any_software_starts_again_until_its_data_is_brought_over(
     assert "older copy" in machine.pull(upgrading()) and old_one_starts(machine)
     shutil.copy(machine.data / MARKER, machine.path / "srv/app")
     assert "does not start again" in machine.pull(upgrading()) and not old_one_starts(machine)
+
+
+def test_the_command_takes_postgresql_alone_and_only_with_its_data_in_the_new_directory(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def refusal(**variables: str) -> str:
+        monkeypatch.setattr(upgrade, "variables_of", lambda image: variables)
+        with pytest.raises(upgrade.UpgradeError) as refused:
+            upgrade._version(filled, "/srv/app")
+        return str(refused.value)
+
+    server = ContainerSpec("postgres:18", mounts={"/var/lib/postgresql/data": MountSpec("/srv/app")})
+    declared = replace(NEWER, assignments={APP: AssignmentSpec("app_athens", containers={"db": server})})
+    filled = fill(declared, Values()).assignments[APP]
+    assert "by hand (docs/operating.md" in refusal()
+    assert "set PGDATA" in refusal(PG_MAJOR="18", PGDATA="/var/lib/postgresql/18/docker")
 
 
 def test_data_that_goes_while_its_upgrade_is_awaited_is_missed(machine: Machine) -> None:

@@ -3,8 +3,6 @@ it leaves, though no pull has run and gitmesh is broken; and all starts by itsel
 
 from __future__ import annotations
 
-import re
-import shlex
 import time
 from collections.abc import Callable
 
@@ -19,12 +17,9 @@ from gitmesh.core.model.declaration import (
     JobSpec,
     MountSpec,
 )
-from gitmesh.core.model.record import DataOrigin
-from tests.house import sections
 from tests.lab import machine
-from tests.runtimes.benches import IMAGE, PodmanBench
+from tests.runtimes.benches import PodmanBench
 from tests.runtimes.everything import ADDRESS, HOSTS, MESH, box
-from tests.runtimes.image import image_root
 from tests.runtimes.test_works import Machine
 
 DATA = "/var/lib/mesh/store/data"
@@ -115,57 +110,3 @@ def test_nothing_starts_on_an_empty_mount_point(request: pytest.FixtureRequest, 
     on.shell(f"umount {DATA} && touch /root/plugged-in")
     until(on, "both run", lambda: runs() == {STORE, READER})
     assert on.shell("ls -A /root/other") == "theirs\n"
-
-
-@pytest.mark.real
-@pytest.mark.rule("G8")
-def test_the_old_server_starts_until_its_data_is_copied_and_after_a_revert(
-    request: pytest.FixtureRequest,
-) -> None:
-    """The page's major upgrade without its dump, with an image that tells its version as the real one."""
-    bench = PodmanBench(request, "podman")
-    on, settling, new = bench.booted, Machine(bench, {}, 1000), f"{DATA}-18"
-    changes = ("--change=ENV PG_MAJOR=18", "--change=ENV PGDATA=/data")
-    on.run("podman", "import", "--quiet", *changes, "-", f"{IMAGE}8", given=image_root())
-    later = f"{IMAGE}8@" + on.shell(f"podman image inspect --format={{{{.Digest}}}} {IMAGE}8").strip()
-    page = next(
-        each for each in sections("operating.md")["A new major version of a database"] if "podman" in each
-    )
-    page = re.sub(r"(?s)  server=.*rm -r socket", "echo 18 > data-18/PG_VERSION", page)
-    page = page.replace("postgres.postgres", "store.db").replace("postgres", "store")
-    page = page.replace("sparta", "athens")
-
-    def store(image: str, data: DirectorySpec) -> Declaration:
-        db = box(image, mounts={"/data": MountSpec(data.location)})
-        spec = AssignmentSpec("store_athens", {"data": data}, {"db": db})
-        return Declaration(MESH, "hellas", "athens", ADDRESS, "/var/lib/mesh", HOSTS, {"store@athens": spec})
-
-    def typed(declaration: Declaration) -> str:
-        """The page's commands, whose pull finds that declaration."""
-        failed = settling.settle(declaration)["failed"].get("store@athens", {})
-        said = shlex.quote("\n".join(map(": ".join, failed.items())))
-        return on.shell(f"bash -c {shlex.quote(page.replace('gitmesh pull', f'echo {said}'))}", check=False)
-
-    def starts() -> bool:
-        return on.shell(f"systemctl restart {STORE} && echo yes", check=False).strip() == "yes"
-
-    old = store(bench.image, DirectorySpec(DATA, "0:0", "0755"))
-    moved = DirectorySpec(new, "0:0", "0755", earlier="17")
-    first = store(later, replace(moved, moving=DataOrigin("athens", DATA)))
-    settling.until("works", old, "store@athens")
-    on.shell(f"echo 17 > {DATA}/PG_VERSION")
-    assert "not done" in typed(old)
-    settling.settle(first)
-    assert starts()
-    typed(first)
-    assert not starts(), "no pull has seen the copy"
-    settling.now += 3600
-    settling.until("works", old, "store@athens")
-    assert starts()
-    settling.settle(first)
-    assert "older copy" in str(settling.settle(store(later, moved))), "it has written since"
-    on.shell(f"rm -r {new} {DATA}/../socket")
-    typed(store(later, moved))
-    settling.now += 3600
-    settling.until("works", who="store@athens")
-    assert on.shell(f"podman exec {STORE} cat /data/PG_VERSION").strip() == "18"

@@ -15,7 +15,6 @@ from gitmesh.host.node.installation import read_installation
 from gitmesh.host.pull.boot import boot
 from gitmesh.host.pull.glance import glance
 from gitmesh.host.runtimes import may_start
-from tests.house import sections
 from tests.world import DAY, git
 from tests.years.test_too_early import lived as lived
 from tests.years.test_too_early import merged, says, why
@@ -130,10 +129,10 @@ def test_an_upgrade_that_is_tried_again_does_not_start_on_the_first_try(lived: Y
     old, new = (at(lived, "sparta", f"/var/lib/mesh/postgres/{each}") for each in ("data", "data-18"))
     check = ["sh", "-c", may_start.TEXT, "-", old, at(lived, "sparta", folder_of("postgres_sparta", "data"))]
     assert "17 runs on" in why(lived, "postgres@sparta") and not subprocess.run(check).returncode
-    page = "".join(sections("operating.md")["A new major version of a database"])
-    (guard,) = re.findall(r"== \*'(.*)'\*", page)
-    for _ in range(2):
-        assert guard in house.run("pull", "--root", str(lived.world.root("sparta")), expect=(1,))
+    assert "`gitmesh pull --upgrade postgres` on sparta" in why(lived, "postgres@sparta")
+    asked = ("pull", "--root", str(lived.world.root("sparta")), "--upgrade")
+    assert "by hand (docs/operating.md" in house.run(*asked, "postgres", expect=(1,)), "it runs no containers"
+    assert "postgres" in house.run(*asked, "postgrse", expect=(2,))
     new.mkdir(exist_ok=True)
     (new / "loaded").touch()
     copy(old / ".gitmesh", new)

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
+import signal
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
@@ -16,6 +19,7 @@ from gitmesh.cli.nodes.this_machine import pull_once, repin_root_hint, root_opti
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.pull_output import FORMS, STALE, print_pull, save_metrics
 from gitmesh.cli.workspace.options import make_format_option
+from gitmesh.report.safe import safe
 
 if TYPE_CHECKING:
     from gitmesh.host.pull.pull_result import PullResult
@@ -31,8 +35,14 @@ if TYPE_CHECKING:
     metavar="CONTAINER",
     help="End this container of docker's or podman's once one of the mesh takes its place.",
 )
+@click.option(
+    "--upgrade",
+    "upgraded",
+    metavar="NAME",
+    help="Stop the PostgreSQL of this module or assignment, and bring its data to the new major version.",
+)
 @make_format_option(*FORMS)
-def pull(root: Path, retry: bool, ending: tuple[str, ...], form: str) -> None:
+def pull(root: Path, retry: bool, ending: tuple[str, ...], upgraded: str | None, form: str) -> None:
     """Fetch what is approved for this node, and make the node so.
 
     A document that does not count changes nothing: what runs keeps running, and the exit code is 75. So it is
@@ -49,10 +59,60 @@ def pull(root: Path, retry: bool, ending: tuple[str, ...], form: str) -> None:
         _end(root, NothingAcceptedError(str(wrong), repin_root_hint(root, wrong)), form, now)
     except CommandError as wrong:
         _end(root, wrong, form, now)
+    if upgraded is not None:
+        with report_errors_as(form):
+            _upgrade(root, upgraded, form)
+        return
     code = print_pull(root, result, form, now)
     if result.gitmesh not in (None, __version__):
         _take_release(root, result, now)
     sys.exit(code)
+
+
+def _upgrade(root: Path, name: str, form: str) -> None:
+    """Bring the data over, and say what comes next. Raises CommandError."""
+    from gitmesh.cli.nodes.ssh_forward import local_assignment, node_errors
+    from gitmesh.host.node.installation import read_installation
+    from gitmesh.host.node.programs import ContainerError
+    from gitmesh.host.pull.upgrade import UpgradeError, upgrade
+
+    with node_errors("pull"), _interrupted_once():
+        id_ = local_assignment(root, name)[1]
+        try:
+            then = upgrade(
+                read_installation(root), id_, int(time.time()), lambda step: click.echo(safe(step), err=True)
+            )
+        except (UpgradeError, ContainerError, OSError) as wrong:
+            raise CommandError(
+                f"{id_} is not upgraded, and its data is as it was: {safe(str(wrong))}"
+            ) from None
+    if form == "json":
+        click.echo(json.dumps({"v": 1, "assignment": id_, "next": then or None}))
+    elif then:
+        click.echo(f"{id_} has its data, and starts once a commit says so. On your machine:\n  {then}")
+    else:
+        click.echo(f"{id_} has its data, and one of the next pulls starts it")
+
+
+@contextmanager
+def _interrupted_once() -> Iterator[None]:
+    """Inside, a lost connection or a `kill` is as Ctrl-C, and no second one cuts short what is undone then.
+    What `nohup` ignores stays so."""
+    numbers = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM)
+    before = {each: signal.getsignal(each) for each in numbers if signal.getsignal(each) != signal.SIG_IGN}
+
+    def interrupt(*_: object) -> NoReturn:
+        for each in before:
+            signal.signal(each, signal.SIG_IGN)
+        raise KeyboardInterrupt
+
+    for each in before:
+        signal.signal(each, interrupt)
+    try:
+        yield
+    finally:
+        for each, handler in before.items():
+            signal.signal(each, handler)
 
 
 def _take_release(root: Path, result: PullResult, now: int) -> None:

@@ -34,16 +34,17 @@ class DatabaseImage(Struct, frozen=True):
     upgrade: Upgrade
 
 
+POSTGRESQL = DatabaseImage(
+    name="PostgreSQL",
+    repository="docker.io/library/postgres",
+    version="PG_MAJOR",
+    folder="PGDATA",
+    usual="/var/lib/postgresql/data",
+    files=("PG_VERSION",),
+    upgrade=Upgrade(1, manual=True),
+)
 IMAGES = (
-    DatabaseImage(
-        name="PostgreSQL",
-        repository="docker.io/library/postgres",
-        version="PG_MAJOR",
-        folder="PGDATA",
-        usual="/var/lib/postgresql/data",
-        files=("PG_VERSION",),
-        upgrade=Upgrade(1, manual=True),
-    ),
+    POSTGRESQL,
     DatabaseImage(
         name="MariaDB",
         repository="docker.io/library/mariadb",

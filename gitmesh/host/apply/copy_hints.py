@@ -11,6 +11,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledDirectory, assign_command
 from gitmesh.host.node.expectations import mount_of
 
+UPGRADE_PAGE = "docs/operating.md, A new major version of a database"
 _ENTRIES = "-mindepth 1 -maxdepth 1"
 
 
@@ -71,12 +72,14 @@ def move_hint(root: RootDir, origin: str, location: str, taken: bool) -> str:
     return f"its data still is in {old}: stop what uses it, then {guarded(root, how)}"
 
 
-def upgrade_hint(version: str) -> str:
-    """What is said of data that no copy of its files brings over."""
-    return (
-        f"is of version {version}, which the new image does not read: dump it and load it here "
-        "(docs/operating.md, A new major version of a database)"
-    )
+def upgrade_hint(version: str, id_: str = "") -> str:
+    """What is said of data that no copy of its files brings over. `id_` is its assignment, where the data
+    stays on this machine."""
+    how = f"dump it and load it here ({UPGRADE_PAGE})"
+    if id_:
+        module, _, node = id_.partition("@")
+        how = f"for PostgreSQL, `gitmesh pull --upgrade {module}` on {node} does all; by hand, {how}"
+    return f"is of version {version}, which the new image does not read: {how}"
 
 
 def copy_hint(

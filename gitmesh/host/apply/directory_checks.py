@@ -204,7 +204,8 @@ class Directories(Struct, frozen=True):
                 f"version {each.earlier} runs on: stop it before you take its data, and {last}, which keeps "
                 "it from starting again"
             )
-        return f"{older}its data, in {old}, {upgrade_hint(each.earlier)}; {steps}; then {say}"
+        hint = upgrade_hint(each.earlier, self.filled.id)
+        return f"{older}its data, in {old}, {hint}; {steps}; then {say}"
 
     def check_still_there(self, name: str, last: ManagedDirectory | None) -> None:
         """Raises `ContentGoneError` where a directory has lost its content at the place where it was `last`
@@ -270,7 +271,7 @@ class Directories(Struct, frozen=True):
         meant = guarded(self.root, f"cp -a {shlex.quote(f'{old}/{MARKER}')} {marker}")
         return (
             f"from an earlier try; if that is meant: {meant}{say}; "
-            f"else remove it: its data, in {old}, {upgrade_hint(each.earlier)}"
+            f"else remove it: its data, in {old}, {upgrade_hint(each.earlier, self.filled.id)}"
         )
 
     def missed_its_move(self, name: str) -> bool:
@@ -366,7 +367,7 @@ class Directories(Struct, frozen=True):
         elif each.earlier is not None and self._is_not_loaded(each, was):
             self.await_content(name)
             raise ContentGoneError(
-                f"its data, in {self.root.shown(was)}, {upgrade_hint(each.earlier)}, "
+                f"its data, in {self.root.shown(was)}, {upgrade_hint(each.earlier, self.filled.id)}, "
                 f"then copy the file {MARKER} here"
             )
         elif self._holds_anything(each):

@@ -28,6 +28,7 @@ from gitmesh.host.pull.steps.fill import fill
 from gitmesh.host.pull.steps.provide import provide
 from gitmesh.host.pull.steps.report import StepResults, report, report_full_disk
 from gitmesh.host.pull.steps.verify import verify
+from gitmesh.host.pull.upgrade import end_upgrade
 from gitmesh.host.runtimes.foreign_containers import running_here
 from gitmesh.host.runtimes.takeover import allow_takeover
 
@@ -51,6 +52,8 @@ def pull(
     home = installed.root / HOME
     fsops.make_directory(home, 0o755)
     with apply_lock(home), confine_network(installed.root), RootDir(installed.root) as root:
+        with suppress(ContainerError):  # the next pull tries again
+            end_upgrade(root)  # one that was killed
         if retry:
             forget_failures(StateStore(root), now)
         if ending:

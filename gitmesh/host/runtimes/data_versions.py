@@ -17,7 +17,7 @@ from gitmesh.core.model.database_images import (
 )
 from gitmesh.core.model.image_versions import can_read_data, version_in
 from gitmesh.fsops import PathEscapeError, RootDir
-from gitmesh.host.fill.result import FilledAssignment
+from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.node.expectations import holds_anything
 from gitmesh.host.node.programs import ContainerError
 
@@ -79,14 +79,12 @@ def _check_snapshot(root: RootDir, filled: FilledAssignment, container: str) -> 
 def _on_node(root: RootDir, filled: FilledAssignment, container: str, path: str) -> str | None:
     """Where a path of the container is on the node; of a directory that moves, where its data still is.
     None while that is to be upgraded by hand, which `gitmesh.host.apply.placement.awaits_upgrade` sees to."""
-    mounts = filled.containers[container].spec.mounts
-    above = max((each for each in mounts if _is_in(path, each)), key=len, default=None)
-    if above is None or mounts[above].kind not in ("directory", "access"):
+    place = mounted_at(filled.containers[container], path)
+    if place is None:
         return None
-    place = _put(path, above, mounts[above].location)
     for each in filled.directories.values():
         origin = each.moving
-        if origin is None or not _is_in(place, each.location) or not filled.id.endswith(f"@{origin.node}"):
+        if origin is None or not is_in(place, each.location) or not filled.id.endswith(f"@{origin.node}"):
             continue
         if each.earlier is not None:
             return None
@@ -95,7 +93,17 @@ def _on_node(root: RootDir, filled: FilledAssignment, container: str, path: str)
     return place
 
 
-def _is_in(path: str, folder: str) -> bool:
+def mounted_at(container: FilledContainer, path: str) -> str | None:
+    """Where a path of the container is on the node; None where no folder of the node is mounted there."""
+    mounts = container.spec.mounts
+    above = max((each for each in mounts if is_in(path, each)), key=len, default=None)
+    if above is None or mounts[above].kind not in ("directory", "access"):
+        return None
+    return _put(path, above, mounts[above].location)
+
+
+def is_in(path: str, folder: str) -> bool:
+    """Whether a path is that folder, or lies below it."""
     return f"{path}/".startswith(f"{folder.rstrip('/')}/")
 
 

@@ -1,0 +1,328 @@
+"""`gitmesh pull --upgrade`: brings PostgreSQL's data to the major version that waits for it (G8).
+
+Both servers run as they are declared, but without a network. The old one has the name of its service's
+container meanwhile, and podman gives a name once: so no two servers run on the same files, which PostgreSQL
+does not notice across containers. What is to be undone is noted first, for the pull after a kill.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+import shutil
+from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.core.model import codec
+from gitmesh.core.model.database_images import POSTGRESQL
+from gitmesh.core.model.marker import AwaitedContent
+from gitmesh.fsops import RootDir, exclusive_lock
+from gitmesh.host.apply.copy_hints import UPGRADE_PAGE
+from gitmesh.host.apply.directory_checks import is_awaited
+from gitmesh.host.apply.placement import Placement, place_files
+from gitmesh.host.fill.result import FilledAssignment, assign_command
+from gitmesh.host.node.expectations import (
+    MARKER,
+    NEXT_PLACE,
+    expected_in,
+    folder_of,
+    holds_anything,
+    marker_in,
+)
+from gitmesh.host.node.home import HOME, DamagedStateError
+from gitmesh.host.node.installation import Installation
+from gitmesh.host.node.programs import ContainerError, podman, run, state_of, stop_container, systemctl
+from gitmesh.host.node.state import APPLIED, AppliedAssignment
+from gitmesh.host.pull.last_applied import last_applied
+from gitmesh.host.pull.local_node import LocalNode
+from gitmesh.host.pull.pull_result import Notes
+from gitmesh.host.pull.steps.fetch import last_accepted
+from gitmesh.host.pull.steps.fill import earlier_bundles, fill
+from gitmesh.host.pull.steps.verify import reopen
+from gitmesh.host.runtimes import manual_changes
+from gitmesh.host.runtimes.base import FILES, SECRETS, files_of, hosts_path, text_file
+from gitmesh.host.runtimes.create import runtime_of
+from gitmesh.host.runtimes.data_versions import is_in, mounted_at
+from gitmesh.host.runtimes.images import is_here, variables_of
+from gitmesh.host.runtimes.options import options_of
+from gitmesh.host.runtimes.ownership import from_images
+from gitmesh.host.runtimes.postgres_upgrade import (
+    NO_LIMIT,
+    OLD_SOCKETS,
+    SOCKETS,
+    ClusterServer,
+    check_dump,
+    load_dump,
+    settings_left_behind,
+)
+from gitmesh.host.runtimes.units import MeshOwner, volume_name
+
+_UNDO = f"{HOME}/upgrade.json"
+_HELPERS = "upgrade"
+"""Stands for an assignment in the paths of the two servers' files; no assignment's id is without an `@`."""
+_SHARED = f"{SECRETS}/{_HELPERS}/sockets"
+_LABEL = "gitmesh.upgrade"
+_LEFT_OUT = ("network", "network-alias", "publish", "pid", "health-", "no-healthcheck", "stop-")
+"""Options of a service that the two servers go without."""
+_LOG = 1 << 30
+"""Bytes of write-ahead log that a server keeps by default."""
+
+
+class UpgradeError(Exception):
+    """Why the data is not brought over; the old data is as it was."""
+
+
+class _Undo(Struct, frozen=True):
+    """A try that has not ended: it writes to `location`, which was empty, and stops these `units`."""
+
+    location: str
+    units: tuple[str, ...]
+
+
+class _Version(Struct, frozen=True):
+    """An assignment's server: its `container`, and the folder `cluster` in its directory at `location`."""
+
+    filled: FilledAssignment
+    container: str
+    location: str
+    cluster: str
+
+
+def upgrade(installation: Installation, id_: str, now: int, say: Callable[[str], None]) -> str:
+    """Bring over the data of that assignment of the accepted deploy; `say` hears of each step. Returns the
+    command by which a commit says that it is there, or nothing where one has. Raises `UpgradeError`,
+    `ContainerError`, and as a pull does."""
+    waits = "waits for a pull, which is at work here"
+    with RootDir(installation.root) as root, exclusive_lock(installation.root / HOME, lambda _: say(waits)):
+        end_upgrade(root)
+        node = LocalNode.read(installation, root, now)
+        bundle = reopen(node, last_accepted(node).accepted, Notes())
+        filled = None if bundle is None else fill(node, bundle).declaration.assignments.get(id_)
+        if bundle is None or filled is None:
+            raise UpgradeError("it waits for something else first, which `gitmesh pull` names")
+        name = _directory(root, filled)
+        if not runtime_of(root, bundle.declaration, bundle.values, installation.runtime).starts_containers:
+            raise _by_hand("this node runs no containers")
+        if not all(is_here(each.spec.image) for each in filled.containers.values()):
+            raise UpgradeError("its new image is not here yet; `gitmesh pull` says why")
+        new = _version(filled, filled.directories[name].location)
+        before: list[FilledAssignment | None] = [*last_applied(node).values()]
+        if history := node.state.tried().get(id_):
+            # Where a commit said `moved` too early, the old version is no longer what was applied last.
+            before.append(earlier_bundles(node, bundle).assignment(history.worked, id_))
+        old = _old_version(root, filter(None, before), new, name)
+        said = filled.directories[name].moving is None
+        if not _is_brought(root, old, new, filled.directories[name].subs):
+            _check_room(root, old, new)
+            if said:
+                say("a commit has said `moved` already, so the old server does not start again if this fails")
+            _bring(root, MeshOwner(bundle.declaration.mesh, bundle.declaration.name), old, new, say)
+        return "" if said else assign_command(id_, f"--moved {name}")
+
+
+def end_upgrade(root: RootDir) -> None:
+    """End the servers of a try. Unless it came to its marker, remove what it wrote, and start what it
+    stopped. The caller holds the node's lock. Raises `ContainerError`, `DamagedStateError` and OSError."""
+    blob = root.read_if_there(_UNDO)
+    if blob is None:
+        return
+    try:
+        undo = codec.decode(_Undo, json.loads(blob))
+    except (ValueError, codec.DecodeError):
+        raise DamagedStateError(root.shown(_UNDO), "is damaged", "remove it, and boot the machine") from None
+    for each in podman("ps", "--all", "--quiet", f"--filter=label={_LABEL}").split():
+        podman("rm", "--force", "--ignore", "--volumes", each)
+    for folder in (FILES, SECRETS):
+        root.remove_tree(f"{folder}/{_HELPERS}")
+    if not root.exists(f"{undo.location}/{MARKER}"):
+        # First, since the old server may need the room.
+        run("find", root.shown(undo.location), "-mindepth", "1", "!", "-path", "*/lost+found*", "-delete")
+        for unit in undo.units:
+            with suppress(ContainerError):  # systemd goes on trying, and status says why
+                systemctl("start", unit)
+                manual_changes.record_start(root, unit)
+    root.remove(_UNDO)
+
+
+# --- what there is, before anything is changed ---------------------------------------------------------
+
+
+def _by_hand(why: str) -> UpgradeError:
+    return UpgradeError(f"{why}, so its data is brought over by hand ({UPGRADE_PAGE})")
+
+
+def _directory(root: RootDir, filled: FilledAssignment) -> str:
+    """The one that waits for data of another version."""
+    names = [name for name, each in filled.directories.items() if each.earlier and is_awaited(root, each)]
+    if not names:
+        raise UpgradeError(f"it waits for no upgrade, which a commit begins ({UPGRADE_PAGE})")
+    origin = filled.directories[names[0]].moving
+    if origin is not None and not filled.id.endswith(f"@{origin.node}"):
+        raise _by_hand(f"it comes from {origin.node}")
+    if names[1:]:
+        raise _by_hand("it has more than one new directory")
+    return names[0]
+
+
+def _version(filled: FilledAssignment, location: str) -> _Version:
+    """The server that has its cluster in the directory at `location`."""
+    found = []
+    for name, each in filled.containers.items():
+        writes = (one.location for one in each.spec.mounts.values() if not one.read_only)
+        if any(is_in(one, location) for one in writes):
+            variables = variables_of(each.spec.image) | dict(each.env)
+            folder = variables.get(POSTGRESQL.folder) or POSTGRESQL.usual
+            if POSTGRESQL.version in variables:
+                found.append(_Version(filled, name, location, mounted_at(each, folder) or ""))
+                if not is_in(found[-1].cluster, location):
+                    raise UpgradeError(
+                        f"{name} would have its data in {folder}, outside of {location}: let its module "
+                        "mount that directory there, or set PGDATA"
+                    )
+    if len(found) != 1:
+        raise _by_hand("it has several servers" if found else "it is not PostgreSQL's image or built on that")
+    return found[0]
+
+
+def _old_version(root: RootDir, before: Iterable[FilledAssignment], new: _Version, name: str) -> _Version:
+    """Of what the node ran `before`, the server that has the data of the directory `name`."""
+    marker = new.filled.directories[name].marker
+    for filled in before:
+        for each in filled.directories.values():
+            if marker is None or each.marker != marker or each.location == new.location:
+                continue
+            old, kept = _version(filled, each.location), folder_of(marker.as_, marker.directory)
+            if marker_in(root, old.location) != marker or not root.exists(f"{old.cluster}/PG_VERSION"):
+                raise UpgradeError(f"its data is not in {root.shown(old.cluster)}; `gitmesh pull` says more")
+            # Without one of these the old server would start again after the copy.
+            noted = root.read_if_there(f"{kept}/{NEXT_PLACE}") == root.shown(new.location).encode()
+            if not (noted or isinstance(expected_in(root, kept), AwaitedContent)):
+                raise UpgradeError("no pull has begun to wait for its data; `gitmesh pull` says why")
+            if is_in(old.location, new.location) or is_in(new.location, old.cluster):
+                raise UpgradeError("its old and its new directory lie in each other: choose another place")
+            return old
+    raise UpgradeError(
+        "this node does not know how the old version ran: revert the upgrade, and begin it anew"
+    )
+
+
+def _is_brought(root: RootDir, old: _Version, new: _Version, subs: Collection[str]) -> bool:
+    """Raises `UpgradeError` where something else is in the new directory."""
+    there = root.read_if_there(f"{new.location}/{MARKER}")
+    if there == root.read(f"{old.location}/{MARKER}"):
+        return True
+    if there is not None or holds_anything(root, new.location, subs):
+        shown = shlex.quote(root.shown(new.location))
+        raise UpgradeError(f"{shown} holds an older copy, or something else: remove it, or move it away")
+    return False
+
+
+def _check_room(root: RootDir, old: _Version, new: _Version) -> None:
+    used = run("du", "--summarize", "--block-size=1", root.shown(f"{old.cluster}/base")).stdout.split()
+    size, place = int(used[0]) if used else 0, root.path / new.location.lstrip("/")
+    needed = size + min(size, _LOG)
+    free = shutil.disk_usage(next(each for each in (place, *place.parents) if each.exists())).free
+    if free < needed:
+        raise UpgradeError(
+            f"{place} has room for {free >> 20} MiB, and needs about {needed >> 20}: make room, or choose "
+            "another place"
+        )
+
+
+# --- the work ------------------------------------------------------------------------------------------
+
+
+def _bring(root: RootDir, owner: MeshOwner, old: _Version, new: _Version, say: Callable[[str], None]) -> None:
+    name = owner.unit(old.filled.id, old.container)
+    unit = f"{name}.service"
+    ran = state_of(unit)
+    undo = _Undo(new.location, () if ran in ("inactive", "failed") else (unit,))
+    root.write(_UNDO, json.dumps(codec.encode(undo)).encode())
+    try:
+        say(f"starts the new server on {root.shown(new.location)}, where nobody reaches it")
+        _make_directories(root, old, new)
+        target = _start(root, owner, new, f"{name}.upgrade", OLD_SOCKETS)
+        target.port()
+        source = ClusterServer(root, name, old.cluster)
+        if ran == "active":
+            check_dump(source, target)
+            source.shell("sql -c CHECKPOINT")  # or its stop may take longer than its service waits
+        for each in (*settings_left_behind(source, target), *_beside(root, old)):
+            say(f"does not come along: {each}")
+        say("stops the old server, and starts it where nobody reaches it")
+        manual_changes.record_own_stop(root, unit)
+        stop_container(unit)
+        if source.lock():
+            raise UpgradeError(
+                f"a server runs on {root.shown(old.cluster)}, or was killed: the old one has to start and "
+                "stop cleanly first"
+            )
+        podman("rm", "--ignore", name)  # what a power cut has left; this ends nothing that runs
+        source = _start(root, owner, old, name, SOCKETS)
+        check_dump(source, target)
+        for each in load_dump(source, target):
+            say(each)
+        say("stops both servers")
+        target.stop()
+        if run("sync", "--file-system", root.shown(new.cluster), limit=NO_LIMIT).returncode:
+            raise UpgradeError(f"{root.shown(new.cluster)} could not be written to its disk")
+        source.stop()
+        if state_of(unit) not in ("inactive", "failed"):
+            raise UpgradeError(f"somebody has started {unit} meanwhile")
+        root.write(f"{new.location}/{MARKER}", root.read(f"{old.location}/{MARKER}"), 0o444)
+    finally:
+        end_upgrade(root)
+
+
+def _make_directories(root: RootDir, old: _Version, new: _Version) -> None:
+    """Those that the old version does not have, as a pull would make them."""
+    had = {each.location for each in old.filled.directories.values()}
+    for each in new.filled.directories.values():
+        if each.location == new.location or not (each.location in had or each.moving):
+            for location in (each.location, *(f"{each.location}/{sub}" for sub in each.subs)):
+                if each.owner is None or each.mode is None:
+                    owner, mode = from_images(new.filled, location)
+                else:
+                    owner, mode = each.owner, each.mode
+                root.make_directory(location, mode, owner)
+
+
+def _beside(root: RootDir, old: _Version) -> list[str]:
+    """What the old directory has that is not the cluster."""
+    names = set() if old.cluster == old.location else set(root.entries(old.location)) - {MARKER, "lost+found"}
+    paths = (f"{old.location}/{each}" for each in sorted(names))
+    return [root.shown(each) for each in paths if not is_in(old.cluster, each)]
+
+
+def _start(root: RootDir, owner: MeshOwner, version: _Version, name: str, sockets: str) -> ClusterServer:
+    """Start a server as it is declared, with copies of its files; it sees the old one's socket in
+    `sockets`."""
+    container = version.filled.containers[version.container]
+    # Others may have the folder of its own socket too.
+    own = (SOCKETS, SOCKETS.removeprefix("/var"))
+    mounts = {path: each for path, each in container.spec.mounts.items() if path not in own}
+    tmpfs = {path: size for path, size in container.spec.plain.get("tmpfs", {}).items() if path != sockets}
+    spec = replace(container.spec, mounts=mounts, plain={**container.spec.plain, "tmpfs": tmpfs})
+    container = replace(container, spec=spec)
+    files = files_of(replace(version.filled, id=_HELPERS, containers={name: container}, jobs={}))
+    files[hosts_path(_HELPERS, name)] = text_file("127.0.0.1 localhost\n", name)
+    placed = Placement()
+    place_files(root, files, AppliedAssignment(APPLIED), placed, booted=True)
+    for path, why in placed.failed.items():
+        raise UpgradeError(f"{path} {why}")
+    root.make_directory(SECRETS, 0o700)
+    root.make_directory(_SHARED, 0o777)
+    made = options_of(_HELPERS, name, container, (), lambda at: volume_name(owner, version.filled.id, at))
+    options = (
+        *(each for each in made.options if not each[0].startswith(_LEFT_OUT)),
+        *(("name", name), ("label", _LABEL), ("label", f"gitmesh.mesh={owner.mesh}")),
+        *(("network", "none"), ("volume", f"{root.shown(_SHARED)}:{sockets}"), ("no-healthcheck", "true")),
+        *(("stop-signal", "SIGINT"), ("stop-timeout", "80"), ("log-driver", "k8s-file")),
+    )
+    flags = (f"--{key}={value}" for key, value in options)
+    started = podman("run", "--detach", *flags, made.image, *made.command)
+    # By its id: its name is the service's again if somebody starts that.
+    return ClusterServer(root, started.strip(), version.cluster)

@@ -1,0 +1,170 @@
+"""Brings a PostgreSQL cluster from one server's container to another's, by a dump (G8). `host.pull.upgrade`
+says which, and when."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Iterator
+
+from msgspec import Struct
+
+from gitmesh.fsops import RootDir
+from gitmesh.host.node.programs import ContainerError, last_line, podman, run
+
+SOCKETS = "/var/run/postgresql"
+"""Where the server of PostgreSQL's image, and of those built on it, has its socket."""
+OLD_SOCKETS = "/old-sockets"
+"""Where the new server's container sees that folder of the old one."""
+NO_LIMIT = 14 * 86_400
+"""Seconds for what takes as long as the data is large."""
+_STARTS = 600
+"""Seconds that a server has to get ready."""
+
+# As the image's own start script reads them: neither is in an argument, or leaves the container.
+_SIGN_IN = """\
+export PGUSER=${POSTGRES_USER:-$(cat "${POSTGRES_USER_FILE:-/dev/null}")}
+export PGPASSWORD=${POSTGRES_PASSWORD:-$(cat "${POSTGRES_PASSWORD_FILE:-/dev/null}")}
+export PGOPTIONS='-c statement_timeout=0 -c default_transaction_read_only=off'
+: "${PGUSER:=postgres}"
+sql() { psql -XqtAw -v ON_ERROR_STOP=1 -v VERBOSITY=terse "$@"; }
+"""
+# What the image made at its first start, for `POSTGRES_DB` or by scripts, is in the dump too.
+_EMPTY = r"""sql <<'END'
+UPDATE pg_database SET datistemplate = false WHERE oid > 16383;
+SELECT format('DROP DATABASE %I WITH (FORCE)', datname) FROM pg_database
+    WHERE datname NOT IN ('template0', 'template1') \gexec
+SELECT format('DROP OWNED BY %I', rolname), format('DROP ROLE %I', rolname) FROM pg_roles
+    WHERE oid > 16383 \gexec
+CREATE DATABASE postgres TEMPLATE template0;
+END"""
+# The superuser is there already. Only the first such line is a statement: a later one is somebody's row.
+_LOAD = f"""\
+made=$(sql -c "SELECT format('CREATE ROLE %I;', current_user)")
+pg_dumpall -w -h {OLD_SOCKETS} -p "$1" | {{
+    while IFS= read -r line && [[ $line != "$made" ]]; do printf '%s\\n' "$line"; done
+    cat
+}} | sql -o /dev/null"""
+_DATABASES = "SELECT datname FROM pg_database WHERE datname <> 'template0' AND datconnlimit <> -2"
+"""All but those whose drop broke off."""
+_TABLES = """\
+SELECT format('%I.%I', nspname, relname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+WHERE relkind IN ('r', 'p', 'm') AND relpersistence <> 't' AND c.oid > 16383
+AND nspname <> 'information_schema'
+AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e')"""
+"""Those of an extension may be others in its next version."""
+_SETTINGS = {
+    "postgresql.auto.conf": "what ALTER SYSTEM wrote",
+    **dict.fromkeys(("postgresql.conf", "pg_hba.conf", "pg_ident.conf"), "what was changed"),
+}
+
+
+class ClusterServer(Struct, frozen=True):
+    """A server in podman's `container`, whose files are in the folder `cluster` of the node. All methods
+    raise `ContainerError` and OSError."""
+
+    root: RootDir
+    container: str
+    cluster: str
+
+    def lock(self) -> list[str]:
+        """The lines of the file that a server has from its start to its clean end."""
+        return (self.root.read_if_there(f"{self.cluster}/postmaster.pid") or b"").decode().splitlines()
+
+    def port(self) -> str:
+        """Where it listens, once it does."""
+        end = time.monotonic() + _STARTS
+        while time.monotonic() < end:
+            match self.lock():
+                # Not the one that an image's script starts for its first setup, which has no address.
+                case [process, _, _, port, _, address, _, state] if process == "1" or address:
+                    if state.strip() in ("ready", "standby"):
+                        return port
+            if podman("inspect", "--format={{.State.Running}}", self.container).strip() != "true":
+                said = run("podman", "logs", "--tail=20", self.container)
+                raise ContainerError(
+                    f"the server on {self.root.shown(self.cluster)} ended: {_why(said.stdout + said.stderr)}"
+                )
+            time.sleep(0.2)
+        raise ContainerError(f"no server got ready on {self.root.shown(self.cluster)} within {_STARTS} s")
+
+    def shell(self, script: str, *arguments: str, database: str = "postgres") -> str:
+        """What lines of bash print in its container, where PostgreSQL's programs reach it as superuser."""
+        port, files = self.port(), self.root.stat(self.cluster)
+        user = () if files is None else (f"--user={files.st_uid}:{files.st_gid}",)
+        variables = (f"--env=PGHOST={SOCKETS}", f"--env=PGPORT={port}", f"--env=PGDATABASE={database}")
+        program = ("bash", "-eo", "pipefail", "-c", _SIGN_IN + script, "bash", *arguments)
+        done = run("podman", "exec", *user, *variables, self.container, *program, limit=NO_LIMIT)
+        if done.returncode:
+            raise ContainerError(_why(done.stderr) or f"a program in it ended with {done.returncode}")
+        return done.stdout
+
+    def names(self, query: str, database: str = "postgres") -> set[str]:
+        """The one column of a query."""
+        statement = f"SELECT json_agg(name) FROM ({query}) AS found (name)"  # noqa: S608 - this file's own
+        return set(json.loads(self.shell('sql -c "$1"', statement, database=database).strip() or "[]"))
+
+    def stop(self) -> None:
+        """End it, and wait until all is written."""
+        podman("stop", f"--time={NO_LIMIT}", self.container, limit=NO_LIMIT)
+        if self.lock():
+            raise ContainerError(f"the server on {self.root.shown(self.cluster)} did not stop cleanly")
+
+
+def check_dump(old: ClusterServer, new: ClusterServer) -> None:
+    """Raises `ContainerError` where a dump of `old` would not be whole, or not load into `new`."""
+    if closed := old.names(f"{_DATABASES} AND NOT datallowconn"):
+        raise ContainerError(
+            f"a dump would leave out {_listed(closed)}, which allows no connections: drop it, or "
+            "ALTER DATABASE … ALLOW_CONNECTIONS true"
+        )
+    superuser = new.names("SELECT current_user")
+    if not superuser <= old.names("SELECT rolname FROM pg_roles WHERE rolsuper"):
+        raise ContainerError(f"the old server has no superuser {_listed(superuser)}: keep `POSTGRES_USER`")
+    available = new.names("SELECT name FROM pg_available_extensions")
+    for database in sorted(old.names(_DATABASES)):
+        if lacking := old.names("SELECT extname FROM pg_extension", database) - available:
+            raise ContainerError(
+                f"the database {database} has the extension {_listed(lacking)}, which the new image lacks: "
+                "choose an image that has it, or drop it"
+            )
+
+
+def load_dump(old: ClusterServer, new: ClusterServer) -> Iterator[str]:
+    """Make `new` what `old` is, which nobody else reaches; yields each step as it begins. Raises
+    `ContainerError` at the first error."""
+    databases = sorted(old.names(_DATABASES))
+    yield f"dumps and loads the roles and {len(databases)} databases"
+    new.shell(_EMPTY, database="template1")
+    new.shell(_LOAD, old.port())
+    yield "compares their tables"
+    if lacking := set(databases) - new.names(_DATABASES):
+        raise ContainerError(f"the database {_listed(lacking)} did not come along")
+    for database in databases:
+        if lacking := old.names(_TABLES, database) - new.names(_TABLES, database):
+            raise ContainerError(f"the table {_listed(lacking)} of {database} did not come along")
+    yield "analyses them"
+    new.shell("vacuumdb -w --all --analyze-only --quiet")
+
+
+def settings_left_behind(old: ClusterServer, new: ClusterServer) -> Iterator[str]:
+    """The files of settings in which `old` has a line that `new` has not. A line may hold a password."""
+    for file, what in _SETTINGS.items():
+        if _settings(old, file) - _settings(new, file):
+            yield f"{what} in {old.root.shown(old.cluster)}/{file}"
+
+
+def _settings(server: ClusterServer, file: str) -> set[bytes]:
+    lines = (server.root.read_if_there(f"{server.cluster}/{file}") or b"").splitlines()
+    return {re.sub(rb"#.*|[\s']", b"", each) for each in lines} - {b""}
+
+
+def _listed(names: set[str], most: int = 5) -> str:
+    return ", ".join(sorted(names)[:most]) + (" and more" if len(names) > most else "")
+
+
+def _why(said: str) -> str:
+    """The first error: the later ones follow from it."""
+    errors: list[str] = re.findall(r"(?im)^.*\b(?:error|fatal|panic): .*", said)
+    return errors[0] if errors else last_line(said)

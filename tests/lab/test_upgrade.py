@@ -1,0 +1,205 @@
+"""`gitmesh pull --upgrade`, from Debian's PostgreSQL to conda-forge's, with podman and systemd.
+
+Each test goes on from the one before. The node pulls only when a test says so.
+"""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+
+from tests.house import sections
+from tests.lab.image import Image
+from tests.lab.lab import lab
+from tests.lab.mesh import FIRST, REPO, House
+from tests.lab.network import MESH
+from tests.lab.registry import Registry
+from tests.lab.software import images
+from tests.real import PROJECT, require
+
+pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]
+FORGE = (PROJECT / ".venv/forge").resolve()
+ORIGIN = f"ssh://git@{MESH}.13{REPO}"
+INIT = f"""\
+gitmesh init hellas --name hellas --domain example.org --forge bare --origin {ORIGIN} --approve merge \
+    --node delphi --address {MESH}.13
+cd hellas && git init --object-format=sha1 -b main && git remote add origin {ORIGIN}
+gitmesh genesis
+gitmesh node add delphi --on .
+systemctl disable --now gitmesh.timer
+gitmesh assign gitmesh-git delphi --hold mesh-git --place repo={REPO} --place ssh=/srv/git/.ssh
+gitmesh assign postgres delphi --hold mesh-store
+"""
+MODULE, SERVER = "modules/postgres/module.yaml", "hellas.postgres.postgres"
+OLD, NEW = "/var/lib/mesh/postgres/data", "/var/lib/mesh/postgres/data-18"
+BEGIN, UPGRADE, FINISH = (
+    each.partition("\n")[2].replace("sparta", FIRST)
+    for each in sections("operating.md")["A new major version of a database"]
+)
+BEFORE = """\
+CREATE ROLE gitea_a LOGIN PASSWORD 'GMCANARYa';
+CREATE DATABASE "git ea=" OWNER gitea_a;
+CREATE DATABASE first;
+ALTER SYSTEM SET work_mem = '8MB';
+\\connect "dbname='git ea='"
+SET ROLE gitea_a;
+CREATE TABLE pages AS SELECT 'CREATE ROLE postgres;' AS text;
+"""
+ONLY_OLD = """\
+CREATE TABLE odd (one int CHECK (CASE WHEN version() ~ 'SQL 18' THEN {} ELSE true END));
+INSERT INTO odd VALUES (1);
+"""
+"""A row that the new server takes as the argument says."""
+
+
+def later_image(earlier: Image) -> Image:
+    """Of another user, with the folders of the official image from 18 on, and without any extension."""
+    require(
+        (FORGE / "bin/pg_dumpall").exists(), "no PostgreSQL from conda-forge is here (./dev test gets it)"
+    )
+    programs = ("postgres", "initdb", "psql", "pg_dump", "pg_dumpall", "pg_isready", "vacuumdb")
+    paths = [*(f"bin/{each}" for each in programs), "lib/plpgsql.so", "lib/dict_snowball.so"]
+    linked = subprocess.run(["ldd", *paths], cwd=FORGE, capture_output=True, text=True).stdout
+    paths += {f"lib/{each}" for each in re.findall(rf"(\S+) => {re.escape(str(FORGE))}", linked)}
+    for pattern in ("*.*", "extension/plpgsql*", "timezonesets", "tsearch_data", "zoneinfo"):
+        paths += [str(each.relative_to(FORGE)) for each in (FORGE / "share").glob(pattern)]
+    sockets = """echo "unix_socket_directories = '/var/run/postgresql'" >>"$PGDATA/postgresql.conf"\nfi\n"""
+    return Image(
+        programs=("/usr/bin/bash",),
+        copied={f"{FORGE}/{each}".lstrip("/"): f"{FORGE}/{each}" for each in paths},
+        files={
+            "docker-entrypoint.sh": earlier.files["docker-entrypoint.sh"].replace("fi\n", sockets),
+            "etc/passwd": "postgres:x:70:70::/var/lib/postgresql:/bin/sh\n",
+        },
+        changes=(
+            *(f"ENV PATH={FORGE}/bin:/usr/bin", "ENV PGHOST=/var/run/postgresql", "ENV PG_MAJOR=18"),
+            *("ENV PGDATA=/var/lib/postgresql/18/docker", 'ENTRYPOINT ["/docker-entrypoint.sh"]'),
+        ),
+    )
+
+
+@pytest.fixture(scope="module")
+def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
+    """The old server has data, and the clone has the new image in its module."""
+    debians = images()["library/postgres:17.6"]
+    major = debians.packages[0].removeprefix("postgresql-")
+    changes = (*debians.changes, f"ENV PG_MAJOR={major}", "STOPSIGNAL SIGINT")
+    earlier = Image(debians.packages, ("/usr/bin/bash",), debians.files, changes)
+    both = {f"library/postgres:{major}.1": earlier, "library/postgres:18.1": later_image(earlier)}
+    with lab(tmp_path_factory.mktemp("lab") / "machines", {FIRST: 13}) as booted:
+        house = House(booted)
+        house.prepare()
+        old, new = Registry(booted).publish_all(both).values()
+        house.sh(INIT, folder="~")
+        house.use_image("library/postgres:17.6", old)
+        house.sh("git add -A && git commit -qm First && git push -qu origin main && gitmesh deploy")
+        house.until("it works", lambda: works(house), within=120)
+        asked(house, BEFORE)
+        house.edit(MODULE, old, new)
+        house.edit(MODULE, "      PGDATA: '${cluster:value}'\n", "      POSTGRES_DB: first\n")
+        house.edit(MODULE, "/var/lib/postgresql/data: data", "/var/lib/postgresql: data")
+        house.edit(MODULE, "999:999", "70:70")
+        yield house
+
+
+def works(house: House) -> bool:
+    house.lab[FIRST].shell(f"podman healthcheck run {SERVER}; gitmesh pull", check=False)
+    return house.stands("postgres@delphi") == "applied"
+
+
+def asked(house: House, statements: str) -> str:
+    """What the server that systemd runs answers, once it does."""
+    machine = house.lab[FIRST]
+    ready = f"systemctl -q is-active {SERVER} && podman exec {SERVER} pg_isready -h 127.0.0.1"
+    house.until("it answers", lambda: "accepting" in machine.shell(ready, check=False), within=60)
+    psql = ("psql", "-qtAU", "postgres", "-v", "ON_ERROR_STOP=1")
+    return machine.run("podman", "exec", "-i", SERVER, *psql, given=statements).said
+
+
+def refused(house: House) -> str:
+    done = house.lab[FIRST].run("sh", "-c", UPGRADE, check=False)
+    assert done.status == 1 and "Traceback" not in done.said, done.said
+    return done.said
+
+
+def is_as_before(house: House) -> bool:
+    asked(house, "SELECT")
+    left = house.sh(f"podman ps --all --format {{{{.Names}}}}; ls -A {NEW}; ls /run/gitmesh/secrets")
+    return left.split() == [SERVER, "postgres@delphi"]
+
+
+def test_what_can_be_known_is_refused_while_the_old_server_runs(house: House) -> None:
+    running = house.sh("podman ps --quiet")
+    assert "waits for no upgrade" in refused(house)
+    house.sh(f"{BEGIN}gitmesh deploy\nmkdir {NEW} && mount -t tmpfs -o size=4m tmpfs {NEW}")
+    assert "has room for 4 MiB" in refused(house)
+    house.sh(f"umount {NEW}")
+    asked(house, "CREATE EXTENSION citext; ALTER DATABASE first ALLOW_CONNECTIONS false")
+    assert "would leave out first" in refused(house)
+    asked(house, "ALTER DATABASE first ALLOW_CONNECTIONS true")
+    assert "the extension citext" in refused(house)
+    asked(house, "DROP EXTENSION citext")
+    assert is_as_before(house) and house.sh("podman ps --quiet") == running
+
+
+def test_no_server_starts_on_files_that_another_may_have(house: House) -> None:
+    house.sh(f"systemctl stop {SERVER} && echo 1 > {OLD}/pgdata/postmaster.pid")
+    assert "or was killed" in refused(house) and not house.sh("podman ps --all --quiet")
+    house.sh(f"rm {OLD}/pgdata/postmaster.pid && systemctl start {SERVER}")
+
+
+def test_the_old_server_runs_again_after_an_error(house: House) -> None:
+    asked(house, ONLY_OLD.format("false"))
+    assert "odd_check" in refused(house) and is_as_before(house)
+    asked(house, "DROP TABLE odd;" + ONLY_OLD.format("pg_sleep(600) IS NULL"))
+
+
+@pytest.mark.parametrize("how", ["a hang-up", "a kill", "a kill and a start", "a power cut"])
+def test_the_old_server_runs_again_after(house: House, how: str) -> None:
+    machine = house.lab[FIRST]
+    machine.shell(f"systemd-run --collect --unit=typed --property=KillMode=process {UPGRADE}")
+    house.until("it loads", lambda: machine.shell("pgrep -f '^postgres: .* COPY'", check=False), within=90)
+    if how == "a power cut":
+        machine.cut_power()
+        machine.boot()
+        asked(house, "SELECT")
+    else:
+        for each in house.sh("podman ps --quiet").split():
+            made = house.sh(f"podman inspect {each}")
+            assert '"NetworkMode": "none"' in made and "max_connections=300" in made
+            assert f'"ShmSize": {128 << 20}' in made
+        machine.shell(f"systemctl kill --kill-who=main --signal={'KILL' if 'kill' in how else 'HUP'} typed")
+        machine.shell("while systemctl -q is-active typed; do sleep 0.2; done")
+    if how == "a kill and a start":
+        house.sh(f"systemctl start {SERVER}")
+        asked(house, "SELECT")
+        assert "not properly shut down" not in house.sh(f"journalctl --unit={SERVER}"), "one after the other"
+    if how != "a hang-up":
+        house.sh("gitmesh pull", check=False)
+    assert is_as_before(house)
+
+
+def test_the_old_server_starts_until_its_data_is_brought_over_and_after_a_revert(house: House) -> None:
+    asked(house, "DROP TABLE odd")
+    said = house.sh(UPGRADE)
+    assert said.splitlines()[-1].strip() == FINISH.splitlines()[0]
+    assert re.findall("does not come along: .*/(.*)", said) == ["postgresql.auto.conf"]
+    assert house.sh(UPGRADE).splitlines() == said.splitlines()[-2:], "once more, it says what comes next"
+    assert house.lab[FIRST].run("systemctl", "start", SERVER, check=False).status
+    house.sh(f"systemctl stop {SERVER}\ngit revert --no-edit HEAD && git push -q && gitmesh deploy")
+    house.until("it works", lambda: works(house), within=120)
+    asked(house, "CREATE TABLE since AS SELECT 'the revert' AS text")
+
+
+def test_roles_passwords_and_rows_come_along_also_where_moved_was_said_too_early(house: House) -> None:
+    house.sh("git revert --no-edit HEAD && git push -q && gitmesh deploy")
+    assert "older copy" in refused(house)
+    house.sh(f"rm -r {NEW}\ngit fetch -q\n{FINISH}gitmesh deploy")
+    assert "one of the next pulls starts it" in house.sh(UPGRADE)
+    house.until("it works", lambda: works(house), within=120)
+    assert asked(house, "SELECT text, version() ~ 'SQL 18' FROM since") == "the revert|t\n"
+    login = "dbname='git ea=' host=127.0.0.1 user=gitea_a password=GMCANARYa"
+    assert asked(house, f'\\connect "{login}"\nTABLE pages') == "CREATE ROLE postgres;\n"
