@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 
 from gitmesh.core.compose.declarations import compose
@@ -192,7 +194,7 @@ def test_the_plan_says_both_versions_and_what_happens_to_the_data() -> None:
         head = planned(base.record, MESH, new, *more)
         return [each for each in plan_mesh(base, head).kept if each.verb is Verb.UPGRADE_DATA]
 
-    by_hand = "17 runs on until a person has brought it over"
+    by_hand = "17 runs on until `gitmesh pull --upgrade postgres` there brings it over"
     assert steps(postgres("17.6"), postgres("18.1"), placed(f"{DATA}-18")) == [
         Step(Verb.UPGRADE_DATA, "postgres@sparta postgres", ("17 to 18", by_hand))
     ]
@@ -291,22 +293,52 @@ def test_what_runs_on_until_its_upgrade_is_not_cut_off_meanwhile(change: str) ->
     assert follows(waiting, MESH, commit("1.0", "", changed=True)), "or the upgrade is given up"
 
 
+def awaiting(held: str, upgraded: bool, port: int = 5432) -> Changes:
+    """The commit before the upgrade of the server or of its consumer, or the one that begins it."""
+    if held == "the server":
+        data = ", data: /srv/pg-18" * upgraded
+        return {**postgres("18.1" if upgraded else "17.6"), STORE: f"{HELD}place: {{sql: {port}{data}}}\n"}
+    return {
+        **_with("app", "1.0", "2.0" if upgraded else "1.0", "{major: manual}"),
+        APP: mesh_files(NOTHING)[APP].decode() + "place: {data: /srv/app-2}\n" * upgraded,
+        STORE: f"{HELD}place: {{sql: {port}}}\n",
+    }
+
+
+@pytest.mark.rule("G8")
+@pytest.mark.parametrize(
+    ("held", "needs"), [("the consumer", {"athens", "sparta"}), ("the server", {"sparta"})]
+)
+def test_no_address_changes_that_an_old_version_runs_on_with(held: str, needs: set[str]) -> None:
+    record = deployed(MESH, awaiting(held, False))
+    waiting = follows(record, MESH, awaiting(held, True))
+    for node in ("athens", "sparta", "delphi"):
+        path = f"nodes/{node}.yaml"
+        other = {path: mesh_files(NOTHING)[path].decode().replace("10.7.0.", "10.7.1.")}
+        for before in (record, waiting):
+            if node in needs:
+                assert "at 10.7.0." in refused(before, awaiting(held, True), other).message
+            else:
+                assert follows(before, MESH, awaiting(held, True), other)
+        given_up = follows(waiting, MESH, awaiting(held, False), other)
+        assert follows(given_up, MESH, awaiting(held, True), other), "the address first"
+
+
+def test_a_server_may_change_a_port_that_its_waiting_consumer_is_not_given() -> None:
+    def with_metrics(port: int) -> Changes:
+        path = "modules/postgres/module.yaml"
+        text = mesh_files(NOTHING)[path].decode().replace("[sql]", "[sql, metrics]")
+        text = text.replace("requires:\n", "requires:\n  metrics: {host: port, listens: 9187}\n")
+        return {path: text, STORE: f"{HELD}place: {{sql: 5432, metrics: {port}}}\n"}
+
+    record = deployed(MESH, awaiting("the consumer", False), with_metrics(9187))
+    assert follows(record, MESH, awaiting("the consumer", True), with_metrics(9188))
+
+
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("held", ["the consumer", "the server"])
 def test_no_port_changes_between_a_server_and_its_consumer_while_one_awaits_its_upgrade(held: str) -> None:
-    def commit(upgraded: bool, port: int) -> Changes:
-        if held == "the server":
-            data = ", data: /srv/pg-18" * upgraded
-            return {
-                **postgres("18.1" if upgraded else "17.6"),
-                STORE: f"{HELD}place: {{sql: {port}{data}}}\n",
-            }
-        return {
-            **_with("app", "1.0", "2.0" if upgraded else "1.0", "{major: manual}"),
-            APP: mesh_files(NOTHING)[APP].decode() + "place: {data: /srv/app-2}\n" * upgraded,
-            STORE: f"{HELD}place: {{sql: {port}}}\n",
-        }
-
+    commit = partial(awaiting, held)
     record = deployed(MESH, commit(False, 5432))
     waiting = follows(record, MESH, commit(True, 5432))
     for before in (record, waiting):

@@ -72,6 +72,9 @@ class AssignmentRecord(Struct, frozen=True):
     Until nodes have confirmed a move: `ran_as` are its ids on other machines, where it may still run;
     `unconfirmed` has, by directory, the places that `moved` said its data had left, the first one first; and
     `returns` the resources that go to another provider.
+
+    Where a person has to bring its data to another version, `addresses` has those of the machines that its
+    ports and resources are on, by requirement: the old version learns no others while it waits.
     """
 
     as_: str
@@ -94,6 +97,7 @@ class AssignmentRecord(Struct, frozen=True):
     ran_as: tuple[str, ...] = ()
     unconfirmed: Mapping[str, tuple[DataOrigin, ...]] = field(default_factory=dict)
     returns: Mapping[str, ProviderReturn] = field(default_factory=dict)
+    addresses: Mapping[str, str] = field(default_factory=dict)
 
     def has_moved(self, requirement: str) -> bool:
         """Whether it said that a requirement's data is there."""

@@ -13,12 +13,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.core.model.database_images import server_in
+from gitmesh.core.model.database_images import POSTGRESQL, server_in
 from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.image_versions import can_read_data, collation_differs, compare, tag_of, version_of
 from gitmesh.core.model.mesh import Assignment, Container, Mesh, Module, ProviderKind
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import AssignmentRecord, Orphan, Record
+from gitmesh.core.model.reference import references
 from gitmesh.core.model.refusal import Code, Cost, Fix, Refusal, RelatedPlace
 from gitmesh.core.resolve.orphans import ReclaimedOrphan
 
@@ -225,6 +226,7 @@ def with_versions(
                 entry,
                 versions=versions,
                 earlier=_earlier(before.of(id_), entry, versions),
+                addresses=_addresses(mesh, mesh.assignments[id_], entry),
             )
     for each in changes:
         entry = assignments[each.assignment.id]
@@ -237,6 +239,16 @@ def with_versions(
         for id_, each in after.orphans.items()
     }
     return replace(after, assignments=assignments, orphans=orphans), refused
+
+
+def _addresses(mesh: Mesh, assignment: Assignment, entry: AssignmentRecord) -> dict[str, str]:
+    """`AssignmentRecord.addresses`, noted before a wait since the commit that begins one may change them."""
+    containers = with_upgrade(mesh.modules[assignment.module]).values()
+    if not any(each.upgrade and each.upgrade.manual for each in containers):
+        return {}
+    nodes = dict.fromkeys(entry.ports, assignment.node)
+    nodes |= {name: _node(each) for name, each in entry.providers.items() if name in entry.resources}
+    return {name: mesh.nodes[node].address for name, node in nodes.items() if node in mesh.nodes}
 
 
 def _as_called_now(mesh: Mesh, before: Record, after: Record) -> Record:
@@ -296,7 +308,7 @@ def check_held(mesh: Mesh, before: Record, now: Record) -> Iterator[Refusal]:
         awaited = [name for name, origin in kept.moving.items() if origin.node == node]
         if not (kept.earlier and awaited) or _node(old_id) != node:
             continue
-        lost = list(_cut_off(before, before.of(old_id), now, kept))
+        lost = list(_cut_off(mesh, before, before.of(old_id), now, kept))
         if old_id != id_:
             lost = [f"would be stopped with {old_id}"]
         if lost:
@@ -318,7 +330,9 @@ def check_held(mesh: Mesh, before: Record, now: Record) -> Iterator[Refusal]:
             )
 
 
-def _cut_off(before: Record, was: AssignmentRecord, now: Record, kept: AssignmentRecord) -> Iterator[str]:
+def _cut_off(
+    mesh: Mesh, before: Record, was: AssignmentRecord, now: Record, kept: AssignmentRecord
+) -> Iterator[str]:
     """The addresses that an assignment which stays as it `was` would go on with, and others would not."""
     for name, port in was.ports.items():
         if kept.ports.get(name, port) != port:
@@ -328,8 +342,22 @@ def _cut_off(before: Record, was: AssignmentRecord, now: Record, kept: Assignmen
         if _node(old) != _node(new):
             yield f"would go on looking for its `{name}` on {_node(old)}"
         elif before.of(old).as_ == now.of(new).as_:
-            for port in sorted(set(before.of(old).ports.values()) - set(now.of(new).ports.values())):
+            had, has = before.of(old).ports, now.of(new).ports
+            unused = _not_served(mesh, new, kept.resources[name].contract, has)
+            for port in sorted({had[each] for each in had.keys() - unused} - set(has.values())):
                 yield f"would go on looking for its `{name}` at port {port}"
+    for name, address in sorted(was.addresses.items()):
+        if kept.addresses.get(name, address) != address:
+            what = "listening" if name in was.ports else f"looking for its `{name}`"
+            yield f"would go on {what} at {address}"
+
+
+def _not_served(mesh: Mesh, provider: str, contract: str, ports: Iterable[str]) -> set[str]:
+    """Those of a provider's ports of which it tells the consumers of a contract nothing."""
+    provision = mesh.modules[mesh.assignments[provider].module].provides.get(contract)
+    if provision is None or provision.answers:  # an answer may name any
+        return set()
+    return set(ports) - {each.requirement for text in provision.serves.values() for each in references(text)}
 
 
 def _node(id_: str) -> str:
@@ -442,5 +470,7 @@ def _fate(container: Container, entry: AssignmentRecord, assignment: Assignment,
     if container.upgrade is not None and container.upgrade.manual:
         nodes = {each.node for each in entry.moving.values()}
         fate = "runs on" if nodes == {assignment.node} else "is stopped, and nothing runs"
+        if nodes == {assignment.node} and server_in(container.image) is POSTGRESQL:
+            return f"{old} {fate} until `gitmesh pull --upgrade {assignment.module}` there brings it over"
         return f"{old} {fate} until a person has brought it over" if nodes else "nobody brings it over"
     return "at its next start, and there is no way back"
