@@ -5,6 +5,7 @@ Each test goes on from the one before. The node pulls only when a test says so.
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 from collections.abc import Iterator
@@ -53,6 +54,8 @@ CREATE TABLE odd (one int CHECK (CASE WHEN version() ~ 'SQL 18' THEN {} ELSE tru
 INSERT INTO odd VALUES (1);
 """
 """A row that the new server takes as the argument says."""
+BREAKS = ("a hang-up", "a kill", "a kill and a start", "a power cut")
+"""Each run has the first two, and GITMESH_BROKEN_UPGRADES=4 all."""
 
 
 def later_image(earlier: Image) -> Image:
@@ -87,7 +90,8 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
     debians = images()["library/postgres:17.6"]
     major = debians.packages[0].removeprefix("postgresql-")
     changes = (*debians.changes, f"ENV PG_MAJOR={major}", "STOPSIGNAL SIGINT")
-    earlier = Image(debians.packages, ("/usr/bin/bash",), debians.files, changes)
+    files = {name: each.replace("initdb ", "initdb --no-sync ") for name, each in debians.files.items()}
+    earlier = Image(debians.packages, ("/usr/bin/bash",), files, changes)
     both = {f"library/postgres:{major}.1": earlier, "library/postgres:18.1": later_image(earlier)}
     with lab(tmp_path_factory.mktemp("lab") / "machines", {FIRST: 13}) as booted:
         house = House(booted)
@@ -157,7 +161,7 @@ def test_the_old_server_runs_again_after_an_error(house: House) -> None:
     asked(house, "DROP TABLE odd;" + ONLY_OLD.format("pg_sleep(600) IS NULL"))
 
 
-@pytest.mark.parametrize("how", ["a hang-up", "a kill", "a kill and a start", "a power cut"])
+@pytest.mark.parametrize("how", BREAKS[: int(os.environ.get("GITMESH_BROKEN_UPGRADES", "2"))])
 def test_the_old_server_runs_again_after(house: House, how: str) -> None:
     machine = house.lab[FIRST]
     machine.shell(f"systemd-run --collect --unit=typed --property=KillMode=process {UPGRADE}")
