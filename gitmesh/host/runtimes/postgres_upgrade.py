@@ -21,6 +21,8 @@ NO_LIMIT = 14 * 86_400
 """Seconds for what takes as long as the data is large."""
 _STARTS = 600
 """Seconds that a server has to get ready."""
+_DONE = "done."
+"""What a script prints last: `podman exec` ends well also when it is stopped."""
 
 # As the image's own start script reads them: neither is in an argument, or leaves the container.
 _SIGN_IN = """\
@@ -94,11 +96,11 @@ class ClusterServer(Struct, frozen=True):
         port, files = self.port(), self.root.stat(self.cluster)
         user = () if files is None else (f"--user={files.st_uid}:{files.st_gid}",)
         variables = (f"--env=PGHOST={SOCKETS}", f"--env=PGPORT={port}", f"--env=PGDATABASE={database}")
-        program = ("bash", "-eo", "pipefail", "-c", _SIGN_IN + script, "bash", *arguments)
+        program = ("bash", "-eo", "pipefail", "-c", f"{_SIGN_IN}{script}\necho {_DONE}", "bash", *arguments)
         done = run("podman", "exec", *user, *variables, self.container, *program, limit=NO_LIMIT)
-        if done.returncode:
-            raise ContainerError(_why(done.stderr) or f"a program in it ended with {done.returncode}")
-        return done.stdout
+        if done.returncode or not done.stdout.endswith(f"{_DONE}\n"):
+            raise ContainerError(_why(done.stderr) or f"a program in it broke off, with {done.returncode}")
+        return done.stdout.removesuffix(f"{_DONE}\n")
 
     def names(self, query: str, database: str = "postgres") -> set[str]:
         """The one column of a query."""
