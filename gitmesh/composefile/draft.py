@@ -40,6 +40,7 @@ from gitmesh.composefile.variables import (
 )
 from gitmesh.composefile.wiring import find_servers
 from gitmesh.composefile.words import SecretOrigin, is_worker, looks_generated, to_module_name
+from gitmesh.core.adopt.data_checks import names_data_outside
 from gitmesh.core.model.format_versions import FIRST, V0_2, can_read
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json, Mesh
@@ -264,8 +265,22 @@ def _put_container(
         put_ports(context, part, value, into, public)
         _put_health(context, part, value, into, public)
     put_image_paths(into)
+    if not context.project.runs:
+        _ask_of_unmounted_data(context, part, value, into)
     _put_reader(context, part, into)
     context.containers[context.names[part]] = {key: into[key] for key in sorted(into, key=_ORDER.index)}
+
+
+def _ask_of_unmounted_data(
+    context: ImportContext, part: str, value: ComposeValue, into: dict[str, Json]
+) -> None:
+    """compose keeps a container's own layer when it restarts; a node makes the container anew."""
+    mounts = [path for key in ("mounts", "files", "tmpfs") for path in into.get(key, ())]
+    for name, setting in value.under("environment").items():
+        if name in into.get("env", ()) and names_data_outside(name, setting.text, mounts):
+            how = "if that is data, mount its folder in your files, and import again with --yes"
+            why = f"what is written at its path is lost at each start: {how}"
+            context.account.ask(setting.at, f"{part}.environment.{name}", why)
 
 
 def _take(context: ImportContext, part: str, key: str, value: ComposeValue, into: dict[str, Json]) -> None:

@@ -88,6 +88,9 @@ ISSUED = tuple(
             "token",
             r"(?P<head>)(?P<value>(?<![\w-])(?:gh[pousr]_|github_pat_|glpat-|xox[abp]-|tskey-)[\w-]{16,})",
         ),
+        # NocoDB and InfluxDB call a login's parts so.
+        ("password", r"(?P<head>[?&;]u=[^\s&;]+(?:[&;][^\s&;]+)*?[&;]p=)(?P<value>[^\s&;\"']+)"),
+        ("password", r"(?P<head>[?&;]p=)(?P<value>[^\s&;\"']+)(?=\S*[&;]u=)"),
         ("claim", r"(?P<head>^)(?P<value>claim-[\w-]{10,}$)"),
         ("token", r"(?P<head>\bhttps?://)(?P<value>[\w-]{16,})(?=@)"),
         ("token", r"(?P<head>Authorization[\"':= ]+(?:Bearer|Basic|Token) )(?P<value>[\w.+/=~-]+)"),

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
+from urllib.parse import unquote
 
 from gitmesh.composefile import embedded_secrets
 from gitmesh.composefile.load import Project
@@ -47,6 +48,8 @@ from gitmesh.core.model.reference import Ref, Text, references
 
 _ADDRESS = re.compile(rf"(?P<head>[A-Za-z][A-Za-z0-9+.-]*://[^:/@\s]*:)(?P<value>{IN_ADDRESS})(?=@)")
 _DELIMITER = re.compile(r"[@\s\"'|;&)]")
+_FIELD = re.compile(r"(?<=[=:|,;])[^\s\"'=:|,;&@]{4,}")
+"""A part of a connection string, in whatever syntax."""
 _STARTS_SERVER = re.compile(
     r"(?:POSTGRES|POSTGRESQL|MYSQL|MARIADB|MONGODB|MONGO_INITDB|MSSQL)_(?:ROOT_|SA_)?PASSWORD"
 )
@@ -237,10 +240,16 @@ class Secrets:
         """The text without the passwords that are plain words, of `shortest` letters or more, where one
         stands alone. One that means something else in the project stays: it is known by its place."""
         for known in self.by_value:
-            is_word = known.isalpha() and len(known) >= shortest and known not in self.plain
-            if is_word and not is_usual(known) and known.lower() not in self.called:
+            if known.isalpha() and len(known) >= shortest and self._means_nothing_else(known):
                 text = self._without(text, known, r"[^\s\"';]")
         return text
+
+    def _means_nothing_else(self, known: str) -> bool:
+        return known not in self.plain and not is_usual(known) and known.lower() not in self.called
+
+    def _in_login(self, found: re.Match[str]) -> Text | None:
+        secret = self.by_value.get(found[0])
+        return self.read(secret) if secret and self._means_nothing_else(found[0]) else None
 
     def hidden(self, value: ComposeValue, variables: Variables = _NONE, variable: str = "") -> Text:
         """The text of `value` without any secret: neither in an address or behind an option, nor from a
@@ -271,6 +280,9 @@ class Secrets:
         for known in sorted(self.by_value, key=len, reverse=True):
             if known in own or self._is_distinctive(known):
                 text = self._without(text, known)
+        if variable and any(each in self.plain for each in re.findall(r"[\w.-]+", value.text)):
+            # Beside a host or a user, even a short one is the password, whatever its field is called.
+            text = replace_matches(text, _FIELD, self._in_login)
         for pattern in embedded_secrets.WORDS:
             text = replace_matches(text, pattern, partial(self._setting, variable, at))
         for doubted in sorted(self.doubts, key=len, reverse=True):
@@ -462,11 +474,14 @@ def collect_secrets(project: Project, plain: Collection[str], naming: NameAlloca
     given = [(part.map["image"].text, list(scalars(part))) for part in parts.values() if "image" in part.map]
     ours = " ".join((project.name, *parts, *(image for image, _ in given))).lower()
     outside = {each["value"] for each in _ADDRESS.finditer(everywhere) if found.maker(each)}
+    # No module can encode a secret for an address, so both forms keep their values.
+    encoded = [each for each in found.by_value if unquote(each) != each and unquote(each) in found.by_value]
+    kept = {*outside, *encoded, *map(unquote, encoded)}
     for secret in found.by_value.values():
         secret.images = _receivers(secret.value, given)
         is_issued = UNSET not in secret.value and all(is_others_key(each, ours) for each in secret.aliases)
         is_reused = any((each, secret.value) in reused for each in secret.aliases)
-        if (is_issued and len(secret.images) < 2) or secret.value in outside or is_reused:
+        if (is_issued and len(secret.images) < 2) or secret.value in kept or is_reused:
             secret.kind = SecretOrigin.HANDED
         if any(_is_unset_address(each, secret.value) for each in secret.aliases):
             secret.kind = SecretOrigin.HANDED

@@ -163,3 +163,18 @@ def test_a_directory_of_which_nothing_is_mounted_is_said_to_begin_empty(mesh, so
     adopt(mesh, *MATCH, source=source)
     source.write_text(json.dumps([{**RUNNING[0], "Mounts": []}, RUNNING[1]]))
     assert "`pages` begins empty" in adopt(mesh, *MATCH, source=source).output
+
+
+def test_data_that_a_variable_puts_in_no_mount_is_named(mesh, source):
+    source.write_text(json.dumps(RUNNING).replace('"WIKI_VERSION=2.1"', '"A=/app/a.db", "B=/pages/b.db"'))
+    output = adopt(mesh, *MATCH, source=source).output
+    assert "`A` names" in output
+    assert "`B` names" not in output
+
+
+def test_a_directory_of_a_container_that_is_stopped_is_said_to_begin_empty(mesh, source):
+    adopt(mesh, *MATCH, source=source)
+    source.write_text(json.dumps(RUNNING[:1]))
+    assert "is only stopped" not in adopt(mesh, *MATCH[:2], source=source).output
+    (mesh / "assignments/athens/wiki.yaml").unlink()
+    assert "is only stopped" in adopt(mesh, *MATCH[:2], source=source).output

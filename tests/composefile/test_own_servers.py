@@ -149,3 +149,57 @@ def test_directories_keep_the_names_that_they_had(tmp_path, is_numbered, has_fol
     project = load([tmp_path / "compose.yaml"])
     done = draft(project, "app", template().mesh, Everything(), before=json.loads(text), in_use=had)
     assert directories(done) == [*had, "new-data"]
+
+
+def with_server(folder, password, variable):
+    text = f"""
+services:
+  app: {{image: a/b:1, environment: {{STORE: '{variable}'}}}}
+  db: {{image: postgres:17, x-gitmesh: container, environment: {{POSTGRES_PASSWORD: '{password}'}}}}
+"""
+    return drafted(folder, text)
+
+
+@pytest.mark.parametrize(
+    ("password", "login"),
+    [
+        ("password", "pg://db:5432?u=postgres&p={}&d=postgres"),
+        ("postgres", "pg://db:5432?p={}&u=postgres"),
+        ("tulip", "host=db;login=postgres;with={}"),
+        ("123456", "db:5432:postgres:{}"),
+    ],
+)
+def test_a_short_password_in_a_login_is_the_servers(tmp_path, password, login):
+    app = with_server(tmp_path, password, login.format(password)).module["containers"]["app"]
+    assert app["env-file"]["env"]["STORE"] == login.format("${postgres-password:value}")
+
+
+@pytest.mark.parametrize("text", ["rose,tulip", "db has a tulip", "http://db/?p=2"])
+def test_a_word_that_is_in_no_login_stays(tmp_path, text):
+    assert with_server(tmp_path, "tulip", text).module["containers"]["app"]["env"]["STORE"] == text
+
+
+def test_a_login_elsewhere_is_handed_over(tmp_path):
+    done = with_server(tmp_path, "tulip", "pg://pg.example.net?u=ann&p=rose")
+    assert done.module["requires"]["password"]["source"] == "operator"
+
+
+def test_a_password_is_not_drawn_anew_while_an_address_has_it_encoded(tmp_path):
+    requires = with_server(tmp_path, "tu#lip", "postgres://postgres:tu%23lip@db/postgres").module["requires"]
+    assert requires["postgres-password"]["source"] == requires["store"]["source"] == "operator"
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "is_asked"),
+    [
+        ("STORE", "/etc/app/app.sqlite", True),
+        ("DSN", "sqlite:////srv/app", True),
+        ("UPLOAD_DIR", "/srv/app", True),
+        ("DATA_DIR", "/data/app", False),
+        ("DB_CA_FILE", "/etc/ssl/ca.pem", False),
+    ],
+)
+def test_data_outside_of_every_mount_is_asked_about(tmp_path, name, value, is_asked):
+    text = f"services: {{app: {{image: a/b:1, volumes: ['./d:/data'], environment: {{{name}: '{value}'}}}}}}"
+    asked = said(drafted(tmp_path, text), Disposition.ASKS)
+    assert ("lost at each start" in asked.get(f"app.environment.{name}", "")) is is_asked

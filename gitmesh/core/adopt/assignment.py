@@ -107,11 +107,23 @@ def adopt(
         adoption.made = dict.fromkeys(databases(mesh, module), standing.as_) | adoption.made
     adoption.against += data_obstacles(mesh, node.name, module, there, supplied)
     adoption.notes += first_start_warnings(mesh, module, there)
+    adoption.notes += _not_running(module, there, () if standing is None else standing.place)
     _secrets(adoption, mesh, module, node.name, is_imported=is_imported)
     return adoption
 
 
 # --- data ----------------------------------------------------------------------------------------------
+
+
+def _not_running(module: Module, there: Collection[str], placed: Collection[str]) -> list[str]:
+    """`docker ps` does not list a container that is stopped, so nothing tells where its data is."""
+    seen = {mount.requirement for name in there for mount in module.containers[name].mounts.values()}
+    return [
+        f"`{each}` begins empty: nothing runs as `{name}`; if that is only stopped, start it and adopt again"
+        for name, container in module.containers.items()
+        for each in sorted({mount.requirement for mount in container.mounts.values()} - {*seen, *placed})
+        if module.requires[each].contract == "directory"
+    ]
 
 
 def _directories(

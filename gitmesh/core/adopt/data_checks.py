@@ -3,9 +3,11 @@ that it is in (E6, G13). Pure. It is said before anything stops."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator, Mapping
 
 from gitmesh.core.adopt.inspect_output import RunningContainer
+from gitmesh.core.definition.containers import named_paths
 from gitmesh.core.definition.files import is_at_or_below
 from gitmesh.core.model.database_images import image_of, reads_snapshot, server_in, writes_append_only
 from gitmesh.core.model.image_versions import (
@@ -27,6 +29,16 @@ _VERSION = "org.opencontainers.image.version"
 """The label by which an image says its version."""
 _DATABASES = ("postgres", "mariadb", "s3")
 """How a consumer signs in to what keeps its data for good."""
+_FOR_DATA = re.compile(
+    r"(?i)(?:^|_)(?:DATA|DB|DATABASE|STORAGE|UPLOADS?|MEDIA)_*(?:DIR|DIRECTORY|FOLDER|PATH|FILE|ROOT)?$"
+)
+_DATABASE_FILE = re.compile(r"sqlite|\.(?:db3?|boltdb|duckdb)(?![\w.])")
+
+
+def names_data_outside(variable: str, text: str, mounts: Collection[str]) -> bool:
+    """Whether a variable seems to say where data is kept, and that is in none of `mounts`."""
+    paths = named_paths((text,)) if _FOR_DATA.search(variable) or _DATABASE_FILE.search(text) else ()
+    return any(not any(is_at_or_below(path, each) for each in mounts) for path in paths)
 
 
 def data_obstacles(
@@ -60,6 +72,12 @@ def first_start_warnings(mesh: Mesh, module: Module, there: Mapping[str, Running
         if is_provided and not requirement.optional and name not in lasting:
             yield f"its `{name}` begins empty: what it has at a `{requirement.contract}` so far stays there"
     for name, running in there.items():
+        for variable, text in running.env.items():
+            if names_data_outside(variable, text, running.mounts):
+                yield (
+                    f"`{variable}` names a path in no mount of {running.name}, so what it wrote there goes "
+                    f"with it: save that by `{running.engine} cp`, mount the copy, and run this again"
+                )
         versions = _versions(module.containers[name], running)
         if versions is not None and can_read_data(*versions) and compare(versions[0], versions[1]):
             old, new, _ = versions
