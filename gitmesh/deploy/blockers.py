@@ -13,7 +13,6 @@ from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.seats import awaits_root
 from gitmesh.deploy.content import approved_slice, bound_files
-from gitmesh.deploy.forgotten_keys import forgotten_keys
 from gitmesh.deploy.irreversible import describe_readmission, readmission_hint, readmitted_nodes
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.deploy.reports import nodes_behind
@@ -46,12 +45,9 @@ def held_by_nodes(
     """What the nodes' reports have against the `files` that main gives, which are in these `formats`.
     What stands already is renewed whatever they say, so that nobody is asked for it. Raises DamagedRepoError.
     """
-    if bound_files(files).items() <= there.seen.files.items():
+    if formats == FIRST or bound_files(files).items() <= there.seen.files.items():
         return None
-    if formats != FIRST and (unread := _unread(origin, there, formats)):
-        return unread
-    why = forgotten_keys(origin, there)
-    return Blocker(why, "gitmesh status", refused=True) if why else None
+    return _unread(origin, there, formats)
 
 
 def held_approval(

@@ -25,8 +25,9 @@ def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
         return replace(remote_state, time=max(origin.now, least))
     known, moving, purging = head.deploy.confirmed or (), _moving(remote_state), _purging(remote_state)
     first = () if head.deploy.rollout is None else head.deploy.rollout.first
-    left = [id_ for entry in remote_state.record.assignments.values() for id_ in entry.ran_as]
-    asked = {*first, *(_node(each) for each in (*moving, *left)), *purging.values()}
+    assignments = remote_state.record.assignments
+    left = {old: id_ for id_, entry in assignments.items() for old in entry.ran_as}
+    asked = {*first, *map(_node, (*moving, *left, *left.values())), *purging.values()}
     try:
         found = {each.node: each for each in reports(origin, remote_state, head, asked)} if asked else {}
         time = _time(origin, remote_state, head, least)
@@ -36,7 +37,13 @@ def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
         return replace(remote_state, unheard=wrong, confirmed=known, time=max(origin.now, least))
     works = [each for each in moving if _works(found, head, each)]
     gone = [id_ for id_, node in purging.items() if node in found and found[node].purged(id_)]
-    stopped = [each for each in left if _has_stopped(found.get(_node(each)), head, each)]
+    stopped = [
+        old
+        for old, id_ in left.items()
+        if _has_stopped(found.get(_node(old)), head, old)
+        # Its new node asks about keys only the machines that the record names (S49).
+        and (_works(found, head, id_) or not _had_key(found[_node(old)], assignments[id_].as_))
+    ]
     return replace(remote_state, reports=found, confirmed=_few({*known, *works, *gone, *stopped}), time=time)
 
 
@@ -81,6 +88,10 @@ def _has_stopped(report: Report | None, head: Head, assignment: str) -> bool:
     return (
         report is not None and report.deploy_seq == head.deploy.seq and may_run(report, assignment) is False
     )
+
+
+def _had_key(report: Report, identity: str) -> bool:
+    return any(each.startswith(f"{identity}.") for each in report.keys or ())
 
 
 def _few(confirmed: Iterable[str]) -> tuple[str, ...]:

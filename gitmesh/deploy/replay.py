@@ -130,13 +130,13 @@ def _guesses(record: Record, owed: Collection[str]) -> Iterator[Record]:
 
 
 def _all_confirmed(record: Record) -> Record:
-    """Once nodes have confirmed every move that was said to be done."""
+    """Once nodes have confirmed every move that was said to be done. The machines that were left stay named:
+    one may have a key that the vault has forgotten (S49)."""
     if not can_read(record.formats or FIRST, V0_2):
         return record
     moves: list[str] = []
     for id_, each in record.assignments.items():
         moves += [f"{id_}.{name}" for name in (*each.leaving, *each.unconfirmed, *local_moves(id_, each))]
-        moves += each.ran_as
     return confirm_provider_moves(record, moves)
 
 

@@ -97,7 +97,7 @@ def _heard(origin: Origin, approval: Approval, since: int) -> Acknowledgements:
     since = since or head.deploy.seq
     refs = _fetched(origin, remote_state, [_REPORTS])
     missing = {}
-    for node, mine in standing_slices(remote_state, head).items():
+    for node, mine in _slices(remote_state, head).items():
         commit = refs.get(_REPORTS.replace("*", node))
         wrong = _missing(origin, commit, mine, head, since)
         if wrong is not None:
@@ -112,7 +112,7 @@ def _slice(remote_state: RemoteState, head: Head, node: str) -> Slice:
     return open_slice(head.approval, node, shard, files[f"nodes/{node}/slice.json"])
 
 
-def standing_slices(remote_state: RemoteState, head: Head) -> dict[str, Slice]:
+def _slices(remote_state: RemoteState, head: Head) -> dict[str, Slice]:
     """The approved slice of every node that may run anything, by node."""
     found = {}
     for path in sorted(remote_state.seen.files):

@@ -22,6 +22,7 @@ from gitmesh.trust.fields import (
     FilePath,
     GitKey,
     HandedName,
+    Identity,
     MeshId,
     Name,
     Number,
@@ -328,6 +329,7 @@ class Confirm(Struct, frozen=True):
 
     `issued`: its backend issued a value that is to be this version, and here it is, sealed to the vault
     (`seal.seal_issued`): in the clear it stands in no document, nor in what the node keeps (C5, C10).
+    `made` is when a key was made that the node gives back (`trust.witness`).
     """
 
     slot: Slot
@@ -337,6 +339,7 @@ class Confirm(Struct, frozen=True):
     stopped: bool | None = None
     issued: str | None = None
     wrong: str | None = None
+    made: Time | None = None
 
 
 class ApplyReport(Struct, frozen=True):
@@ -387,7 +390,7 @@ class Report(Struct, frozen=True):
     `runs` are the assignments that anything is there of: the login of one that is not may be removed (D5).
     `proven` are the modules of a rollout that have worked here for as long as it asks. `stale` says why
     newer documents do not count. `conditions` say all that is the matter with its reason, in a mesh that
-    names a release which reads them.
+    names a release which reads them. `keys` tells when each key was made that a service had here last (S49).
     """
 
     KIND: ClassVar[DocumentKind] = DocumentKind.REPORT
@@ -411,6 +414,7 @@ class Report(Struct, frozen=True):
     paused: ReportedPause | None = None
     stale: str | None = None
     conditions: tuple[Condition, ...] | None = None
+    keys: Mapping[Identity, Time] | None = None
 
     def works(self, assignment: str) -> bool:
         """Whether it runs as it is declared now, waits for nothing and could sign in everywhere."""

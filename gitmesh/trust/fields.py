@@ -75,6 +75,12 @@ SecretId = Annotated[
         "module@node.requirement, of a hash with .field",
     ),
 ]
+Identity = Annotated[
+    str,
+    Matches(r"[a-z0-9_@-]{1,127}(\.[a-z0-9-]{1,63}){1,2}", "an application's identity and a requirement"),
+]
+"""What a secret is known by, wherever its application stands and whatever that is called
+(`vault.secret_renames`)."""
 Confirmed = Annotated[
     str,
     Matches(

@@ -10,7 +10,7 @@ from msgspec import Struct
 from gitmesh.core.model.rotation import Phase, RotationState, SecretVersion
 from gitmesh.trust.envelope import DocumentKind
 from gitmesh.trust.errors import VerificationError, VerificationReason
-from gitmesh.trust.fields import AssignmentId, Count, MeshId, Name, SecretId, Slot, Time, Word
+from gitmesh.trust.fields import AssignmentId, Count, Identity, MeshId, Name, SecretId, Slot, Time, Word
 
 INDEX = "index.json"
 """Its name in a node's `sealed` ref."""
@@ -23,9 +23,24 @@ class NextValue(Struct, frozen=True):
     version: Count
 
 
+class KeyOrigin(Struct, frozen=True):
+    """Tells one value of a key from another, and nothing of either: by when the vault `made` it. A key is a
+    module's own secret whose value lies in data. The vault knowingly `replaces` those made up to that time,
+    which it can't say of one that it has forgotten (S49)."""
+
+    identity: Identity
+    made: Time
+    replaces: Time | None = None
+
+    def follows(self, made: int) -> bool:
+        """Whether it is the value that was `made` then, or is meant to take that one's place."""
+        return made == self.made or made <= (self.replaces or 0)
+
+
 class IndexSecret(Struct, frozen=True):
     """Which value of a secret is current, and where its rotation stands `since` when. `by` is the provider at
-    which the current value works: after a re-pin not the one that the declaration names, for a while (D9)."""
+    which the current value works: after a re-pin not the one that the declaration names, for a while (D9).
+    `key` is for the node whose service has it as a key."""
 
     slot: Slot
     version: Count
@@ -33,6 +48,7 @@ class IndexSecret(Struct, frozen=True):
     next: NextValue | None = None
     by: AssignmentId | None = None
     since: Time | None = None
+    key: KeyOrigin | None = None
 
 
 class VaultIndex(Struct, frozen=True):
@@ -48,7 +64,9 @@ class VaultIndex(Struct, frozen=True):
     secrets: Mapping[SecretId, IndexSecret]
 
 
-def entry_of(state: RotationState, by: str | None, since: int | None) -> IndexSecret:
+def entry_of(
+    state: RotationState, by: str | None, since: int | None, key: KeyOrigin | None = None
+) -> IndexSecret:
     """The entry of an index; a first value, which none stands before, is in the place of the current one.
     `by` is the provider at which the current value works, and `since` when a rotation is in its phase."""
     first = state.current or state.next
@@ -61,6 +79,7 @@ def entry_of(state: RotationState, by: str | None, since: int | None) -> IndexSe
         next=encode_version(following),
         by=by,
         since=since,
+        key=key,
     )
 
 

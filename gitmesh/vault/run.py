@@ -247,6 +247,7 @@ class _VaultRun:
             renames.state,
             secrets=secrets,
             left={secret: each for secret, each in renames.state.left.items() if secret not in secrets},
+            keys={**renames.state.keys, **{each.identity: each for each in contents.keys.values()}},
             confirms=incoming.marks,
             waits=contents.waits,
             taken=update.handed.taken,

@@ -146,7 +146,9 @@ class Sealer:
                     files[name] = seal(header, values[value.slot].value, raw_seal(of.seal), self._sign)
             if wanted:
                 since = None if state.phase is Phase.CURRENT else state.since
-                index[secret] = entry_of(state.stands, state.by, since)
+                own = self._approved_secrets.secrets[secret].assignment.endswith(f"@{node}")
+                key = self._update.made.keys.get(secret) if own else None
+                index[secret] = entry_of(state.stands, state.by, since, key)
         if files or last.index is not None:
             files[INDEX] = self._next_index(node, index, last)
         return files

@@ -7,7 +7,7 @@ vault use a number twice.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Self
+from typing import Self
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -20,7 +20,7 @@ from gitmesh.trust.fields import (
     AssignmentId,
     Count,
     Digest,
-    Matches,
+    Identity,
     Name,
     Number,
     RevealKey,
@@ -28,17 +28,11 @@ from gitmesh.trust.fields import (
     Time,
     Word,
 )
-from gitmesh.trust.vault_index import NextValue, value_of
+from gitmesh.trust.vault_index import KeyOrigin, NextValue, value_of
 from gitmesh.vault.sops import SopsReadError
 
-_ADDED_LATER: Mapping[str, Json] = {"orphans": {}, "left": {}}
+_ADDED_LATER: Mapping[str, Json] = {"orphans": {}, "left": {}, "keys": {}}
 """Keys that 0.1.0 neither wrote nor reads. They are absent while empty, so that its state keeps its bytes."""
-Identity = Annotated[
-    str,
-    Matches(r"[a-z0-9_@-]{1,127}(\.[a-z0-9-]{1,63}){1,2}", "an application's identity and a requirement"),
-]
-"""What a secret is known by, wherever its application stands and whatever that is called
-(`vault.secret_renames`)."""
 
 
 class SecretState(Struct, frozen=True):
@@ -108,7 +102,8 @@ class VaultState(Struct, frozen=True):
     are the digests of the handed files that a secret was ever taken from, and `revealed` says to whose key
     one was revealed, while the approval says that it be. `orphans` are the secrets that no assignment has,
     kept for its data; `left` has the newest value of each id that no secret has now. `seen` are marks of
-    values that were handed over and replaced, and `again` the files that brought one back."""
+    values that were handed over and replaced, and `again` the files that brought one back. `keys` has the
+    last value of each key, also of one that is purged: nodes may remember it."""
 
     secrets: Mapping[SecretId, SecretState] = field(default_factory=dict)
     indexes: Mapping[Name, IndexState] = field(default_factory=dict)
@@ -120,6 +115,7 @@ class VaultState(Struct, frozen=True):
     revealed: Mapping[SecretId, RevealKey] = field(default_factory=dict)
     orphans: Mapping[Identity, SecretState] = field(default_factory=dict)
     left: Mapping[SecretId, NextValue] = field(default_factory=dict)
+    keys: Mapping[Identity, KeyOrigin] = field(default_factory=dict)
     seen: tuple[Digest, ...] | None = None
     again: tuple[Digest, ...] | None = None
 

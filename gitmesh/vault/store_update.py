@@ -12,12 +12,14 @@ from pathlib import Path
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from gitmesh.core.model.format_versions import FIRST, V0_2, can_read
 from gitmesh.core.model.rotation import Phase, RotationState, SecretVersion, Slot, begin, initial_state
 from gitmesh.trust.documents import SecretKind, SliceSecret
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import SealingKey
 from gitmesh.trust.seal import open_issued
 from gitmesh.trust.secret import Secret
+from gitmesh.trust.vault_index import KeyOrigin
 from gitmesh.trust.witness import is_bound_to_data
 from gitmesh.vault.approved_secrets import ApprovedSecrets
 from gitmesh.vault.handed_secrets import HandedFiles, hand_again_hint, value_problem
@@ -40,10 +42,12 @@ class StoreContents(Struct):
     """What the store holds now: each secret's `values` by slot, and in `kept` the current one, or the first
     while it does not work yet. `waits` says, by secret, why it has no new value; `raised` are those that got
     a number above the ones seen, since operators said that the store counts; `doubted` those that got the
-    very number that was seen, so that a node which has another value under it says so."""
+    very number that was seen, so that a node which has another value under it says so. `keys` tells
+    which value each key has."""
 
     kept: dict[str, StoredValue] = field(default_factory=dict)
     values: dict[str, dict[Slot, StoredValue]] = field(default_factory=dict)
+    keys: dict[str, KeyOrigin] = field(default_factory=dict)
     stands: dict[str, RotationState] = field(default_factory=dict)
     waits: dict[str, str] = field(default_factory=dict)
     raised: set[str] = field(default_factory=set)
@@ -75,6 +79,7 @@ class StoreUpdate:
         self._store = store
         self._state = state = renames.state
         self._renamed = renames.renamed
+        self._identities = renames.identities
         self._incoming = incoming
         self._key = key
         self._now = now
@@ -134,6 +139,20 @@ class StoreUpdate:
                 if stored_value is not None:
                     self.made.values[secret] = entries[secret]
                     self.made.kept[secret] = stored_value
+                    if key := self._origin(secret, stored_value):
+                        self.made.keys[secret] = key
+
+    def _origin(self, secret: str, value: StoredValue) -> KeyOrigin | None:
+        """None for what is no key, and for a handed one: git has that, so that no vault forgets it."""
+        approved, identity = self._approved_secrets.secrets[secret], self._identities[secret]
+        own = approved.kind is SecretKind.MADE and approved.applier is None
+        tells = can_read(self._approved_secrets.record.formats or FIRST, V0_2)
+        if not (own and tells and is_bound_to_data(approved.takes, None)):
+            return None
+        last = self._state.keys.get(identity, KeyOrigin(identity, value.made_at))
+        if last.made == value.made_at:
+            return last
+        return KeyOrigin(identity, value.made_at, max(last.made, last.replaces or 0))
 
     def _entries(self, node: str) -> Entries:
         """What the store has for a node, but for what left it and had the id of another secret."""
@@ -272,7 +291,9 @@ class StoreUpdate:
         if last is not None and state is not None:
             if same and last.version == seen and state.phase is Phase.CURRENT:
                 return False
-            if last.version > seen and (same or approved.takes not in ("never", "first-start")):
+            key = self._origin(secret, last)
+            forgot = key is not None and confirm.made is not None and not key.follows(confirm.made)
+            if last.version > seen and (same or not (forgot or approved.takes in ("never", "first-start"))):
                 return False
         if not self._listens:
             self.made.waits[secret] = f"{node} has a value of it that the store has not; take it: {RECOVER}"
@@ -280,7 +301,8 @@ class StoreUpdate:
         slot: Slot = "b" if confirm.slot == "b" else "a"
         version = self.numbers.fresh(secret)
         # Which rotation it was made for is not known: one too many does no harm.
-        stored_value = same or StoredValue(value, version, 0, approved.contract_sha256, self._now)
+        made_at = confirm.made or self._now
+        stored_value = same or StoredValue(value, version, 0, approved.contract_sha256, made_at)
         entries[secret] = {slot: replace(stored_value, version=version)}
         self.made.stands[secret] = self._first(secret, SecretVersion(slot, version))
         self.numbers.newest[secret] = version

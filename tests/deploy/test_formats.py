@@ -116,6 +116,18 @@ def test_operators_renew_their_approval_while_a_node_is_waited_for(tmp_path: Pat
     assert (world.deployed()["record.json"], standing(world).source.commit) == (before, commit)
 
 
+def test_a_signed_change_stays_held_when_main_is_broken_since(tmp_path: Path) -> None:
+    world = governed(tmp_path)
+    world.round()
+    rename(world)
+    report_old_release(world)
+    approve(world, ADA, BOB)
+    world.write("assignments/athens/gitea.yaml", "values: [\n")
+    world.commit_push()
+    held = world.deploy().held
+    assert held is not None and "approve --anew" in held.message and "athens runs 0.1.0" in held.message
+
+
 def test_what_stands_is_renewed_where_nobody_can_tell_what_nodes_run(world: World) -> None:
     world.edit("mesh.yaml", ["mailbox"], f"file://{world.folder}/elsewhere.git")
     world.commit_push()

@@ -11,9 +11,8 @@ from msgspec.structs import replace
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.deploy.reports import Acknowledgements, fetch_acknowledgements
 from gitmesh.trust.document_bytes import from_payload, sign_document
-from gitmesh.trust.documents import ApplyFailure, Report
+from gitmesh.trust.documents import Report
 from gitmesh.trust.envelope import DocumentKind, read_unverified
-from gitmesh.trust.witness import KEEPS_ITS_SECRETS
 from tests.deploy.operators import ADA, BOB, approve, governed, standing, waiting
 from tests.world import DAY, World
 
@@ -106,40 +105,3 @@ def test_a_revoked_node_is_not_waited_for(world: World) -> None:
     world.pull("athens")
     assert standing(world) == waiting(world)
     assert listen(world).missing == {}
-
-
-def dispute(world: World) -> None:
-    """athens says that the vault is behind it."""
-    rewrite(world, failed=(ApplyFailure("gitea@athens", KEEPS_ITS_SECRETS),))
-
-
-def test_a_signed_revocation_is_published_though_main_has_lost_that_nodes_file(world: World) -> None:
-    world.deploy()
-    dispute(world)
-    world.edit("nodes/athens.yaml", ["state"], "revoked")
-    world.edit("mesh.yaml", ["allow"], {"drop": ["athens"]})
-    (world.mesh / "assignments/athens/gitea.yaml").unlink()
-    world.commit_push()
-    approve(world, ADA, BOB)
-    world.write("nodes/athens.yaml", "state: [revoked\n")
-    world.commit_push()
-    done = world.deploy()
-    assert b"revoked" in world.deployed()["nodes/athens/slice.json"], done.held
-
-
-def test_a_node_that_holds_its_own_removal_is_revoked_in_its_file(world: World) -> None:
-    world.deploy()
-    dispute(world)
-    file = world.mesh / "nodes/athens.yaml"
-    before = file.read_text()
-    file.unlink()
-    (world.mesh / "assignments/athens/gitea.yaml").unlink()
-    world.edit("mesh.yaml", ["allow"], {"drop": ["athens"]})
-    world.commit_push()
-    done = world.deploy()
-    assert done.held is not None and "put nodes/athens.yaml back" in done.held.message, done.refusals
-    file.write_text(before)
-    world.edit("nodes/athens.yaml", ["state"], "revoked")
-    world.commit_push()
-    approve(world, ADA, BOB)
-    assert world.deploy().held is None

@@ -118,7 +118,7 @@ def resumed_record(
         if at == entry.providers[name] and name not in (*leaving, *assignment.from_)
     }
     here = [name for name, at in left.moving.items() if at in lying and name in entry.places.keys() - moving]
-    moves = moving or data_at or providers or left.unconfirmed
+    moves = moving or data_at or providers or left.unconfirmed or left.secrets
     return AssignmentRecord(
         "",
         providers=providers | stays,

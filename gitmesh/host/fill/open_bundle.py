@@ -14,6 +14,7 @@ from gitmesh.core.model.declaration import Declaration, SecretSpec
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import SecretVersion, provider_versions, reader_version
 from gitmesh.host.fill.holes import SecretValue, Values
+from gitmesh.host.node.state import KnownKey
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.documents import SealedHeader, sealed_name
@@ -23,7 +24,7 @@ from gitmesh.trust.keys import SealingKey, raw_sign
 from gitmesh.trust.root import TrustedRoot
 from gitmesh.trust.seal import open_sealed
 from gitmesh.trust.secret import Secret
-from gitmesh.trust.vault_index import INDEX, IndexSecret, VaultIndex, rotation_state_of
+from gitmesh.trust.vault_index import INDEX, IndexSecret, KeyOrigin, VaultIndex, rotation_state_of
 from gitmesh.trust.verify import (
     MACHINE,
     Bundle,
@@ -35,7 +36,7 @@ from gitmesh.trust.verify import (
     verify_answers,
     verify_index,
 )
-from gitmesh.trust.witness import KEEPS_ITS_SECRETS, is_bound_to_data
+from gitmesh.trust.witness import is_bound_to_data
 
 _DISPUTED = "disputed.txt"
 """Among the kept documents while the vault is behind this node. Each line is a secret whose value lies in
@@ -43,23 +44,29 @@ data and of which the vault had another: no later number makes up for that."""
 _LEFT = "left/"
 """Among the kept documents, as `left/<version>.<slot>.<secret>`: the sealed values that lie in data whose
 assignment is not here any more. Nothing is given them; they tell whether a vault has forgotten them."""
+_KEEPS_ITS_SECRETS = (
+    "the node keeps the secrets that it has. If the vault was restored: gitmesh vault recover there "
+    "(docs/trust.md, The vault went back with the git host)"
+)
 _HEAD = ("approval.json", "deploy.json", "shard.json", "slice.json", "declaration.json")
 _Read = TypeVar("_Read")
 
 
 class HeldSecret(Struct, frozen=True):
     """What a node has of a secret: the greatest `version` that it has seen, and its `values`, first the one
-    that readers use."""
+    that readers use. Of a key it knows when that was `made`."""
 
     version: int
     values: tuple[SecretValue, ...] = ()
+    made: int | None = None
 
 
 class OpenedBundle(Struct, frozen=True):
     """A verified set of documents. `values` are what readers may have now, `applying` what provisioners see
     to: of each secret the value that they confirm. `refused` are documents beside the declaration that do not
     count, with why; `files` are those that do. `renewed`: all that is sealed to this node opens with its
-    newest key. `held` is, by secret, what a vault that is behind this node has to be told."""
+    newest key. `held` is, by secret, what a vault that is behind this node has to be told. `keys` tells
+    which value each key among `values` has."""
 
     verified: VerifiedBundle
     declaration: Declaration
@@ -70,6 +77,7 @@ class OpenedBundle(Struct, frozen=True):
     files: Mapping[str, bytes] = field(default_factory=dict)
     renewed: bool = False
     held: Mapping[str, HeldSecret] = field(default_factory=dict)
+    keys: Mapping[str, KeyOrigin] = field(default_factory=dict)
 
 
 def answers_file(node: str) -> str:
@@ -87,6 +95,7 @@ def open_bundle(
     now: int,
     kept: Mapping[str, bytes] | None = None,
     earlier: SealingKey | None = None,
+    known: Mapping[str, KnownKey] | None = None,
 ) -> OpenedBundle:
     """Everything that `files` say and that counts. Raises `VerificationError` where the declaration does not
     count.
@@ -95,7 +104,8 @@ def open_bundle(
     was `kept` from the last pull, if that still does: nobody takes back what was given by breaking it. While
     a node's keys are renewed, `earlier` opens what was sealed for the epoch before.
 
-    What the vault wrote counts together or not at all where it is at odds with what was kept (S49).
+    What the vault wrote counts together or not at all where it is at odds with what was kept, or with the
+    keys that are `known` here (S49).
     """
     verified = verify(Bundle.from_files(files), trusted, counters, node, keys, now)
     declaration, kept = read_declaration(verified.declaration), kept or {}
@@ -109,23 +119,25 @@ def open_bundle(
 
     taking = _BundleOpener(files, kept, verified, declaration)
     opened = taking.open(seal, earlier)
+    known = known or {}
     left = _left(kept or files, declaration)
     had = taking.open_left(left, seal, earlier)
     held_secrets = {} if _disputed(files) is None else replace(opened, all=had | opened.all).held()
     if kept and (had or taking.refused or not only_vault(kept).items() <= files.items()):
         mine, offered, before = alone(kept), alone(files), _disputed(kept)
         mine = replace(mine, all=had | mine.all)
-        others = _at_odds(declaration, mine, offered, before or ())
+        others = _at_odds(declaration, mine, offered, [*(before or ()), *offered.other_than(known)])
         if others or taking.behind or (before is not None and offered.index is None):
             whys = [why for whose, why in taking.refused if whose == "vault"]
             whys += [f"it has another value of {', '.join(others)}, or none"] * bool(others)
-            taking.go_on_with(mine, f"{'; '.join(whys)}; {KEEPS_ITS_SECRETS}")
+            taking.go_on_with(mine, f"{'; '.join(whys)}; {_KEEPS_ITS_SECRETS}")
             lasting = (each for each in others if _lasts(declaration.secrets[each]))
             taking.used[_DISPUTED] = "\n".join(lasting).encode()
             opened, held_secrets = mine, offered.older_than(verified.counters) | mine.held()
     taking.used |= {path: blob for path, blob in left.items() if _parts(path)[0] not in opened.reading}
     values = Values(opened.reading, taking.answers())
     refused = tuple(dict.fromkeys(taking.refused))
+    made = {each.secret: each.made for each in known.values()}
     renewed = taking.renewed and (opened.index is not None or not declaration.secrets)
     return OpenedBundle(
         verified=verified,
@@ -136,7 +148,8 @@ def open_bundle(
         refused=refused,
         files=taking.used,
         renewed=renewed,
-        held=held_secrets,
+        held={secret: replace(each, made=made.get(secret)) for secret, each in held_secrets.items()},
+        keys=opened.keys(),
     )
 
 
@@ -156,6 +169,16 @@ class _OpenedSecrets(Struct):
             secret: HeldSecret(max(each.version for each in values), values)
             for secret, values in self.all.items()
         }
+
+    def keys(self) -> dict[str, KeyOrigin]:
+        """Which value each key has that readers may have."""
+        named = {} if self.index is None else self.index.secrets
+        return {id_: each.key for id_, each in named.items() if each.key and id_ in self.reading}
+
+    def other_than(self, known: Mapping[str, KnownKey]) -> list[str]:
+        """The keys that a service had here under the same id, with a value that the vault has forgotten."""
+        had = ((id_, key, known.get(key.identity)) for id_, key in self.keys().items())
+        return [id_ for id_, key, was in had if was and was.secret == id_ and not key.follows(was.made)]
 
     def older_than(self, counters: Counters) -> dict[str, HeldSecret]:
         """The numbers that were seen of secrets for which the index has a smaller one."""
@@ -196,11 +219,11 @@ def _lasts(spec: SecretSpec) -> bool:
 
 
 def _at_odds(
-    declaration: Declaration, mine: _OpenedSecrets, offered: _OpenedSecrets, before: Collection[str]
+    declaration: Declaration, mine: _OpenedSecrets, offered: _OpenedSecrets, doubted: Collection[str]
 ) -> list[str]:
     """The secrets of which the vault has `offered` what can't follow from `mine`: another value under a
-    version that this node has; or, of one that lies in data, only older ones or none. What was so `before`
-    stays so until the vault has this node's value."""
+    version that this node has; or, of one that lies in data, only older ones or none. One that is `doubted`
+    is so until the vault has this node's value."""
     found = []
     for secret, have in mine.all.items():
         spec, theirs = declaration.secrets[secret], offered.all.get(secret, ())
@@ -209,7 +232,7 @@ def _at_odds(
             older = any(each.version < have[0].version for each in theirs)
             # A login is missing for as long as a new provider has not set it.
             lacks = spec.by is None and offered.index is not None and secret not in offered.index.secrets
-            odd = odd or older or (lacks and secret in mine.reading) or secret in before
+            odd = odd or older or (lacks and secret in mine.reading) or secret in doubted
         if odd:
             found.append(secret)
     return found

@@ -32,6 +32,7 @@ _APPLIED = f"{HOME}/applied.json"
 _TRIED = f"{HOME}/health.json"
 SERVED = f"{HOME}/served.json"
 _PURGED = f"{HOME}/purged.json"
+_KEYS = f"{HOME}/keys.json"
 
 APPLIED, FAILED, APPLYING = "applied", "failed", "applying"
 """The results of an apply; the last one is what a killed run leaves."""
@@ -103,6 +104,17 @@ class _PurgedIds(Struct, frozen=True):
     ids: tuple[str, ...] = ()
 
 
+class KnownKey(Struct, frozen=True):
+    """The key that a service had here last: as which `secret`, and when the vault `made` it, in seconds."""
+
+    secret: str
+    made: int
+
+
+class _KnownKeys(Struct, frozen=True):
+    keys: Mapping[str, KnownKey] = field(default_factory=dict)
+
+
 class AcceptedBundle(Struct, frozen=True):
     """An accepted bundle: its name, `<seq>-<digest>`, and the digest of each of its documents."""
 
@@ -151,6 +163,16 @@ class StateStore:
         """Record which orphans are gone; the same again writes nothing."""
         if tuple(ids) != self.purged():
             self._save(_PURGED, _PurgedIds(tuple(ids)))
+
+    def keys(self) -> dict[str, KnownKey]:
+        """By identity, the keys that services had here, also those that left."""
+        way_out = "remove it and run `gitmesh pull`: the keys that the vault has now are then taken"
+        return dict((self._load(_KEYS, _KnownKeys, way_out) or _KnownKeys()).keys)
+
+    def save_keys(self, keys: Mapping[str, KnownKey]) -> None:
+        """Record them; the same again write nothing."""
+        if keys != self.keys():
+            self._save(_KEYS, _KnownKeys(keys))
 
     def in_use(self) -> frozenset[str]:
         """The bundles that something runs from, or could be put back to: they are kept."""

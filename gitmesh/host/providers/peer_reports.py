@@ -6,7 +6,7 @@ time fits a machine that is off. For a node that is revoked or gone from the mes
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from msgspec import Struct, field
@@ -61,13 +61,18 @@ class Reports(Struct, frozen=True):
 
     def unstopped(self, ran_as: Collection[str]) -> UnconfirmedStop | None:
         """The first of these assignments of other nodes whose end is not reported (G8)."""
+        for id_, report in self.of_former(ran_as):
+            runs = may_run(report, id_)
+            if runs is not False:
+                return UnconfirmedStop(id_, seen=bool(runs))
+        return None
+
+    def of_former(self, ran_as: Collection[str]) -> Iterator[tuple[str, Report | None]]:
+        """Those of these assignments that were on other machines which still count, each with its report."""
         for id_ in ran_as:
             left, node = (self.verified.slice.left or {}).get(id_), id_.partition("@")[2]
             if left is not None and left.sign is not None and node != self.installed.node:
-                runs = may_run(self._report(node, left), id_)
-                if runs is not False:
-                    return UnconfirmedStop(id_, seen=bool(runs))
-        return None
+                yield id_, self._report(node, left)
 
     def own_deploy(self, earlier_names: Collection[str]) -> int:
         """The latest deploy that this machine has reported, by its name or an earlier one; 0 for none."""

@@ -101,7 +101,7 @@ def _held(
             found[secret] = before[secret]
             continue
         sealed = seal_issued(value.value, newest.mesh, mine.node, mine.epoch, secret, raw_seal(vault))
-        found[secret] = {"of": of, "confirm": encode(held_confirm(value.slot, has.version, sealed))}
+        found[secret] = {"of": of, "confirm": encode(held_confirm(value.slot, has.version, sealed, has.made))}
     return found
 
 
@@ -137,6 +137,7 @@ def _report(newest: VerifiedBundle, bundle: OpenedBundle | None, result: PullRes
         "client": __version__,
         "conditions": [encode(each) for each in result.conditions],
         "release": result.gitmesh,
+        "keys": result.keys,
     }
 
 
@@ -195,6 +196,7 @@ def document(ref: str, sent: SentDocument, verified: VerifiedBundle, sign: Signi
             paused=decode(ReportedPause, content["paused"]) if content.get("paused") else None,
             stale=content.get("stale") or None,
             conditions=_conditions(content),
+            keys=content.get("keys") or None,
         )
         return {"report.json": sign_document(report, [sign])}
     to = ref.rpartition("/")[2]

@@ -43,6 +43,8 @@ class PullResult(Struct):
     """why the node is paused, and until when"""
     conditions: list[Condition] = field(default_factory=list)
     """all that does not simply run, each with its reason and since when"""
+    keys: dict[str, int] = field(default_factory=dict)
+    """by identity, when each key was made that a service had here last"""
     new: list[str] = field(default_factory=list)
     """what this pull did, in words; empty where nothing was to be done"""
 

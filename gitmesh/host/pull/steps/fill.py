@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from gitmesh.host.apply.earlier_bundles import EarlierBundles
 from gitmesh.host.apply.incoming_moves import hold_until_arrived
+from gitmesh.host.apply.key_checks import without_other_keys
 from gitmesh.host.fill import holes
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.result import FilledDeclaration, WithheldValue
@@ -34,7 +35,11 @@ def fill(node: LocalNode, bundle: OpenedBundle) -> FillResult:
     node.state.save_answers(going_by)
     bundle = replace(bundle, values=replace(bundle.values, answers=going_by.answers(answered)))
     reports = Reports(node.cache, node.installed, bundle.verified, ())
+    bundle, withheld = without_other_keys(node.state, bundle, reports)
     declaration = hold_until_arrived(node.root, bundle, fill_allowed(node, bundle), reports)
+    told = {(each.assignment, each.requirement) for each in withheld}
+    waiting = tuple(each for each in declaration.waiting if (each.assignment, each.requirement) not in told)
+    declaration = replace(declaration, waiting=waiting, withheld=(*declaration.withheld, *withheld))
     failed = [ApplyFailure(subject, message) for subject, message in bundle.refused]
     return FillResult(bundle, declaration, Notes(failed=failed, remarks=list(remarks)))
 

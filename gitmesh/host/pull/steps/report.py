@@ -160,6 +160,7 @@ def _conclude(
     result.waiting = list(to_format1.waiting(found, result.conditions, declaration, waited, node.now))
     result.failed = to_format1.failed(found, result.conditions)
     result.remarks += to_format1.remarks(result.conditions)
+    result.keys = {identity: each.made for identity, each in node.state.keys().items()}
 
 
 def _masked(node: LocalNode, found: PullFinding, bundle: OpenedBundle | None) -> PullFinding:

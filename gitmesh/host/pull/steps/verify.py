@@ -19,6 +19,7 @@ from gitmesh.host.node import clock
 from gitmesh.host.node.expectations import expect, unknown_directories
 from gitmesh.host.node.outbox import load_outbox, reported_as
 from gitmesh.host.node.pause import paused_now
+from gitmesh.host.node.state import KnownKey
 from gitmesh.host.providers.peer_reports import Reports
 from gitmesh.host.providers.served_consumers import inherited_consumers
 from gitmesh.host.pull.backoff import Backoff, update_backoff
@@ -92,8 +93,9 @@ def _open_fetched(
         notes.remarks.append(remark)
     keys = node.own.of(fetched.files.get("slice.json"))
     bundle = open_bundle(
-        fetched.files, trusted, counters, keys.public, node.name, keys.seal, node.now, accepted, keys.earlier
-    )
+        fetched.files, trusted, counters, keys.public, node.name, keys.seal, node.now,
+        kept=accepted, earlier=keys.earlier, known=node.state.keys(),
+    )  # fmt: skip
     return replace(bundle, refused=(*fetched.refused, *bundle.refused))
 
 
@@ -163,7 +165,7 @@ def _choose(
         return None, int(node.state.accepted_name().partition("-")[0] or 0)
     if not accepted:
         return None, 0
-    again = reopen(node, accepted, notes)
+    again = reopen(node, accepted, notes, node.state.keys())
     return again, load_counters(node.root).deploy.seq if again is None else again.verified.deploy.seq
 
 
@@ -180,10 +182,12 @@ def _accept(node: LocalNode, bundle: OpenedBundle, notes: Notes) -> None:
         notes.new.append(f"its keys of epoch {bundle.verified.slice.epoch} are in use")
 
 
-def reopen(node: LocalNode, accepted: Mapping[str, bytes], notes: Notes) -> OpenedBundle | None:
+def reopen(
+    node: LocalNode, accepted: Mapping[str, bytes], notes: Notes, known: Mapping[str, KnownKey] | None = None
+) -> OpenedBundle | None:
     """What was accepted before, every signature checked again; its numbers and its age were then (S4).
 
-    None, saying why, where it does not count any more.
+    None, saying why, where it does not count any more. `known` keys are needed only to tell the vault.
     """
     if not accepted:
         return None
@@ -193,8 +197,9 @@ def reopen(node: LocalNode, accepted: Mapping[str, bytes], notes: Notes) -> Open
         issued = int(read_unverified(accepted["deploy.json"], DocumentKind.DEPLOY).payload["issued"])
         keys = node.own.of(accepted["slice.json"])
         return open_bundle(
-            accepted, trusted, counters, keys.public, node.name, keys.seal, issued, None, keys.earlier
-        )
+            accepted, trusted, counters, keys.public, node.name, keys.seal, issued,
+            earlier=keys.earlier, known=known,
+        )  # fmt: skip
     except (VerificationError, KeyError, FileNotFoundError) as wrong:
         why = wrong if node.root.exists(ROOT_FILE) else "this node has no root to check it against"
         notes.remarks.append(f"what was accepted last does not count any more, and runs on untouched: {why}")

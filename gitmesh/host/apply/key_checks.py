@@ -1,0 +1,73 @@
+"""Gives no service another key than the one that its data was made with (S49, decision 31).
+
+A restored vault makes a key again that it has forgotten. Under the old id the node disputes that one
+(`host.fill.open_bundle`). After a rename the node knows the key by its identity, and after a move the node
+before does, and says so in its report.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from gitmesh.core.model.format_versions import release_to_record
+from gitmesh.host.fill.holes import VAULT
+from gitmesh.host.fill.open_bundle import OpenedBundle
+from gitmesh.host.fill.result import UnconfirmedStop, WithheldValue, assign_command
+from gitmesh.host.node.state import KnownKey, StateStore
+from gitmesh.host.providers.peer_reports import Reports
+from gitmesh.trust.vault_index import KeyOrigin
+
+
+def without_other_keys(
+    state: StateStore, bundle: OpenedBundle, reports: Reports
+) -> tuple[OpenedBundle, list[WithheldValue]]:
+    """`bundle` without the keys that data may not have been made with, and why. All others are recorded
+    before anything starts with them. Raises OSError and `DamagedStateError`."""
+    # Older formats can't report them.
+    known = state.keys() if release_to_record(bundle.declaration.gitmesh) else {}
+    applied, withheld = state.applied().assignments, {}
+    for secret, key in sorted(bundle.keys.items()):
+        id_, had = bundle.declaration.secrets[secret].assignment, known.get(key.identity)
+        why = ""
+        if had is not None and not key.follows(had.made):
+            why = _ways_out(bundle, secret, had.secret, bundle.declaration.node)
+        elif had is None or had.secret != secret or id_ not in applied or not applied[id_].digest:
+            # What runs here never depends on reaching origin.
+            why = _against_former_nodes(bundle, secret, key, reports)
+        if why:
+            withheld[secret] = WithheldValue(id_, VAULT, secret, why)
+        else:
+            # Another application may have had that id here.
+            known |= {name: KnownKey(name, was.made) for name, was in known.items() if was.secret == secret}
+            known[key.identity] = KnownKey(secret, key.made)
+    state.save_keys(known)
+    reading = {secret: each for secret, each in bundle.values.secrets.items() if secret not in withheld}
+    applying = {secret: each for secret, each in bundle.applying.items() if secret not in withheld}
+    allowed = replace(bundle, values=replace(bundle.values, secrets=reading), applying=applying)
+    return allowed, list(withheld.values())
+
+
+def _against_former_nodes(bundle: OpenedBundle, secret: str, key: KeyOrigin, reports: Reports) -> str:
+    """What the machines that its service has left have against a key; else empty."""
+    spec = bundle.declaration.assignments[bundle.declaration.secrets[secret].assignment]
+    for id_, report in reports.of_former(spec.ran_as):
+        node = id_.partition("@")[2]
+        made = None if report is None else (report.keys or {}).get(key.identity)
+        if made is not None and not key.follows(made):
+            ways = _ways_out(bundle, secret, id_, node)
+            return f"{ways}; if {node} is lost or lies: gitmesh node revoke {node}"
+        # A restored git host has reports from before the key was made.
+        if made != key.made and (report is None or report.deploy_seq < bundle.verified.deploy.seq):
+            return str(UnconfirmedStop(id_, seen=False))
+    return ""
+
+
+def _ways_out(bundle: OpenedBundle, secret: str, before: str, node: str) -> str:
+    """`before` says under which name the data got its key, which `node` has."""
+    spec = bundle.declaration.secrets[secret]
+    fresh = assign_command(spec.assignment, f"--fresh {secret.rpartition('.')[2]}")
+    return (
+        f"the vault has another value than {before} had, which its data needs: take the move or rename "
+        f"back, let {node} pull, and run gitmesh vault recover (docs/trust.md, The vault went back with the "
+        "git host)"
+    ) + ("" if spec.takes == "apply" else f"; if no data needs the old value: {fresh}")
