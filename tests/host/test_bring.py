@@ -327,9 +327,10 @@ def test_nothing_signs_in_to_half_a_copy_in_mariadb() -> None:
         ask("DROP TABLE gone", f"ALTER DATABASE {who.as_} COLLATE latin1_bin")
         fails()  # the dump
         ask("DROP VIEW b", "CREATE TABLE large AS SELECT repeat('x', 200000) AS n")
-        as_administrator(two.new, "SET GLOBAL max_allowed_packet = 65536")
+        far = f"CREATE VIEW {who.as_}.far AS SELECT n FROM elsewhere.t"
+        as_administrator(two.old, "CREATE DATABASE elsewhere", "CREATE TABLE elsewhere.t (n int)", far)
         fails()  # the load
-        as_administrator(two.new, "SET GLOBAL max_allowed_packet = 16777216")
+        ask("DROP VIEW far")
         # Whatever runs the load is killed in the middle of it.
         cut = f'case "$*" in *{who.as_}) sed /large/Q | real "$@"; kill -9 $PPID; exit ;; esac\n'
         real = _MARIADB.replace('exec /usr/bin/"${0##*/}"', "real() { /usr/bin/mariadb").rstrip() + "; }\n"
@@ -342,7 +343,7 @@ def test_nothing_signs_in_to_half_a_copy_in_mariadb() -> None:
         assert sorted(row[0] for row in ask("SHOW TABLES", at=two.new)) == ["a", "large"]
         assert ask("SELECT @@collation_database", at=two.new)[0][0] == "latin1_bin"
         ask("INSERT INTO a VALUES (1)", at=two.new)
-        as_administrator(two.new, "SET GLOBAL max_allowed_packet = 65536")
+        as_administrator(two.old, far)
         ask("DROP TABLE large", at=two.new)
         assert two.copy().returncode and ask("SELECT n FROM a", at=two.new), "what was there is left alone"
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -108,6 +109,10 @@ def test_postgres_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
             f"INSERT INTO t (said) VALUES ($${LOOKS_LIKE_A_DUMP}$$ || 'it''s 😀')",
             f"CREATE FUNCTION f() RETURNS text LANGUAGE sql AS $f$ SELECT '{LOOKS_LIKE_A_DUMP}' $f$",
             f"ALTER DATABASE {it.name} SET search_path = public, kept",
+            "CREATE FUNCTION one() RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 1'",
+            "CREATE FUNCTION same() RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT one()'",
+            "ALTER TABLE t ADD CHECK (same() = 1), ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY",
+            "CREATE POLICY p ON t USING (true); CREATE MATERIALIZED VIEW m AS TABLE t",
         )
         asked = "SELECT said, f(), current_setting('search_path') FROM t"
         rows = it.ask(asked)
@@ -116,9 +121,9 @@ def test_postgres_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
             f"pg_dump --clean --no-owner --inserts --schema=public {it.name} | xz",
             f"pg_dump --format=custom {it.name}",
             f"pg_dump --format=tar {it.name} | gzip",
-            "pg_dumpall --clean | sed 's/$/\\r/'",
+            "pg_dumpall --clean | sed '/^CREATE TABLE/ipg_dump: warning' | sed 's/$/\\r/'",
         ):
-            assert "is restored: 1 table\n" in ended_well(it.restore(dump)), dump
+            assert "is restored: 2 tables\n" in ended_well(it.restore(dump)), dump
             assert it.ask("ALTER TABLE t ALTER said SET DEFAULT ''", asked) == rows, dump
             Postgres().confirm(it.two.new, it.who, it.given)
         it.ask("CREATE TABLE later AS SELECT 7 AS n")
@@ -150,10 +155,22 @@ def test_postgres_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() 
             ("pg_dump postgres", "no table at all"),
             ("echo SQLite format 3", "nothing that pg_dump"),
             ("true", "it is empty"),
+            (f"{its} | iconv -t UTF-16", "iconv -f UTF-16"),
+            ("tar cz declaration", "tar -xOf"),
         ):
             done = it.restore(dump)
             assert done.returncode == 1 and re.search(f"(?s){why}", done.stderr), (dump, done.stderr)
             assert it.ask("TABLE t") == [[7]] and not it.beside(), dump
+        it.inside(f"{its} | sed 's/^7$/8/' >backup")
+        assert it.two.run("set -o pipefail; gitmesh restore app backup | true").returncode, "as ssh ends"
+        assert it.ask("TABLE t") == [[7]] and not it.beside()
+        # The disk is nearly full while the server works, and nothing is left to read.
+        fill = "head -c 900k /dev/zero >var/lib/gitmesh/full"
+        slow = "sed '/^CREATE TABLE/iSELECT pg_sleep(20);' backup | gitmesh restore app -"
+        begun = f"until {INSIDE} psql -l | grep -q _over; do sleep 0.1; done"
+        small = f"mount -t tmpfs -o size=1m none var/lib/gitmesh; ({begun}; {fill}) & {slow}"
+        assert "would fill the disk" in it.two.run(f"unshare -rm sh -c {shlex.quote(small)}").stderr
+        assert not it.beside()
         psql = it.two.folder / "psql"
         psql.write_text('#!/bin/sh\ncase "$*" in *_over) exit 0; esac\nexec /usr/bin/psql "$@"\n')
         psql.chmod(0o755)
@@ -180,6 +197,10 @@ def test_mariadb_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
             f"CREATE FUNCTION f() RETURNS text {body}",
             f"CREATE VIEW v AS SELECT {it.name}.f()",
             f"ALTER DATABASE {it.name} COLLATE utf8mb4_bin",
+            "CREATE VIEW j AS SELECT n FROM t, JSON_TABLE('[1]', '$[*]' COLUMNS (k int PATH '$')) AS one",
+            "CREATE TABLE z (n int PRIMARY KEY, m int AS (n + 1))",
+            "INSERT INTO z (n) VALUES (1)",
+            "CREATE TABLE a (n int, FOREIGN KEY (n) REFERENCES z (n))",
         )
 
         def all_() -> list[Any]:
@@ -189,18 +210,22 @@ def test_mariadb_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
         before = all_()
         for dump in (
             f"mariadb-dump --routines {it.name} | gzip",
+            f"mariadb-dump --routines --compact {it.name} | sed '$a-- Dump completed'",
+            f"mariadb-dump --routines --system=all --replace --databases {it.name}",
             f"mariadb-dump --routines --skip-comments --skip-quote-names --databases {it.name} other",
             "mariadb-dump --routines --all-databases --add-drop-database | sed '1imariadb-dump: Mind' "
             "| sed 's/$/\\r/'",
         ):
             it.inside(f"{dump} >backup")
             it.inside("mariadb other -e 'UPDATE t SET n = n + 1'")
-            it.ask("UPDATE t SET n = 8")
+            it.ask("DROP VIEW j", "ALTER TABLE t CHANGE n m int", "DROP TRIGGER g", "UPDATE t SET m = 8")
             said = ended_well(it.two.run("gitmesh restore app backup"))
             assert all_() == before, dump
-        assert it.inside("mariadb other -Ne 'SELECT n FROM t'") == "4\n"
+        assert it.inside("mariadb other -Ne 'SELECT n FROM t'") == "6\n"
         ended_well(it.two.run(f"podman exec -i {way_back(said)}"))
-        assert it.ask("SELECT n FROM t") == [[8]]
+        assert it.ask("SELECT m FROM t") == [[8]]
+        it.ask("DROP VIEW v")
+        assert "routines and events that were there: f\n" in ended_well(it.restore(f"mariadb-dump {it.name}"))
         MariaDB().purge(it.two.new, it.who)
         assert not it.beside()
 
@@ -274,9 +299,8 @@ def test_large_rows_and_history_of_mariadb_are_copied() -> None:
     assert f"mariadb-dump {WHOLE_MARIADB} --databases" in page
     with served("mariadb") as it:
         for each in (it.two.old, it.two.new):
-            as_administrator(
-                each, "SET GLOBAL max_allowed_packet = 67108864, general_log = 0, slow_query_log = 0"
-            )
+            as_administrator(each, "SET GLOBAL general_log = 0, slow_query_log = 0")
+        as_administrator(it.two.old, "SET GLOBAL max_allowed_packet = 67108864")
         it.ask(
             "CREATE TABLE large (n longblob) AS SELECT repeat('x', 26000000) AS n",
             "CREATE TABLE past (n int) WITH SYSTEM VERSIONING",
@@ -285,6 +309,7 @@ def test_large_rows_and_history_of_mariadb_are_copied() -> None:
             at=it.two.old,
         )
         ended_well(it.two.copy())
+        assert it.ask("SELECT @@max_allowed_packet") == [[16777216]]
         all_ = "SELECT length(n) FROM large UNION SELECT n FROM past FOR SYSTEM_TIME ALL ORDER BY 1"
         assert (it.ask(all_), it.ask("SELECT n FROM past")) == ([[1], [2], [26000000]], [[2]])
         # No dump carries a history by transaction.

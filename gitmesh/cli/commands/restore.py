@@ -110,22 +110,34 @@ def _restore_here(root: Path, name: str, source: str | None, file: IO[bytes]) ->
     from gitmesh.host.restore.database import Restore, RestoreError, databases_of
     from gitmesh.host.restore.mariadb import DroppedError, restore_mariadb
     from gitmesh.host.restore.postgres import restore_postgres
+    from gitmesh.host.restore.watch import StoppedError, watched
 
     declaration = ssh_forward.local_declaration(root)
     database = _meant(name, list(databases_of(declaration)), declaration.node)
     load = {"postgres": restore_postgres, "mariadb": restore_mariadb}[database.server.adapter]
+    scratch = root / (database.folder or HOME).lstrip("/")
+
+    @contextmanager
+    def without_pulls() -> Iterator[None]:
+        with exclusive_lock(root / HOME):
+            end_watch()
+            yield
+
     with exclusive_lock(root / HOME / "restore.lock", announce_lock_wait), _progress() as doing:
         asked = Restore(
             database=database,
             source=source or database.name,
-            scratch=root / (database.folder or HOME).lstrip("/"),
+            scratch=scratch,
             now=int(time.time()),
-            without_pulls=lambda: exclusive_lock(root / HOME),
+            without_pulls=without_pulls,
             doing=doing,
         )
         try:
             head, backup = open_backup(file, lambda read: doing(f"read {read // 1_000_000:,} MB of the dump"))
-            return database, load(asked, head, backup)
+            with watched(scratch) as end_watch:
+                return database, load(asked, head, backup)
+        except StoppedError as why:
+            raise CommandError(f"the dump is not loaded: {why}\n{database.name} is as it was") from None
         except RestoreError as wrong:
             state = "" if isinstance(wrong, DroppedError) else f"\n{database.name} is as it was"
             raise CommandError(f"the dump is not loaded: {wrong}{state}", wrong.command) from None

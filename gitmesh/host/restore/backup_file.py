@@ -24,7 +24,12 @@ _COMPRESSED: dict[bytes, Callable[[IO[bytes]], Any]] = {
     b"BZh": bz2.open,
     b"\xfd7zXZ": lzma.open,
 }
-_UNPACKED_BY = {b"\x28\xb5\x2f\xfd": "zstd -dc", b"PK\x03\x04": "unzip -p", b"\x04\x22\x4d\x18": "lz4 -dc"}
+_UNPACKED_BY = {
+    b"\x28\xb5\x2f\xfd": "zstd -dc",
+    b"PK\x03\x04": "unzip -p",
+    b"\x04\x22\x4d\x18": "lz4 -dc",
+    codecs.BOM_UTF16_LE: "iconv -f UTF-16 -t UTF-8",
+}
 """What Python's own library does not read from a pipe."""
 
 
@@ -38,6 +43,8 @@ def open_backup(file: IO[bytes], on_read: Callable[[int], None]) -> tuple[bytes,
     for magic, unpack in _COMPRESSED.items():
         if head.startswith(magic):
             head, whole = _with_head(unpack(whole), lambda _: None)
+    if head.startswith(b"ustar", 257) and not head.startswith(b"toc.dat"):
+        raise RestoreError("it has to be unpacked", "tar -xOf FILE MEMBER | gitmesh restore NAME -")
     if not head:
         raise RestoreError("it is empty")
     return head, whole

@@ -103,9 +103,14 @@ def lacking_tables(had: Collection[str], has: Collection[str]) -> tuple[str, ...
     `has` none: that is a dump of another database, such as the administrator's own."""
     if had and not has:
         raise RestoreError("it has no table at all")
+    return lacking("tables", had, has)
+
+
+def lacking(things: str, had: Collection[str], has: Collection[str]) -> tuple[str, ...]:
+    """The remark on the `things` that a database `had`, and the dump lacks."""
     gone = sorted(set(had) - set(has))
     named = ", ".join(gone[:5]) + (", …" if gone[5:] else "")
-    return (f"the dump lacks {len(gone)} of the tables that were there: {named}",) if gone else ()
+    return (f"the dump lacks {len(gone)} of the {things} that were there: {named}",) if gone else ()
 
 
 def run_sql(server: DatabaseServer, client: Iterable[str], sql: Iterable[bytes], end: str) -> list[str]:

@@ -21,6 +21,7 @@ from gitmesh.host.restore.database import (
     Restore,
     Restored,
     RestoreError,
+    lacking,
     lacking_tables,
     run_inside,
     run_sql,
@@ -31,6 +32,8 @@ _UNLOCKED = (
     "SELECT user FROM mysql.global_priv "
     "WHERE host = '%' AND COALESCE(JSON_VALUE(priv, '$.account_locked'), '0') IN ('0', 'false')"
 )
+_FOR_A_DUMP = "foreign_key_checks = 0, sql_mode = 'NO_AUTO_VALUE_ON_ZERO', time_zone = '+00:00'"
+"""What a dump sets in its first lines, unless it was made with `--compact`."""
 
 
 class DroppedError(RestoreError):
@@ -56,6 +59,7 @@ def restore_mariadb(restore: Restore, head: bytes, backup: IO[bytes]) -> Restore
             return Restored(len(dump.tables), dump.remarks())
         remarks = (*lacking_tables(had, dump.tables), *dump.remarks())
         _load(restore, name + BESIDE, options, for_a_trial(contents, name, name + BESIDE))
+        remarks += lacking("routines and events", _programs(server, name), _programs(server, name + BESIDE))
         _ask(server, f"DROP DATABASE `{name}{BESIDE}`")
         contents.seek(0)
         kept = restore.name_to_keep(there)
@@ -101,13 +105,16 @@ def _load(restore: Restore, database: str, options: str, contents: Iterable[byte
     server = restore.database.server
     restore.doing(f"loading it as {database}")
     try:
-        _ask(
+        (usual,) = _ask(
             server,
             f"DROP DATABASE IF EXISTS `{database}`",  # `OR REPLACE` ends halfway at a foreign key
             f"CREATE DATABASE `{database}` {options}",
             f"CREATE TABLE `{database}`.{HALF} (n int)",
+            # A row is up to twice as long in a dump. A session keeps the limit that it began with.
+            "SELECT @@GLOBAL.max_allowed_packet; SET GLOBAL max_allowed_packet = 1073741824",
         )
-        run_sql(server, (*_client(server), database), chain(contents, [b"DELIMITER ;\n"]), "\n")
+        first = f"--init-command=SET GLOBAL max_allowed_packet = {usual}, SESSION {_FOR_A_DUMP}"
+        run_sql(server, (*_client(server), first, database), chain(contents, [b"DELIMITER ;\n"]), "\n")
         _ask(server, f"DROP TABLE `{database}`.{HALF}")
     except BaseException:
         with suppress(RestoreError):
@@ -151,6 +158,12 @@ def _locked_out(restore: Restore) -> Iterator[None]:
 def _tables(server: DatabaseServer, name: str) -> list[str]:
     asked = "SELECT table_name FROM information_schema.tables WHERE table_type NOT IN ('VIEW', 'SEQUENCE')"
     return _ask(server, f"{asked} AND table_schema = '{name}'")
+
+
+def _programs(server: DatabaseServer, name: str) -> list[str]:
+    """A dump has none of them unless it was asked."""
+    asked = "SELECT name FROM mysql.{} WHERE db = '{}'"
+    return _ask(server, asked.format("proc", name), asked.format("event", name))
 
 
 def _ask(server: DatabaseServer, *statements: str) -> list[str]:

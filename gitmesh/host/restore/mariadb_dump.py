@@ -31,8 +31,11 @@ _ALTER = re.compile(rf"ALTER DATABASE {_NAME} (?=CHARACTER SET)")
 _SESSION = re.compile(r"(?:/\*M?!\d+ )?SET ")
 _OF_THE_SERVER = re.compile(
     r"(?i)(?:/\*M?!\d+)?\s*"
-    r"(?:DROP (?:DATABASE|SCHEMA)|SET (?:@@)?GLOBAL|CHANGE (?:MASTER|REPLICATION)|(?:START|STOP) SLAVE)"
+    r"(?:DROP (?:DATABASE|SCHEMA)|SET (?:@@)?GLOBAL|CHANGE (?:MASTER|REPLICATION)|(?:START|STOP) SLAVE"
+    r"|(?:CREATE|ALTER|DROP) (?:/\*.*?\*/ |OR REPLACE )?(?:USER|ROLE|SERVER) |GRANT |REVOKE |(?:UN)?INSTALL "
+    r"|SET (?:DEFAULT )?ROLE |IF current_user|EXECUTE IMMEDIATE CONCAT\('SET ROLE|CREATE .* SONAME '[^']*';)"
 )
+"""From the accounts on, it is what `--system` writes behind the last database."""
 _DEFINER = re.compile(rf"DEFINER ?= ?({_NAME})(?:@(`[^`]*`|[^\s*]+))?")
 _COLLATION = re.compile(r"^\) ENGINE=.*? COLLATE=(\w+)", re.MULTILINE)
 _LAST_MOMENT = "'2038-01-19 03:14:07.999999'"
@@ -130,6 +133,9 @@ class MariadbDump:
         """Where the server has to understand it as it makes a thing: the body of a routine is only text."""
         name = r"(?<![\w$`.])(?:`{0}`|{0})\.".format(re.escape(self._name))
         head, each_row, body = re.split(r"(?i)(\bFOR\s+EACH\s+ROW\b|\Z)", statement, maxsplit=1)
+        # The server writes a view with the database's name throughout, or only before its functions.
+        if view := re.match(rf"(?s)/\*!50001 .* VIEW .* (?:from|join) \(*({name})", head):
+            head = re.sub(rf"(?<![\w$`.]){re.escape(view[1])}", "", head)
         head = re.sub(name if each_row else rf"(?<=val\(){name}|{name}(?=`[^`]+`\()", "", head)
         spells = "DEFINER" in head and " VIEW " not in head and re.search(name, head + body)
         self._spells_its_name = self._spells_its_name or bool(spells)

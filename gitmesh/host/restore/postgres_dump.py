@@ -29,9 +29,13 @@ _SUPERUSERS_OWN = ("EVENT TRIGGER ", "FOREIGN DATA WRAPPER ", "SUBSCRIPTION ", "
 _RIGHTS = ("GRANT ", "REVOKE ", "ALTER DEFAULT PRIVILEGES ")
 _GRANTEE = re.compile(rf"(?:FOR ROLE|TO|FROM) ({_NAME})")
 _SESSION = ("SET ", "SELECT pg_catalog.set_config(")
-_LEFT_OUT = re.compile(r'SET SESSION AUTHORIZATION |SET transaction_timeout |CREATE SCHEMA "?public"?;')
-"""Owners are set by their own statements, a server before 17 lacks that limit, and each database has that
-schema."""
+_LEFT_OUT = re.compile(
+    r'SET (?:SESSION AUTHORIZATION|transaction_timeout|row_security) |CREATE SCHEMA "?public"?;'
+)
+"""Owners are set by their own statements, a server before 17 lacks that limit, a materialized view is filled
+under the policies for its owner, and each database has that schema."""
+_BETWEEN = ("--", "\\", "pg_dump: ", "pg_dumpall: ", "WARNING: ", "DETAIL: ", "HINT: ")
+"""A line that is no part of a statement; a terminal mixes the program's warnings in."""
 _CLEANS = re.compile(r"DROP |ALTER .*\bDROP |SELECT .*lo_unlink|CREATE OR REPLACE VIEW ", re.DOTALL)
 """What `--clean` begins with, and a new database refuses."""
 _COPY = re.compile(r"COPY .* FROM stdin;\s*", re.DOTALL)
@@ -76,7 +80,7 @@ class PostgresDump:
 
     def _take(self, statement: str) -> str:
         """What is run of a statement."""
-        if statement.startswith(("--", "\\")) or statement.isspace():
+        if statement.startswith(_BETWEEN) or statement.isspace():
             self._note(statement.rstrip())
         elif found := _OF_DATABASE.match(statement):
             self._note_property(found)
@@ -84,7 +88,8 @@ class PostgresDump:
             self._paths[_plain(found[1])] = found[2]
         elif self._is_inside and not _LEFT_OUT.match(statement):
             if statement.startswith(_SESSION):
-                return statement
+                # The body of a function that a column or an index calls need not name its schemas.
+                return statement.replace("('search_path', '',", "('search_path', 'public',")
             self._has_begun = self._has_begun or not _CLEANS.match(statement)
             return self._for_this_server(statement) if self._has_begun else ""
         return ""
@@ -192,7 +197,7 @@ def _statements(lines: Iterator[bytes]) -> Iterator[str]:
     pieces: list[str] = []
     closing = ""
     for line in map(fsdecode, lines):
-        if not pieces and (line.startswith(("--", "\\")) or line.isspace()):
+        if not pieces and (line.startswith(_BETWEEN) or line.isspace()):
             yield line
             continue
         pieces.append(line)
