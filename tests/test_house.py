@@ -78,7 +78,6 @@ MAY_BE_RANDOM: Mapping[str, str] = {
     "gitmesh.fsops": "the name of a staged file",
     "gitmesh.host.adapters.postgres_session": "the salt of a password's verifier",
     "gitmesh.host.adapters.rabbitmq": "the salt of a stored password",
-    "gitmesh.host.restore.postgres": "the key that confines psql for one load",
 }
 
 LONGEST = 600
