@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from functools import partial
 
 import pytest
@@ -125,6 +126,23 @@ def test_what_the_makers_image_of_a_server_reads_is_known_where_its_module_is_si
     assert refused(record, called), "nor to call the container otherwise"
 
 
+@pytest.mark.parametrize(
+    "image",
+    [
+        "pgvector/pgvector:0.8.1-pg{}",
+        "postgis/postgis:{}-3.5",
+        "ghcr.io/immich-app/postgres:{}-vectorchord",
+    ],
+)
+def test_so_it_is_of_the_usual_images_with_extensions(image: str) -> None:
+    def silent(major: int) -> Changes:
+        path = "modules/postgres/module.yaml"
+        text = str(postgres("17.6")[path]).replace("    upgrade: {major: manual}\n", "")
+        return {path: re.sub(r"[\w./]*postgres:17\.6", image.format(major), text)}
+
+    assert refused(deployed(MESH, silent(17)), silent(18)).answers[0].command.endswith(f"{DATA}-18")
+
+
 @pytest.mark.rule("G8")
 def test_data_that_was_brought_over_where_it_lies_is_said_to_be() -> None:
     record = deployed(MESH, postgres("17.6"))
@@ -198,6 +216,8 @@ def test_the_plan_says_both_versions_and_what_happens_to_the_data() -> None:
     assert steps(postgres("17.6"), postgres("18.1"), placed(f"{DATA}-18")) == [
         Step(Verb.UPGRADE_DATA, "postgres@sparta postgres", ("17 to 18", by_hand))
     ]
+    (back,) = steps(postgres("18.1"), postgres("17.6"), placed(f"{DATA}-17"))
+    assert "--upgrade" not in str(back), "which goes to later versions alone"
     away = {STORE: None, "assignments/athens/postgres.yaml": f"{HELD}as: postgres_sparta\n"}
     assert "17 is stopped" in steps(postgres("17.6"), postgres("18.1"), away)[0].why[1]
     by_itself = "at its next start, and there is no way back"

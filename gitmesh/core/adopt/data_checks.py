@@ -14,7 +14,6 @@ from gitmesh.core.model.image_versions import (
     can_read_data,
     collation_differs,
     compare,
-    repository,
     tag_of,
     version_in,
     version_of,
@@ -158,7 +157,7 @@ def _versions(container: Container, running: RunningContainer) -> tuple[str, str
     where one of them is not known, or does not matter."""
     known = image_of(running.env)
     upgrade = container.upgrade
-    if upgrade is None and known is not None and repository(container.image) == known.repository:
+    if upgrade is None and known is not None and server_in(container.image) is known:
         upgrade = known.upgrade
     if upgrade is None:
         return None

@@ -23,10 +23,10 @@ APPEND_ONLY = ("appendonlydir/appendonly.aof.manifest", "appendonly.aof")
 class DatabaseImage(Struct, frozen=True):
     """A server whose images have its version in the variable `version`. Its data is in the folder that the
     variable `folder` names, else in `usual`, and tells its own version in one of `files`, the first that is
-    there."""
+    there. `repositories` are its makers', and those of well-known images that add to it."""
 
     name: str
-    repository: str
+    repositories: tuple[str, ...]
     version: str
     folder: str
     usual: str
@@ -36,7 +36,12 @@ class DatabaseImage(Struct, frozen=True):
 
 POSTGRESQL = DatabaseImage(
     name="PostgreSQL",
-    repository="docker.io/library/postgres",
+    repositories=(
+        "docker.io/library/postgres",
+        "docker.io/pgvector/pgvector",
+        "docker.io/postgis/postgis",
+        "ghcr.io/immich-app/postgres",
+    ),
     version="PG_MAJOR",
     folder="PGDATA",
     usual="/var/lib/postgresql/data",
@@ -47,7 +52,7 @@ IMAGES = (
     POSTGRESQL,
     DatabaseImage(
         name="MariaDB",
-        repository="docker.io/library/mariadb",
+        repositories=("docker.io/library/mariadb",),
         version="MARIADB_VERSION",
         folder="MARIADB_DATADIR",
         usual="/var/lib/mysql",
@@ -63,9 +68,9 @@ def image_of(variables: Mapping[str, str]) -> DatabaseImage | None:
 
 
 def server_in(image: str) -> DatabaseImage | None:
-    """The server whose makers' `image` this is."""
+    """The server that `image` is known to be by its name."""
     name = repository(image)
-    return next((each for each in IMAGES if each.repository == name), None)
+    return next((each for each in IMAGES if name in each.repositories), None)
 
 
 def writes_append_only(command: Sequence[str]) -> bool:

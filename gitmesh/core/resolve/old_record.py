@@ -22,7 +22,10 @@ from gitmesh.core.model.record import FixedSecret, Record
 _Lasting = tuple[str, str, FixedSecret]
 """(assignment, requirement, how it was made)"""
 _ONCE = frozenset(each.value for each in RotationMode if each.once)
-_WORDS = (*(f'"{each}"'.encode() for each in _ONCE), *(each.repository.encode() for each in IMAGES))
+_WORDS = (
+    *(f'"{each}"'.encode() for each in _ONCE),
+    *(name.encode() for each in IMAGES for name in each.repositories),
+)
 
 
 def supplement_paths(record: Record) -> tuple[str, ...]:

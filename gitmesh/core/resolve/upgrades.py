@@ -15,7 +15,14 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.database_images import POSTGRESQL, server_in
 from gitmesh.core.model.format_versions import V0_2, can_read
-from gitmesh.core.model.image_versions import can_read_data, collation_differs, compare, tag_of, version_of
+from gitmesh.core.model.image_versions import (
+    can_read_data,
+    collation_differs,
+    compare,
+    repository,
+    tag_of,
+    version_of,
+)
 from gitmesh.core.model.mesh import Assignment, Container, Mesh, Module, ProviderKind
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import AssignmentRecord, Orphan, Record
@@ -35,15 +42,15 @@ REBUILT = (
 def with_upgrade(module: Module) -> dict[str, Container]:
     """The containers of a module whose image reads one version of data, each with its `upgrade`.
 
-    Where the module says none, that of a database server is known by its makers' image. One of several is the
-    server then, and the others help it."""
+    Where the module says none, that of a database server is known by its image's name. One of several of that
+    name is the server then, and the others help it."""
     found = {name: each for name, each in module.containers.items() if each.upgrade is not None}
-    seen = {server_in(each.image) for each in found.values()}
+    seen = {repository(each.image) for each in found.values()}
     for name, each in module.containers.items():
         server = server_in(each.image)
         keeps = any(not mount.read_only for mount in each.mounts.values())
-        if server is not None and server not in seen and keeps:
-            seen.add(server)
+        if server is not None and repository(each.image) not in seen and keeps:
+            seen.add(repository(each.image))
             found[name] = replace(each, upgrade=server.upgrade)
     return found
 
@@ -470,7 +477,7 @@ def _fate(container: Container, entry: AssignmentRecord, assignment: Assignment,
     if container.upgrade is not None and container.upgrade.manual:
         nodes = {each.node for each in entry.moving.values()}
         fate = "runs on" if nodes == {assignment.node} else "is stopped, and nothing runs"
-        if nodes == {assignment.node} and server_in(container.image) is POSTGRESQL:
+        if nodes == {assignment.node} and server_in(container.image) is POSTGRESQL and compare(old, new) < 0:
             return f"{old} {fate} until `gitmesh pull --upgrade {assignment.module}` there brings it over"
         return f"{old} {fate} until a person has brought it over" if nodes else "nobody brings it over"
     return "at its next start, and there is no way back"
