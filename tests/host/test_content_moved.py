@@ -107,6 +107,16 @@ def test_the_command_takes_postgresql_alone_and_only_with_its_data_in_the_new_di
     assert "set PGDATA" in refusal(PG_MAJOR="18", PGDATA="/var/lib/postgresql/18/docker")
 
 
+def test_the_command_leads_to_no_earlier_version(monkeypatch: pytest.MonkeyPatch) -> None:
+    server = ContainerSpec("postgres:15", mounts={"/var/lib/postgresql/data": MountSpec("/srv/app")})
+    waiting = upgrading().assignments[APP].directories
+    spec = AssignmentSpec("app_athens", directories=waiting, containers={"db": server})
+    declared = replace(NEWER, assignments={APP: spec})
+    monkeypatch.setattr(upgrade, "variables_of", lambda image: {"PG_MAJOR": "15"})
+    with pytest.raises(upgrade.UpgradeError, match="from version 17 back to 15"):
+        upgrade._check_later(upgrade._version(fill(declared, Values()).assignments[APP], "/srv/app"), "data")
+
+
 def test_data_that_goes_while_its_upgrade_is_awaited_is_missed(machine: Machine) -> None:
     assert machine.pull() == ""
     (machine.data / "precious").write_text("data")

@@ -138,6 +138,9 @@ def is_as_before(house: House) -> bool:
 def test_what_can_be_known_is_refused_while_the_old_server_runs(house: House) -> None:
     running = house.sh("podman ps --quiet")
     assert "waits for no upgrade" in refused(house)
+    house.sh("gitmesh node pause --reason upgrade --until 2099-01-01")
+    assert refused(house).endswith("gitmesh node resume\n")
+    house.sh("gitmesh node resume")
     house.sh(f"{BEGIN}gitmesh deploy\nmkdir {NEW} && mount -t tmpfs -o size=4m tmpfs {NEW}")
     assert "has room for 4 MiB" in refused(house)
     house.sh(f"umount {NEW}")
@@ -145,7 +148,10 @@ def test_what_can_be_known_is_refused_while_the_old_server_runs(house: House) ->
     assert "would leave out first" in refused(house)
     asked(house, "ALTER DATABASE first ALLOW_CONNECTIONS true")
     assert "the extension citext" in refused(house)
-    asked(house, "DROP EXTENSION citext")
+    asked(house, "DROP EXTENSION citext; SET password_encryption = md5; CREATE USER aged PASSWORD 'b'")
+    house.sh(f"echo 'host all aged all md5' >> {OLD}/pgdata/pg_hba.conf")
+    assert "the password of aged" in refused(house)
+    house.sh(f"sed -i '$d' {OLD}/pgdata/pg_hba.conf")
     assert is_as_before(house) and house.sh("podman ps --quiet") == running
 
 

@@ -78,7 +78,7 @@ def upgrade_hint(version: str, id_: str = "") -> str:
     how = f"dump it and load it here ({UPGRADE_PAGE})"
     if id_:
         module, _, node = id_.partition("@")
-        how = f"for PostgreSQL, `gitmesh pull --upgrade {module}` on {node} does all; by hand, {how}"
+        how = f"for a later PostgreSQL, `gitmesh pull --upgrade {module}` on {node} does all; by hand, {how}"
     return f"is of version {version}, which the new image does not read: {how}"
 
 

@@ -196,7 +196,7 @@ class Directories(Struct, frozen=True):
         if there is not None and marker_blob(there) == marker_blob(own):
             return f"has the marker of {old}, so that version {each.earlier} does not start again: {say}"
         self._check_old_place(_Folder(origin.location, own, folder.subs, folder.fresh))
-        older = "holds an older copy, from an earlier try: remove it; " * (there == own)
+        older = "holds an older copy: move it away, unless you go back to it; " * (there == own)
         last = f"copy the file {MARKER} here as the last step"
         steps = f"nothing is started before that or a revert; {last}"
         if runs_on:
@@ -270,8 +270,8 @@ class Directories(Struct, frozen=True):
         old = self.root.shown(origin)
         meant = guarded(self.root, f"cp -a {shlex.quote(f'{old}/{MARKER}')} {marker}")
         return (
-            f"from an earlier try; if that is meant: {meant}{say}; "
-            f"else remove it: its data, in {old}, {upgrade_hint(each.earlier, self.filled.id)}"
+            f"from an earlier try or before an upgrade; if that is meant: {meant}{say}; "
+            f"else move it away: its data, in {old}, {upgrade_hint(each.earlier, self.filled.id)}"
         )
 
     def missed_its_move(self, name: str) -> bool:

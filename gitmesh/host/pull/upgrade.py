@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model import codec
 from gitmesh.core.model.database_images import POSTGRESQL
+from gitmesh.core.model.image_versions import compare, version_in
 from gitmesh.core.model.marker import AwaitedContent
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.apply.copy_hints import UPGRADE_PAGE
@@ -34,6 +35,7 @@ from gitmesh.host.node.expectations import (
 )
 from gitmesh.host.node.home import HOME, DamagedStateError
 from gitmesh.host.node.installation import Installation
+from gitmesh.host.node.pause import paused_assignments, paused_now
 from gitmesh.host.node.programs import ContainerError, podman, run, state_of, stop_container, systemctl
 from gitmesh.host.node.state import APPLIED, AppliedAssignment
 from gitmesh.host.pull.last_applied import last_applied
@@ -98,6 +100,7 @@ def upgrade(installation: Installation, id_: str, now: int, say: Callable[[str],
     waits = "waits for a pull, which is at work here"
     with RootDir(installation.root) as root, exclusive_lock(installation.root / HOME, lambda _: say(waits)):
         end_upgrade(root)
+        _check_not_paused(root, id_, now)
         node = LocalNode.read(installation, root, now)
         bundle = reopen(node, last_accepted(node).accepted, Notes())
         filled = None if bundle is None else fill(node, bundle).declaration.assignments.get(id_)
@@ -109,6 +112,7 @@ def upgrade(installation: Installation, id_: str, now: int, say: Callable[[str],
         if not all(is_here(each.spec.image) for each in filled.containers.values()):
             raise UpgradeError("its new image is not here yet; `gitmesh pull` says why")
         new = _version(filled, filled.directories[name].location)
+        _check_later(new, name)
         before: list[FilledAssignment | None] = [*last_applied(node).values()]
         if history := node.state.tried().get(id_):
             # Where a commit said `moved` too early, the old version is no longer what was applied last.
@@ -154,11 +158,24 @@ def _by_hand(why: str) -> UpgradeError:
     return UpgradeError(f"{why}, so its data is brought over by hand ({UPGRADE_PAGE})")
 
 
+def _check_not_paused(root: RootDir, id_: str, now: int) -> None:
+    """The database would stay down, and status would call nothing wrong."""
+    pause = paused_now(root, None, now)
+    if pause or id_ in paused_assignments(root, now):
+        name = id_ if pause is None else "" if pause.here else id_.partition("@")[2]
+        raise UpgradeError(
+            f"no commit would start the new server during a pause; first: gitmesh node resume {name}".strip()
+        )
+
+
 def _directory(root: RootDir, filled: FilledAssignment) -> str:
     """The one that waits for data of another version."""
     names = [name for name, each in filled.directories.items() if each.earlier and is_awaited(root, each)]
     if not names:
-        raise UpgradeError(f"it waits for no upgrade, which a commit begins ({UPGRADE_PAGE})")
+        raise UpgradeError(
+            "it waits for no upgrade, which a commit begins once a module with `upgrade: {major: manual}` is "
+            f"deployed ({UPGRADE_PAGE})"
+        )
     origin = filled.directories[names[0]].moving
     if origin is not None and not filled.id.endswith(f"@{origin.node}"):
         raise _by_hand(f"it comes from {origin.node}")
@@ -185,6 +202,18 @@ def _version(filled: FilledAssignment, location: str) -> _Version:
     if len(found) != 1:
         raise _by_hand("it has several servers" if found else "it is not PostgreSQL's image or built on that")
     return found[0]
+
+
+def _check_later(new: _Version, name: str) -> None:
+    """No pg_dumpall reads a later server. What lies in the new directory is the way back then."""
+    image = new.filled.containers[new.container].spec.image
+    has = version_in(variables_of(image).get(POSTGRESQL.version, ""), POSTGRESQL.upgrade)
+    had = new.filled.directories[name].earlier
+    if had and has and compare(has, had) < 0:
+        raise UpgradeError(
+            f"no dump brings it from version {had} back to {has}: stay with {had}, or go back to the data "
+            f"from before the upgrade, without what was written since ({UPGRADE_PAGE})"
+        )
 
 
 def _old_version(root: RootDir, before: Iterable[FilledAssignment], new: _Version, name: str) -> _Version:

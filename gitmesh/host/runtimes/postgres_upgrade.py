@@ -56,6 +56,7 @@ WHERE relkind IN ('r', 'p', 'm') AND relpersistence <> 't' AND c.oid > 16383
 AND nspname <> 'information_schema'
 AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e')"""
 """Those of an extension may be others in its next version."""
+_MD5_LOGINS = "SELECT rolname FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'md5%'"
 _SETTINGS = {
     "postgresql.auto.conf": "what ALTER SYSTEM wrote",
     **dict.fromkeys(("postgresql.conf", "pg_hba.conf", "pg_ident.conf"), "what was changed"),
@@ -115,7 +116,7 @@ class ClusterServer(Struct, frozen=True):
 
 
 def check_dump(old: ClusterServer, new: ClusterServer) -> None:
-    """Raises `ContainerError` where a dump of `old` would not be whole, or not load into `new`."""
+    """Raises `ContainerError` where a dump of `old` would not be whole, or not work in `new`."""
     if closed := old.names(f"{_DATABASES} AND NOT datallowconn"):
         raise ContainerError(
             f"a dump would leave out {_listed(closed)}, which allows no connections: drop it, or "
@@ -124,6 +125,12 @@ def check_dump(old: ClusterServer, new: ClusterServer) -> None:
     superuser = new.names("SELECT current_user")
     if not superuser <= old.names("SELECT rolname FROM pg_roles WHERE rolsuper"):
         raise ContainerError(f"the old server has no superuser {_listed(superuser)}: keep `POSTGRES_USER`")
+    # Up to version 13 the image stores passwords so and lets them in; later ones want SCRAM.
+    if _accepts_md5(old) and not _accepts_md5(new) and (locked_out := old.names(_MD5_LOGINS)):
+        raise ContainerError(
+            f"the new server would refuse the password of {_listed(locked_out)}, which is stored as MD5: "
+            "give its module `POSTGRES_HOST_AUTH_METHOD: md5` in `env`, which takes both kinds"
+        )
     available = new.names("SELECT name FROM pg_available_extensions")
     for database in sorted(old.names(_DATABASES)):
         if lacking := old.names("SELECT extname FROM pg_extension", database) - available:
@@ -160,6 +167,10 @@ def settings_left_behind(old: ClusterServer, new: ClusterServer) -> Iterator[str
 def _settings(server: ClusterServer, file: str) -> set[bytes]:
     lines = (server.root.read_if_there(f"{server.cluster}/{file}") or b"").splitlines()
     return {re.sub(rb"#.*|[\s']", b"", each) for each in lines} - {b""}
+
+
+def _accepts_md5(server: ClusterServer) -> bool:
+    return any(re.fullmatch(rb"host.*(md5|password)", each) for each in _settings(server, "pg_hba.conf"))
 
 
 def _listed(names: set[str], most: int = 5) -> str:
