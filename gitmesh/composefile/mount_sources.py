@@ -23,7 +23,7 @@ from gitmesh.composefile.sources import ServiceMount, is_project_folder
 from gitmesh.composefile.texts import answers_in, format_text
 from gitmesh.composefile.value import END, UNSET, ComposeLine, ComposeValue, blank_unset
 from gitmesh.composefile.variables import FILED
-from gitmesh.composefile.words import LISTS, is_secret, to_module_name, words
+from gitmesh.composefile.words import LISTS, is_cache, is_secret, to_module_name
 from gitmesh.core.definition.files import is_at_or_below
 from gitmesh.core.model.database_images import server_in
 from gitmesh.core.model.format_versions import V0_2
@@ -162,8 +162,7 @@ def _put(context: ImportContext, part: str, mount: ServiceMount, into: dict[str,
                 {"from": name, "read-only": True} if mount.read_only else name
             )
             account.take(at, mount.about, f"`{name}`, {_KINDS[mount.source.kind]}")
-            is_cache = words(f"{mount.spelling} {mount.target}") & LISTS["cache"]
-            if mount.source.kind == "volume" and not is_cache:
+            if mount.source.kind == "volume" and not is_cache(mount.spelling, *mount.target.split("/")):
                 how = f"if it has data that you need, make `{name}` `{{host: directory}}`"
                 account.ask(at, mount.about, f"{mount.target} is a volume, which may be lost: {how}")
         case _:

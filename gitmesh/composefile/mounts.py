@@ -9,13 +9,12 @@ from pathlib import Path, PurePosixPath
 from msgspec import Struct
 
 from gitmesh.composefile.value import UNSET, blank_unset
-from gitmesh.composefile.words import LISTS, words
+from gitmesh.composefile.words import LISTS, is_cache, words
 
 CLOCK = ("/etc/localtime", "/etc/timezone")
 _SYSTEM = LISTS["system"]
 _SHARED = LISTS["shared"]
 """Folders that people have for themselves, and several applications read."""
-_CACHE = LISTS["cache"]
 _WRITTEN = frozenset(("DATA", "DB", "DATABASE", "STATE", "STORAGE", "UPLOADS"))
 """Folders that software writes to, though they may hold just a few texts so far."""
 _READ = ("/etc/", "/usr/local/etc/", "/usr/share/", "/docker-entrypoint")
@@ -39,7 +38,7 @@ def source_of(kind: str, source: str, target: str, *, near: bool, read_only: boo
     if kind in ("tmpfs", "npipe", "cluster", "image"):
         return MountSource(kind)
     if kind == "volume":
-        disposable = not source or bool((words(source) | words(PurePosixPath(target).name)) & _CACHE)
+        disposable = not source or is_cache(source, PurePosixPath(target).name)
         return MountSource("volume" if disposable else "directory")
     if source.rstrip("/") in CLOCK or target in CLOCK:
         return MountSource("clock")

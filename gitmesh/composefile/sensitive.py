@@ -125,6 +125,8 @@ class ComposeSecret:
     """What such a file holds."""
     in_doubt: bool = False
     """Whether it may as well be a setting."""
+    has_two_forms: bool = False
+    """Whether the project has its value both as it is and percent-encoded."""
 
     @property
     def takes(self) -> str | None:
@@ -476,12 +478,13 @@ def collect_secrets(project: Project, plain: Collection[str], naming: NameAlloca
     outside = {each["value"] for each in _ADDRESS.finditer(everywhere) if found.maker(each)}
     # No module can encode a secret for an address, so both forms keep their values.
     encoded = [each for each in found.by_value if unquote(each) != each and unquote(each) in found.by_value]
-    kept = {*outside, *encoded, *map(unquote, encoded)}
     for secret in found.by_value.values():
+        secret.has_two_forms = secret.value in (*encoded, *map(unquote, encoded))
         secret.images = _receivers(secret.value, given)
         is_issued = UNSET not in secret.value and all(is_others_key(each, ours) for each in secret.aliases)
         is_reused = any((each, secret.value) in reused for each in secret.aliases)
-        if (is_issued and len(secret.images) < 2) or secret.value in kept or is_reused:
+        is_kept = secret.value in outside or secret.has_two_forms or is_reused
+        if (is_issued and len(secret.images) < 2) or is_kept:
             secret.kind = SecretOrigin.HANDED
         if any(_is_unset_address(each, secret.value) for each in secret.aliases):
             secret.kind = SecretOrigin.HANDED

@@ -192,6 +192,11 @@ def is_worker(name: str) -> bool:
     return bool(words(name) & _WORKERS)
 
 
+def is_cache(*names: str) -> bool:
+    """Whether one of these names of a volume or folder says that it may be lost, as `cache-db` does not."""
+    return any(last_word(each) in LISTS["cache"] for each in names)
+
+
 def secret_origin(name: str) -> SecretOrigin:
     """Whether the vault can make the secret, or somebody else has issued it."""
     terms = words(name)
@@ -200,8 +205,8 @@ def secret_origin(name: str) -> SecretOrigin:
     )
     # Nobody knows the password of a hash that was drawn.
     is_hash = terms & {"PASSWORD", "PASS"} and terms & _HASHES and not terms & {"SALT", "PEPPER"}
-    # The vault draws single values, and two of those are no pair of keys.
-    is_half = "KEY" in terms and terms & {"PRIVATE", "PUBLIC"}
+    # The vault draws single values, and two of those are no pair of keys, nor a key and its fingerprint.
+    is_half = "KEY" in terms and terms & {"PRIVATE", "PUBLIC", "FINGERPRINT"}
     return SecretOrigin.HANDED if is_issued or is_hash or is_half or terms & _SEVERAL else SecretOrigin.MADE
 
 

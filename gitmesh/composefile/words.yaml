@@ -116,7 +116,7 @@ shared:
 
 # What a volume with one of these in its name holds may be lost.
 cache:
-  [CACHE, CACHES, TMP, TEMP, RUN, SOCKET, SOCKETS, SOCK, MODULES]
+  [CACHE, CACHES, TMP, TEMP, RUN, SOCKET, SOCKETS, SOCK]
 
 # Images, by the last part of their names, that only other services use.
 stores:

@@ -185,8 +185,41 @@ def test_a_login_elsewhere_is_handed_over(tmp_path):
 
 
 def test_a_password_is_not_drawn_anew_while_an_address_has_it_encoded(tmp_path):
-    requires = with_server(tmp_path, "tu#lip", "postgres://postgres:tu%23lip@db/postgres").module["requires"]
+    done = with_server(tmp_path, "tu#lip", "postgres://postgres:tu%23lip@db/postgres")
+    requires, asked = done.module["requires"], said(done, Disposition.ASKS)
     assert requires["postgres-password"]["source"] == requires["store"]["source"] == "operator"
+    assert "percent-encoded" in asked["STORE"] and "percent-encoded" in asked["POSTGRES_PASSWORD"]
+    assert "not told" not in asked["STORE"]
+
+
+def test_a_keys_fingerprint_is_not_drawn(tmp_path):
+    variable = f"SERVER_KEY_FINGERPRINT: {'43F978AF' * 5}"
+    done = drafted(tmp_path, f"services: {{web: {{image: a/b:1, environment: {{{variable}}}}}}}")
+    assert done.module["requires"]["server-key-fingerprint"]["source"] == "operator"
+
+
+@pytest.mark.parametrize(
+    ("mount", "kind"),
+    [
+        ("app-modules:/var/www/html/modules", "directory"),
+        ("cache-db:/data", "directory"),
+        ("temp-mail-data:/data", "directory"),
+        ("results:/srv/run-results", "directory"),
+        ("model-cache:/models", "volume"),
+        ("work:/app/tmp/", "volume"),
+    ],
+)
+def test_a_named_volume_may_be_lost_only_if_it_is_called_a_cache(tmp_path, mount, kind):
+    done = drafted(tmp_path, f"services: {{db: {{image: a/b:1, volumes: ['{mount}']}}}}")
+    assert list(kinds(done).values()) == [kind]
+
+
+@pytest.mark.parametrize(
+    ("path", "is_asked"), [("/app/modules", True), ("/app/run-results", True), ("/var/cache/nginx", False)]
+)
+def test_an_anonymous_volume_is_asked_about_unless_it_is_a_cache(tmp_path, path, is_asked):
+    done = drafted(tmp_path, f"services: {{web: {{image: a/b:1, volumes: ['{path}']}}}}")
+    assert any("may be lost" in each for each in said(done, Disposition.ASKS).values()) is is_asked
 
 
 @pytest.mark.parametrize(

@@ -63,7 +63,7 @@ def _mounts(container: ContainerSpec, running: RunningContainer) -> Iterator[str
         if was is None:
             yield f"{path} begins empty: nothing is mounted there"
         elif mount.kind == "volume":
-            yield f"{path} begins empty: the module takes what is there for disposable"
+            yield f"{path} begins empty: the module has a volume there; a directory would keep what it has"
         elif was.source != mount.location:
             yield f"{path} is {mount.location}, and was {was.source}"
         elif was.writable is mount.read_only:
