@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from gitmesh.core.model.format_versions import release_to_record
 from gitmesh.host.fill.holes import VAULT
 from gitmesh.host.fill.open_bundle import OpenedBundle
-from gitmesh.host.fill.result import UnconfirmedStop, WithheldValue, assign_command
-from gitmesh.host.node.state import KnownKey, StateStore
+from gitmesh.host.fill.result import WithheldValue, assign_command
+from gitmesh.host.node.state import KEYS, KnownKey, StateStore
 from gitmesh.host.providers.peer_reports import Reports
 from gitmesh.trust.vault_index import KeyOrigin
 
@@ -33,7 +33,7 @@ def without_other_keys(
             why = _ways_out(bundle, secret, had.secret, bundle.declaration.node)
         elif had is None or had.secret != secret or id_ not in applied or not applied[id_].digest:
             # What runs here never depends on reaching origin.
-            why = _against_former_nodes(bundle, secret, key, reports)
+            why = _against_former_nodes(bundle, secret, key, had, reports)
         if why:
             withheld[secret] = WithheldValue(id_, VAULT, secret, why)
         else:
@@ -47,27 +47,39 @@ def without_other_keys(
     return allowed, list(withheld.values())
 
 
-def _against_former_nodes(bundle: OpenedBundle, secret: str, key: KeyOrigin, reports: Reports) -> str:
-    """What the machines that its service has left have against a key; else empty."""
+def _against_former_nodes(
+    bundle: OpenedBundle, secret: str, key: KeyOrigin, had: KnownKey | None, reports: Reports
+) -> str:
+    """What the machines that its service has left have against a key; else empty. None of them is waited for
+    once one, or this node, has had that very key."""
     spec = bundle.declaration.assignments[bundle.declaration.secrets[secret].assignment]
+    seen, silent = had is not None and had.made == key.made, ""
     for id_, report in reports.of_former(spec.ran_as):
         node = id_.partition("@")[2]
         made = None if report is None else (report.keys or {}).get(key.identity)
         if made is not None and not key.follows(made):
             ways = _ways_out(bundle, secret, id_, node)
             return f"{ways}; if {node} is lost or lies: gitmesh node revoke {node}"
+        seen = seen or made == key.made
         # A restored git host has reports from before the key was made.
-        if made != key.made and (report is None or report.deploy_seq < bundle.verified.deploy.seq):
-            return str(UnconfirmedStop(id_, seen=False))
-    return ""
+        if report is None or report.deploy_seq < bundle.verified.deploy.seq:
+            silent = node
+    if seen or not silent:
+        return ""
+    return (
+        f"{silent} has yet to report which value it had: let {silent} pull; "
+        f"if that machine is gone for good: gitmesh node revoke {silent}"
+    )
 
 
 def _ways_out(bundle: OpenedBundle, secret: str, before: str, node: str) -> str:
     """`before` says under which name the data got its key, which `node` has."""
     spec = bundle.declaration.secrets[secret]
-    fresh = assign_command(spec.assignment, f"--fresh {secret.rpartition('.')[2]}")
+    give_up = assign_command(spec.assignment, f"--fresh {secret.rpartition('.')[2]}")
+    if spec.takes == "apply":  # which `fresh` can't name
+        give_up = f"remove /{KEYS} on {node}"
     return (
-        f"the vault has another value than {before} had, which its data needs: take the move or rename "
+        f"the vault has another value than {before} had, which its data needs: take any move or rename "
         f"back, let {node} pull, and run gitmesh vault recover (docs/trust.md, The vault went back with the "
-        "git host)"
-    ) + ("" if spec.takes == "apply" else f"; if no data needs the old value: {fresh}")
+        f"git host); if no data needs the old value: {give_up}"
+    )

@@ -188,7 +188,8 @@ class _OpenedSecrets(Struct):
 
 
 def _left(kept: Mapping[str, bytes], declaration: Declaration) -> dict[str, bytes]:
-    """The values among `kept` that lie in data and are given to nothing, until that is purged."""
+    """The values among `kept` that lie in data and are given to nothing. They outlast a purge: the node
+    can't know that no other data needs them, such as a database elsewhere."""
     left = {path: blob for path, blob in kept.items() if path.startswith(_LEFT)}
     names = {sealed_name(secret, slot) for secret in declaration.secrets for slot in "ab"}
     if only_vault(kept).keys() - names - {INDEX}:
@@ -200,8 +201,7 @@ def _left(kept: Mapping[str, bytes], declaration: Declaration) -> dict[str, byte
                     slot, version = named[secret]["slot"], named[secret]["version"]
                     if blob := kept.get(sealed_name(secret, slot)):
                         left[f"{_LEFT}{version}.{slot}.{secret}"] = blob
-    purged = {each.assignment for each in declaration.purging.values()} - declaration.assignments.keys()
-    return {path: blob for path, blob in left.items() if _parts(path)[0].partition(".")[0] not in purged}
+    return left
 
 
 def _parts(path: str) -> tuple[str, SecretVersion]:

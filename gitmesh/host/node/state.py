@@ -32,7 +32,7 @@ _APPLIED = f"{HOME}/applied.json"
 _TRIED = f"{HOME}/health.json"
 SERVED = f"{HOME}/served.json"
 _PURGED = f"{HOME}/purged.json"
-_KEYS = f"{HOME}/keys.json"
+KEYS = f"{HOME}/keys.json"
 
 APPLIED, FAILED, APPLYING = "applied", "failed", "applying"
 """The results of an apply; the last one is what a killed run leaves."""
@@ -167,12 +167,12 @@ class StateStore:
     def keys(self) -> dict[str, KnownKey]:
         """By identity, the keys that services had here, also those that left."""
         way_out = "remove it and run `gitmesh pull`: the keys that the vault has now are then taken"
-        return dict((self._load(_KEYS, _KnownKeys, way_out) or _KnownKeys()).keys)
+        return dict((self._load(KEYS, _KnownKeys, way_out) or _KnownKeys()).keys)
 
     def save_keys(self, keys: Mapping[str, KnownKey]) -> None:
         """Record them; the same again write nothing."""
         if keys != self.keys():
-            self._save(_KEYS, _KnownKeys(keys))
+            self._save(KEYS, _KnownKeys(keys))
 
     def in_use(self) -> frozenset[str]:
         """The bundles that something runs from, or could be put back to: they are kept."""
