@@ -13,7 +13,7 @@ from tests.host.test_bring import Two, as_administrator, ask_mariadb, ask_postgr
 pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]
 
 
-def imported(two: Two, database: str) -> None:
+def imported(two: Two, database: str) -> str:
     """From the old server, as its administrator."""
     old = (two.folder / "hellas.store.db.sparta").read_text()
     (two.folder / "db-1").write_text(f"{old}export ROOT_FILE={two.folder}/password\n")
@@ -21,6 +21,7 @@ def imported(two: Two, database: str) -> None:
     command = str(import_command("hellas", two.specs, DATABASE, source))
     done = two.run(command.replace("exec db-1", "exec - db-1"))
     assert (done.returncode, done.stderr) == (0, "")
+    return done.stdout
 
 
 def test_text_comes_whole_from_a_dump_that_speaks_three_byte_utf8() -> None:
@@ -51,13 +52,15 @@ def test_tables_are_found_as_their_user_found_them() -> None:
         as_administrator(two.old, "CREATE ROLE ada", "CREATE DATABASE old")
         psql = "podman exec - hellas.store.db.sparta psql -qU postgres old"
         made = "CREATE SCHEMA AUTHORIZATION ada CREATE TABLE users (n int); INSERT INTO ada.users VALUES (7)"
+        forced = "ALTER TABLE ada.users ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY"
+        policy = "CREATE POLICY p ON ada.users FOR SELECT TO pg_monitor, ada USING (n > 0)"
         for statement, path in (
-            (made, "ada, public"),
+            (f"{made}; {forced}; {policy}", "ada, public"),
             ('ALTER SCHEMA ada RENAME TO "Shop"; ALTER ROLE ada SET search_path = "Shop"', '"Shop"'),
             ('ALTER ROLE ada IN DATABASE old SET search_path = public, "Shop"', 'public, "Shop"'),
         ):
             assert two.run(f"{psql} -c '{statement}'").returncode == 0
-            imported(two, "old")
+            assert "note: it has row security" in imported(two, "old")
             asked = "SELECT n, current_setting('search_path') FROM users"
             assert ask_postgres(two.new, given.login, given.secret, asked) == [[7, path]]
             as_administrator(two.new, f"DROP DATABASE {who.as_} WITH (FORCE)")

@@ -63,6 +63,12 @@ class Served:
         self.inside(f"{dump} >backup")
         return self.two.run(f"gitmesh restore app backup {options}")
 
+    def with_a_full_disk(self, command: str, begun: str) -> str:
+        """What a command complains of. The disk is nearly full once the server has `begun` to work."""
+        fill = f"until {begun}; do sleep 0.1; done; head -c 900k /dev/zero >var/lib/gitmesh/full"
+        small = f"mount -t tmpfs -o size=1m none var/lib/gitmesh; ({fill}) & {command}"
+        return self.two.run(f"unshare -rm sh -c {shlex.quote(small)}").stderr
+
     def beside(self) -> list[str]:
         asked = "SHOW DATABASES" if self.kind == "mariadb" else "SELECT datname FROM pg_database"
         found = (row[0] for row in as_administrator(self.two.new, asked))
@@ -104,6 +110,7 @@ LOOKS_LIKE_A_DUMP = "\n\\connect other\n-- PostgreSQL database dump complete\nDR
 
 def test_postgres_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
     with served("postgres") as it:
+        before_17 = int(it.ask("SHOW server_version_num")[0][0]) < 170000
         it.ask(
             "CREATE TABLE t (id serial PRIMARY KEY, said text)",
             f"INSERT INTO t (said) VALUES ($${LOOKS_LIKE_A_DUMP}$$ || 'it''s 😀')",
@@ -113,6 +120,7 @@ def test_postgres_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
             "CREATE FUNCTION same() RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT one()'",
             "ALTER TABLE t ADD CHECK (same() = 1), ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY",
             "CREATE POLICY p ON t USING (true); CREATE MATERIALIZED VIEW m AS TABLE t",
+            "CREATE INDEX ON m ((id + same()))" if before_17 else "SELECT",
         )
         asked = "SELECT said, f(), current_setting('search_path') FROM t"
         rows = it.ask(asked)
@@ -164,12 +172,8 @@ def test_postgres_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() 
         it.inside(f"{its} | sed 's/^7$/8/' >backup")
         assert it.two.run("set -o pipefail; gitmesh restore app backup | true").returncode, "as ssh ends"
         assert it.ask("TABLE t") == [[7]] and not it.beside()
-        # The disk is nearly full while the server works, and nothing is left to read.
-        fill = "head -c 900k /dev/zero >var/lib/gitmesh/full"
         slow = "sed '/^CREATE TABLE/iSELECT pg_sleep(20);' backup | gitmesh restore app -"
-        begun = f"until {INSIDE} psql -l | grep -q _over; do sleep 0.1; done"
-        small = f"mount -t tmpfs -o size=1m none var/lib/gitmesh; ({begun}; {fill}) & {slow}"
-        assert "would fill the disk" in it.two.run(f"unshare -rm sh -c {shlex.quote(small)}").stderr
+        assert "would fill the disk" in it.with_a_full_disk(slow, f"{INSIDE} psql -l | grep -q _over")
         assert not it.beside()
         psql = it.two.folder / "psql"
         psql.write_text('#!/bin/sh\ncase "$*" in *_over) exit 0; esac\nexec /usr/bin/psql "$@"\n')
@@ -180,6 +184,13 @@ def test_postgres_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() 
         said = ended_well(it.restore("pg_dumpall | sed s/gone/unknown/", "--database other"))
         assert "not here: unknown" in said and it.ask("UPDATE t SET n = n + 1 RETURNING n") == [[2]]
         assert it.inside("psql other -Atc 'TABLE t'") == "1\n"
+        it.ask(
+            "CREATE SCHEMA s; CREATE FUNCTION s.one() RETURNS int LANGUAGE sql AS 'SELECT 1'",
+            "SET search_path = public, s; CREATE FUNCTION f() RETURNS int LANGUAGE sql AS '\nSELECT\none()';"
+            "ALTER TABLE t ADD CHECK (f() = 1)",
+        )
+        (way_out,) = re.findall(r"try: (sed .*) FILE", it.restore(its).stderr)
+        ended_well(it.restore(f"{its} | {way_out.replace('public', 'public, s')}"))
 
 
 # --- MariaDB -------------------------------------------------------------------------------------------
@@ -214,7 +225,7 @@ def test_mariadb_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
             f"mariadb-dump --routines --system=all --replace --databases {it.name}",
             f"mariadb-dump --routines --skip-comments --skip-quote-names --databases {it.name} other",
             "mariadb-dump --routines --all-databases --add-drop-database | sed '1imariadb-dump: Mind' "
-            "| sed 's/$/\\r/'",
+            "| sed '1iWarning: A partial dump' | sed 's/$/\\r/'",
         ):
             it.inside(f"{dump} >backup")
             it.inside("mariadb other -e 'UPDATE t SET n = n + 1'")
@@ -248,6 +259,7 @@ def test_mariadb_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() -
             (f"{its} | sed 's/^UNLOCK/NO/'", "ERROR 1064 .* at line [3-9][0-9]:"),
             ("mariadb-dump other", "of other, and not of .* --database other "),
             ("mariadb-dump --add-drop-database --skip-comments --databases other", "of other, and not of"),
+            ("mariadb-dump --compatible=ansi --skip-comments --databases other", "of other, and not of"),
         ):
             done = it.restore(dump)
             assert done.returncode == 1 and re.search(f"(?s){why}", done.stderr), (dump, done.stderr)
@@ -255,6 +267,12 @@ def test_mariadb_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() -
         as_administrator(it.two.new, f"DROP DATABASE {it.name}")
         assert it.restore("mariadb-dump other | sed s/^UNLOCK/NO/", "--database other").returncode
         assert it.name not in MariaDB().inventory(it.two.new).resources
+        it.inside("mariadb-dump other | sed '/^UNLOCK/aDO sleep(2);' >backup")
+        begun = f"{INSIDE} mariadb {it.name} -e 'DESCRIBE t'"
+        assert "would fill the disk" in it.with_a_full_disk(
+            "gitmesh restore app backup --database other", begun
+        )
+        assert not as_administrator(it.two.new, f"SHOW DATABASES LIKE '{it.name}'")
         ended_well(it.restore("mariadb-dump other", "--database other"))
         assert it.ask("INSERT INTO t () VALUES () RETURNING n, i") == [[7, 1]]
 

@@ -117,24 +117,19 @@ def _restore_here(root: Path, name: str, source: str | None, file: IO[bytes]) ->
     load = {"postgres": restore_postgres, "mariadb": restore_mariadb}[database.server.adapter]
     scratch = root / (database.folder or HOME).lstrip("/")
 
-    @contextmanager
-    def without_pulls() -> Iterator[None]:
-        with exclusive_lock(root / HOME):
-            end_watch()
-            yield
-
     with exclusive_lock(root / HOME / "restore.lock", announce_lock_wait), _progress() as doing:
-        asked = Restore(
-            database=database,
-            source=source or database.name,
-            scratch=scratch,
-            now=int(time.time()),
-            without_pulls=without_pulls,
-            doing=doing,
-        )
         try:
             head, backup = open_backup(file, lambda read: doing(f"read {read // 1_000_000:,} MB of the dump"))
             with watched(scratch) as end_watch:
+                asked = Restore(
+                    database=database,
+                    source=source or database.name,
+                    scratch=scratch,
+                    now=int(time.time()),
+                    without_pulls=lambda: exclusive_lock(root / HOME),
+                    end_watch=end_watch,
+                    doing=doing,
+                )
                 return database, load(asked, head, backup)
         except StoppedError as why:
             raise CommandError(f"the dump is not loaded: {why}\n{database.name} is as it was") from None

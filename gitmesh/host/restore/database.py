@@ -58,14 +58,15 @@ def databases_of(declaration: Declaration) -> Iterator[Database]:
 
 class Restore(Struct, frozen=True, kw_only=True):
     """What is asked for: that `database` becomes what a dump has under the name `source`. `scratch` is a
-    folder with room for the dump. While `without_pulls` lasts no pull looks at the server; `doing` is told
-    each step."""
+    folder with room for the dump. While `without_pulls` lasts no pull looks at the server. Until
+    `end_watch` it may be stopped at any moment. `doing` is told each step."""
 
     database: Database
     source: str
     scratch: Path
     now: int
     without_pulls: Callable[[], AbstractContextManager[object]]
+    end_watch: Callable[[], None]
     doing: Callable[[str], None]
 
     @property
@@ -189,7 +190,8 @@ def _complaint(said: str) -> str:
     """A client's words from its error on: MariaDB's prints the statement before, which may be a megabyte."""
     lines = said.strip().splitlines() or ["the server's program was killed"]
     first = next((number for number, each in enumerate(lines) if "error" in each[:40].lower()), 0)
-    return "\n  ".join(each[:300] for each in lines[first : first + 6])
+    where = [each for each in lines[first + 6 :] if each.startswith("CONTEXT: ")]
+    return "\n  ".join(each[:300] for each in (*lines[first : first + 6], *where[:1]))
 
 
 def _memory() -> IO[bytes]:

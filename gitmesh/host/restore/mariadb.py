@@ -70,6 +70,7 @@ def _replace(restore: Restore, kept: str, options: str, contents: Iterable[bytes
     """Load in the place of the database, which is `kept`; returns the command that brings that back."""
     database = restore.database
     with _locked_out(restore):
+        restore.end_watch()
         file = shlex.quote(_keep(restore, kept))
         way_back = f"podman exec {database.server.container} cat {file} | gitmesh restore {database.to} -"
         try:
@@ -115,6 +116,8 @@ def _load(restore: Restore, database: str, options: str, contents: Iterable[byte
         )
         first = f"--init-command=SET GLOBAL max_allowed_packet = {usual}, SESSION {_FOR_A_DUMP}"
         run_sql(server, (*_client(server), first, database), chain(contents, [b"DELIMITER ;\n"]), "\n")
+        if database == restore.database.name:
+            restore.end_watch()
         _ask(server, f"DROP TABLE `{database}`.{HALF}")
     except BaseException:
         with suppress(RestoreError):

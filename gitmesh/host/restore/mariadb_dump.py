@@ -14,10 +14,12 @@ from os import fsdecode, fsencode
 
 from gitmesh.host.restore.database import Restore, RestoreError
 
-_NAME = r"(?:`(?:[^`]|``)+`|[\w$]+)"
+_NAME = r"""(?:`(?:[^`]|``)+`|"(?:[^"]|"")+"|[\w$]+)"""
+"""Double quotes are those of `--compatible=ansi`, and of what was made in that mode."""
 _ROWS = ("INSERT ", "REPLACE ")
 _BETWEEN = re.compile(
     r"--(?:\s|$)|#|\s*$|/\* .*\*/\s*$|DELIMITER |/\*M?!999999|\S*(?:mysql|mariadb-)dump: |Enter password:"
+    r"|Warning: |In order to ensure "
 )
 """A line that is no part of a statement; a terminal mixes the program's warnings in."""
 _HEADER = re.compile(r"-- Host: .*?\sDatabase: (.+)")
@@ -131,12 +133,12 @@ class MariadbDump:
 
     def _without_name(self, statement: str) -> str:
         """Where the server has to understand it as it makes a thing: the body of a routine is only text."""
-        name = r"(?<![\w$`.])(?:`{0}`|{0})\.".format(re.escape(self._name))
+        name = r"(?<![\w$`.])(?:`{0}`|\"{0}\"|{0})\.".format(re.escape(self._name))
         head, each_row, body = re.split(r"(?i)(\bFOR\s+EACH\s+ROW\b|\Z)", statement, maxsplit=1)
         # The server writes a view with the database's name throughout, or only before its functions.
         if view := re.match(rf"(?s)/\*!50001 .* VIEW .* (?:from|join) \(*({name})", head):
             head = re.sub(rf"(?<![\w$`.]){re.escape(view[1])}", "", head)
-        head = re.sub(name if each_row else rf"(?<=val\(){name}|{name}(?=`[^`]+`\()", "", head)
+        head = re.sub(name if each_row else rf'(?<=val\(){name}|{name}(?=[`"][^`"]+[`"]\()', "", head)
         spells = "DEFINER" in head and " VIEW " not in head and re.search(name, head + body)
         self._spells_its_name = self._spells_its_name or bool(spells)
         return _ALTER.sub("ALTER DATABASE ", head) + each_row + body
@@ -184,4 +186,4 @@ def statements(dump: Iterable[bytes]) -> Iterator[str]:
 
 
 def _plain(name: str) -> str:
-    return name[1:-1].replace("``", "`") if name.startswith("`") else name
+    return name[1:-1].replace(name[0] * 2, name[0]) if name.startswith(("`", '"')) else name

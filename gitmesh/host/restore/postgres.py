@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+import shlex
 import uuid
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, suppress
@@ -54,6 +56,7 @@ def restore_postgres(restore: Restore, head: bytes, backup: IO[bytes]) -> Restor
         has = _ask(server, name + BESIDE, _TABLES)
         remarks = (*lacking_tables(had, has), *dump.remarks())
         with restore.without_pulls():
+            restore.end_watch()
             kept = _put_in_place(restore)
     except BaseException:
         with suppress(RestoreError):
@@ -80,13 +83,30 @@ def _load(restore: Restore, dump: PostgresDump, lines: Iterable[bytes]) -> None:
     )
     # The rename waits for the disk, and so for all before it.
     before = [*_confined(server), b"SET synchronous_commit = off;\n"]
-    run_sql(server, _psql(server, new), chain(before, [first], contents), "\0")
+    try:
+        run_sql(server, _psql(server, new), chain(before, [first], contents), "\0")
+    except RestoreError as wrong:
+        wrong.command = wrong.command or _with_a_search_path(restore, str(wrong))
+        raise
     restore.doing(f"giving it to {restore.database.to}")
     found = iter(_ask(server, new, NOT_ITS_OWN.replace(":owner", f"'{name}'")))
     given = (giving(kind, thing, name) for kind, thing in zip(found, found, strict=True))
     with suppress(RestoreError):  # a pull goes on past what is refused, and says it
         _ask(server, new, "SET synchronous_commit = off", *given)
-    _ask(server, new, "ANALYZE", described.settings(new))
+    with suppress(RestoreError):  # it calls the functions of indexes, and the server catches up by itself
+        _ask(server, new, "SET search_path = public", "ANALYZE")
+    _ask(server, new, described.settings(new))
+
+
+def _with_a_search_path(restore: Restore, complaint: str) -> str | None:
+    """The way out where the body of a function misses something. The load looks in `public` alone, and from
+    17 on an index or a materialized view not even there."""
+    found = re.search(r'(?s)does not exist.*CONTEXT: +\S+ function "?(?:\w+\.)?(\w+)', complaint)
+    source = f" --database={shlex.quote(restore.source)}" * (restore.source != restore.database.name)
+    return found and (
+        f"sed '/^CREATE FUNCTION [^(]*[.\"]{found[1]}\"*(/a SET search_path = public' FILE"
+        f" | gitmesh restore {restore.database.to} -{source}  # with all schemas that {found[1]} uses"
+    )
 
 
 def _as_it_is(restore: Restore) -> PostgresDump | None:

@@ -25,6 +25,9 @@ _OF_DATABASE = re.compile(
 )
 _ROLES_PATH = re.compile(rf"ALTER ROLE ({_NAME})( SET search_path .*)", re.DOTALL)
 _OWNER = re.compile(rf"(ALTER (.*) OWNER TO )({_NAME});\s*", re.DOTALL)
+_POLICY = re.compile(
+    rf"(CREATE POLICY {_NAME} ON {_NAME}\.{_NAME}[A-Z ]*? TO )({_NAME}(?:, {_NAME})*)(.*)", re.DOTALL
+)
 _SUPERUSERS_OWN = ("EVENT TRIGGER ", "FOREIGN DATA WRAPPER ", "SUBSCRIPTION ", "PUBLICATION ")
 _RIGHTS = ("GRANT ", "REVOKE ", "ALTER DEFAULT PRIVILEGES ")
 _GRANTEE = re.compile(rf"(?:FOR ROLE|TO|FROM) ({_NAME})")
@@ -57,7 +60,7 @@ class PostgresDump:
         self._names: set[str] = set()
         self._is_inside = self._is_alone = True
         self._dumps = 0
-        self._has_begun = self._has_tables = self._has_rows = self._is_whole = False
+        self._has_begun = self._has_tables = self._has_rows = self._is_whole = self._has_row_security = False
 
     def contents(self, dump: Iterable[bytes]) -> Iterator[bytes]:
         """The statements and rows of the database. By the first one, `options` are known. Raises
@@ -118,17 +121,26 @@ class PostgresDump:
 
     def _for_this_server(self, statement: str) -> str:
         """What belonged to a role that is not here, or to anybody in another database, is the consumer's."""
+        ours = f'"{self._restore.database.name}"'
         self._has_tables = self._has_tables or statement.startswith("CREATE TABLE ")
         if statement.startswith("CREATE SCHEMA "):
             self._schemas.add(_plain(statement.removeprefix("CREATE SCHEMA ").rstrip(";\n")))
         elif statement.startswith(_RIGHTS):
             return statement if self._are_here(_GRANTEE.findall(statement)) else ""
         elif found := _OWNER.fullmatch(statement):
-            owner, name = _plain(found[3]), self._restore.database.name
+            owner = _plain(found[3])
             self._owners[owner] += found[2].startswith("TABLE ")
-            if owner not in self._roles or self._restore.is_foreign:
-                return "" if found[2].startswith(_SUPERUSERS_OWN) else f'{found[1]}"{name}";\n'
+            if self._makes_way(owner):
+                return "" if found[2].startswith(_SUPERUSERS_OWN) else f"{found[1]}{ours};\n"
+        elif (found := _POLICY.fullmatch(statement)) and self._makes_way(app := self._application):
+            roles = (ours if _plain(each) == app else each for each in re.findall(_NAME, found[2]))
+            return found[1] + ", ".join(roles) + found[3]
+        elif statement.endswith(" ENABLE ROW LEVEL SECURITY;\n"):
+            self._has_row_security = True
         return statement
+
+    def _makes_way(self, owner: str) -> bool:
+        return owner not in self._roles or self._restore.is_foreign
 
     def _are_here(self, roles: Iterable[str]) -> bool:
         unknown = set(map(_plain, roles)) - self._roles
@@ -175,9 +187,16 @@ class PostgresDump:
         )
 
     def remarks(self) -> tuple[str, ...]:
-        """What did not come along."""
-        roles = ", ".join(sorted(self._unknown - set(self._owners)))
-        return (f"grants and settings are left out for roles that are not here: {roles}",) if roles else ()
+        """What did not come along, or may not work as it did."""
+        remarks = []
+        if roles := ", ".join(sorted(self._unknown - set(self._owners))):
+            remarks.append(f"grants and settings are left out for roles that are not here: {roles}")
+        if self._has_row_security and self._restore.is_foreign:
+            remarks.append(
+                "it has row security, and the consumer is the tables' owner and no superuser: policies hide "
+                "rows from it exactly where a table has FORCE ROW LEVEL SECURITY; see that this is meant"
+            )
+        return tuple(remarks)
 
 
 def _comes_along(verb: str, rest: str) -> bool:

@@ -37,8 +37,8 @@ def watched(folder: Path) -> Iterator[Callable[[], None]]:
         signal.setitimer(signal.ITIMER_REAL, _EVERY)
 
     def end() -> None:
-        look()
-        signal.signal(signal.SIGALRM, signal.SIG_IGN)
+        if signal.signal(signal.SIGALRM, signal.SIG_IGN) != signal.SIG_IGN:  # only once
+            look()
 
     signal.signal(signal.SIGALRM, look)
     try:
