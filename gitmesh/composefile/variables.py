@@ -287,7 +287,7 @@ def command_without_secrets(
         context.account.ask(value.at, about, f"`sh` fills in this command: {SHELL_QUESTION} {how}")
     line: list[str | Ref] = ["exec"]
     for text in texts:
-        line += [" ", *_by_variables(text, known, quoted=True)]
+        line += [" ", *(_by_variables(text, known, quoted=True) if any(text) else ("''",))]
     return [("sh",), ("-c",), join_literals(line)]
 
 

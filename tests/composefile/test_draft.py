@@ -173,7 +173,7 @@ services:
     ports: ["80:80"]
   cache:
     image: redis:7
-    command: redis-server --requirepass GMCANARY8
+    command: redis-server --save "" --requirepass GMCANARY8
     healthcheck: {test: redis-cli -a GMCANARY8 ping}
 secrets: {made: {file: ./made.txt}}
 """
@@ -207,7 +207,7 @@ def test_secrets_are_made_or_handed_over_and_stand_nowhere(folder: Path) -> None
     assert web["env"] == {"TOKEN_TTL": "3600", "SECRET_FILE": {"file": "${made:value}"}}
     assert list(web["when"]) == ["smtp-password"]
     assert web["command"] == ["sh", "-c", 'exec serve --token "$TOKEN" --at 80']
-    assert cache["command"] == ["sh", "-c", 'exec redis-server --requirepass "$CACHE"']
+    assert cache["command"] == ["sh", "-c", "exec redis-server --save '' --requirepass \"$CACHE\""]
     assert cache["health"]["command"] == ["sh", "-c", "redis-cli -a $${CACHE} ping"]
     assert not done.tells_secret
     assert "GMCANARY" not in format_document(done.module).decode() + str(done.account)
