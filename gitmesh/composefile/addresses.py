@@ -138,6 +138,7 @@ def _spoken(parts: Mapping[str, ComposeValue], *, plainly: bool = False) -> Iter
     `URL`, `PAPERLESS_URL`. Of others a whole address is taken where it was made with a variable.
     `plainly`: only of variables that name nothing else, as `OLLAMA_BASE_URL` does.
     """
+    ours = frozenset().union(*(own_words(*each) for each in parts.items()))
     for part, value in parts.items():
         own = own_words(part, value)
         for variable, setting in value.under("environment").items():
@@ -146,6 +147,8 @@ def _spoken(parts: Mapping[str, ComposeValue], *, plainly: bool = False) -> Iter
             if is_secret(variable, setting.text) or not holds_public_name(variable):  # ROOT_PASSWORD
                 continue
             sure = sure and not names_server(variable, own)  # EMAIL_SERVER_HOST
+            rest = named - _PLACES - {"SERVER", "BASE"}
+            sure = sure and (not rest or bool(rest & (ours | LISTS["outside"])))  # TILE_SERVER_URL
             if plainly and named - own - _PLACES - LISTS["outside"]:
                 continue
             # `APP_URL` is anybody's own, also beside a service that is called `app`.

@@ -210,6 +210,10 @@ def _find_public(context: ImportContext) -> dict[str, PublicService]:
     # Nothing may read the name of a route that is off, so variables keep the one that they have.
     if not public[first.part].private:
         context.routed = RouteTarget(ways, first.part, first.port, name or "")
+        if name and "." in name and not first.name and all(each.host != name for each, _ in ways.plainly):
+            how = "If not, give it the label `caddy: NAME` with its own, and import again with --yes"
+            why = f"its route's name is from a variable that may mean another server: is it its own? {how}"
+            context.account.ask(parts[first.part].at, first.part, why)
     return public
 
 

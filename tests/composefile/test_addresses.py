@@ -83,6 +83,20 @@ def test_a_route_without_a_name_does_not_take_that_of_the_next(tmp_path):
     assert "web.name" not in done.assignment["values"] and env(done)["BASE_URL"] == NAME
 
 
+@pytest.mark.parametrize("variable", ["TILE_SERVER_URL", "LANGUAGETOOL_BASE_URL"])
+def test_the_address_of_a_server_that_is_called_otherwise_stays(tmp_path, variable):
+    done = two(tmp_path, f"{variable}: '{NAME}'", "")
+    assert env(done) == {variable: NAME} and "values" not in done.assignment
+
+
+@pytest.mark.parametrize(
+    ("variable", "is_asked"), [("JITSI_DOMAIN", True), ("CDN_PUBLIC_URL", True), ("APP_BASE_URL", False)]
+)
+def test_a_name_that_may_be_another_servers_is_asked_about(tmp_path, variable, is_asked):
+    done = drafted(tmp_path, f"services: {{app: {{image: ex/app:1, environment: {{{variable}: '{NAME}'}}}}}}")
+    assert ("may mean another server" in asked(done)) == is_asked
+
+
 def test_a_port_that_nobody_publishes_counts_only_in_the_services_own_address(tmp_path):
     said = "APP_URL: 'http://a.meier.net:3000', OLLAMA_BASE_URL: 'http://a.meier.net:11434'"
     done = drafted(tmp_path, f"services: {{app: {{image: ex/app:1, environment: {{{said}}}}}}}")
