@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import os
 import shutil
+import signal
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -23,6 +25,7 @@ from gitmesh.core.model.guarded_command import GUARDED
 from gitmesh.core.model.record import Arrival, DataOrigin
 from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.node.expectations import MARKER, folder_of, marker_blob
+from gitmesh.host.node.programs import run
 from gitmesh.host.pull import upgrade
 from gitmesh.host.runtimes import may_start
 from tests.host.declared import DECLARATION, with_assignment
@@ -115,6 +118,38 @@ def test_the_command_leads_to_no_earlier_version(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(upgrade, "variables_of", lambda image: {"PG_MAJOR": "15"})
     with pytest.raises(upgrade.UpgradeError, match="from version 17 back to 15"):
         upgrade._check_later(upgrade._version(fill(declared, Values()).assignments[APP], "/srv/app"), "data")
+
+
+def test_the_command_reads_no_copy_from_before_an_earlier_upgrade(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def version(place: DirectorySpec) -> upgrade._Version:
+        server = ContainerSpec("postgres", mounts={"/var/lib/postgresql/data": MountSpec(place.location)})
+        declared = with_assignment(NEWER, APP, directories={"data": place}, containers={"db": server})
+        return upgrade._version(fill(declared, Values()).assignments[APP], place.location)
+
+    assert machine.pull() == ""
+    (machine.data / "PG_VERSION").write_text("15")
+    assert machine.pull() == "" and "runs on" in machine.pull(upgrading())
+    monkeypatch.setattr(upgrade, "variables_of", lambda image: {"PG_MAJOR": "18"})
+    lasted = [version(DirectorySpec(f"/{DATA}", "0:0", "0750")).filled]
+    new = DirectorySpec("/srv/app", "0:0", "0750", earlier="17", left=f"/{DATA}")
+    assert upgrade._old_version(machine.root, lasted, version(new), "data").location == f"/{DATA}"
+    with pytest.raises(upgrade.UpgradeError, match="does not know how the old version ran"):
+        upgrade._old_version(machine.root, lasted, version(replace(new, left="/srv/app-17")), "data")
+
+
+def test_a_terminal_interrupts_no_program_of_a_command_that_ignores_it() -> None:
+    def is_reached() -> bool:
+        return int(run(sys.executable, "-Sc", "import os; print(os.getpgrp())").stdout) == os.getpgrp()
+
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        assert is_reached()
+        signal.signal(signal.SIGINT, signal.SIG_IGN)
+        assert not is_reached()
+    finally:
+        signal.signal(signal.SIGINT, before)
 
 
 def test_data_that_goes_while_its_upgrade_is_awaited_is_missed(machine: Machine) -> None:

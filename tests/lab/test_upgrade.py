@@ -49,11 +49,17 @@ ALTER SYSTEM SET work_mem = '8MB';
 SET ROLE gitea_a;
 CREATE TABLE pages AS SELECT 'CREATE ROLE postgres;' AS text;
 """
-ONLY_OLD = """\
-CREATE TABLE odd (one int CHECK (CASE WHEN version() ~ 'SQL 18' THEN {} ELSE true END));
+NEEDS_A_PATH = """\
+\\connect first
+CREATE FUNCTION same(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1';
+CREATE FUNCTION plain(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT same($1)';
+CREATE TABLE words AS SELECT 1 AS one;
+CREATE INDEX ON words (plain(one));
+"""
+NEVER_LOADS = """\
+CREATE TABLE odd (one int CHECK (CASE WHEN version() ~ 'SQL 18' THEN pg_sleep(600) IS NULL ELSE true END));
 INSERT INTO odd VALUES (1);
 """
-"""A row that the new server takes as the argument says."""
 BREAKS = ("a hang-up", "a kill", "a kill and a start", "a power cut")
 """Each run has the first two, and GITMESH_BROKEN_UPGRADES=4 all."""
 
@@ -162,9 +168,10 @@ def test_no_server_starts_on_files_that_another_may_have(house: House) -> None:
 
 
 def test_the_old_server_runs_again_after_an_error(house: House) -> None:
-    asked(house, ONLY_OLD.format("false"))
-    assert "odd_check" in refused(house) and is_as_before(house)
-    asked(house, "DROP TABLE odd;" + ONLY_OLD.format("pg_sleep(600) IS NULL"))
+    asked(house, NEEDS_A_PATH)
+    said = refused(house)
+    assert 'in the database "first"' in said and is_as_before(house)
+    asked(house, f"{NEVER_LOADS}\\connect first\n{said[said.index('ALTER FUNCTION') :]}")
 
 
 @pytest.mark.parametrize("how", BREAKS[: int(os.environ.get("GITMESH_BROKEN_UPGRADES", "2"))])

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 import re
+import signal
 import subprocess
 import time
 from pathlib import Path
@@ -101,6 +102,8 @@ def run(*command: str, limit: int = _LIMIT) -> subprocess.CompletedProcess[str]:
             errors="replace",
             timeout=limit,
             check=False,
+            # podman would end at a Ctrl-C that this process ignores.
+            start_new_session=signal.getsignal(signal.SIGINT) == signal.SIG_IGN,
         )
     except FileNotFoundError:
         raise ContainerError(f"{command[0]} is not installed") from None

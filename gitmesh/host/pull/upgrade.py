@@ -218,10 +218,12 @@ def _check_later(new: _Version, name: str) -> None:
 
 def _old_version(root: RootDir, before: Iterable[FilledAssignment], new: _Version, name: str) -> _Version:
     """Of what the node ran `before`, the server that has the data of the directory `name`."""
-    marker = new.filled.directories[name].marker
+    awaited = new.filled.directories[name]
+    # The marker alone does not tell: what an earlier upgrade has left behind has it too.
+    marker, origin = awaited.marker, awaited.left if awaited.moving is None else awaited.moving.location
     for filled in before:
         for each in filled.directories.values():
-            if marker is None or each.marker != marker or each.location == new.location:
+            if marker is None or each.marker != marker or each.location != origin:
                 continue
             old, kept = _version(filled, each.location), folder_of(marker.as_, marker.directory)
             if marker_in(root, old.location) != marker or not root.exists(f"{old.cluster}/PG_VERSION"):
@@ -303,7 +305,11 @@ def _bring(root: RootDir, owner: MeshOwner, old: _Version, new: _Version, say: C
             raise UpgradeError(f"somebody has started {unit} meanwhile")
         root.write(f"{new.location}/{MARKER}", root.read(f"{old.location}/{MARKER}"), 0o444)
     finally:
-        end_upgrade(root)
+        try:
+            end_upgrade(root)
+        except KeyboardInterrupt:  # the command takes only one
+            end_upgrade(root)
+            raise
 
 
 def _make_directories(root: RootDir, old: _Version, new: _Version) -> None:

@@ -30,7 +30,7 @@ export PGUSER=${POSTGRES_USER:-$(cat "${POSTGRES_USER_FILE:-/dev/null}")}
 export PGPASSWORD=${POSTGRES_PASSWORD:-$(cat "${POSTGRES_PASSWORD_FILE:-/dev/null}")}
 export PGOPTIONS='-c statement_timeout=0 -c default_transaction_read_only=off'
 : "${PGUSER:=postgres}"
-sql() { psql -XqtAw -v ON_ERROR_STOP=1 -v VERBOSITY=terse "$@"; }
+sql() { psql -XqtAw -v ON_ERROR_STOP=1 "$@"; }
 """
 # What the image made at its first start, for `POSTGRES_DB` or by scripts, is in the dump too.
 _EMPTY = r"""sql <<'END'
@@ -42,12 +42,13 @@ SELECT format('DROP OWNED BY %I', rolname), format('DROP ROLE %I', rolname) FROM
 CREATE DATABASE postgres TEMPLATE template0;
 END"""
 # The superuser is there already. Only the first such line is a statement: a later one is somebody's row.
+# Unless it is quiet, psql says which database it enters.
 _LOAD = f"""\
 made=$(sql -c "SELECT format('CREATE ROLE %I;', current_user)")
 pg_dumpall -w -h {OLD_SOCKETS} -p "$1" | {{
     while IFS= read -r line && [[ $line != "$made" ]]; do printf '%s\\n' "$line"; done
     cat
-}} | sql -o /dev/null"""
+}} | sql -o /dev/null -v QUIET=off >&2"""
 _DATABASES = "SELECT datname FROM pg_database WHERE datname <> 'template0' AND datconnlimit <> -2"
 """All but those whose drop broke off."""
 _TABLES = """\
@@ -178,6 +179,18 @@ def _listed(names: set[str], most: int = 5) -> str:
 
 
 def _why(said: str) -> str:
-    """The first error: the later ones follow from it."""
+    """The first error, from which the later ones follow, and where it was. Its details may hold a row."""
     errors: list[str] = re.findall(r"(?im)^.*\b(?:error|fatal|panic): .*", said)
-    return errors[0] if errors else last_line(said)
+    if not errors:
+        return last_line(said)
+    why = errors[0]
+    if entered := re.findall(r'(?m)^You are now connected to database (".*") as user', said):
+        why += f", in the database {entered[-1]}"
+    # A dump is loaded with an empty search path, which the function of an index or a view may not expect.
+    called = re.search(r'(?m)^(?:CONTEXT: +)?(?:SQL|PL/pgSQL) function "?([^"(\n]+)', said)
+    if called and "does not exist" in errors[0]:
+        why += (
+            ": give the function that asks for it the schemas that it uses, in the old server, as by "
+            f"ALTER FUNCTION {called[1]} SET search_path = public"
+        )
+    return why
