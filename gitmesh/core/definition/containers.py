@@ -70,7 +70,7 @@ def _check_container(checker: ModuleChecker, container: Container, name: str, in
     check_variables(checker, container, name)
 
 
-def refuse_unknown_container(checker: ModuleChecker, name: str, container: str, at: At) -> None:
+def refuse_unknown_container(checker: ModuleChecker, name: str, container: str, at: At, *more: Fix) -> None:
     """Refuse that `name` says a container that the module does not have."""
     checker.refuse(
         Code.CONTAINER_UNKNOWN,
@@ -78,6 +78,7 @@ def refuse_unknown_container(checker: ModuleChecker, name: str, container: str, 
         f"the module has no container `{container}`",
         at,
         suggest(container, checker.module.containers, "container"),
+        *more,
         root=f"{checker.module.name} has the container {container}",
     )
 
@@ -243,15 +244,20 @@ def _scalars(values: Json) -> bool:
 
 def _check_after(checker: ModuleChecker) -> None:
     graph: dict[str, list[str]] = {}
+    drop = drop_fix("or leave it out")
     for container in checker.module.containers.values():
         graph[container.name] = list(container.plain.get("after", ()))
         for number, each in enumerate(graph[container.name]):
             if each not in checker.module.containers:
-                refuse_unknown_container(checker, container.name, each, container.place("after", number))
+                refuse_unknown_container(
+                    checker, container.name, each, container.place("after", number), drop
+                )
     for job in checker.module.jobs.values():
         for number, each in enumerate(job.spec.plain.get("after", ())):
             if each not in checker.module.containers:
-                refuse_unknown_container(checker, f"jobs.{job.name}", each, job.at.child("after", number))
+                refuse_unknown_container(
+                    checker, f"jobs.{job.name}", each, job.at.child("after", number), drop
+                )
     try:
         TopologicalSorter(graph).prepare()
     except CycleError as error:
