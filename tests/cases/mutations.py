@@ -20,7 +20,8 @@ def mistakes(text: str) -> Iterator[tuple[str, str]]:
         slip = _misspelt(said)
         if slip is not None:
             yield f"{where}: `{slip}` for `{said}`", text[:start] + slip + text[end:]
-        if not is_key and node.style not in ("|", ">"):
+        # An empty value has no place of its own: its mark may be that of the next key.
+        if said and not is_key and node.style not in ("|", ">"):
             yield f"{where}: a list for `{said}`", f"{text[:start]}[[]]{text[end:]}"
 
 

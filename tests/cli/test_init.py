@@ -53,6 +53,7 @@ def test_what_it_writes_resolves_and_is_clean(tmp_path: Path, options: dict[str,
     assert (folder / ".github/workflows/check.yml").exists() is (options is GITHUB)
     controller = folder / "assignments/delphi/gitmesh-controller.yaml"
     assert controller.exists() is (options is BARE), "at a forge the workflow is the controller"
+    assert "  # store (directory)\n" in controller.with_name("gitmesh-vault.yaml").read_text()
     said = (folder / "mesh.yaml").read_text()
     assert f"\nmailbox: {options.get('--mailbox', options['--origin'])}\n" in said
     assert not (folder / ".git").exists(), "the first commit is the operator's"

@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 
 from gitmesh.assets import asset
+from gitmesh.cli.workspace.assignment_draft import AssignmentDraft
 from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.cli.workspace.file_headings import add_assignment_headings
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import Code
 from tests.cli.begun import gitmesh
@@ -68,6 +70,16 @@ def test_two_purges(tmp_path: Path) -> None:
     deployed(world)
     assert merged(world.mesh, "purge o1", "purge o2").purges == ("o1", "o2")
     assert merged(world.mesh, "purge o1 --done", "purge o2 --done").purges == ()
+
+
+def test_the_templates_assignments_have_their_headings(mesh: Path) -> None:
+    checkout = open_mesh(mesh)
+    for each in checkout.mesh.assignments.values():
+        draft = AssignmentDraft.of(checkout, each.module, each.node)
+        add_assignment_headings(draft, checkout.mesh.modules[each.module])
+        assert draft.blob == checkout.files[draft.path]
+    after = merged(mesh, "place gitea@athens data /srv/a", "pin gitea@athens web caddy@delphi")
+    assert after.assignments["gitea@athens"].place and after.assignments["gitea@athens"].pins
 
 
 def test_two_choices(mesh: Path) -> None:

@@ -49,9 +49,10 @@ def changed(mesh: Path, change: Callable[[Any], None]) -> Path:
 
 
 def written(mesh: Path) -> dict[str, object]:
-    """By module, what its assignment to athens says."""
+    """By module, what its assignment to athens says: a section of headings alone says nothing."""
     files = sorted(mesh.glob("assignments/athens/*.yaml"))
-    return {each.stem: read(each.name, each.read_bytes())[0] for each in files}
+    said = {each.stem: read(each.name, each.read_bytes())[0] for each in files}
+    return {name: {k: v for k, v in (each or {}).items() if v is not None} for name, each in said.items()}
 
 
 @pytest.mark.rule("E6", "G13", "B14", "B15")
@@ -66,6 +67,7 @@ def test_a_compose_project_is_taken_up_where_it_is(mesh: Path) -> None:
         },
         "postgres": {"place": {"data": DB}, "values": {"cluster": "/var/lib/postgresql/data"}},
     }
+    assert "  # data (directory)\n  data: " in (mesh / "assignments/athens/gitea.yaml").read_text()
     resolution, refused = open_mesh(mesh).resolve()
     assert refused == ()
     assert resolution.bindings["gitea@athens", "database"].by == "postgres@athens", "the server that has it"

@@ -219,10 +219,9 @@ def mesh_files(answers: InitOptions) -> dict[str, bytes]:
         files[REQUIREMENTS] = _with_this_gitmesh(files[REQUIREMENTS])
     files["README.md"] = _readme(answers).encode()
     files[f"nodes/{answers.node}.yaml"] = _node(answers).encode()
-    files[f"assignments/{answers.node}/gitmesh-vault.yaml"] = b"holds: [mesh-vault]\n"
-    if answers.forge == "bare":
-        # At a forge the workflow is the controller: the key that deploys stands in CI's environment.
-        files[f"assignments/{answers.node}/gitmesh-controller.yaml"] = b"holds: [mesh-controller]\n"
+    # At a forge the workflow is the controller: the key that deploys stands in CI's environment.
+    for name in ("gitmesh-vault.yaml", *(["gitmesh-controller.yaml"] if answers.forge == "bare" else [])):
+        files[f"assignments/{answers.node}/{name}"] = (template / "assignments/delphi" / name).read_bytes()
     files |= with_names(files, answers.operators)
     # Last, since a folder without it is no mesh repo yet.
     files["mesh.yaml"] = _mesh(answers).encode()

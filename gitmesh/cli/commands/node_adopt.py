@@ -22,6 +22,7 @@ from gitmesh.cli.nodes.ssh_forward import with_route
 from gitmesh.cli.workspace import completers
 from gitmesh.cli.workspace.assignment_draft import AssignmentDraft, known_module, known_node, parse_value
 from gitmesh.cli.workspace.checkout import Checkout, open_mesh
+from gitmesh.cli.workspace.file_headings import add_assignment_headings
 from gitmesh.cli.workspace.options import repo_option
 from gitmesh.cli.workspace.save_edits import AS_SECRET, edit_errors, save_and_check
 from gitmesh.composefile.reimport import KEPT
@@ -236,6 +237,8 @@ def _draft(checkout: Checkout, node: str, adoption: Adoption) -> AssignmentDraft
     draft = AssignmentDraft.of(checkout, adoption.module, node)
     standing = checkout.mesh.assignments.get(f"{adoption.module}@{node}")
     module = checkout.mesh.modules[adoption.module]
+    if draft.path not in checkout.files:
+        add_assignment_headings(draft, module)
     wanted: dict[tuple[str, ...], Json] = {("place", key): value for key, value in adoption.place.items()}
     for name in adoption.uses:
         draft.add("uses", name)

@@ -1,2 +1,23 @@
 values:
+  # web.name (hostname)
   web.name: git.example.org
+pins:
+  # database (postgres-database)
+  # web (route)
+  # smtp (smtp)
+  # objects (bucket)
+  # stats (analytics-site)
+  # scraped (scrape-token)
+uses:
+  # smtp (optional)
+  # objects (optional)
+  # stats (optional)
+  # scraped (optional)
+place:
+  # data (directory)
+  # config (directory)
+  # http (port)
+  # ssh (port)
+# as (its identity, after a move)
+# moved (data that has arrived)
+# fresh (data that begins anew)
