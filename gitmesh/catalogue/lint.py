@@ -12,16 +12,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from msgspec import Struct
 
 from gitmesh.catalogue.image_facts import image_warnings
-from gitmesh.catalogue.literals import MeshLiterals, literal_warnings
+from gitmesh.catalogue.literals import MeshLiterals, literal_warnings, written_out
 from gitmesh.core.definition.commands import command_flaws
-from gitmesh.core.definition.fallbacks import Fallback, fallbacks
 from gitmesh.core.definition.image_changes import image_flaws
-from gitmesh.core.definition.literals import Literal, literals
 from gitmesh.core.definition.provides import open_api_warnings
 from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
 from gitmesh.core.definition.variables import parts
 from gitmesh.core.model.mesh import Container, Mesh, Module
-from gitmesh.core.model.refusal import At, Code, Fix, Refusal, relocate_refusal, sort_refusals
+from gitmesh.core.model.refusal import At, Refusal, relocate_refusal, sort_refusals
 from gitmesh.repo.load.commit import load
 
 DEFINITIONS = ("modules/", "contracts/", "catalogue/", "seats.yaml")
@@ -70,7 +68,8 @@ def lint(
     own_names = {mesh.name, *mesh.nodes} - {""}
     given, consumed = MeshLiterals.of(mesh), consumed_fields(mesh.modules.values())
     for module in mesh.modules.values():
-        refusals += _written_out(module, mesh, own_names)
+        # One that was vendored knows no mesh, so that a node's name in it is a word like any other.
+        refusals += written_out(module, () if _is_vendored(module) else own_names)
         # Also where no tag tells the version: the next digest may be one that begins without the data.
         refusals += [each.refusal for each in image_flaws(module)]
         for flaw in command_flaws(module):
@@ -89,46 +88,6 @@ def lint(
 
 def _is_vendored(module: Module) -> bool:
     return module.at.file.startswith("catalogue/")
-
-
-def _written_out(module: Module, mesh: Mesh, names: set[str]) -> Iterator[Refusal]:
-    """What a module writes out without listing it. One that was vendored knows no mesh, so that a node's
-    name in it is a word like any other."""
-    found = literals(module, () if _is_vendored(module) else names)
-    yield from (_literal(module, each) for each in found)
-    for each in fallbacks(module):
-        if each.path not in module.exceptions:
-            yield _fallback(module, each)
-
-
-def _literal(module: Module, found: Literal) -> Refusal:
-    return Refusal(
-        Code.NAME_WRITTEN_OUT,
-        f"module {module.name}",
-        f"`{found.name}` is written out, and a definition names no domain, no node and no mesh",
-        found.at,
-        answers=(
-            Fix("read it from a requirement: `${web:name}` of a route, or an operator's value"),
-            _excepted(found.name),
-        ),
-    )
-
-
-def _fallback(module: Module, found: Fallback) -> Refusal:
-    return Refusal(
-        Code.PATH_WRITTEN_OUT,
-        f"module {module.name}",
-        f"`{found.path}` is taken where the environment has no `{found.variable}`",
-        found.at,
-        answers=(
-            Fix(f"stop where `{found.variable}` is missing, such as `${{{found.variable}:?}}` in a shell"),
-            _excepted(found.path),
-        ),
-    )
-
-
-def _excepted(what: str) -> Fix:
-    return Fix(f"or list it, and it is counted: `exceptions: {{'{what}': REASON}}`")
 
 
 def _counted(module: Module) -> Iterator[Exemption]:

@@ -1,19 +1,22 @@
-"""Literals that a lint warns of (A2, A3, A10): they fit one mesh as it is today, or look like a slip.
+"""Literals in a module (A2, A3, A10): they fit one mesh as it is today, or look like a slip.
 
-Each may work, so that none is refused; a module that means one lists it under `exceptions`.
+Each may work, so that a check only warns, and the lint refuses those of `written_out` alone. A module that
+means one lists it under `exceptions`.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
+from ipaddress import ip_address
 
 from msgspec import Struct
 
 from gitmesh.core.definition.checker import module_refusal, suggest
 from gitmesh.core.definition.containers import named_paths
+from gitmesh.core.definition.fallbacks import Fallback, fallbacks
 from gitmesh.core.definition.files import is_at_or_below, mount_targets
-from gitmesh.core.definition.literals import literal_text
+from gitmesh.core.definition.literals import Literal, literal_text, literals
 from gitmesh.core.definition.variables import parts, with_placeholders
 from gitmesh.core.model.identity import make_identity
 from gitmesh.core.model.mesh import Assignment, Mesh, Module, ModuleText, TextPosition
@@ -28,6 +31,12 @@ _HOSTS = (
 _WORDS = re.compile(r"[\w.-]+")
 _ADDRESSES = (TextPosition.ENV, TextPosition.ENV_FILE, TextPosition.COMMAND)
 """Where a host's name is looked up. A file may define its own, as an `upstream` of nginx does."""
+_IP = re.compile(
+    r"(?:(?<=//)|(?<![\w./-]))(?:\d+\.){3}\d+(?![\w.-]|/\d)|(?<=\[)[0-9a-fA-F]*:[0-9a-fA-F:]+(?=\](?!/\d))"
+)
+"""An IP address that is no range, and no part of a word or a path."""
+_HOST_FOLDERS = ("/srv/", "/mnt/", "/media/", "/home/")
+"""Where people keep data on a host. Any other path in a command or a file is mostly the image's own."""
 
 
 class MeshLiterals(Struct, frozen=True):
@@ -69,6 +78,44 @@ def literal_warnings(module: Module, mesh_literals: MeshLiterals) -> Iterator[Re
             )
 
 
+def written_out(module: Module, names: Collection[str]) -> Iterator[Refusal]:
+    """The domains, fallback paths and `names` that a module writes out without listing them."""
+    yield from (_literal(module, each) for each in literals(module, names))
+    for each in fallbacks(module):
+        if each.path not in module.exceptions:
+            yield _fallback(module, each)
+
+
+def _literal(module: Module, found: Literal) -> Refusal:
+    return Refusal(
+        Code.NAME_WRITTEN_OUT,
+        f"module {module.name}",
+        f"`{found.name}` is written out, and a definition names no domain, no node and no mesh",
+        found.at,
+        answers=(
+            Fix("read it from a requirement: `${web:name}` of a route, or an operator's value"),
+            _excepted(found.name),
+        ),
+    )
+
+
+def _fallback(module: Module, found: Fallback) -> Refusal:
+    return Refusal(
+        Code.PATH_WRITTEN_OUT,
+        f"module {module.name}",
+        f"`{found.path}` is taken where the environment has no `{found.variable}`",
+        found.at,
+        answers=(
+            Fix(f"stop where `{found.variable}` is missing, such as `${{{found.variable}:?}}` in a shell"),
+            _excepted(found.path),
+        ),
+    )
+
+
+def _excepted(what: str) -> Fix:
+    return Fix(f"or list it, and it is counted: `exceptions: {{'{what}': REASON}}`")
+
+
 def _found(
     module: Module, spot: ModuleText, mesh_literals: MeshLiterals, own_hosts: set[str]
 ) -> Iterator[tuple[str, Code, str, str | Fix]]:
@@ -80,16 +127,42 @@ def _found(
         elif spot.place in _ADDRESSES and not spot.on_host:
             near = suggest(host, module.containers, "container")
             yield host, Code.CONTAINER_UNKNOWN, "named as a host, and is no container of the module", near
-    for word in _WORDS.findall(literal_text(spot.text)):
+    text = literal_text(spot.text)
+    for word in _WORDS.findall(text):
         if word in mesh_literals.addresses:
             yield word, Code.NAME_WRITTEN_OUT, "the address of a node of this mesh", read
         elif _is_derived(word, mesh_literals):
             answer = "read the field that has it, such as `${database:database}`"
             yield word, Code.NAME_WRITTEN_OUT, "made of the names of a module and its node", answer
+    for address in _IP.findall(text):
+        if address not in mesh_literals.addresses and _is_machine(address):
+            yield (
+                address,
+                Code.NAME_WRITTEN_OUT,
+                "the address of a machine",
+                read,
+            )
+    mount = "mount it and write the container's side; a job on the host reads `${data:location}`"
     for path in named_paths(spot.text):
         if any(is_at_or_below(path, each) for each in mesh_literals.paths) and not _has(module, path):
-            answer = "mount it and write the container's side; a job on the host reads `${data:location}`"
-            yield path, Code.HOST_PATH_EXPOSED, "a path of the host", answer
+            yield path, Code.HOST_PATH_EXPOSED, "a path of the host", mount
+        elif path.startswith(_HOST_FOLDERS) and not _has(module, path) and not _is_declared(module, path):
+            answer = f"{mount}; what the image brings along goes under `image-paths`"
+            yield path, Code.HOST_PATH_EXPOSED, "on no mount, and looks like a path of the host", answer
+
+
+def _is_machine(text: str) -> bool:
+    """Whether it is the address of another machine: not one to listen at, nor a netmask."""
+    try:
+        address = ip_address(text)
+    except ValueError:
+        return False
+    return not (address.is_loopback or address.is_unspecified or address.is_multicast or address.is_reserved)
+
+
+def _is_declared(module: Module, path: str) -> bool:
+    sides = (side for each in module.runs for side in (*each.image_paths, *each.plain.get("tmpfs", {})))
+    return any(is_at_or_below(path, side) for side in sides)
 
 
 def _hosts(spot: ModuleText) -> set[str]:

@@ -41,6 +41,13 @@ def resolved(counts: Mapping[str, int], record: str, commit: str | None = None) 
     }
 
 
+def with_warnings(
+    result: Mapping[str, Json], warnings: Iterable[Refusal], files: Mapping[str, bytes]
+) -> dict[str, Json]:
+    """`result` with what looks wrong and may work, in the form of refusals."""
+    return {**result, "warnings": [_refusal(each, files) for each in locate_refusals(warnings, files)]}
+
+
 def failed(message: str, command: str | None = None) -> dict[str, Json]:
     """A check that could not be made, and the command that may mend it."""
     return {

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 from pathlib import Path
 
@@ -81,6 +82,10 @@ def test_an_image_that_may_start_is_left_to_the_lint(files: dict[str, bytes]) ->
         ("name-written-out", mesh("env: {DB: 'sparta:5432'}")),
         ("name-written-out", mesh("files: {/conf: 'url http://sparta/x'}")),
         ("name-written-out", mesh("env: {DB: '127.0.0.12:5432'}")),
+        ("name-written-out", mesh("env: {DB: '10.7.0.12:5432'}")),
+        ("name-written-out", mesh("files: {/conf: 'url http://[fd00::12]/x'}")),
+        ("host-path-exposed", mesh("command: [--data=/srv/data/x]")),
+        ("host-path-exposed", mesh("files: {/conf: 'dir /mnt/disk'}")),
         ("name-written-out", mesh("env: {BUCKET: mesh-athens-gitea}")),
         ("name-written-out", mesh("env: {LOGIN: app_athens_a}")),
         ("host-path-exposed", mesh("command: [--data=/var/lib/mesh/app/data]")),
@@ -92,10 +97,27 @@ def test_an_image_that_may_start_is_left_to_the_lint(files: dict[str, bytes]) ->
         ("field-unread", mesh(URL, f"{REDIS}\nunused: {{keys: {{prefix: it has none}}}}")),
     ],
 )
-def test_what_may_work_is_a_warning(code: str, files: dict[str, bytes]) -> None:
+def test_what_may_work_is_a_warning(code: str, files: dict[str, bytes], tmp_path: Path) -> None:
     found = lint(files)
     assert refusals_of(files) == found.refusals == ()
     assert [each.code for each in found.warnings] == [code]
+    if code not in ("command-ignored", "script-crlf") and b"jobs" not in files["modules/app/module.yaml"]:
+        assert warned_by_check(tmp_path, files) == [code]
+
+
+def warned_by_check(folder: Path, files: dict[str, bytes]) -> list[str]:
+    """The codes of the warnings of a mesh that resolves: as text and as JSON they are the same."""
+    make(folder, {path: blob.decode() for path, blob in files.items()})
+    text, said = (gitmesh("check", "--repo", folder, "--format", form) for form in ("text", "json"))
+    codes = [each["code"] for each in json.loads(said.stdout)["warnings"]]
+    assert text.exit_code == 0 and re.findall(r"warning\[(.*?)\]", text.stderr) == codes
+    return codes
+
+
+def test_a_check_warns_once_of_a_name_that_the_lint_refuses(tmp_path: Path) -> None:
+    assert warned_by_check(tmp_path, template()) == []
+    files = mesh("env: {URL: 'https://git.example.org', DB_HOST: sparta}")
+    assert warned_by_check(tmp_path, files) == ["name-written-out"] * 2
 
 
 @pytest.mark.parametrize(
@@ -106,6 +128,8 @@ def test_what_may_work_is_a_warning(code: str, files: dict[str, bytes]) -> None:
         mesh(SHELL, "jobs: {deploy: {at: daily, host: [gitmesh, deploy, --wait=60]}}"),
         mesh(SCRIPT, script=b"[a]\r\nb = c\r\n"),
         mesh("hostname: me, env: {A: 'cache:11211', B: 'http://localhost:80', C: 's3://b/c', D_HOST: me}"),
+        mesh("env: {A: '0.0.0.0:80', B: 127.0.0.1, C: 10.0.0.0/8, D: 255.255.0.0, E: '[::]:80'}"),
+        mesh("image-paths: [/srv/app], tmpfs: {/mnt/t: 1m}, command: [/usr/bin/x, /srv/app/x, /mnt/t/x]"),
         mesh("env: {NAS: 'nas:445'}", "exceptions: {nas: the search domain has it}"),
     ],
 )

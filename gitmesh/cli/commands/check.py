@@ -13,10 +13,11 @@ from gitmesh.cli.main import colourful
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.workspace.git_hints import irreversible_refusals
 from gitmesh.cli.workspace.options import make_format_option, repo_option
-from gitmesh.core.model.refusal import Refusal, sort_refusals
+from gitmesh.core.model.refusal import Refusal, relocate_refusal, sort_refusals
 
 if TYPE_CHECKING:
     from gitmesh.cli.workspace.checkout import Checkout
+    from gitmesh.core.model.mesh import Mesh
     from gitmesh.core.resolve.resolver import Resolution
 
 
@@ -56,32 +57,40 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
         refusals = tuple(
             for_branch(each, checkout.files, own.files) for each in with_history(checkout, refusals)
         )
-        click.echo(_refused(checkout, refusals, form), nl=False)
-        if form in ("text", "github"):
-            # A file that is ignored may be the cause.
-            _tell_warnings(checkout, checkout.warnings)
+    warnings = checkout.warnings  # also of one that is refused: a file that is ignored may be the cause
+    if form in ("sarif", "markdown"):
+        warnings = ()
+    elif not refusals:
+        warnings = sort_refusals([*warnings, *_warnings(checkout.mesh)])
+    warnings += passwords_in_clear(checkout.mesh)
+    if refusals:
+        click.echo(_refused(checkout, refusals, warnings, form), nl=False)
     else:
-        click.echo(_resolved(checkout, resolution, form), nl=False)
-        if form in ("text", "github"):
-            _warn(checkout)
-    _tell_warnings(checkout, passwords_in_clear(checkout.mesh))
+        click.echo(_resolved(checkout, resolution, warnings, form), nl=False)
+    if form != "json":
+        _tell_warnings(checkout, warnings)
     if refusals:
         sys.exit(3)
 
 
-def _warn(checkout: Checkout) -> None:
-    """What the mesh's own modules that run write out, and an edge's open API: no gate runs the lint."""
-    from gitmesh.catalogue.literals import MeshLiterals, literal_warnings
+def _warnings(mesh: Mesh) -> list[Refusal]:
+    """What looks wrong in the modules that run, and in where they run: no gate runs the lint."""
+    from gitmesh.catalogue.literals import MeshLiterals, literal_warnings, written_out
     from gitmesh.core.definition.provides import open_api_warnings
+    from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
     from gitmesh.core.resolve.grants import own_folder_warnings, public_address_warnings
 
-    mesh = checkout.mesh
-    given, assigned = MeshLiterals.of(mesh), {each.module for each in mesh.assignments.values()}
-    own = (mesh.modules[name] for name in assigned if mesh.modules[name].at.file.startswith("modules/"))
-    literals = (each for module in own for each in literal_warnings(module, given))
-    apis = (each for name in assigned for each in open_api_warnings(mesh.modules[name]))
-    public, places = public_address_warnings(mesh), own_folder_warnings(mesh)
-    _tell_warnings(checkout, sort_refusals([*checkout.warnings, *literals, *apis, *public, *places]))
+    given, consumed = MeshLiterals.of(mesh), consumed_fields(mesh.modules.values())
+    names = {mesh.name, *mesh.nodes}
+    found = [*public_address_warnings(mesh), *own_folder_warnings(mesh)]
+    for name in {each.module for each in mesh.assignments.values()}:
+        module = mesh.modules[name]
+        found += [*open_api_warnings(module), *needed_yet_unused(module, consumed)]
+        if module.at.file.startswith("modules/"):
+            written = list(written_out(module, names))
+            told = {each.at.of_value() for each in written}
+            found += [*written, *(each for each in literal_warnings(module, given) if each.at not in told)]
+    return [relocate_refusal(each, mesh.dropped_in) for each in found]
 
 
 def _tell_warnings(checkout: Checkout, warnings: tuple[Refusal, ...]) -> None:
@@ -105,7 +114,9 @@ def _merged(checkout: Checkout) -> Checkout:
         return checkout
 
 
-def _refused(checkout: Checkout, refusals: tuple[Refusal, ...], form: str) -> str:
+def _refused(
+    checkout: Checkout, refusals: tuple[Refusal, ...], warnings: tuple[Refusal, ...], form: str
+) -> str:
     from gitmesh.cli.output.job_summary import summarize
     from gitmesh.report import github, sarif, terminal
     from gitmesh.report import json as as_json
@@ -113,7 +124,7 @@ def _refused(checkout: Checkout, refusals: tuple[Refusal, ...], form: str) -> st
     match form:
         case "json":
             result = as_json.refused(refusals, checkout.files, checkout.commit, checkout.where)
-            return as_json.dump(result) + "\n"
+            return as_json.dump(as_json.with_warnings(result, warnings, checkout.files)) + "\n"
         case "github":
             summarize(_comment(checkout, refusals))
             return github.render(refusals, checkout.files)
@@ -132,7 +143,7 @@ def _comment(checkout: Checkout, refusals: tuple[Refusal, ...]) -> str:
     return f"{markdown.render(refusals, checkout.files)}\nRecord: {markdown.code(checkout.where)}\n"
 
 
-def _resolved(checkout: Checkout, resolution: Resolution, form: str) -> str:
+def _resolved(checkout: Checkout, resolution: Resolution, warnings: tuple[Refusal, ...], form: str) -> str:
     counts = {
         "assignments": len(resolution.mesh.assignments),
         "nodes": len(resolution.mesh.nodes),
@@ -142,7 +153,8 @@ def _resolved(checkout: Checkout, resolution: Resolution, form: str) -> str:
     if form == "json":
         from gitmesh.report import json as as_json  # here and below: a plain line needs neither
 
-        return as_json.dump(as_json.resolved(counts, checkout.where, checkout.commit)) + "\n"
+        result = as_json.resolved(counts, checkout.where, checkout.commit)
+        return as_json.dump(as_json.with_warnings(result, warnings, checkout.files)) + "\n"
     if form == "sarif":
         from gitmesh.report import sarif
 

@@ -1,7 +1,7 @@
 """Absolute paths in a module's own code that stand in for an environment variable (A3, the second check).
 
 Such a path decides where data lies as soon as the variable is forgotten, and no mount says it. It is looked
-for in the files beside the module, for `gitmesh catalogue lint`. That is a search by form, in shell, Python,
+for in the files beside the module, for the lint and a check. That is a search by form, in shell, Python,
 JavaScript, Ruby and PHP: a path that is put together in another way is not found.
 """
 

@@ -1,4 +1,4 @@
-"""Domain names and given names that a module writes out (A2), for `gitmesh catalogue lint`.
+"""Domain names and given names that a module writes out (A2): the lint refuses them, a check warns.
 
 `literals(module)` says each at its place, but for those that the module lists under `exceptions`
 by the very name.
