@@ -61,6 +61,8 @@ class ImageUpdate(Struct, frozen=True):
     major: str | None = None
     stale: tuple[str, ...] = ()
     """What the module repeats of the old image, and the new one says otherwise."""
+    warning: str = ""
+    """That the image may not run on a node."""
 
     @property
     def changes(self) -> bool:
@@ -106,13 +108,12 @@ def _map(value: Json) -> Mapping[str, Json]:
 
 def complete_image(line: ImageLine, mesh: Mesh) -> ImageUpdate:
     """The line with a tag and a digest; one that it has stays. Raises `RegistryError`."""
-    return ImageUpdate(line, line.tag, line.digest or _digest(line, line.tag, mesh))
+    return ImageUpdate(line, line.tag, line.digest) if line.digest else pin_image(line, mesh)
 
 
 def pin_image(line: ImageLine, mesh: Mesh) -> ImageUpdate:
     """The line with the digest that its tag has now. Raises `RegistryError`."""
-    digest = _digest(line, line.tag, mesh)
-    return ImageUpdate(line, line.tag, digest, None, _stale(line, digest, mesh))
+    return _update(line, line.tag, mesh)
 
 
 def update_image(line: ImageLine, mesh: Mesh, *, major: bool) -> ImageUpdate:
@@ -122,8 +123,7 @@ def update_image(line: ImageLine, mesh: Mesh, *, major: bool) -> ImageUpdate:
     fixed = 2 if line.upgrade.get("minor") in ("manual", "confirmed") else tags.major_numbers(line.tag)
     latest = tags.newest(line.tag, known, 0)
     tag = latest if major else tags.newest(line.tag, known, fixed)
-    digest = _digest(line, tag, mesh)
-    return ImageUpdate(line, tag, digest, None if latest == tag else latest, _stale(line, digest, mesh))
+    return _update(line, tag, mesh, None if latest == tag else latest)
 
 
 def _stale(line: ImageLine, digest: str, mesh: Mesh) -> tuple[str, ...]:
@@ -151,14 +151,21 @@ def _stale(line: ImageLine, digest: str, mesh: Mesh) -> tuple[str, ...]:
     return tuple(found)
 
 
-def _digest(line: ImageLine, tag: str, mesh: Mesh) -> str:
-    """Of the image for all architectures, among which is that of each node that runs the module."""
+def _update(line: ImageLine, tag: str, mesh: Mesh, major: str | None = None) -> ImageUpdate:
+    """To the image for all architectures, among which is that of each node that runs the module."""
     image = f"{line.repository}:{tag}"
     seen = registry.inspect(image, mesh.registries)
-    for each in mesh.assignments.values():
-        node = mesh.nodes.get(each.node) if each.module == line.module else None
-        arch = None if node is None else node.machine.get("arch")
-        if arch is not None and _ARCHITECTURES.get(arch, arch) not in seen.architectures:
-            built = ", ".join(seen.architectures)
-            raise RegistryError(f"{image} is built for {built} alone, and {each.node} is {arch}")
-    return seen.digest
+    alone = f"{image} is built for {', '.join(seen.architectures)} alone"
+    runs = {each.node for each in mesh.assignments.values() if each.module == line.module}
+    unstated = []
+    for name in sorted(runs & mesh.nodes.keys()):
+        arch = mesh.nodes[name].machine.get("arch")
+        if arch is None:
+            unstated.append(f"nodes/{name}.yaml")
+        elif _ARCHITECTURES.get(arch, arch) not in seen.architectures:
+            raise RegistryError(f"{alone}, and {name} is {arch}")
+    warning = ""
+    if unstated and len(seen.architectures) == 1:
+        files = f"{', '.join(unstated)} {'does' if len(unstated) == 1 else 'do'} not say an architecture"
+        warning = f"{alone}, and {files}: write `machine: {{arch: …}}`, as `uname -m` says it there"
+    return ImageUpdate(line, tag, seen.digest, major, _stale(line, seen.digest, mesh), warning)

@@ -108,6 +108,18 @@ def test_no_image_is_taken_that_a_node_can_not_run(mesh, registry, built):
     run("image", "pin")
 
 
+def test_an_image_for_one_architecture_is_told_where_a_nodes_file_says_none(mesh, registry):
+    registry.push("example/notes:2.4", ("amd64", "arm64"))
+    notes(mesh, ":2.4")
+    assert "alone" not in run("image", "pin")
+    registry.push("example/notes:2.4", ("amd64",))
+    assert "built for amd64 alone, and nodes/athens.yaml does not say" in run("image", "pin", "notes")
+    said = json.loads(run("image", "pin", "notes", "--format", "json"))
+    assert "nodes/athens.yaml" in said["images"][0]["warning"]
+    edit(mesh / "nodes/athens.yaml", ["machine", "arch"], "x86_64")
+    assert "alone" not in run("image", "pin", "notes")
+
+
 def test_a_module_goes_on_whole_or_not_at_all_and_holds_up_no_other(mesh, registry):
     registry.push("library/postgres:17.10")
     registry.push("example/notes:2.5")

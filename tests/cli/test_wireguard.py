@@ -10,9 +10,11 @@ from pathlib import Path
 import pytest
 
 from gitmesh.cli.nodes.ssh_forward import Route, route_to
+from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.core.model.wireguard import PeerSpec, WireGuardSpec
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.wireguard import CONFIG, KEY_FILE, UNIT, config_text, silent_tunnels
+from gitmesh.repo.yaml.edit import put
 from tests.cli.begun import Begun, contents, gitmesh
 from tests.cli.small_mesh import FILES
 
@@ -22,6 +24,11 @@ SSH = """\
 #!/bin/sh
 [ "$1" = -n ] && shift
 [ "$1" = -G ] && exec echo "hostname ${{3#*@}}"
+case "$*" in
+*next@*uname*) exec echo aarch64 ;;
+*delphi@*uname*) exit 255 ;;
+*uname*) exec echo x86_64 ;;
+esac
 case "$2 $3" in
 *clash*cat*) printf 'eth1\\t0004D50A\\t00000000\\t0001\\t0\\t0\\t0\\t00FFFFFF\\t0\\t0\\t0\\n' ;;
 *.13\\ cat*) printf 'eth1\\t0000D50A\\t00000000\\t0001\\t0\\t0\\t0\\t00FFFFFF\\t0\\t0\\t0\\n' ;;
@@ -78,6 +85,16 @@ def test_a_node_is_reached_as_it_was_and_from_a_fresh_clone_as_the_mesh_says(mes
     assert route_to("corinth", mesh.mesh).typed == "ssh -J delphi@203.0.113.13 root@10.213.4.2"
     (mesh.mesh.parent / "ssh").write_text("#!/bin/sh\necho hostname 192.0.2.1\n")
     assert route_to("delphi", mesh.mesh) == Route("delphi"), "the user's own configuration comes first"
+
+
+def test_a_nodes_file_says_the_architecture_of_the_machine_that_enrolled(mesh: Begun) -> None:
+    assert "machine" not in (mesh.mesh / "nodes/delphi.yaml").read_text(), "it did not say"
+    node(mesh, "add", "athens", "--on", "athens@198.51.100.4")
+    file = mesh.mesh / "nodes/athens.yaml"
+    file.write_bytes(put(file.read_bytes(), ["machine", "cpus"], 2))
+    assert open_mesh(mesh.mesh).mesh.nodes["athens"].machine == {"cpus": 2, "arch": "x86_64"}
+    node(mesh, "replace", "athens", "--on", "next@198.51.100.5")
+    assert open_mesh(mesh.mesh).mesh.nodes["athens"].machine == {"cpus": 2, "arch": "aarch64"}
 
 
 def test_peers_come_are_replaced_and_go(mesh: Begun) -> None:

@@ -165,6 +165,9 @@ def _tell(found: _Lookups, *, writes: bool) -> None:
         click.echo(safe(f"{_name(each.line)}: {each.line.repository} {_change(each)}{major}"))
         for stale in each.stale:
             click.echo(safe(f"  {stale}: change it in {each.line.file}, unless you mean it"))
+    for each in found.updates:
+        if each.warning and writes:
+            click.echo(safe(f"warning: {_name(each.line)}: {each.warning}"), err=True)
     for line, error in found.errors:
         stays = f"; {line.file} stays as it is" if writes else ""
         CommandError(f"{_name(line)}: {error}{stays}", error.command).show()
@@ -201,6 +204,7 @@ def _as_json(found: _Lookups) -> Iterator[dict[str, Json]]:
 
     for each in found.updates:
         news = {"tag": each.tag, "digest": each.digest, "outdated": each.changes, "major": each.major}
+        news |= {"warning": each.warning} if each.warning else {}
         yield about(each.line) | news | ({"stale": list(each.stale)} if each.stale else {})
     for line, error in found.errors:
         yield about(line) | {"error": str(error), "command": error.command}

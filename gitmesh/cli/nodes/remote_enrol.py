@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import subprocess
 import sys
@@ -12,10 +13,12 @@ from gitmesh.cli.errors import CommandError, RefusedError
 from gitmesh.cli.keys.first_keys import root_digest
 from gitmesh.cli.keys.node_token import NodeFile, check_keys_are_new, enrol_line, key_entries
 from gitmesh.cli.nodes.bare_machine import bring_up
+from gitmesh.cli.nodes.shell_steps import ShellStep
 from gitmesh.cli.nodes.ssh_forward import HERE
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.clone import remember_host
-from gitmesh.cli.workspace.save_edits import write
+from gitmesh.cli.workspace.save_edits import edit_errors, write
+from gitmesh.repo.yaml.edit import put
 from gitmesh.trust.enrolment import Token, fingerprint, from_line, next_epoch, open_enrolment
 from gitmesh.trust.errors import VerificationError
 
@@ -46,6 +49,9 @@ def enrol_on(checkout: Checkout, file: NodeFile, host: str) -> None:
     file = file.put({"keys": key_entries(keys)}).drop(
         "enrol", *(["state"] if node.state == "revoked" else [])
     )
+    if arch := _architecture(host):
+        with edit_errors(file.path):
+            file = NodeFile(file.name, put(file.blob, ["machine", "arch"], arch))
     enrolled = file.check(checkout).mesh.nodes[file.name].keys
     write(checkout, {file.path: file.blob})
     if host != HERE and enrolled is not None:
@@ -54,6 +60,15 @@ def enrol_on(checkout: Checkout, file: NodeFile, host: str) -> None:
     if node.wireguard:
         called = f"others call it at {node.endpoint}, by UDP" if node.endpoint else "it calls the others"
         click.echo(f"it is {node.address} on WireGuard; {called}")
+
+
+def _architecture(host: str) -> str:
+    """For `gitmesh image`. Empty where the machine does not say, which is no reason to lose its enrolment."""
+    try:
+        last = ShellStep(host, "uname -m").run().strip().rpartition("\n")[2]  # a login may print more
+    except CommandError:
+        return ""
+    return last if re.fullmatch(r"[a-z0-9_]{1,32}", last) else ""
 
 
 def _enrolled(host: str, words: list[str], token: Token) -> bytes:
