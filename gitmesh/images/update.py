@@ -168,4 +168,5 @@ def _update(line: ImageLine, tag: str, mesh: Mesh, major: str | None = None) -> 
     if unstated and len(seen.architectures) == 1:
         files = f"{', '.join(unstated)} {'does' if len(unstated) == 1 else 'do'} not say an architecture"
         warning = f"{alone}, and {files}: write `machine: {{arch: …}}`, as `uname -m` says it there"
-    return ImageUpdate(line, tag, seen.digest, major, _stale(line, seen.digest, mesh), warning)
+    stale = _stale(line, seen.digest, mesh)
+    return ImageUpdate(line=line, tag=tag, digest=seen.digest, major=major, stale=stale, warning=warning)
