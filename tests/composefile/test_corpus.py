@@ -172,7 +172,8 @@ def lost_words(parts: Json, project: Project, done: ModuleDraft) -> list[str]:
         there = variables(service)
         has = {f"environment.{name}": name in there for name in said["environment"]}
         image = re.escape(said["image"].partition("@")[0])
-        has["image"] = bool(re.fullmatch(rf"(.+/)?{image}(:latest)?@sha256:\w+", service["image"]))
+        pinned = rf"(docker\.io/(library/)?)?{image}(:latest)?@sha256:\w+"
+        has["image"] = bool(re.fullmatch(pinned, service["image"]))
         for key in ("command", "entrypoint"):
             has[key] = not said[key] or are_alike(service.get(key, []), said[key])
         lost += [f"{part}.{key}" for key in has if not has[key] and f"{part}.{key}" not in listed]
