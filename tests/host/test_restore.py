@@ -134,11 +134,17 @@ def test_postgres_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
             assert "is restored: 2 tables\n" in ended_well(it.restore(dump)), dump
             assert it.ask("ALTER TABLE t ALTER said SET DEFAULT ''", asked) == rows, dump
             Postgres().confirm(it.two.new, it.who, it.given)
-        it.ask("CREATE TABLE later AS SELECT 7 AS n")
+        it.ask("CREATE EXTENSION citext", "CREATE TABLE later AS SELECT 7 AS n, citext 'A' AS a")
+        some = f"pg_dump --clean --schema=public {it.name}"
+        (way_out,) = re.findall(r"made with --schema.*(sed '.*')", it.restore(some).stderr)
+        assert "--schema" not in ended_well(it.restore(f"{some} | {way_out.replace('NAME', 'citext')}"))
+        assert "made with --schema" in ended_well(it.restore(f"{some} --exclude-table=later"))
+        it.ask("CREATE EXTENSION citext", "CREATE TABLE later AS SELECT 7 AS n")
         address, port = str(it.two.new.address), int(it.two.new.port or 0)
         with PostgresSession(address, port, it.given.login, it.given.secret, it.name):
             said = ended_well(it.two.run("gitmesh restore app@athens - <backup"))
         assert "lacks 1 of the tables that were there: public.later" in said
+        assert "lacks 1 of the extensions that were there: citext" in said
         back = json.loads(ended_well(it.two.run(f"podman exec -i {way_back(said)} --format=json")))
         assert it.ask("TABLE later") == [[7]] and back["restored"]["kept"] in it.beside()
         Postgres().purge(it.two.new, it.who)
@@ -187,10 +193,13 @@ def test_postgres_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() 
         it.ask(
             "CREATE SCHEMA s; CREATE FUNCTION s.one() RETURNS int LANGUAGE sql AS 'SELECT 1'",
             "SET search_path = public, s; CREATE FUNCTION f() RETURNS int LANGUAGE sql AS '\nSELECT\none()';"
-            "ALTER TABLE t ADD CHECK (f() = 1)",
+            """CREATE FUNCTION s."G"() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN one(); END';"""
+            'ALTER TABLE t ADD CHECK (f() = "G"())',
         )
-        (way_out,) = re.findall(r"try: (sed .*) FILE", it.restore(its).stderr)
-        ended_well(it.restore(f"{its} | {way_out.replace('public', 'public, s')}"))
+        for _ in "fG":
+            (way_out,) = re.findall(r"try: (sed .*) FILE", it.restore(its).stderr)
+            its += f" | {way_out.replace('public', 'public, s')}"
+        ended_well(it.restore(its))
 
 
 # --- MariaDB -------------------------------------------------------------------------------------------
@@ -255,6 +264,7 @@ def test_mariadb_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() -
         for dump, why in (
             (f"{its} | sed /^INSERT/Q", "it is cut short"),
             (f"{its} --compact", "may be cut short.*echo '-- Dump completed'"),
+            (f"{its} --compact | sed '1i-- Server version: of another program'", "may be cut short"),
             (f"{its} --no-data", "without its data"),
             (f"{its} | sed 's/^UNLOCK/NO/'", "ERROR 1064 .* at line [3-9][0-9]:"),
             ("mariadb-dump other", "of other, and not of .* --database other "),

@@ -78,7 +78,7 @@ class MariadbDump:
             raise RestoreError(
                 "it lacks the last line of mariadb-dump and mysqldump: it may be cut short, or be no dump",
                 f"(cat FILE; echo; echo '-- Dump completed') | gitmesh restore {self._restore.database.to} -"
-                "  # if you know it to be whole SQL",
+                "  # if you know it to be whole SQL; unpack it first",
             )
         if self.tables and not self._has_rows:
             raise RestoreError("it was made without its data, as by --no-data")
@@ -113,7 +113,7 @@ class MariadbDump:
                 raise RestoreError("it is cut short, and another dump follows")
             self._has_header, self._is_whole, self._is_preamble = True, False, True
             self._enter(found[1])
-        elif line.startswith("-- Server version"):
+        elif re.match(r"-- Server version\s", line):  # other programs write a colon, and end otherwise
             self._has_header, self._ends_in_2038 = True, bool(_ENDS_IN_2038.match(line))
         elif line.startswith("-- Dumping data for table"):
             self._has_rows = self._has_rows or self._is_inside

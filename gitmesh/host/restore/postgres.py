@@ -22,14 +22,16 @@ from gitmesh.host.restore.database import (
     Restored,
     RestoreError,
     filter_inside,
+    lacking,
     lacking_tables,
     run_inside,
     run_sql,
 )
-from gitmesh.host.restore.postgres_dump import PostgresDump
+from gitmesh.host.restore.postgres_dump import NO_EXTENSIONS, PostgresDump
 
 _ROLES = "SELECT rolname FROM pg_roles"
 _TABLES = "SELECT relid::regclass FROM pg_stat_user_tables"
+_EXTENSIONS = "SELECT extname FROM pg_extension"
 _END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{}'"
 
 
@@ -51,10 +53,12 @@ def restore_postgres(restore: Restore, head: bytes, backup: IO[bytes]) -> Restor
                 backup = stack.enter_context(filter_inside(server, *unpack, source=backup))
             _load(restore, dump, lines_of(backup))
         had: list[str] = []
+        extensions: list[str] = []
         with suppress(RestoreError):  # it is gone, or is why a backup is needed
-            had = _ask(server, name, _TABLES)
+            had, extensions = _ask(server, name, _TABLES), _ask(server, name, _EXTENSIONS)
         has = _ask(server, name + BESIDE, _TABLES)
         remarks = (*lacking_tables(had, has), *dump.remarks())
+        remarks += lacking("extensions", extensions, _ask(server, name + BESIDE, _EXTENSIONS))
         with restore.without_pulls():
             restore.end_watch()
             kept = _put_in_place(restore)
@@ -86,8 +90,9 @@ def _load(restore: Restore, dump: PostgresDump, lines: Iterable[bytes]) -> None:
     try:
         run_sql(server, _psql(server, new), chain(before, [first], contents), "\0")
     except RestoreError as wrong:
-        wrong.command = wrong.command or _with_a_search_path(restore, str(wrong))
-        raise
+        why = f"\n{NO_EXTENSIONS}" if dump.lacks_extensions and "does not exist" in str(wrong) else ""
+        way_out = wrong.command or _with_a_search_path(restore, str(wrong))
+        raise RestoreError(f"{wrong}{why}", way_out) from None
     restore.doing(f"giving it to {restore.database.to}")
     found = iter(_ask(server, new, NOT_ITS_OWN.replace(":owner", f"'{name}'")))
     given = (giving(kind, thing, name) for kind, thing in zip(found, found, strict=True))
@@ -101,11 +106,12 @@ def _load(restore: Restore, dump: PostgresDump, lines: Iterable[bytes]) -> None:
 def _with_a_search_path(restore: Restore, complaint: str) -> str | None:
     """The way out where the body of a function misses something. The load looks in `public` alone, and from
     17 on an index or a materialized view not even there."""
-    found = re.search(r'(?s)does not exist.*CONTEXT: +\S+ function "?(?:\w+\.)?(\w+)', complaint)
+    found = re.search(r'(?s)does not exist.*CONTEXT: +\S+ function (?:[^\s(]+\.)?"?([\w -]+)', complaint)
     source = f" --database={shlex.quote(restore.source)}" * (restore.source != restore.database.name)
     return found and (
         f"sed '/^CREATE FUNCTION [^(]*[.\"]{found[1]}\"*(/a SET search_path = public' FILE"
-        f" | gitmesh restore {restore.database.to} -{source}  # with all schemas that {found[1]} uses"
+        f" | gitmesh restore {restore.database.to} -{source}"
+        f"  # unpack it first; name all schemas that {found[1]} uses"
     )
 
 

@@ -32,11 +32,15 @@ _SUPERUSERS_OWN = ("EVENT TRIGGER ", "FOREIGN DATA WRAPPER ", "SUBSCRIPTION ", "
 _RIGHTS = ("GRANT ", "REVOKE ", "ALTER DEFAULT PRIVILEGES ")
 _GRANTEE = re.compile(rf"(?:FOR ROLE|TO|FROM) ({_NAME})")
 _SESSION = ("SET ", "SELECT pg_catalog.set_config(")
-_LEFT_OUT = re.compile(
-    r'SET (?:SESSION AUTHORIZATION|transaction_timeout|row_security) |CREATE SCHEMA "?public"?;'
+_LEFT_OUT = re.compile(r"SET (?:SESSION AUTHORIZATION|transaction_timeout|row_security) ")
+"""Owners are set by their own statements, a server before 17 lacks that limit, and a materialized view is
+filled under the policies for its owner."""
+_PUBLIC = re.compile(r'CREATE SCHEMA "?public"?;')
+"""Each database has that schema, and only a dump that was asked for it by name makes it."""
+NO_EXTENSIONS = (
+    "it was made with --schema, which leaves out extensions; for each that is needed, pass its SQL through "
+    "sed '/^CREATE SCHEMA /a CREATE EXTENSION IF NOT EXISTS \"NAME\";'"
 )
-"""Owners are set by their own statements, a server before 17 lacks that limit, a materialized view is filled
-under the policies for its owner, and each database has that schema."""
 _BETWEEN = ("--", "\\", "pg_dump: ", "pg_dumpall: ", "WARNING: ", "DETAIL: ", "HINT: ")
 """A line that is no part of a statement; a terminal mixes the program's warnings in."""
 _CLEANS = re.compile(r"DROP |ALTER .*\bDROP |SELECT .*lo_unlink|CREATE OR REPLACE VIEW ", re.DOTALL)
@@ -52,6 +56,7 @@ class PostgresDump:
         self._restore, self._roles = restore, {*roles, "PUBLIC"}
         self.options: str | None = None
         """the end of the database's `CREATE DATABASE`, with its encoding and locale"""
+        self.lacks_extensions = False
         self._properties: list[re.Match[str]] = []
         self._paths: dict[str, str] = {}
         self._owners: Counter[str] = Counter()
@@ -89,6 +94,8 @@ class PostgresDump:
             self._note_property(found)
         elif found := _ROLES_PATH.match(statement):
             self._paths[_plain(found[1])] = found[2]
+        elif self._is_inside and _PUBLIC.match(statement):
+            self.lacks_extensions = True
         elif self._is_inside and not _LEFT_OUT.match(statement):
             if statement.startswith(_SESSION):
                 # The body of a function that a column or an index calls need not name its schemas.
@@ -125,6 +132,8 @@ class PostgresDump:
         self._has_tables = self._has_tables or statement.startswith("CREATE TABLE ")
         if statement.startswith("CREATE SCHEMA "):
             self._schemas.add(_plain(statement.removeprefix("CREATE SCHEMA ").rstrip(";\n")))
+        elif statement.startswith("CREATE EXTENSION "):
+            self.lacks_extensions = False
         elif statement.startswith(_RIGHTS):
             return statement if self._are_here(_GRANTEE.findall(statement)) else ""
         elif found := _OWNER.fullmatch(statement):
@@ -188,7 +197,7 @@ class PostgresDump:
 
     def remarks(self) -> tuple[str, ...]:
         """What did not come along, or may not work as it did."""
-        remarks = []
+        remarks = [NO_EXTENSIONS] if self.lacks_extensions else []
         if roles := ", ".join(sorted(self._unknown - set(self._owners))):
             remarks.append(f"grants and settings are left out for roles that are not here: {roles}")
         if self._has_row_security and self._restore.is_foreign:
