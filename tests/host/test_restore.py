@@ -321,6 +321,12 @@ def test_nobody_works_with_a_database_of_mariadb_while_it_is_replaced() -> None:
         assert not it.beside()
 
 
+def test_the_lines_of_a_text_in_a_row_are_no_statements() -> None:
+    row = b"INSERT INTO `it's` VALUES ('it\\'s;\n-- said\nUSE other;\n\\\\', \"'\");\n"
+    dump = mariadb_dump.MariadbDump(MagicMock(source="app"), ())
+    assert b"".join(dump.contents([*row.splitlines(keepends=True), b"-- Dump completed\n"])) == row + b"\n"
+
+
 def test_large_rows_and_history_of_mariadb_are_copied() -> None:
     """Its dump has neither unless it is asked, and the page asks for the same."""
     page = " ".join((PROJECT / "docs/operating.md").read_text().split())

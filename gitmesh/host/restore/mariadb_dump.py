@@ -17,6 +17,7 @@ from gitmesh.host.restore.database import Restore, RestoreError
 _NAME = r"""(?:`(?:[^`]|``)+`|"(?:[^"]|"")+"|[\w$]+)"""
 """Double quotes are those of `--compatible=ansi`, and of what was made in that mode."""
 _ROWS = ("INSERT ", "REPLACE ")
+_NO_OPEN_TEXT = re.compile(r"""(?s)(?:[^'"`]++|'(?:[^'\\]++|\\.)*+'|"(?:[^"\\]++|\\.)*+"|`[^`]*+`)*+""")
 _BETWEEN = re.compile(
     r"--(?:\s|$)|#|\s*$|/\* .*\*/\s*$|DELIMITER |/\*M?!999999|\S*(?:mysql|mariadb-)dump: |Enter password:"
     r"|Warning: |In order to ensure "
@@ -170,8 +171,8 @@ def for_a_trial(dump: Iterable[bytes], name: str, trial: str) -> Iterator[bytes]
 
 
 def statements(dump: Iterable[bytes]) -> Iterator[str]:
-    """Each statement, and each line between two. A dump escapes the ends of lines in all texts but the bodies
-    of routines, around which it sets another delimiter. One that is cut short is not given."""
+    """Each statement, and each line between two. Around the body of a routine a dump sets another delimiter,
+    and some programs leave the ends of lines in rows as they are. One that is cut short is not given."""
     pieces: list[str] = []
     delimiter = ";"
     for line in map(fsdecode, dump):
@@ -181,8 +182,10 @@ def statements(dump: Iterable[bytes]) -> Iterator[str]:
             continue
         pieces.append(line)
         if line.rstrip().endswith(delimiter):
-            yield "".join(pieces)
-            pieces.clear()
+            whole = "".join(pieces)
+            if not whole.startswith(_ROWS) or _NO_OPEN_TEXT.fullmatch(whole):
+                yield whole
+                pieces.clear()
 
 
 def _plain(name: str) -> str:
