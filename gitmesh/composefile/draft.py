@@ -462,6 +462,8 @@ def _why_handed(secret: ComposeSecret, server: str | None) -> str:
             "if it is none, write it there, and remove the requirement"
         )
     why = _UNTOLD.format(server) if server else "others made this one"
+    if secret.is_unset:
+        why = "nobody gave it a value, and it can't stay unset"
     if secret.has_two_forms:
         why = "this password stands both plain and percent-encoded, and each place keeps its form"
     return f"{why}: hand over what `${{{secret.name}:value}}` stands for in the module"

@@ -5,7 +5,15 @@ from __future__ import annotations
 import re
 
 from gitmesh.composefile.load import Project
-from gitmesh.composefile.words import SecretOrigin, is_others_key, is_secret, secret_origin, words
+from gitmesh.composefile.value import UNSET
+from gitmesh.composefile.words import (
+    SecretOrigin,
+    is_others_key,
+    is_secret,
+    looks_generated,
+    secret_origin,
+    words,
+)
 
 _OF_SERVER = re.compile(r"(?i)db|database|postgres|sql|maria|(?<![a-z])pg|schema|datasource|redis|valkey")
 _OF_MAIL = re.compile(r"(?i)mail|smtp|imap|postfix")
@@ -18,8 +26,9 @@ def mail_settings(text: str) -> str:
 
 
 def reused_by_others(project: Project) -> set[tuple[str, str]]:
-    """The variables, with their values, whose secret somebody outside issued and the project uses for one of
-    its own too. Where another service may be who asks for it, as MinIO does for S3, both are the same."""
+    """The variables, with their values, whose secret somebody outside issued and the project uses for another
+    too: one of its own, or another issuer's with the same placeholder, such as `changeme`. Where another
+    service may be who asks for it, as MinIO does for S3, both are the same."""
     images = {part: each.map["image"].text for part, each in project.parts.items() if "image" in each.map}
     ours = " ".join((project.name, *project.parts, *images.values())).lower()
     holders: dict[str, list[tuple[str, str]]] = {}
@@ -39,10 +48,21 @@ def reused_by_others(project: Project) -> set[tuple[str, str]]:
         is_user = name in project.parts[part].under("environment")
         return not is_user or any(len(each) > 3 and each.lower() in called for each in words(own))
 
+    def is_same(one: tuple[str, str], other: tuple[str, str]) -> bool:
+        """Of two issued ones: whether more than their equal values says so."""
+        first, second = (project.parts[part].under("environment")[name] for part, name in (one, other))
+        # Two services may be both ends of a key that only seems to be somebody else's.
+        is_between = one[0] != other[0] and secret_origin(other[1]) is not SecretOrigin.HANDED
+        is_mail = all(_OF_MAIL.search(name) for _, name in (one, other))
+        return one[1] == other[1] or is_between or is_mail or bool({*first.variables} & {*second.variables})
+
     found = set()
     for text, places in holders.items():
         own = [(part, name) for part, name in places if not is_issued(name)]
         for name in {name for _, name in places if own and is_issued(name)}:
             if not any(may_issue(*each, name) for each in own):
                 found.add((name, text))
+        if not own and UNSET not in text and not looks_generated(text):
+            # The first stays one that texts are searched for.
+            found |= {(each[1], text) for each in places if not is_same(places[0], each)}
     return found

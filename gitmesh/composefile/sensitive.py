@@ -488,7 +488,7 @@ def collect_secrets(project: Project, plain: Collection[str], naming: NameAlloca
             secret.kind = SecretOrigin.HANDED
         if any(_is_unset_address(each, secret.value) for each in secret.aliases):
             secret.kind = SecretOrigin.HANDED
-        may_lack = secret.is_unset and (secret.kind is SecretOrigin.HANDED or secret.value not in needed)
+        may_lack = secret.is_unset and secret.value not in needed
         secret.optional = may_lack and everywhere.count(secret.value) == alone[secret.value]
     _join_files(found, project)
     return found

@@ -59,3 +59,25 @@ def test_a_secret_that_was_in_use_stays_when_its_value_leaves_the_files(folder):
     (folder / "compose.yaml").write_text(APP % "environment: [ENCRYPTION_KEY]")
     done = draft(load([folder / "compose.yaml"]), "app", template().mesh, Everything(), before=before)
     assert done.module == before
+
+
+@pytest.mark.parametrize("name", ["SMTP_PASSWORD", "DATABASE_URL"])
+def test_one_that_compose_insists_on_is_required_though_it_is_handed_over(folder, name):
+    done = drafted(folder, APP % f"environment: ['{name}=${{GIVEN:?}}']")
+    assert done.module["requires"]["given"] == {"module": "secret", "source": "operator"}
+    assert any(each.startswith("nobody gave it a value") for each in said(done, Disposition.ASKS).values())
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "count"),
+    [
+        ("MAIL_PASSWORD=changeme", "STRIPE_SECRET_KEY=changeme", 2),
+        ("GITHUB_CLIENT_SECRET=${A:-todo}", "EMAIL_HOST_PASSWORD=${B:-todo}", 2),
+        ("MAIL_PASSWORD=changeme", "SMTP_PASSWORD=changeme", 1),
+        ("S3_SECRET_KEY=${A:-todo}", "AWS_SECRET_ACCESS_KEY=${A:-todo}", 1),
+        ("S3_SECRET_KEY=q8Zr2LxP0vT7mKd4Wn9B", "AWS_SECRET_ACCESS_KEY=q8Zr2LxP0vT7mKd4Wn9B", 1),
+    ],
+)
+def test_a_placeholder_does_not_join_the_secrets_of_two_issuers(folder, one, other, count):
+    done = drafted(folder, APP % f"environment: ['{one}', '{other}']")
+    assert sum(each.get("source") == "operator" for each in done.module["requires"].values()) == count
