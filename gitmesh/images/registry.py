@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 import shutil
 import subprocess
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from hashlib import sha256
 
@@ -15,6 +16,7 @@ from msgspec import field
 from gitmesh.core.model.declaration import qualify_image, registry_of
 from gitmesh.core.model.mesh import Json, Registry
 from gitmesh.core.model.partial_struct import PartialStruct
+from gitmesh.trust.secret import Secret
 
 _PROGRAM = "skopeo"
 _PATIENCE = 60
@@ -32,6 +34,12 @@ class RegistryError(Exception):
     def __init__(self, message: str, command: str | None = None) -> None:
         super().__init__(message)
         self.command = command
+
+
+class RegistryWithLogin(Registry, frozen=True, kw_only=True):
+    """One of mesh.yaml whose `login` gives its credential, `USER:PASSWORD`, where the person can have it."""
+
+    login: Callable[[], Secret | None]
 
 
 class RemoteImage(PartialStruct, frozen=True):
@@ -130,21 +138,23 @@ def _run(image: str, registries: Mapping[str, Registry], *arguments: str) -> byt
     own, _, rest = image.partition("/")
     spec = registries.get(own, Registry())
     name = f"{spec.mirror or own}/{rest}"
-    host, command = registry_of(name), [_PROGRAM, *arguments, f"docker://{name}"]
-    try:
-        done = subprocess.run(command, capture_output=True, timeout=_PATIENCE, check=False)
-    except subprocess.TimeoutExpired:
-        raise RegistryError(f"{host} did not answer within {_PATIENCE} seconds") from None
+    host, done, login = registry_of(name), _skopeo(name, arguments), None
+    is_denied = done.returncode and _DENIED.search(done.stderr.decode(errors="replace"))
+    if is_denied and isinstance(spec, RegistryWithLogin) and (login := spec.login()):
+        done = _signed_in(name, arguments, login)
     if done.returncode == 0:
         return done.stdout
     errors = done.stderr.decode(errors="replace").strip()
     if _DENIED.search(errors):
         why = f"{name} is private, or is not there"
-        if spec.credential is not None:
+        if login is not None:
+            why += f"; the mesh's credential `{spec.credential}` does not open it either"
+        elif spec.credential is not None:
             # Whoever has a clone must not have the mesh's secrets by that alone.
             why += (
-                f"; the mesh's credential `{spec.credential}` is encrypted to the vault: sign in with "
-                f"an account of your own, or ask for that one by `gitmesh reveal mesh@NODE.{spec.credential}`"
+                f"; the mesh's credential `{spec.credential}` is used once a node pulls with it, if "
+                "your ssh is root on the vault's node: sign in with an account of your own, or ask for that "
+                f"one by `gitmesh reveal mesh@NODE.{spec.credential}`"
             )
         raise RegistryError(why, f"{_PROGRAM} login {host}")
     if _UNKNOWN.search(errors):
@@ -152,3 +162,17 @@ def _run(image: str, registries: Mapping[str, Registry], *arguments: str) -> byt
     # skopeo tells each step on its way, and the cause last.
     cause = (_MESSAGE.findall(errors) or [errors])[-1].rpartition(": ")[2]
     raise RegistryError(f"{host} can't be asked ({cause}); it takes a network, or a mirror in mesh.yaml")
+
+
+def _signed_in(name: str, arguments: Sequence[str], login: Secret) -> subprocess.CompletedProcess[bytes]:
+    """The password is in no argument and on no disk."""
+    auths = {registry_of(name): {"auth": base64.b64encode(login.reveal()).decode()}}
+    return _skopeo(name, (*arguments, "--authfile=/dev/stdin"), json.dumps({"auths": auths}).encode())
+
+
+def _skopeo(name: str, arguments: Sequence[str], reads: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+    command = [_PROGRAM, *arguments, f"docker://{name}"]
+    try:
+        return subprocess.run(command, input=reads, capture_output=True, timeout=_PATIENCE, check=False)
+    except subprocess.TimeoutExpired:
+        raise RegistryError(f"{registry_of(name)} did not answer within {_PATIENCE} seconds") from None

@@ -6,22 +6,25 @@ import json
 import shutil
 import subprocess
 import time
+from base64 import b64encode
 from contextlib import contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
 from urllib.request import ProxyHandler, Request, build_opener
 
+import bcrypt
 import pytest
 
 from tests.host.servers import free_port
 from tests.real import require
 
 OCI = "application/vnd.oci.image"
+LOGIN = "someone:GMCANARY-hub"
 
 
 class Registry:
     def __init__(self, address):
-        self.address = address
+        self.address, self.login = address, None
 
     def push(self, image, architectures=("amd64", "arm64"), **config):
         """Let `name:tag` be an image; answers its digest. That of one architecture has no index."""
@@ -47,7 +50,8 @@ class Registry:
         return described
 
     def send(self, method, url, blob=None, kind="application/octet-stream"):
-        request = Request(url, blob, {"Content-Type": kind}, method=method)
+        signed = {"Authorization": f"Basic {b64encode(self.login.encode()).decode()}"} if self.login else {}
+        request = Request(url, blob, {"Content-Type": kind, **signed}, method=method)
         with build_opener(ProxyHandler({})).open(request) as answer:
             return answer.headers
 
@@ -59,7 +63,7 @@ def _described(blob, kind):
 
 @contextmanager
 def serving(folder: Path, *, private=False):
-    """A registry that skopeo may ask without TLS; a `private` one has no user that anybody knows."""
+    """A registry that skopeo may ask without TLS; a `private` one lets in `LOGIN` alone."""
     require(shutil.which("skopeo") and shutil.which("docker-registry"), "no skopeo or no docker-registry")
     registry = Registry(f"127.0.0.1:{free_port('127.0.0.1')}")
     config = {
@@ -68,6 +72,9 @@ def serving(folder: Path, *, private=False):
         "http": {"addr": registry.address},
         **({"auth": {"htpasswd": {"realm": "ours", "path": str(folder / "users")}}} if private else {}),
     }
+    if private:
+        registry.login, (user, password) = LOGIN, LOGIN.encode().split(b":")
+        (folder / "users").write_bytes(b"%b:%b\n" % (user, bcrypt.hashpw(password, bcrypt.gensalt(4))))
     (folder / "registry.yml").write_text(json.dumps(config))
     settings = folder / ".config/containers/registries.conf"
     settings.parent.mkdir(parents=True)

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from gitmesh.cli.errors import CommandError, UsageError, did_you_mean
 from gitmesh.cli.main import colourful
+from gitmesh.cli.nodes.registry_logins import with_logins
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
 from gitmesh.cli.workspace import completers
@@ -86,7 +87,7 @@ class _Lookups(Struct):
 def _run(repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *, writes: bool) -> None:
     with report_errors_as(form):
         before = open_mesh(repo).with_settings()
-        found = _look_up(list(_lines(before, modules)), before.mesh, lookup)
+        found = _look_up(list(_lines(before, modules)), with_logins(before), lookup)
         changes = _changes(before, found) if writes else {}
         write(before, changes)
     after = before.with_files(changes)

@@ -12,6 +12,7 @@ import click
 from msgspec import Struct
 
 from gitmesh.cli.errors import CommandError, UsageError
+from gitmesh.cli.nodes.registry_logins import with_logins
 from gitmesh.cli.nodes.ssh_forward import with_route
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.workspace import completers
@@ -178,7 +179,7 @@ def _drafted(project: Project, module: str, checkout: Checkout, form: str) -> Mo
     """The module. Ends the command where a secret would be written. Raises CommandError where two services
     would run on the data of one, or it would lose what a registry said."""
     names = [name for part in project.parts.values() if (name := image_of(part))]
-    images, why = inspect_images(names, checkout.mesh.registries)
+    images, why = inspect_images(names, with_logins(checkout).registries)
     before = previous_draft(checkout.files.get(f"modules/{module}/{KEPT}", b""))
     current = read("module.yaml", checkout.files.get(f"modules/{module}/module.yaml", b""))[0]
     current = current if isinstance(current, dict) else None

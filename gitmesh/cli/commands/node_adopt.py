@@ -18,6 +18,7 @@ from gitmesh.cli.commands.node_adopt_server import (
     source_of,
 )
 from gitmesh.cli.errors import CommandError, UsageError, did_you_mean
+from gitmesh.cli.nodes.registry_logins import with_logins
 from gitmesh.cli.nodes.ssh_forward import with_route
 from gitmesh.cli.workspace import completers
 from gitmesh.cli.workspace.assignment_draft import AssignmentDraft, known_module, known_node, parse_value
@@ -155,7 +156,7 @@ def _new_modules(
         )
         if f"modules/{name}" in checkout.mesh.broken or is_near:
             known_module(checkout.mesh, name)
-        files[f"modules/{name}/module.yaml"] = draft_module_file(checkout.mesh, name, containers)
+        files[f"modules/{name}/module.yaml"] = draft_module_file(with_logins(checkout), name, containers)
     return files
 
 
