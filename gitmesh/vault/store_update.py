@@ -150,6 +150,9 @@ class StoreUpdate:
         if not (own and tells and is_bound_to_data(approved.takes, None)):
             return None
         last = self._state.keys.get(identity, KeyOrigin(identity, value.made_at))
+        if any(each.made == value.made_at for each in self._incoming.held.get(secret, {}).values()):
+            # A node has given it to the service, so it replaced earlier ones, also those that are forgotten.
+            last = replace(last, replaces=max(value.made_at, last.replaces or 0))
         if last.made == value.made_at:
             return last
         return KeyOrigin(identity, value.made_at, max(last.made, last.replaces or 0))

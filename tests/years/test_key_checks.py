@@ -61,3 +61,23 @@ def test_no_machine_is_waited_for_where_another_has_had_that_very_key(lived: Yea
     house.settle()
     assert record(lived).of("tasks@delphi").ran_as == ("tasks@athens", "tasks@sparta")
     assert house.states()["tasks@delphi"]["state"] == "applied"
+
+
+def test_a_key_that_the_vault_takes_back_still_replaces_those_before_it(lived: Year) -> None:
+    house = lived.house
+    back_up(lived)
+    change(lived, "assign tasks sparta --fresh key")
+    lived.world.edit("assignments/sparta/tasks.yaml", ["fresh"], False)
+    house.merge("that has counted")
+    changes(lived, "move tasks@sparta athens")
+    lived.world.write("rotations.yaml", "tasks@athens.key: 2\n")
+    lived.world.edit("assignments/athens/tasks.yaml", ["fresh"], ["key"])
+    house.merge("a second new key")
+    restore(lived)
+    for node in ("athens", "sparta"):  # before the vault, which then makes no key of its own
+        lived.world.pass_time(60)
+        house.pull(node)
+    recover(lived)
+    house.live(1)
+    change(lived, "move tasks@athens sparta")
+    assert "all is well" in status(lived), status(lived)
