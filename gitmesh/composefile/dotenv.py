@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from gitmesh.composefile.interpolate import InterpolationError, substitute
 from gitmesh.composefile.value import ComposeLine, ComposeProblem, ComposeSyntaxError, ComposeValue, Variables
+from gitmesh.composefile.yaml import CONFLICT, OPEN_MERGE
 
 _LINE = re.compile(r"[ \t]*(?:export[ \t]+)?([^\s=:#'\"][^\n=:]*?)[ \t]*(?:([=:])[ \t]*|(?=\r?\n|$))")
 _NAME = re.compile(r"[\w.\-\[\]]+")
@@ -38,7 +39,7 @@ def read_variables(
         at = ComposeLine(file, line)
         head = _LINE.match(text, position)
         if head is None or _NAME.fullmatch(head[1]) is None:
-            bad.append(_no_variable(at))
+            bad.append(ComposeProblem(at, OPEN_MERGE) if CONFLICT.match(stripped) else _no_variable(at))
             position, line = end + 1, line + 1
             continue
         if head[2] is None:

@@ -68,9 +68,17 @@ def put_ports(
             context.account.take(port.at, f"{part}.ports", "its route reaches it")
             if "udp" in protocols:
                 ports.append(_put_port(context, part, port, target, number, {"udp"}))
-        elif public is not None and target in (443, 8443) and protocols == {"tcp"} and number in ("443", ""):
-            why = f"its route has TLS, and leads to {public.port}: does it answer there without a redirect?"
-            context.account.ask(port.at, f"{part}.ports", f"{target}/tcp is not published: {why}")
+        elif public is not None and target in (443, 8443) and "tcp" in protocols:
+            why = (
+                f"its route has TLS, and leads to {public.port}: does it answer there without a redirect? "
+                "If not, let it serve plain HTTP, as a Caddy does whose site is `:80`; or, if it has its own "
+                f"certificate, say `listens: {target}` for that port and `scheme: https` for the route"
+            )
+            if number in ("443", ""):
+                why = f"{port_numbers(value, {target})} is not published: {why}"
+            else:
+                ports.append(_put_port(context, part, port, target, number, protocols))
+            context.account.ask(port.at, f"{part}.ports", why)
         else:
             ports.append(_put_port(context, part, port, target, number, protocols))
     if not ports:

@@ -53,6 +53,8 @@ def _ends_as_secret(name: str, value: str) -> bool:
 
 def _is_setting(name: str, value: str, plain: Collection[str]) -> bool:
     """By its form, or by the last word of its name: `USER_CODE` is no user."""
+    if value.isdecimal() and words(name) & LISTS["amounts"]:
+        return True
     return last_word(name) in LISTS["plain"] | LISTS["settings"] or all(
         each in plain or each.upper() in LISTS["choices"] or _SETTING.fullmatch(each)
         for each in filter(None, _BETWEEN.split(value))

@@ -27,7 +27,8 @@ _SECTION = re.compile(r"(services|volumes|networks|configs|secrets|include|name|
 _PART = re.compile(r"""( +)["']?([\w.-]+)["']?:\s*(?:$|[#&*{])""")
 _KEY = re.compile(r"([ \t]+)([a-z_]+|x-[\w.-]*|<<):(?:\s|$)")
 _IMAGE = re.compile(r""" +image: +(["']?)\w[\w./:@-]*\w\1(?:\s+#.*)?\s*""")
-_CONFLICT = re.compile(r"<{7} |={7}\s*$|>{7} ")
+CONFLICT = re.compile(r"<{7} |={7}\s*$|>{7} ")
+OPEN_MERGE = "git has left two versions here: finish the merge"
 
 
 def documents(text: str, file: str, problems: list[ComposeProblem]) -> Iterator[ComposeValue]:
@@ -37,11 +38,7 @@ def documents(text: str, file: str, problems: list[ComposeProblem]) -> Iterator[
             if node is not None:
                 yield _Reader(file, problems).value(node, node.start_mark.line + 1, 0)
     except MarkedYAMLError as error:
-        for number, line in enumerate(text.split("\n"), 1):
-            if line.startswith("<<<<<<< "):
-                message = "git has left two versions here: finish the merge"
-                raise ComposeSyntaxError(ComposeLine(file, number), message) from None
-        raise ComposeSyntaxError(ComposeLine(file, _line_of(error)), _error_message(error)) from None
+        raise ComposeSyntaxError(*_fault(error, text.split("\n"), file)) from None
     except (YAMLError, ValueError, LookupError, TypeError, AttributeError, RecursionError):
         raise ComposeSyntaxError(ComposeLine(file, 1), "this is no YAML") from None
 
@@ -99,18 +96,14 @@ def _nodes(text: str, file: str, problems: list[ComposeProblem]) -> list[Any]:
                 if name == "services":
                     has_part = False
                     break
-                mended = _by_keys(lines[start:end], name, anchors) if is_part else None
+                broken = lines[start:end]
+                mended = _by_keys(broken, name, anchors) if is_part else None
                 lines[start:end], faults = mended or (
                     [""] * (end - start),
                     {f"all of `{quotable(name)}`": error},
                 )
                 problems += [
-                    ComposeProblem(
-                        ComposeLine(file, start + _line_of(each)),
-                        _error_message(each),
-                        f"{what} is left out",
-                        is_syntax=True,
-                    )
+                    ComposeProblem(*_fault(each, broken, file, start), f"{what} is left out", is_syntax=True)
                     for what, each in faults.items()
                 ]
             has_part |= is_part and bool(lines[start])
@@ -125,7 +118,7 @@ def _by_keys(
     """A service's lines without its broken keys, and the fault of each; `anchors` gains those that stay.
     None where nothing can be told of it: its image is among them, or git left two versions of it."""
     keys = [(index, found) for index, line in enumerate(lines) if index and (found := _KEY.match(line))]
-    if not keys or any(map(_CONFLICT.match, lines)):
+    if not keys or any(map(CONFLICT.match, lines)):
         return None
     indent = next((len(found[1]) for _, found in keys if "\t" not in found[1]), 0)
     heads = [(index, found[2]) for index, found in keys if len(found[1]) <= indent]
@@ -169,6 +162,14 @@ def _anchors(text: str, known: set[str]) -> set[str]:
         if isinstance(event, NodeEvent) and event.anchor:
             found.add(event.anchor)
     return found
+
+
+def _fault(error: MarkedYAMLError, lines: list[str], file: str, before: int = 0) -> tuple[ComposeLine, str]:
+    """Where `lines`, which follow `before` others, are broken, and how."""
+    for number, line in enumerate(lines, before + 1):
+        if CONFLICT.match(line):
+            return ComposeLine(file, number), OPEN_MERGE
+    return ComposeLine(file, before + _line_of(error)), _error_message(error)
 
 
 def _line_of(error: MarkedYAMLError) -> int:

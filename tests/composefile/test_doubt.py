@@ -48,6 +48,12 @@ def test_what_is_plainly_a_setting_is_written(folder):
     assert len(done.module["containers"]["web"]["env"]) == 9
 
 
+def test_a_number_is_a_setting_where_any_word_of_its_name_tells_an_amount(folder):
+    lines = "RETENTION_AUDIT=1209600 APP_RUNTIMES=node-22,php-8.3 DB_DOOR=1209601 TTL_DOOR=sesame"
+    done = drafted(folder, project("env_file: .env"), __env=lines.replace(" ", "\n"))
+    assert done.module["containers"]["web"]["env"].keys() == {"RETENTION_AUDIT", "APP_RUNTIMES"}
+
+
 def test_a_value_in_doubt_that_is_a_tag_too_stops_no_import(folder):
     done = drafted(folder, "services: {web: {image: 'a/b:$X', env_file: .env}}", __env="X=nightly-7b")
     assert not done.tells_secret and "x" not in done.module["requires"]

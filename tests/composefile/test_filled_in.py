@@ -95,6 +95,22 @@ def test_an_open_merge_is_called_so(folder):
         drafted(folder, text)
 
 
+def test_an_open_merge_is_called_so_where_other_services_stay(folder):
+    text = "services:\n  web: {image: a/b:1}\n  b:\n<<<<<<< HEAD\n    image: a/c:1\n=======\n>>>>>>> x\n"
+    done = drafted(folder, text, __env="<<<<<<< HEAD\nA=1\n=======\nA=2\n>>>>>>> x\n")
+    left = done.account.of(Disposition.LEFT)
+    assert sorted(each.at.line for each in left) == [1, 3, 4, 5]
+    assert all("finish the merge" in each.message for each in left)
+
+
+@pytest.mark.parametrize("ports", ["'443:443'", "'443:443', '443:443/udp'", "'4443:443'", "'8443:8443'"])
+def test_a_service_that_did_tls_itself_is_asked_about_its_redirect(folder, ports):
+    done = drafted(folder, f"services: {{web: {{image: a/b:1, ports: ['80:80', {ports}]}}}}")
+    asked = said(done, Disposition.ASKS)["web.ports"]
+    assert "redirect" in asked and "scheme: https" in asked
+    assert (len(done.module["containers"]["web"]["publish"]) == 1) == ports.startswith("'443:")
+
+
 def test_a_limit_that_no_module_has_is_left_out(folder):
     done = drafted(folder, project("ulimits: {memlock: {soft: -1, hard: -1}}"))
     assert "memlock" in said(done, Disposition.LEFT)["web.ulimits"]
