@@ -188,9 +188,9 @@ def _find_public(context: ImportContext) -> dict[str, PublicService]:
     parts = context.project.parts
     known = {name: port for name, value in parts.items() if (port := _known_port(context, value)) is not None}
     stores = {name for name, value in parts.items() if is_store(value) or name in context.servers}
-    if stores >= set(parts):
-        stores = set(context.servers)
-    stores |= {name for name in parts if is_passing(context, name)}
+    passing = {name for name in parts if is_passing(context, name)}
+    # Where nothing else runs on, a store is what the project is there for.
+    stores = passing | (set(context.servers) if stores | passing >= set(parts) else stores)
     working = stores | {name for name in parts if is_worker(name)}
     used = {
         each for name, value in parts.items() if name not in working for each in _used(context, name, value)

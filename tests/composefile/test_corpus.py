@@ -48,8 +48,8 @@ The import agrees in {found}: in {found_one} of the {one} that have such a servi
 of the {none} that have none.
 """
 LABELS = Path(__file__).with_name("model-labelled.txt")
-MISSED = ["ac-wasmedge-kafka-mysql", "hx-crowdsec", "komodo-periphery", "registry-storage-test"]
-"""The files whose routes are not as labelled: one more than 95 % would allow."""
+MISSED = ["ac-wasmedge-kafka-mysql", "hx-crowdsec", "komodo-periphery"]
+"""The files whose routes are not as labelled."""
 SECRET_NAME = re.compile(r"(PASS(WORD|WD)?|PWD|SECRET|TOKEN|KEY|SALT)$", re.IGNORECASE)
 NO_SECRET = re.compile(r"|true|false|yes|no|0|1|/.*")
 """Nothing, a switch as in `ALLOW_EMPTY_PASSWORD`, or a path."""
@@ -339,7 +339,7 @@ def test_compose_files_of_projects_become_modules_that_resolve(
         counted.update({kind: 1, "found": is_found, f"found_{kind}": is_found})
         missed += [] if is_found else [source.stem]
     assert counted["whole"] >= 0.95 * counted["taken"], partly
-    assert missed == MISSED and not labels
+    assert missed == MISSED and not labels and counted["found"] >= 0.95 * counted["taken"]
     assert refused == []
     stands_in_the_docs(OF_PROJECTS, counted)
     stands_in_the_docs(OF_ROUTES, counted)
