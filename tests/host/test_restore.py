@@ -16,7 +16,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.core.model.data_copy import WHOLE_MARIADB, copy_commands
-from gitmesh.core.model.declaration import ConsumerSpec
+from gitmesh.core.model.declaration import ConsumerSpec, DirectorySpec, MountSpec
 from gitmesh.host.adapters.base import Backend, Consumer, Credential, RejectedError, ResourceGoneError
 from gitmesh.host.adapters.mariadb import MariaDB
 from gitmesh.host.adapters.mariadb_session import MariadbSession
@@ -24,10 +24,12 @@ from gitmesh.host.adapters.postgres import Postgres
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.host.adapters.redis import Redis
 from gitmesh.host.restore import mariadb_dump
+from gitmesh.host.restore.database import databases_of
 from gitmesh.trust.secret import Secret
 from tests.host.benches import consumer, credential
+from tests.host.declared import DECLARATION
 from tests.host.servers import redis_backend, redis_in, thrown_away
-from tests.host.test_bring import APP, SERVERS, Two, as_administrator, played, two_servers
+from tests.host.test_bring import APP, SERVERS, Two, as_administrator, played, replace_adapter, two_servers
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]
@@ -265,6 +267,8 @@ def test_mariadb_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() -
             (f"{its} | sed /^INSERT/Q", "it is cut short"),
             (f"{its} --compact", "may be cut short.*echo '-- Dump completed'"),
             (f"{its} --compact | sed '1i-- Server version: of another program'", "may be cut short"),
+            (f"{its} | sed 's/^INSERT INTO /&{it.name}./'", "names its tables with their database"),
+            (f"{its} --skip-comments | sed -n 'H;${{g;p;s/UNLOCK.*//p}}'", "may be cut short"),
             (f"{its} --no-data", "without its data"),
             (f"{its} | sed 's/^UNLOCK/NO/'", "ERROR 1064 .* at line [3-9][0-9]:"),
             ("mariadb-dump other", "of other, and not of .* --database other "),
@@ -302,6 +306,12 @@ def test_nobody_works_with_a_database_of_mariadb_while_it_is_replaced() -> None:
             assert done.returncode
             return done.stderr
 
+        dump = it.two.folder / "mariadb-dump"
+        dump.write_text(real.replace("exec", "ulimit -f >limit; ulimit -f 1; exec"))
+        said = it.two.run("gitmesh restore app backup").stderr
+        assert "errno 27 on write" in said and (it.two.folder / "limit").read_text().strip().isdecimal()
+        assert it.ask("SELECT n FROM t") == [[8]] and not it.beside()
+        dump.write_text(real)
         breaks("_over", "kill -9 $PPID")
         assert it.ask("SELECT n FROM t") == [[8]] and len(it.beside()) == 1
         address, port = str(it.two.new.address), int(it.two.new.port or 0)
@@ -325,6 +335,16 @@ def test_the_lines_of_a_text_in_a_row_are_no_statements() -> None:
     row = b"INSERT INTO `it's` VALUES ('it\\'s;\n-- said\nUSE other;\n\\\\', \"'\");\n"
     dump = mariadb_dump.MariadbDump(MagicMock(source="app"), ())
     assert b"".join(dump.contents([*row.splitlines(keepends=True), b"-- Dump completed\n"])) == row + b"\n"
+
+
+def test_the_disk_that_is_watched_is_that_of_the_data() -> None:
+    specs = replace_adapter("postgres")
+    store = specs["store@delphi"]
+    db = replace(store.containers["db"], mounts={"/var/lib/postgresql/data": MountSpec("/srv/data")})
+    places = {each: DirectorySpec(f"/srv/{each}") for each in ("backups", "data")}
+    store = replace(store, containers={"db": db}, directories=places)
+    (database,) = databases_of(replace(DECLARATION, assignments={"store@delphi": store}))
+    assert database.folder == "/srv/data"
 
 
 def test_large_rows_and_history_of_mariadb_are_copied() -> None:

@@ -6,7 +6,7 @@ import json
 import os
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
@@ -146,7 +146,8 @@ def _progress() -> Iterator[Callable[[str], None]]:
         nonlocal told
         if time.monotonic() > told + _TELLS_AFTER:
             told = time.monotonic()
-            click.echo(text, err=True)
+            with suppress(OSError):  # a lost connection must not end what has to be finished
+                click.echo(text, err=True)
 
     with progress_line(otherwise=tell) as doing:
         yield doing

@@ -310,6 +310,10 @@ def _bring(root: RootDir, owner: MeshOwner, old: _Version, new: _Version, say: C
         except KeyboardInterrupt:  # the command takes only one
             end_upgrade(root)
             raise
+        except ContainerError:
+            # With the marker it is done, and the next pull clears away what is left.
+            if not root.exists(f"{new.location}/{MARKER}"):
+                raise
 
 
 def _make_directories(root: RootDir, old: _Version, new: _Version) -> None:

@@ -15,10 +15,11 @@ from typing import IO
 from msgspec import Struct
 
 from gitmesh.core.model.data_copy import DatabaseServer, server_of
-from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.declaration import AssignmentSpec, Declaration
 
 BESIDE = "_being_brought_over"
 """How the name of a database ends into which a dump is loaded first. No identity is long enough for it."""
+_USUAL_PLACES = ("/var/lib/postgresql", "/var/lib/mysql")
 
 
 class RestoreError(Exception):
@@ -31,7 +32,7 @@ class RestoreError(Exception):
 
 class Database(Struct, frozen=True, kw_only=True):
     """The database `name` that the requirement `to` has at a `provider`, beside those of its `neighbours`.
-    `folder` is a directory of the provider, if it has one."""
+    `folder` is the directory with the provider's data, if it has one."""
 
     to: str
     name: str
@@ -44,7 +45,7 @@ class Database(Struct, frozen=True, kw_only=True):
 def databases_of(declaration: Declaration) -> Iterator[Database]:
     """All on a node that a dump can be loaded into."""
     for id_, spec in declaration.assignments.items():
-        folder = next((each.location for each in spec.directories.values()), None)
+        folder = _data_of(spec)
         for contract, provision in spec.provides.items():
             server = server_of(declaration.name, declaration.assignments, id_, contract)
             if server is None:
@@ -54,6 +55,14 @@ def databases_of(declaration: Declaration) -> Iterator[Database]:
                 yield Database(
                     to=each.to, name=each.as_, provider=id_, server=server, neighbours=others, folder=folder
                 )
+
+
+def _data_of(spec: AssignmentSpec) -> str | None:
+    """Of a server's directories, the one at the place where its image has the data; else any."""
+    mounts = (each for container in spec.containers.values() for each in container.mounts.items())
+    usual = {mount.location for path, mount in mounts if path.startswith(_USUAL_PLACES)}
+    places = (each.location for each in spec.directories.values())
+    return max(places, key=usual.__contains__, default=None)
 
 
 class Restore(Struct, frozen=True, kw_only=True):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import shutil
 import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -132,13 +133,19 @@ def _keep(restore: Restore, kept: str) -> str:
     (folder,) = _ask(server, f"CREATE DATABASE `{kept}`", "SELECT @@datadir")
     file = f"{folder}{kept}/dump.BAK"  # the server removes a file with that ending as it drops the database
     options = (*WHOLE_MARIADB.split(), f"--result-file={file}", "--databases", name)
+    # It would write on after `podman exec` was stopped, so it gets a limit: a fifth of the room is spared.
+    blocks = shutil.disk_usage(restore.scratch).free * 4 // 5 // 512
+    limited = ("sh", "-c", f'trap "" XFSZ; ulimit -f {blocks}; exec "$@"', "sh")
     try:
-        run_inside(server, *_as_root(server, "mariadb-dump"), *options)
+        run_inside(server, *limited, *_as_root(server, "mariadb-dump"), *options)
         if b"Dump completed" not in run_inside(server, "sh", "-c", 'sync "$0" && tail -n 1 "$0"', file):
             raise RestoreError("its dump broke off")
+    except KeyboardInterrupt:
+        _ask(server, f"DROP DATABASE `{kept}`")
+        raise
     except RestoreError as wrong:
         _ask(server, f"DROP DATABASE `{kept}`")
-        way_out = "mend that, or drop the database if it is lost anyway"
+        way_out = "mend that (errno 27 is too little room), or drop the database if it is lost anyway"
         raise RestoreError(f"what {name} has now can't be kept: {wrong}\n{way_out}") from None
     return file
 

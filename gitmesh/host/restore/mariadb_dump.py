@@ -39,6 +39,11 @@ _OF_THE_SERVER = re.compile(
     r"|SET (?:DEFAULT )?ROLE |IF current_user|EXECUTE IMMEDIATE CONCAT\('SET ROLE|CREATE .* SONAME '[^']*';)"
 )
 """From the accounts on, it is what `--system` writes behind the last database."""
+_ELSEWHERE = re.compile(
+    r"(?i)(?:/\*M?!\d+)?\s*(?:INSERT|REPLACE|CREATE|DROP|ALTER|TRUNCATE|UPDATE|DELETE)\s+"
+    rf"(?:(?:OR|REPLACE|IGNORE|INTO|FROM|TABLE|VIEW|SEQUENCE|IF|NOT|EXISTS)\s+)*{_NAME}\.{_NAME}"
+)
+"""A statement that names its table with a database would reach that one, also from a trial."""
 _DEFINER = re.compile(rf"DEFINER ?= ?({_NAME})(?:@(`[^`]*`|[^\s*]+))?")
 _COLLATION = re.compile(r"^\) ENGINE=.*? COLLATE=(\w+)", re.MULTILINE)
 _LAST_MOMENT = "'2038-01-19 03:14:07.999999'"
@@ -70,7 +75,13 @@ class MariadbDump:
         """The statements of the database, each at the line that it has in the dump, by which the server names
         one. Raises `RestoreError` after the last."""
         for statement in statements(dump):
-            yield fsencode(self._take(statement) or "\n" * statement.count("\n"))
+            kept = self._take(statement)
+            if _ELSEWHERE.match(kept):
+                raise RestoreError(
+                    "it names its tables with their database, as mysqlpump does: load it into a throwaway "
+                    "server, and dump it from there"
+                )
+            yield fsencode(kept or "\n" * statement.count("\n"))
         if self._names and self._restore.source not in self._names:
             raise self._restore.other_database(self._names)
         if not self._is_whole and self._has_header:
@@ -86,6 +97,8 @@ class MariadbDump:
 
     def _take(self, statement: str) -> str:
         """What is run of a statement."""
+        if statement.startswith((*_ROWS, "CREATE TABLE ")):
+            self._is_whole = False  # the end of one dump says nothing of the next
         if statement.startswith(_ROWS):
             self._has_rows = self._has_rows or self._is_inside
             rows = statement.replace(_LAST_MOMENT, _STILL_CURRENT) if self._has_history else statement
