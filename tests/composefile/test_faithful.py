@@ -153,7 +153,7 @@ def test_a_check_that_the_node_would_judge_otherwise_stays_a_command(app, test):
     ("text", "routed"),
     [
         ("vpn: {image: a/b, ports: ['51820:51820/udp']}", []),
-        ("minio: {image: minio/minio}, minio-init: {image: a/b, depends_on: [minio]}", []),
+        ("minio: {image: minio/minio}, minio-init: {image: a/b, depends_on: [minio]}", ["minio"]),
         (f"app: {{image: a/b, ports: ['80:80']}}, x: {{image: a/b, {done_by('app')}}}", ["x"]),
         (
             "box: {image: a/b, healthcheck: {test: 'curl -f http://localhost:81'}}, "
