@@ -25,7 +25,14 @@ def find_once(context: ImportContext, public: Collection[str]) -> list[str]:
     rest = {part: value for part, value in parts.items() if part not in once and image_of(value)}
     ending = [part for part, value in rest.items() if _may_end(part, value)]
     for part in ending:
-        if len(ending) < len(rest) and part not in public and _is_errand(context, part):
+        if beside := [each for each in named_by(context, part) if _waits_for(context, each, part)]:
+            # As a job it would run either before or after that one, and each would wait for the other.
+            why = (
+                f"it speaks to `{beside[0]}`, which waits for it, so it stays a container; if it ends, a "
+                "node starts it again: end its command with `sleep infinity`, say `restart: always`, "
+                "and import again"
+            )
+        elif len(ending) < len(rest) and part not in public and _is_errand(context, part):
             once.add(part)
             why = "it seems to run once: a job; if it never ends, say `restart: always`, and import again"
         else:
@@ -36,6 +43,13 @@ def find_once(context: ImportContext, public: Collection[str]) -> list[str]:
             why = "nobody uses it, and no `restart` keeps it running; a node starts it again whenever it ends"
             context.account.ask(parts[part].at, part, f"{why}: if it does end, take it out of the module")
     return [part for part in parts if part in once]
+
+
+def _waits_for(context: ImportContext, part: str, other: str) -> bool:
+    parts, found = context.project.parts, [part]
+    for each in found:
+        found += [one for one in parts[each].under("depends_on") if one in parts and one not in found]
+    return other in found
 
 
 def _is_idle(context: ImportContext, part: str) -> bool:
@@ -58,14 +72,16 @@ def is_awaited(context: ImportContext, part: str) -> bool:
 def is_passing(context: ImportContext, part: str) -> bool:
     """Whether it is surely not what people reach, since it is there to end."""
     value = context.project.parts[part]
-    seems_so = words(part) & LISTS["once"] and _may_end(part, value) and not any(proxy_settings(value))
-    return is_awaited(context, part) or bool(seems_so and _is_errand(context, part))
+    seems_so = _seems_to_end(part, value) and not any(proxy_settings(value))
+    return is_awaited(context, part) or (seems_so and _is_errand(context, part))
 
 
 def _may_end(part: str, value: ComposeValue) -> bool:
-    restart = value.map["restart"].text if "restart" in value.map else ""
-    seems_so = bool(words(part) & LISTS["once"]) or _has_last_command(value)
-    return restart == "no" or (seems_so and not _is_kept_running(value))
+    return ("restart" in value.map and value.map["restart"].text == "no") or _seems_to_end(part, value)
+
+
+def _seems_to_end(part: str, value: ComposeValue) -> bool:
+    return bool(words(part) & LISTS["once"] or _has_last_command(value)) and not _is_kept_running(value)
 
 
 def _is_kept_running(value: ComposeValue) -> bool:

@@ -236,3 +236,34 @@ def test_data_outside_of_every_mount_is_asked_about(tmp_path, name, value, is_as
     text = f"services: {{app: {{image: a/b:1, volumes: ['./d:/data'], environment: {{{name}: '{value}'}}}}}}"
     asked = said(drafted(tmp_path, text), Disposition.ASKS)
     assert ("lost at each start" in asked.get(f"app.environment.{name}", "")) is is_asked
+
+
+def with_job(command, store="", name="setup"):
+    job = f"{{image: minio/mc, depends_on: [store], entrypoint: [sh, -c, '{command}; exit 0']}}"
+    return f"services: {{store: {{image: minio/minio, ports: ['9000:9000'], {store}}}, {name}: {job}}}"
+
+
+@pytest.mark.parametrize(
+    "login", ["mc alias set s http://store:9000 root tulip7", "curl -u root:tulip7 http://store:9000"]
+)
+@pytest.mark.parametrize("told", ["", "other7", "tulip7"])
+def test_a_job_makes_no_login_at_a_store_that_it_is_given_none_of(tmp_path, login, told):
+    store = f"environment: {{MINIO_ROOT_PASSWORD: {told}}}" if told else ""
+    assert len(handed(drafted(tmp_path, with_job(login, store)))) == (told != "tulip7")
+
+
+def test_what_ends_is_a_job_and_has_no_route_whatever_it_is_called(tmp_path):
+    module = drafted(tmp_path, with_job("mc mb s/files", name="mc")).module
+    assert list(module["jobs"]) == ["mc"] and module["requires"]["http"]["listens"] == 9000
+
+
+@pytest.mark.parametrize("host", ["first", "second"])
+def test_what_speaks_to_a_service_that_waits_for_it_runs_beside_that(tmp_path, host):
+    text = f"""services:
+  setup: {{image: a, command: [sh, -c, 'make-keys; until curl https://{host}:9200; do sleep 1; done']}}
+  first: {{image: b, ports: ['9200:9200'], depends_on: {{setup: {{condition: service_healthy}}}}}}
+  second: {{image: b, depends_on: [first]}}
+"""
+    done = drafted(tmp_path, text)
+    assert "jobs" not in done.module and done.module["containers"]["first"]["after"] == ["setup"]
+    assert "sleep infinity" in said(done, Disposition.ASKS)["setup"]
