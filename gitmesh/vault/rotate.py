@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from gitmesh.core.model.declaration import MESH
 from gitmesh.core.model.rotation import (
     Parties,
     Phase,
@@ -57,7 +58,8 @@ class RotationDriver(Struct, frozen=True):
         node = spec.assignment.partition("@")[2]
         roles = {each.node: each.role for each in spec.recipients or () if each.node not in gone}
         if spec.applier is None:
-            changes = spec.takes == "apply" and node in roles
+            # A registry's credential has no server in the mesh at which a node would change it.
+            changes = spec.takes == "apply" and node in roles and spec.assignment != f"{MESH}@{node}"
             return Parties(frozenset({node} if changes else ()), in_place=True)
         appliers = frozenset(each for each, role in roles.items() if role is SecretRole.APPLY)
         # One node may be both: its role then is to apply.

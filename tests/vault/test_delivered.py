@@ -108,7 +108,8 @@ def test_row_51_a_handed_file_that_is_wrong_waits_and_holds_up_nothing_else(worl
 @pytest.mark.rule("C4", "G9")
 def test_a_registrys_credential_reaches_the_nodes_that_pull_from_it(world: World) -> None:
     world.edit("mesh.yaml", ["registries"], {"docker.io": {"credential": "hub"}})
-    deploy_handed(world, {"hub": hand(world, "hub", "someone:GMCANARY-hub")})
-    world.pull("delphi")
-    for node in ("athens", "sparta", "delphi"):
-        assert opened(world, node, f"mesh@{node}.hub") == "someone:GMCANARY-hub"
+    for login in ("someone:GMCANARY-hub", "someone:GMCANARY-anew"):
+        deploy_handed(world, {"hub": hand(world, "hub", login)})
+        world.pull("delphi")
+        for node in ("athens", "sparta", "delphi"):
+            assert opened(world, node, f"mesh@{node}.hub") == login
