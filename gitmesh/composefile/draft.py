@@ -206,6 +206,8 @@ def _find_public(context: ImportContext) -> dict[str, PublicService]:
     for each in found:
         own = each.name or (name if each is first else None)
         why = why_private(parts[each.part], each.port, own) or ("" if is_whole else "its file is broken")
+        if not (why or own) and is_store(parts[each.part]):
+            why = "it is a store, which may ask for no login"
         public[each.part] = replace(each, name=own, private=why)
     # Nothing may read the name of a route that is off, so variables keep the one that they have.
     if not public[first.part].private:

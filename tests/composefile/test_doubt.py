@@ -69,6 +69,11 @@ def test_what_was_bound_to_an_address_is_not_public_until_a_person_says_so(folde
     assert refused(done) == refused(done, uses=["web"], values={"web.name": "a.example.net"}) == []
 
 
+def test_a_lone_store_is_not_public_until_a_person_says_so(folder):
+    done = drafted(folder, "services: {minio: {image: minio/minio, ports: ['9000:9000']}}")
+    assert done.module["requires"]["web"]["optional"]
+
+
 RULE = "traefik.http.routers.a.rule=Host(`a.example.net`)"
 
 
