@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.guarded_command import GUARDED
 from gitmesh.core.model.rotation import ASKED, Phase
 from gitmesh.report.status import NodeStatus, RotationProgress
 from gitmesh.report.wording import in_utc
@@ -49,5 +50,6 @@ def _why(node: NodeStatus | None, secret: str, now: int) -> str:
         return "it has not reported" if node is None else node.note or "it has not reported"
     if node.silent:
         return f"silent since {in_utc(now - node.age)}"
-    reasons = (why for texts in node.why.values() for why in texts if secret in why)
+    # The command that copies a database names its requirement, which is called as the login is.
+    reasons = (why for texts in node.why.values() for why in texts if secret in GUARDED.sub("", why))
     return next(reasons, "")
