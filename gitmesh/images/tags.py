@@ -25,6 +25,9 @@ def parse(tag: str) -> TagVersion | None:
     if found is None:
         return None
     before, numbers, after, counter, build = found.groups("")
+    # After fewer numbers or a word it may be another program's version, as in `17-3` or `3.9.9-temurin-17`.
+    if numbers.count(".") > 1 and not counter and re.fullmatch("-[0-9]+", after):
+        after, counter, build = "", "-", after[1:]
     return TagVersion(tuple(map(int, numbers.split("."))), int(build or 0), (before, after, counter))
 
 
