@@ -146,6 +146,8 @@ def _spoken(parts: Mapping[str, ComposeValue], *, plainly: bool = False) -> Iter
             sure = bool(named & LISTS["outside"]) or not named - own - _PLACES
             if is_secret(variable, setting.text) or not holds_public_name(variable):  # ROOT_PASSWORD
                 continue
+            if variable == "VIRTUAL_HOST" and UNSET in setting.text and not setting.variables:
+                continue  # only passed on, in case there is a proxy
             sure = sure and not names_server(variable, own)  # EMAIL_SERVER_HOST
             rest = named - _PLACES - {"SERVER", "BASE"}
             sure = sure and (not rest or bool(rest & (ours | LISTS["outside"])))  # TILE_SERVER_URL

@@ -45,6 +45,15 @@ def find_once(context: ImportContext, public: Collection[str]) -> list[str]:
     return [part for part in parts if part in once]
 
 
+def stores_beside(context: ImportContext, part: str) -> list[str]:
+    """The stores that a service in the application's image may use by names that the image has built in."""
+    parts = context.project.parts
+    images = {image_of(each) for name, each in parts.items() if not (_may_end(name, each) or is_store(each))}
+    if image_of(parts[part]) not in images:
+        return []
+    return [name for name, each in parts.items() if is_store(each) and not _waits_for(context, name, part)]
+
+
 def _waits_for(context: ImportContext, part: str, other: str) -> bool:
     parts, found = context.project.parts, [part]
     for each in found:

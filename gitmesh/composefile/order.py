@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from gitmesh.composefile.names import first_free_name
-from gitmesh.composefile.once import is_awaited, named_by
+from gitmesh.composefile.once import is_awaited, named_by, stores_beside
 from gitmesh.composefile.quoting import quotable
 from gitmesh.composefile.scene import ImportContext
 
@@ -53,7 +53,8 @@ def _needed(context: ImportContext, part: str, once: Collection[str]) -> list[st
     """The services that it waits for. compose started an errand beside those that it speaks to."""
     needed = [each for each in context.project.parts[part].under("depends_on") if each in context.names]
     if part in once and not is_awaited(context, part):
-        needed += [each for each in named_by(context, part) if each not in once]
+        used = (*named_by(context, part), *stores_beside(context, part))
+        needed += [each for each in used if each not in once]
     return needed
 
 

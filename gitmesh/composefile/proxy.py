@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from msgspec import Struct
 
 from gitmesh.composefile.quoting import quotable
-from gitmesh.composefile.value import ComposeValue, blank_unset
+from gitmesh.composefile.value import UNSET, ComposeValue, blank_unset
 
 _LABEL = re.compile(r"traefik\.|caddy(?:$|[._])|com\.github\.(?:nginx-proxy|jrcs)\.")
 _VARIABLE = re.compile(
@@ -54,7 +54,9 @@ def proxy_settings(part: ComposeValue) -> Iterator[tuple[str, str, ComposeValue]
         if _LABEL.match(name.lower()):
             yield "labels", name.lower(), value
     variables = part.under("environment")
-    if any(name.startswith("VIRTUAL_HOST") for name in variables):
+    hosts = (each for name, each in variables.items() if name.startswith("VIRTUAL_HOST"))
+    # One that is only passed on, and has no value, is not there under compose.
+    if any(each.variables or UNSET not in each.text for each in hosts):
         yield from (
             ("environment", name, each) for name, each in variables.items() if _VARIABLE.fullmatch(name)
         )

@@ -48,9 +48,16 @@ def public_parts(
     """Those that a proxy's labels name, else the one that the application's address led to, else the one
     that no other uses. `used` are those that another one
     names, `stores` those that only others use, `known` the ports that images are known to answer at."""
-    labelled = [name for name, part in parts.items() if name not in stores and _labelled(part)]
+    ranks = {name: _rank(name, part, known.get(name), project) for name, part in parts.items()}
+    # An anchor or an `env_file` tells the proxy the same of several services, and one of them is meant.
+    labelled: dict[frozenset[tuple[str, str]], list[str]] = {}
+    for name, part in parts.items():
+        if name not in stores and _labelled(part):
+            told = frozenset((key, each.text) for _, key, each in proxy.proxy_settings(part))
+            labelled.setdefault(told, []).append(name)
     if labelled:
-        return [_public(name, parts[name], known.get(name)) for name in labelled]
+        best = (max(alike, key=ranks.__getitem__) for alike in labelled.values())
+        return [_public(name, parts[name], known.get(name)) for name in best]
     free = [name for name in parts if name not in stores]
     alone = [name for name in free if name not in used] or free
     if not any(_targets(parts[name]) or name in known for name in alone):
@@ -63,7 +70,7 @@ def public_parts(
             or [name for name in free if are_agents and name in known and is_web(known[name])]
             or alone
         )
-    ranked = sorted(alone, key=lambda name: _rank(name, parts[name], known.get(name), project), reverse=True)
+    ranked = sorted(alone, key=ranks.__getitem__, reverse=True)
     if not ranked or not _speaks_http(parts[ranked[0]], known.get(ranked[0])):
         return []
     first, open_ = ranked[0], http_entry_points(parts, stores)
@@ -71,7 +78,7 @@ def public_parts(
     led = ways.by_port() | ways.by_name()
     meant = [name for name in open_ if name in (ways.by_port() if is_front else led)]
     if meant and first not in led and (first in open_ or not is_front):
-        first = max(meant, key=lambda name: _rank(name, parts[name], known.get(name), project))
+        first = max(meant, key=ranks.__getitem__)
     could = [name for name in ranked if not is_worker(name) and any(map(is_web, _targets(parts[name])))]
     rivals = tuple(name for name in parts if name != first and name in (*open_, *could))
     return [replace(_public(first, parts[first], known.get(first)), rivals=rivals)]

@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
+from gitmesh.composefile.choices import section
 from gitmesh.composefile.embedded_secrets import ARGUMENTS, PASSWORD_OPTIONS
 from gitmesh.composefile.ledger import UnsupportedValueError
 from gitmesh.composefile.quoting import quotable
@@ -14,7 +15,14 @@ from gitmesh.composefile.readers import other_reader
 from gitmesh.composefile.scene import ImportContext, short_image
 from gitmesh.composefile.texts import answers_in, fields_read, format_text, join_literals
 from gitmesh.composefile.value import END, UNSET, ComposeValue
-from gitmesh.composefile.words import SecretOrigin, is_secret, looks_generated, needs_value
+from gitmesh.composefile.words import (
+    SecretOrigin,
+    is_secret,
+    looks_generated,
+    may_hold_login,
+    needs_value,
+    to_module_name,
+)
 from gitmesh.core.definition.containers import named_paths
 from gitmesh.core.definition.files import is_at_or_below
 from gitmesh.core.definition.variables import with_placeholders
@@ -58,6 +66,11 @@ def put_variables(context: ImportContext, part: str, into: dict[str, Json]) -> N
                 setting.at, about, "no variable is called so in a module; write `NAME=value`"
             )
             continue
+        if _stays_unset(context, part, name, setting):
+            how = "if your shell had one, put it into `.env`, and import again with --yes"
+            context.account.take(setting.at, about, "unset, as under compose")
+            context.account.ask(setting.at, name, f"no file gives it a value, so it stays unset: {how}")
+            continue
         text = _text(context, part, name, setting)
         try:
             taken = _put(context, part, name, text, into)
@@ -74,6 +87,18 @@ def put_variables(context: ImportContext, part: str, into: dict[str, Json]) -> N
             context.account.ask(setting.at, about, why)
         if not context.project.runs and (doubt := _doubt(name, text)):
             context.account.ask(setting.at, about, doubt)
+
+
+def _stays_unset(context: ImportContext, part: str, name: str, value: ComposeValue) -> bool:
+    """Whether it is a plain setting that is only passed on, for which compose sets none. An empty one
+    would override the image's default. What the last import asked an assignment for stays."""
+    mark = f"{UNSET}{name}{END}"
+    if value.text != mark or value.variables or name in ("TZ", *context.wired.get(part, ())):
+        return False
+    if mark in context.secrets.by_value or may_hold_login(name) or is_secret(name, "x"):
+        return False
+    is_address = context.routed is not None and context.routed.renamed(name, (mark,)) != (mark,)
+    return not is_address and to_module_name(name) not in section(context.before, "requires")
 
 
 def _abridged(written: str) -> str:

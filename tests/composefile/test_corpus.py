@@ -163,13 +163,14 @@ def lost_words(parts: Json, project: Project, done: ModuleDraft) -> list[str]:
         for each in done.account.of(Disposition.TAKEN)
         if (found := re.match(r"`(.+)`: the mesh provides", each.message)) and found[1] in module["requires"]
     }
+    unset = {each.about for each in done.account.of(Disposition.ASKS) if "so it stays unset" in each.message}
     lost = []
     for part in project.parts:
         said, service = parts[part], services.get(names[part])
         if service is None:
             lost += [] if part in gone else [part]
             continue
-        there = variables(service)
+        there = variables(service) | {name for name in unset if said["environment"].get(name) == ""}
         has = {f"environment.{name}": name in there for name in said["environment"]}
         image = re.escape(said["image"].partition("@")[0])
         pinned = rf"(docker\.io/(library/)?)?{image}(:latest)?@sha256:\w+"

@@ -317,3 +317,32 @@ def test_a_password_keeps_its_value_where_a_file_that_is_not_copied_has_it(folde
     (folder / "data/settings.py").write_text("LOGIN = ('ann', 'GMCANARY1')\n")
     done = drafted(folder, project("volumes: ['./data:/data'], environment: {PASSWORD: GMCANARY1}"))
     assert done.module["requires"]["password"]["source"] == "operator"
+
+
+DESK = """
+x-app: &app {image: a/desk:1, restart: always, environment: [VIRTUAL_HOST, WORKERS, FQDN=desk.example.net]}
+services:
+  backup: {<<: *app, command: [backup]}
+  init: {<<: *app, command: [init], restart: on-failure}
+  front: {<<: *app, command: [front], ports: ['8080:8080']}
+  search: {image: elasticsearch:8, restart: always}
+"""
+
+
+@pytest.mark.parametrize("env", ["", "VIRTUAL_HOST=desk.example.net"])
+def test_services_that_share_what_a_proxy_is_told_have_one_route(folder, env):
+    done = drafted(folder, DESK, __env=env)
+    assert [name for name, each in done.module["containers"].items() if "publish" in each] == ["front"]
+    assert done.assignment["values"] == {"web.name": "desk.example.net"}
+
+
+def test_a_variable_that_is_only_passed_on_stays_unset(folder):
+    done = drafted(folder, DESK)
+    assert "WORKERS" not in repr(done.module) and "workers" not in done.module["requires"]
+    assert "stays unset" in said(done, Disposition.ASKS)["WORKERS"]
+
+
+def test_a_job_in_the_image_of_the_application_has_the_stores_that_it_ran_beside(folder):
+    assert drafted(folder, DESK).module["jobs"]["init"]["after"] == ["search"]
+    other = DESK.replace("command: [init]", "image: busybox, command: [init]")
+    assert "after" not in drafted(folder, other).module["jobs"]["init"]
