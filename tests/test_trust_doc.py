@@ -290,10 +290,16 @@ gitmesh hand postgres@sparta.superuser --file {password}
         new.rename(new.with_name("delphi"))
     house.pull("delphi")
     tells = SECTIONS["Too few root keys are left"][0].partition("# on each node\n")[2]
-    house.run(f"# on sparta\n{tells}# on athens\n{tells}")
+    house.run(f"# on sparta\n{tells}# on athens\n{tells.rstrip()}{' || true' * (left == 'nothing')}\n")
+    if left == "nothing":  # gitea's keys were not handed over
+        ways_out = "".join(f"{each}\n" for each in re.findall("gitmesh assign .* --fresh .*", house.said))
+        assert "--fresh key" in ways_out
+        house.run(f"# on your machine\ngit pull -q\n{ways_out}git commit -am 'Other keys' && git push\n")
+        house.run("# on the controller\nsudo gitmesh deploy\n")
     for _ in range(3):
         house.pull(*NODES)
     assert {house.world.pull(each, int(time.time())).stale for each in NODES} == {""}
+    assert not house.world.pull("athens", int(time.time())).failed
     assert secrets(house)[password] == had[password], "the server runs on, and knows no other"
     assert house.world.trusted_root().version == 1
     assert house.world.refs("refs/gitmesh/backup"), "what the new vault makes is saved"

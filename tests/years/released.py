@@ -50,7 +50,8 @@ _FILLED = tuple(f"{node}/var/lib/mesh/postgres/data/pgdata/PG_VERSION" for node 
 def unpack(release: str, folder: Path) -> World:
     """The mesh of a release in `folder`, at the time at which its demo ended."""
     with tarfile.open(HERE / f"{release}.tar.xz") as archive:
-        archive.extractall(folder, numeric_owner=True, filter="fully_trusted")
+        archive.extraction_filter = lambda member, _: member  # Debian 12's Python lacks `filter=`
+        archive.extractall(folder, numeric_owner=True)
         ended = max(each.mtime for each in archive)
     world = World(folder, int(ended) + 60)
     was = read_installation(world.root("athens")).origin
