@@ -17,7 +17,10 @@ from gitmesh.host.restore.database import Restore, RestoreError
 _NAME = r"""(?:`(?:[^`]|``)+`|"(?:[^"]|"")+"|[\w$]+)"""
 """Double quotes are those of `--compatible=ansi`, and of what was made in that mode."""
 _ROWS = ("INSERT ", "REPLACE ")
-_NO_OPEN_TEXT = re.compile(r"""(?s)(?:[^'"`]++|'(?:[^'\\]++|\\.)*+'|"(?:[^"\\]++|\\.)*+"|`[^`]*+`)*+""")
+_NO_OPEN_TEXT = re.compile(
+    r"""(?s)(?>(?:[^'"`]++|'(?>(?:[^'\\]++|\\.)*)'|"(?>(?:[^"\\]++|\\.)*)"|`[^`]*+`)*)"""
+)
+"""With atomic groups: Debian 12's Python gets `*+` after a group wrong."""
 _BETWEEN = re.compile(
     r"--(?:\s|$)|#|\s*$|/\* .*\*/\s*$|DELIMITER |/\*M?!999999|\S*(?:mysql|mariadb-)dump: |Enter password:"
     r"|Warning: |In order to ensure "
