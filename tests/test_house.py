@@ -411,3 +411,9 @@ def test_a_way_round_is_found() -> None:
         "gitmesh.host.pull.pipeline reaches gitmesh.repo.load.commit (through gitmesh.vault.run); "
         "a node decides nothing"
     ]
+
+
+def test_no_pattern_repeats_a_group_possessively() -> None:
+    """Python before 3.11.5, as in Debian 12, matches such a one wrongly. An atomic group does the same."""
+    possessive = re.compile(r"(?<![\\(])\)(?:[*+?]|\{[0-9,]+\})\+")
+    assert [each.name for each in PACKAGE.rglob("*.py") if possessive.search(each.read_text())] == []

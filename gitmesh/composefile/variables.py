@@ -36,7 +36,7 @@ SHELL_QUESTION = "has the image `sh`?"
 """Asked wherever a module starts a shell that the service did without."""
 _SHELLS = frozenset(("sh", "bash", "ash", "/bin/sh", "/bin/bash", "/bin/ash", "/usr/bin/bash"))
 _AS_FILE = "; give it as a file"
-_IN_SINGLE_QUOTES = re.compile(r"""(?s)(?:(?<!\S)#[^\n]*|\\.|'[^']*'|"(?:\\.|[^"\\])*"|[^'"\\])*+'[^']*""")
+_IN_SINGLE_QUOTES = re.compile(r"""(?s)(?>(?:(?<!\S)#[^\n]*|\\.|'[^']*'|"(?:\\.|[^"\\])*"|[^'"\\])*)'[^']*""")
 """A script up to a place at which a shell reads no variable."""
 COPIED = "copied from the image; `gitmesh image update` says when a later one differs"
 _LONGEST = 200

@@ -114,6 +114,7 @@ def _imports(file: Path) -> set[str]:
 
 
 OTHER_CHANCE = {
+    "host/restore/postgres.py": "the key that confines psql for one load",
     "fsops.py": "names of staged files",
     "vault/sops.py": "the key of each file and the nonce of each value",
 }
