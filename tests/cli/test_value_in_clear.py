@@ -8,7 +8,7 @@ from tests.cli.test_adopt_draft import container
 from tests.cli.test_adopt_imported import adopted, imported, mesh, volume
 
 __all__ = ["mesh"]
-WEB = "web: {image: a/b:1, volumes: ['data:/data'], environment: [STORE]}"
+WEB = "web: {image: a/b:1, volumes: ['data:/data'], environment: {STORE: '${STORE:?}'}}"
 COMMANDS = [
     "assign wiki athens --set store=%s",
     "set wiki@athens store %s",
