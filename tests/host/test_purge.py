@@ -106,6 +106,17 @@ def test_what_is_mounted_in_it_stays(root: RootDir, monkeypatch: pytest.MonkeyPa
     assert root.read(f"{OLD}/precious") == b"data"
 
 
+@pytest.mark.parametrize("line", ["LABEL=a /mnt/old\\040disk ext4 nofail", "/dev/sdb1\t/mnt/old\\040disk/"])
+def test_what_lies_on_a_disk_that_is_away_is_not_called_purged(root, monkeypatch, line):
+    where = "/mnt/old disk/data"
+    root.write("etc/fstab", f"# LABEL=b /mnt\n\nUUID=1 / ext4\n/swap none swap\n{line}\n".encode())
+    away = run(root, where)
+    assert not away.ids and "its disk is not mounted" in away.failed["o3"]
+    assert run(root, "/mnt/old diskette/data").ids == run(root, "/mnt/old disk").ids == ["o3"]
+    monkeypatch.setattr(purging, "_mounts", lambda: [f"{root.path}/mnt/old disk"])
+    assert run(root, where).ids == ["o3"]
+
+
 @pytest.mark.rule("E2")
 def test_a_purge_that_fails_is_done_by_the_next(root: RootDir) -> None:
     def fault(operation: str, path: str) -> None:

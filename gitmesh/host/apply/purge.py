@@ -5,6 +5,7 @@ What a provider made in its backend is purged there, by its adapter.
 
 from __future__ import annotations
 
+import os
 import re
 import stat
 from collections.abc import Callable, Iterator, Mapping
@@ -31,7 +32,7 @@ from gitmesh.host.node.home import HOME
 from gitmesh.host.node.state import AppliedState
 
 _OWN = (f"/{HOME}", "/run/gitmesh", "/etc/gitmesh")
-_ESCAPED = re.compile(rb"\\([0-7]{3})")
+_ESCAPED = re.compile(rb"\\([0-3][0-7]{2})")
 
 
 class PurgeResult(Struct):
@@ -122,6 +123,13 @@ def _check(root: RootDir, where: str, used: Mapping[str, str]) -> None:
     mounted = next((each for each in _mounts() if holds_any(whole, [each])), None)
     if mounted is not None:
         raise OSError(f"something is mounted at {mounted}: unmount it first")
+    # An empty mount point looks like a directory that was removed by hand, and nobody would look again.
+    for point in _fstab_mount_points(root):
+        is_away = os.path.realpath(root.shown(point)) not in _mounts()
+        if point and where.startswith(f"{point}/") and is_away and not holds_anything(root, where):
+            raise OSError(
+                f"its disk is not mounted at {point}: mount it, or take it out of /etc/fstab if it is gone"
+            )
 
 
 def _is_within(root: RootDir, inner: str, outer: str) -> bool:
@@ -134,9 +142,17 @@ def _is_within(root: RootDir, inner: str, outer: str) -> bool:
 def _mounts() -> list[str]:
     """Where file systems are mounted (proc(5)). Raises OSError."""
     lines = Path("/proc/self/mountinfo").read_bytes().splitlines()
-    return [
-        _ESCAPED.sub(lambda found: bytes([int(found[1], 8)]), line.split()[4]).decode(
-            errors="surrogateescape"
-        )
-        for line in lines
-    ]
+    return [_unescaped(line.split()[4]) for line in lines]
+
+
+def _fstab_mount_points(root: RootDir) -> list[str]:
+    """Where file systems are meant to be mounted (fstab(5)); none where that can't be read."""
+    try:
+        lines = [line.split() for line in root.read("etc/fstab").splitlines()]
+    except (OSError, PathEscapeError):
+        return []
+    return [_unescaped(each[1]).rstrip("/") for each in lines if each[1:] and not each[0].startswith(b"#")]
+
+
+def _unescaped(path: bytes) -> str:
+    return os.fsdecode(_ESCAPED.sub(lambda found: bytes([int(found[1], 8)]), path))
