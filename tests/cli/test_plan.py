@@ -396,6 +396,12 @@ def test_values_and_images_are_said_from_what_to_what(mesh: Path) -> None:
     ) in plan(mesh).output
 
 
+def test_a_name_that_only_the_provider_reads_is_said_too(mesh):
+    commit(make(mesh, {GITEA: FILES[GITEA].replace("      URL: '${web:url}'\n", "")}))
+    make(mesh, assignments__athens__gitea="values: {web.name: code.example.org}\n")
+    assert "gitea@athens.web.name: git.example.org to code.example.org\n" in plan(mesh).output
+
+
 @pytest.mark.rule("G16")
 def test_whom_a_rollout_holds_back_is_said(two: Path) -> None:
     keys = f"keys: {{sign: 'ed25519:{'A' * 43}=', seal: 'x25519:{'E' * 43}=', epoch: 1}}\n"

@@ -85,6 +85,11 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
     }
     moved = _moved(old.record, new.record)
     changed = {each.assignment for plans in nodes.values() for each in plans}
+    # A value that only a provider reads, such as a public name, changes nothing at the consumer.
+    steps = (step for plans in nodes.values() for each in plans for step in each.steps)
+    served = {
+        each.subject.partition(".")[0] for each in steps if each.verb in (Verb.SERVE, Verb.ENSURE_LOGIN)
+    }
     return MeshPlan(
         nodes=nodes,
         everywhere=host_changes(_hosts(before_all), _hosts(new_nodes)),
@@ -100,7 +105,7 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
         moved=moved,
         dropped=tuple(sorted(old.record.assignments.keys() - new.record.assignments.keys() - moved.keys())),
         tentative=tuple(_given(record, new.record)),
-        values=tuple(changed_values(old, new, changed)),
+        values=tuple(changed_values(old, new, changed | served)),
         held=held_by_rollout(old.mesh, new.mesh, changed),
         renamed=renamed,
     )
