@@ -45,6 +45,7 @@ from gitmesh.composefile.words import (
     is_worker,
     looks_generated,
     may_hold_login,
+    secret_origin,
     to_module_name,
 )
 from gitmesh.core.adopt.data_checks import names_data_outside
@@ -356,12 +357,9 @@ def _image(context: ImportContext, part: str, value: ComposeValue) -> str:
     if seen is not None:
         context.account.take(image.at, f"{part}.image", f"{name}, with the digest that it has now")
         return f"{name}@{seen.digest}"
-    context.account.ask(
-        image.at,
-        f"{part}.image",
-        f"its digest: {context.unseen.get(name, 'its registry was not asked')}",
-        "gitmesh image pin",
-    )
+    why = context.unseen.get(name, "its registry was not asked")
+    how = "once it answers, import again with --yes, which takes its user and ports too; for the digest alone"
+    context.account.ask(image.at, f"{part}.image", f"its digest: {why}; {how}", "gitmesh image pin")
     return name
 
 
@@ -527,6 +525,8 @@ def _drafted(context: ImportContext, name: str) -> ModuleDraft:
         if secret.name not in context.secrets.used or secret.name in context.requires:
             continue
         was = section(context.before, "requires").get(secret.name, {})
+        if secret.kind is secret_origin(secret.variable) is SecretOrigin.HANDED:
+            untold.pop(secret.name, None)  # its name says better whose it is
         if secret.name in untold:
             context.secrets.hand_over(secret, _UNTOLD.format(untold[secret.name]))
         context.requires[secret.name] = secret.requirement

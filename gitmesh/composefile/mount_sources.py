@@ -23,7 +23,7 @@ from gitmesh.composefile.scene import ImportContext, image_of, is_store
 from gitmesh.composefile.sources import ServiceMount, is_project_folder
 from gitmesh.composefile.texts import answers_in, format_text
 from gitmesh.composefile.value import END, UNSET, ComposeLine, ComposeValue, blank_unset
-from gitmesh.composefile.variables import FILED
+from gitmesh.composefile.variables import FILED, USER_IDS, user_id
 from gitmesh.composefile.words import LISTS, is_cache, is_secret, to_module_name
 from gitmesh.core.definition.files import is_at_or_below
 from gitmesh.core.model.database_images import server_in
@@ -261,7 +261,9 @@ def _reaches_beyond(path: str) -> bool:
 
 def _ownership(context: ImportContext, part: str) -> dict[str, Json]:
     """What a directory says of its owner: nothing where the image tells, or where it is there already."""
-    if context.project.runs or not (context.says_owners or _owner_in_env(context.project.parts[part])):
+    if context.project.runs or not (
+        context.says_owners or _owner_in_env(context, context.project.parts[part])
+    ):
         return {}
     if _is_unnumbered(context, part):
         _ask_for_release(context, part)
@@ -270,15 +272,10 @@ def _ownership(context: ImportContext, part: str) -> dict[str, Json]:
     return {"owner": owner or "0:0", "mode": "0750" if owner else "0755"}
 
 
-def _owner_in_env(value: ComposeValue) -> str | None:
+def _owner_in_env(context: ImportContext, value: ComposeValue) -> str | None:
     """Whom a service's variables tell it to become, as `uid:gid`."""
-    variables = {name: each.text for name, each in value.under("environment").items()}
-    for uid, gid in (
-        ("PUID", "PGID"),
-        ("USER_UID", "USER_GID"),
-        ("USERMAP_UID", "USERMAP_GID"),
-        ("UID", "GID"),
-    ):
+    variables = {name: user_id(context, name, each) for name, each in value.under("environment").items()}
+    for uid, gid in USER_IDS:
         if variables.get(uid, "").isdecimal():
             group = variables.get(gid, "")
             return f"{variables[uid]}:{group if group.isdecimal() else variables[uid]}"
@@ -290,7 +287,7 @@ def _user_of(context: ImportContext, part: str) -> str:
     value = context.project.parts[part]
     user, facts, seen = value.get("user"), context.facts(value), context.seen(value)
     known = [
-        _owner_in_env(value),
+        _owner_in_env(context, value),
         "" if user is None else user_in(user.text),
         "" if facts is None else facts.owner or facts.user or "",
         "" if seen is None else seen.user,

@@ -14,7 +14,7 @@ from gitmesh.composefile.quoting import quotable
 from gitmesh.composefile.readers import other_reader
 from gitmesh.composefile.scene import ImportContext, short_image
 from gitmesh.composefile.texts import answers_in, fields_read, format_text, join_literals
-from gitmesh.composefile.value import END, UNSET, ComposeValue
+from gitmesh.composefile.value import END, MARKED, UNSET, ComposeValue
 from gitmesh.composefile.words import (
     SecretOrigin,
     is_secret,
@@ -41,6 +41,8 @@ _IN_SINGLE_QUOTES = re.compile(r"""(?s)(?>(?:(?<!\S)#[^\n]*|\\.|'[^']*'|"(?:\\.|
 """A script up to a place at which a shell reads no variable."""
 COPIED = "copied from the image; `gitmesh image update` says when a later one differs"
 _LONGEST = 200
+USER_IDS = (("PUID", "PGID"), ("USER_UID", "USER_GID"), ("USERMAP_UID", "USERMAP_GID"), ("UID", "GID"))
+"""The variables by which images are told whom to become."""
 _THERE = ("/run/secrets", "/dev")
 
 
@@ -130,6 +132,8 @@ def _text(context: ImportContext, part: str, name: str, value: ComposeValue) -> 
     wired = context.wired.get(part, {}).get(name)
     if wired is not None:
         return wired
+    if (number := user_id(context, name, value)) != value.text:
+        return (number,)
     if name == "TZ":
         if "mesh" not in context.requires:
             context.requires["mesh"] = {"mesh": "facts"}
@@ -138,6 +142,15 @@ def _text(context: ImportContext, part: str, name: str, value: ComposeValue) -> 
     if secret is not None and (is_secret(name, value.text) or looks_generated(value.text)):
         return context.secrets.read(secret)
     return context.text(value, name)
+
+
+def user_id(context: ImportContext, name: str, value: ComposeValue) -> str:
+    """A variable's text; 1000 for a user's or group's number that only the shell knew, as for `user`. What
+    the last import asked an assignment for stays."""
+    if not any(name in pair for pair in USER_IDS) or not value.variables or not MARKED.fullmatch(value.text):
+        return value.text
+    was_asked = to_module_name(value.variables[-1]) in section(context.before, "requires")
+    return value.text if was_asked else "1000"
 
 
 def _put(context: ImportContext, part: str, name: str, text: Text, into: dict[str, Json]) -> str:

@@ -57,7 +57,8 @@ def _choose(context: ImportContext, mesh: Mesh, part: str) -> str:
         return official and f"only {official} is known to be a server that the mesh may stand in for"
     if facts.contract is None or facts.contract not in mesh.contracts:
         return facts.stays or ""
-    if not any(facts.contract in module.provides for module in mesh.modules.values()):
+    able = sorted(name for name, module in mesh.modules.items() if facts.contract in module.provides)
+    if not able:
         return f"no module provides `{facts.contract}`"
     if _was_container(context, part):
         return "the last import made it one, and its data is there"
@@ -68,6 +69,9 @@ def _choose(context: ImportContext, mesh: Mesh, part: str) -> str:
     why = found.unfit(value) or why
     if not why:
         _require(context, found, facts.contract, wired)
+        if not any(each.module in able for each in mesh.assignments.values()):
+            question = f"`{able[0]}` runs on no node yet: which is to have it?"
+            context.account.ask(value.at, part, question, f"gitmesh assign {able[0]} NODE")
     return why
 
 

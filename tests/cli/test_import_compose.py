@@ -99,8 +99,31 @@ def test_it_says_where_to_look_for_a_secret_that_it_missed(mesh: Path, forge: Pa
 def test_an_image_that_its_registry_lacks_is_called_so(mesh: Path, forge: Path) -> None:
     (forge / "compose.yaml").write_text(COMPOSE.replace("example/forge:2", "example/gone:2"))
     done = imported(mesh, forge)
-    assert re.search(r"web.image: its digest: \S+/example/gone:2 is not there\n", done.output)
+    assert re.search(r"web.image: its digest: \S+/example/gone:2 is not there; ", done.output)
     assert "gitmesh image pin" in done.output
+
+
+@pytest.mark.parametrize("way", ["pin", "again"])
+def test_an_assignment_is_whole_though_a_digest_comes_later(mesh, forge, registry, way):
+    text = COMPOSE.replace("example/forge:2", f"example/{way}:2").replace("SITE_URL", "#")
+    (forge / "compose.yaml").write_text(text)
+    imported(mesh, forge, "--node", "athens")
+    assignment = (mesh / "assignments/athens/forge.yaml").read_text()
+    assert "web.name: forge.example.org" in assignment and "database: postgres@sparta" in assignment
+    assert "sha256" not in (mesh / "modules/forge/module.yaml").read_text()
+    registry.push(f"example/{way}:2", User="1234")
+    if way == "pin":
+        assert gitmesh("image", "pin", "forge", "--repo", mesh).exit_code == 0
+    else:
+        assert imported(mesh, forge, "--yes").exit_code == 0
+        assert "user: '1234'" in (mesh / "modules/forge/module.yaml").read_text()
+    assert gitmesh("check", "--repo", mesh).exit_code == 0
+
+
+def test_a_server_that_runs_on_no_node_is_asked_for(mesh, forge):
+    assert "runs on no node" not in imported(mesh, forge, "--dry-run").output
+    (mesh / "assignments/sparta/postgres.yaml").unlink()
+    assert "\n      gitmesh assign postgres NODE\n" in imported(mesh, forge).output
 
 
 def test_an_image_with_a_digest_is_looked_into_too(mesh: Path, forge: Path, registry) -> None:

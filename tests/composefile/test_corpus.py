@@ -222,6 +222,7 @@ def _answered(said: dict[str, Json], name: str, refusal: Refusal) -> bool:
         refusal.code is not Code.VALUE_MISSING
         or key in said.get("values", {})
         or key in said.get("place", {})
+        or re.search(r"(^|-)p?[ug]id$", key)  # a tool can know these
     ):
         return False
     if "nothing says where" in refusal.message:

@@ -81,3 +81,18 @@ def test_one_that_compose_insists_on_is_required_though_it_is_handed_over(folder
 def test_a_placeholder_does_not_join_the_secrets_of_two_issuers(folder, one, other, count):
     done = drafted(folder, APP % f"environment: ['{one}', '{other}']")
     assert sum(each.get("source") == "operator" for each in done.module["requires"].values()) == count
+
+
+def test_a_user_that_only_the_shell_knew_is_not_asked_for(folder):
+    done = drafted(folder, APP % "environment: {PUID: '${ME}', PGID: '${US}'}, volumes: [./data:/data]")
+    assert done.module["containers"]["app"]["env"] == {"PUID": "1000", "PGID": "1000"}
+    assert done.module["requires"]["data"]["owner"] == "1000:1000"
+    assert refused(done, values=NAME) == []
+    before = {**done.module, "requires": {"me": {"operator": {"type": "string"}}}}
+    again = draft(load([folder / "compose.yaml"]), "app", template().mesh, Everything(), before=before)
+    assert again.module["containers"]["app"]["env"] == {"PUID": "${me:value}", "PGID": "1000"}
+
+
+def test_a_password_for_mail_is_not_said_to_be_a_stores(folder):
+    more = "environment: {SMTP_PASSWORD: GMCANARY1, REDIS_URL: 'redis://cache'}}, cache: {image: 'redis:7'"
+    assert "cache" not in said(drafted(folder, APP % more), Disposition.ASKS)["SMTP_PASSWORD"]

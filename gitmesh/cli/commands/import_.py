@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import sys
 from collections.abc import Iterable, Sequence
@@ -320,7 +321,7 @@ def _assigned(
     checkout: Checkout, module: str, node: str, drafted: ModuleDraft, changes: dict[str, bytes | None]
 ) -> dict[str, bytes | None]:
     """The assignment's file. What it says already stays. Raises UsageError."""
-    draft = AssignmentDraft.of(checkout.with_files(changes), module, node)
+    draft = AssignmentDraft.of(checkout.with_files(_as_if_pinned(changes, module)), module, node)
     standing = checkout.mesh.assignments.get(f"{module}@{node}")
     others = [each.id for each in checkout.mesh.assignments.values() if each.module == module]
     if standing is None and others:
@@ -346,6 +347,13 @@ def _assigned(
         for name in sorted(new & current.pins.keys()):
             draft.put(["pins", name], current.pins[name])
     return {draft.path: draft.blob}
+
+
+def _as_if_pinned(changes: dict[str, bytes | None], module: str) -> dict[str, bytes | None]:
+    """A module without its digests is refused, and its assignment would get no name and no pin."""
+    path = f"modules/{module}/module.yaml"
+    unpinned = re.compile(rb"(?m)^( +image: '?[\w./:-]+)('?)$")
+    return changes | {path: unpinned.sub(rb"\1@sha256:" + b"0" * 64 + rb"\2", changes[path] or b"")}
 
 
 # --- what is said ----------------------------------------------------------------------------------------
