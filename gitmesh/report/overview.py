@@ -61,6 +61,7 @@ _HELPS: Mapping[Reason, Sequence[str]] = {
 }
 """What to type. The other reasons have that in their own words, or need nothing."""
 _MISSING = {
+    Reason.AWAITS_TAKE_OVER: "nobody has run that command on its node",
     Reason.AWAITS_IMAGE: "the way to its registry is slow, or hangs",
     Reason.AWAITS_JOB: "it has much to do, or hangs; it is ended after its `within`",
     Reason.AWAITS_BACKEND: "nothing takes connections there",

@@ -66,6 +66,7 @@ class Reason(StrEnum):
     BACKEND_DOWN = "backend-down"
     NODE_UNREACHABLE = "node-unreachable"
     PORT_UNREACHABLE = "port-unreachable"
+    AWAITS_TAKE_OVER = "awaits-take-over"
     AWAITS_IMAGE = "awaits-image"
     AWAITS_JOB = "awaits-job"
     AWAITS_BACKEND = "awaits-backend"
@@ -79,8 +80,8 @@ class Reason(StrEnum):
     ROTATING = "rotating"
 
 
-UNDER_WAY = (Reason.AWAITS_IMAGE, Reason.AWAITS_JOB)
-"""What goes on beside the pull, and has not failed."""
+UNDER_WAY = (Reason.AWAITS_IMAGE, Reason.AWAITS_JOB, Reason.AWAITS_TAKE_OVER)
+"""What goes on beside the pull or waits for a person's word, and has not failed."""
 _DIGITS = re.compile(r"[0-9]+")
 _NEXT_PULL = 30
 """Less than the minute between two pulls, and more than a restart takes: the second pull that finds the same
@@ -112,6 +113,7 @@ _PATIENCE: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.AWAITS_IMAGE: (3600, Severity.OVERDUE),
     Reason.ROTATING: (3600, Severity.OVERDUE),
     Reason.AWAITS_APPROVAL: (3 * 86400, Severity.OVERDUE),  # a weekend
+    Reason.AWAITS_TAKE_OVER: (3 * 86400, Severity.OVERDUE),
     # These end by a time that the mesh itself names.
     Reason.STARTING: (None, Severity.WAITING),
     Reason.AWAITS_ROLLOUT: (None, Severity.WAITING),

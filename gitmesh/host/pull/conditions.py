@@ -131,6 +131,7 @@ def _verb(reason: Reason) -> str:
     return {
         Reason.DATA_MISSING: "lacks its data",
         Reason.IMAGE_UNAVAILABLE: "can't get its image",
+        Reason.AWAITS_TAKE_OVER: "waits for the take-over",
         Reason.AWAITS_IMAGE: "waits for its image",
         Reason.AWAITS_JOB: "waits for a job",
         Reason.ADDRESS_MISSING: "does not start",

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from gitmesh.core.model.condition import Condition, Reason, Severity
+from gitmesh.core.model.condition import UNDER_WAY, Condition, Reason, Severity
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.host.apply.rollback import ApplySummary
@@ -18,7 +18,7 @@ from gitmesh.trust.documents import ApplyFailure, AssignmentNote, ReportedWait, 
 _UNREACHED = (Reason.NODE_UNREACHABLE, Reason.PORT_UNREACHABLE)
 _UNDER_WAY = {Reason.AWAITS_IMAGE: ("its registry", "its image"), Reason.AWAITS_JOB: ("a job", "its start")}
 """On whom each waits, and for what."""
-_NO_FAILURE = (*_UNREACHED, *_UNDER_WAY, Reason.ASSIGNMENT_PAUSED, Reason.TUNNEL_SILENT)
+_NO_FAILURE = (*_UNREACHED, *UNDER_WAY, Reason.ASSIGNMENT_PAUSED, Reason.TUNNEL_SILENT)
 _OF_ERRORS = (Reason.VAULT_FAILED, Reason.PULL_FAILED)
 """Their errors are listed under another subject than their own."""
 _DRIFT_SHOWN = 86400
@@ -39,6 +39,10 @@ def waiting(
     for each in conditions:
         if each.reason in _UNDER_WAY:
             yield ReportedWait(each.subject, *_UNDER_WAY[each.reason], each.since)
+        elif each.reason is Reason.AWAITS_TAKE_OVER:
+            # Of a wait in this list, status shows on whom it is, so that the command has to stand there.
+            on = f"a person ({each.message.split(': ', 2)[-1]})"
+            yield ReportedWait(each.subject, on, "its start", each.since)
         # An edge that can't reach one site works all the same.
         elif (
             each.reason in _UNREACHED

@@ -67,14 +67,18 @@ class ForeignContainers:
                     f"{each.name} of {each.engine} runs the same, and this may begin without its data; "
                     "to go on with that, in the mesh's repository: "
                     f"gitmesh node adopt {filled.id.partition('@')[2]}; "
-                    f"if that is done, or nothing is to be kept: {takeover_command([each])}"
+                    f"if that is done, or nothing is to be kept: {takeover_command([each])}",
+                    Reason.AWAITS_TAKE_OVER,
                 )
+        image = repository(filled.containers[container].spec.image)
         for each, resource in self._in_the_way(filled, container):
             if each.id not in load_takeovers(self._root):
+                # Other software that only has the same port is no predecessor: that is a clash.
+                is_clash = resource.startswith("port ") and repository(each.image) != image
                 raise ContainerError(
                     f"{each.name} of {each.engine}, which is not gitmesh's, has {resource}; if this is to "
                     f"take its place: {takeover_command([each])}",
-                    Reason.PORT_TAKEN if resource.startswith("port ") else Reason.APPLY_FAILED,
+                    Reason.PORT_TAKEN if is_clash else Reason.AWAITS_TAKE_OVER,
                 )
 
     def end(self, filled: FilledAssignment, container: str) -> None:

@@ -1,0 +1,59 @@
+"""What waits for `gitmesh pull --take-over` has not failed, in conditions and in the lists of format 1."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.core.adopt.inspect_output import MountPoint, PublishedPort, RunningContainer
+from gitmesh.core.model.condition import Reason, Severity, with_start_times
+from gitmesh.fsops import RootDir
+from gitmesh.host.apply.phases import ApplyResult
+from gitmesh.host.apply.rollback import ApplySummary
+from gitmesh.host.fill.holes import fill
+from gitmesh.host.node.programs import ContainerError
+from gitmesh.host.pull import to_format1
+from gitmesh.host.pull.conditions import apply_conditions
+from gitmesh.host.runtimes import foreign_containers
+from gitmesh.report.from_format1 import describe_wait
+from tests.host.declared import DECLARATION, STORE, VALUES
+
+pytestmark = pytest.mark.rule("E6", "G10")
+
+ID = "store@athens"
+SAME = RunningContainer(name="old", engine="docker", image="docker.io/postgres:17", id="1")
+OTHER = replace(SAME, image="example.org/other:1")
+DATA = {"/data": MountPoint(STORE.directories["data"].location)}
+PORT = {(5432, "tcp"): (PublishedPort(address="", port=31004),)}
+COMPOSED = {"com.docker.compose.project": "store", "com.docker.compose.service": "db"}
+
+
+def found_beside(stranger, folder: Path, monkeypatch):
+    monkeypatch.setattr(foreign_containers, "running_here", lambda: (stranger,))
+    filled = fill(DECLARATION, VALUES).assignments[ID]
+    with RootDir(folder) as root, pytest.raises(ContainerError) as raised:
+        foreign_containers.ForeignContainers(root, "ours").check(filled, "db")
+    what, error = "container db", raised.value
+    outcome = ApplyResult(ID, "failed", failed={what: str(error)}, reasons={what: error.reason})
+    return list(apply_conditions(DECLARATION, ApplySummary((outcome,))))
+
+
+@pytest.mark.parametrize(
+    "stranger", [replace(OTHER, mounts=DATA), replace(SAME, ports=PORT), replace(SAME, labels=COMPOSED)]
+)
+def test_beside_what_ran_before_it_waits_and_names_the_command(stranger, tmp_path, monkeypatch):
+    found = found_beside(stranger, tmp_path, monkeypatch)
+    first = with_start_times([each.condition for each in found], [], 1000)
+    (hour,), (week,) = (with_start_times(first, first, 1000 + each) for each in (3600, 7 * 86400))
+    assert (hour.severity, week.severity) == (Severity.WAITING, Severity.OVERDUE)
+    assert hour.message.endswith("gitmesh pull --take-over old")
+    assert not to_format1.failed(found, [week])
+    (wait,) = to_format1.waiting(found, [hour], DECLARATION, [], 4600)
+    assert "gitmesh pull --take-over old" in describe_wait(ID, wait.on, wait.requirement)
+
+
+def test_other_software_at_its_port_is_a_failure(tmp_path, monkeypatch):
+    (found,) = found_beside(replace(OTHER, ports=PORT), tmp_path, monkeypatch)
+    assert found.condition.reason is Reason.PORT_TAKEN and found.error
