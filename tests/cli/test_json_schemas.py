@@ -42,6 +42,7 @@ def test_what_was_done(tmp_path: Path) -> None:
     ("name", "command"),
     [
         ("edited", "assign gitea athens --repo"),
+        ("edited", "node adopt athens --repo"),
         ("vendored", "catalogue update --repo"),
         ("explained", "explain gitea@athens --repo"),
         ("graph", "graph --repo"),

@@ -17,6 +17,7 @@ from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.repo.yaml.document import read
 from tests.canary import CANARY
 from tests.cli.begun import gitmesh
+from tests.cli.test_json_schemas import JSON, fitting
 
 COMPOSE = Path(__file__).parent / "adopted" / "docker.json"
 """What `docker inspect` prints of a compose project: a forge, its database, and a catcher of mail."""
@@ -324,3 +325,26 @@ def test_something_else_is_refused_and_not_quoted(mesh: Path, text: str, why: st
     done = adopt(mesh, source=file)
     assert done.exit_code == 2
     assert why in done.output
+
+
+@pytest.mark.rule("G13")
+def test_a_program_is_told_the_same(mesh: Path) -> None:
+    said = fitting("edited", adopt(mesh, *JSON))
+    assert said["result"] == "resolved" and {each["action"] for each in said["changes"]} == {"added"}
+    stays = {each["assignment"]: each["stays"] for each in said["adoptions"]}
+    assert stays["gitea@athens"]["ssh"] == 222 and stays["postgres@athens"]["data"] == DB
+    assert said["take_over"] == "gitmesh pull --take-over forge-server-1 --take-over forge-db-1"
+    assert [each["name"] for each in said["left_alone"]] == ["forge-mail-1"]
+
+
+@pytest.mark.rule("G13")
+def test_a_program_is_told_why_nothing_was_taken_up(mesh: Path) -> None:
+    def others(by_name: Any) -> None:
+        for each in by_name.values():
+            each["Config"]["Image"] = "example.org/other:1"
+
+    done = adopt(mesh, *JSON, source=changed(mesh, others))
+    said = fitting("edited", done)
+    assert (done.exit_code, said["result"], len(said["left_alone"])) == (1, "failed", 3)
+    done = adopt(mesh, *JSON, source=mesh / "nothing.json")
+    assert done.exit_code == 2 and "is not there" in fitting("edited", done)["error"]["message"]

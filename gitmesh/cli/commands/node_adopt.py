@@ -20,11 +20,12 @@ from gitmesh.cli.commands.node_adopt_server import (
 from gitmesh.cli.errors import CommandError, UsageError, did_you_mean
 from gitmesh.cli.nodes.registry_logins import with_logins
 from gitmesh.cli.nodes.ssh_forward import with_route
+from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.workspace import completers
 from gitmesh.cli.workspace.assignment_draft import AssignmentDraft, known_module, known_node, parse_value
 from gitmesh.cli.workspace.checkout import Checkout, open_mesh
 from gitmesh.cli.workspace.file_headings import add_assignment_headings
-from gitmesh.cli.workspace.options import repo_option
+from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.save_edits import AS_SECRET, edit_errors, save_and_check
 from gitmesh.composefile.reimport import KEPT
 from gitmesh.composefile.sensitive import holds_password
@@ -39,7 +40,8 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json, Mesh, Module, SourceDatabase
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.repo.yaml.edit import put
-from gitmesh.report.safe import safe
+from gitmesh.report import json as as_json
+from gitmesh.report.adopt_result import adopt_lines
 
 
 @click.command(
@@ -61,23 +63,32 @@ from gitmesh.report.safe import safe
     help="Say which module a container is. One that is not there is drafted.",
 )
 @repo_option
-def adopt_node(name: str, source: Path | None, pairs: tuple[str, ...], repo: Path | None) -> None:
+@format_option
+def adopt_node(name: str, source: Path | None, pairs: tuple[str, ...], repo: Path | None, form: str) -> None:
     """Write assignments for the containers that run on the machine of the node NAME already.
 
     A container is known by its image. Its assignment says where its data lies, on which ports it is reached
     and what its database is called, so that all of that stays. Nothing is changed on the machine: there each
     module waits, its image pulled, until you end the container whose data it takes over.
     """
-    checkout = open_mesh(repo).with_settings()
+    with report_errors_as(form):
+        _adopt(open_mesh(repo).with_settings(), name, source, pairs, form)
+
+
+def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[str], form: str) -> None:
     known_node(checkout.mesh, name)
     if name not in checkout.mesh.nodes:
         raise CommandError(f"nodes/{name}.yaml is refused itself", "gitmesh check")
     running = _running(source)
     matches = _matches(pairs, running)
-    before, modules = checkout, _new_modules(checkout, matches, running)
+    before, (modules, drafted) = checkout, _new_modules(checkout, matches, running)
+    found: dict[str, Json] = {"drafted": drafted, "adoptions": [], "left_alone": [], "take_over": None}
     checkout = checkout.with_files(modules)
     if any(each not in checkout.mesh.modules for each in matches.values()):
-        save_and_check(before, modules, [], "text")
+        _tell(found, form)
+        save_and_check(before, modules, [], form, besides=found)
+        if form == "json":
+            sys.exit(1)
         raise CommandError("what was drafted is refused: mend it, and run this again", "gitmesh check")
     adoptions, rest = _adoptions(checkout, name, running, matches)
     if handing := _with_keys_handed(checkout, name, adoptions):
@@ -92,14 +103,19 @@ def adopt_node(name: str, source: Path | None, pairs: tuple[str, ...], repo: Pat
     resolution, refused = checkout.with_files(files).resolve()
     used = _say_apart(resolution, name, adopted)
     declared = None if refused else compose(resolution)[name].assignments
-    for each in adoptions:
-        _tell(name, each, declared, checkout.folder)
-    _tell_rest(checkout.mesh, rest, running, dict(zip(drafts, adopted, strict=True)))
+    by_id = dict(zip(drafts, adopted, strict=True))
+    found["adoptions"] = [_described(name, each, declared, checkout.folder) for each in adoptions]
+    found["left_alone"] = [_left_alone(checkout.mesh, each, running, by_id) for each in rest]
+    found["take_over"] = _take_over(resolution.mesh, name, adopted, used)
+    _tell(found, form)
     if not drafts:
-        raise CommandError(f"nothing that runs on {name} could be taken up")
-    save_and_check(
-        before, modules | files, list(drafts), "text", list(_next(resolution.mesh, name, adopted, used))
-    )
+        message = f"nothing that runs on {name} could be taken up"
+        if form != "json":
+            raise CommandError(message)
+        click.echo(as_json.dump(as_json.failed(message) | found))
+        sys.exit(1)
+    notes = list(_next(resolution.mesh, name, adopted, found["take_over"]))
+    save_and_check(before, modules | files, list(drafts), form, notes, found)
 
 
 # --- what runs -----------------------------------------------------------------------------------------
@@ -145,9 +161,10 @@ def _matches(pairs: Iterable[str], running: Iterable[RunningContainer]) -> dict[
 
 def _new_modules(
     checkout: Checkout, matches: Mapping[str, str], running: Sequence[RunningContainer]
-) -> dict[str, bytes]:
-    """The files of the modules that `matches` names and that are not there. Raises CommandError."""
-    files = {}
+) -> tuple[dict[str, bytes], list[Json]]:
+    """The files of the modules that `matches` names and that are not there, and what there is to say of each.
+    Raises CommandError."""
+    files, drafted = {}, []
     for name in sorted(set(matches.values()) - checkout.mesh.modules.keys()):
         containers = [each for each in running if matches.get(each.name) == name]
         # Where the mesh has modules for all of them, a name near one is more likely misspelt than new.
@@ -157,8 +174,11 @@ def _new_modules(
         )
         if f"modules/{name}" in checkout.mesh.broken or is_near:
             known_module(checkout.mesh, name)
-        files[f"modules/{name}/module.yaml"] = draft_module_file(with_logins(checkout), name, containers)
-    return files
+        files[f"modules/{name}/module.yaml"], said = draft_module_file(
+            with_logins(checkout), name, containers
+        )
+        drafted.append(said)
+    return files, drafted
 
 
 def _adoptions(
@@ -349,74 +369,75 @@ def _say_apart(resolution: Resolution, node: str, adopted: Sequence[Adoption]) -
 # --- what is said --------------------------------------------------------------------------------------
 
 
-def _tell(node: str, adoption: Adoption, declared: Mapping[str, AssignmentSpec] | None, repo: Path) -> None:
-    there = ", ".join(f"{each.name} ({each.engine})" for each in adoption.there.values())
+def _tell(found: Mapping[str, Json], form: str) -> None:
+    for line in adopt_lines(found) if form == "text" else ():
+        click.echo(line)
+
+
+def _described(
+    node: str, adoption: Adoption, declared: Mapping[str, AssignmentSpec] | None, repo: Path
+) -> Json:
     id_ = f"{adoption.module}@{node}"
-    click.echo(f"not taken up as {id_}: {there}" if adoption.against else f"{id_} takes over {there}")
-    for each in adoption.against:
-        click.echo(f"  {each}")
+    there = [{"name": each.name, "engine": each.engine} for each in adoption.there.values()]
+    said = {"assignment": id_, "containers": there, "against": list(adoption.against)}
     if adoption.against:
-        return
-    kept = {**adoption.place, **adoption.values, **({"as": adoption.as_} if adoption.as_ else {})}
-    for key, value in kept.items():
-        click.echo(f"  {key} stays {value}")
-    for each in adoption.first:
-        click.echo(f"  first: {with_route(each, node, repo)}")
-    for each in dict.fromkeys(adoption.notes):
-        click.echo(f"  note: {each}")
-    if declared is None:
-        for running, path in adoption.unbound:
-            click.echo(
-                f"  note: {running.mounts[path].source}, at {path} of {running.name}, is not taken along"
-            )
-        click.echo("  what changes is shown once the mesh resolves: gitmesh check, then this again")
-        return
-    changed = list(takeover_changes(declared[id_], adoption.there))
-    for each in changed:
-        click.echo(f"  changes: {each}")
-    if not changed:
-        click.echo("  nothing changes")
+        return said
+    unbound = [
+        f"{running.mounts[path].source}, at {path} of {running.name}, is not taken along"
+        for running, path in (adoption.unbound if declared is None else ())
+    ]
+    return said | {
+        "stays": {**adoption.place, **adoption.values, **({"as": adoption.as_} if adoption.as_ else {})},
+        "first": [with_route(each, node, repo) for each in adoption.first],
+        "notes": [*dict.fromkeys(adoption.notes), *unbound],
+        "changes": None if declared is None else list(takeover_changes(declared[id_], adoption.there)),
+    }
 
 
-def _tell_rest(
+def _left_alone(
     mesh: Mesh,
-    rest: Iterable[UnrecognizedContainer],
+    left: UnrecognizedContainer,
     running: Sequence[RunningContainer],
     adopted: Mapping[str, Adoption],
-) -> None:
-    for each in rest:
-        name = each.container.name
-        click.echo(f"left alone: {name} ({each.container.engine}): {each.why}")
-        for module in each.modules or ("MODULE",):
-            click.echo(f"  if it is one: --match {name}={module}")
-        if not each.modules:
-            click.echo(f"  to draft a module of it: {draft_options(mesh, each.container, running)}")
-            if files := each.container.labels.get("com.docker.compose.project.config_files"):
-                named = shlex.join(files.split(","))
-                click.echo(
-                    safe(f"  or, with a route and the mesh's database: gitmesh import compose {named}")
-                )
-            for id_, adoption in adopted.items() if each.container.project else ():
-                if any(one.project == each.container.project for one in adoption.there.values()):
-                    undo = f"gitmesh unassign {id_.replace('@', ' ')}"
-                    click.echo(f"  before that, since {id_} has a part of its project: {undo}")
+) -> Json:
+    it = left.container
+    ways = [
+        {"text": "if it is one", "options": f"--match {it.name}={each}"}
+        for each in left.modules or ("MODULE",)
+    ]
+    if not left.modules:
+        ways.append({"text": "to draft a module of it", "options": draft_options(mesh, it, running)})
+        if files := it.labels.get("com.docker.compose.project.config_files"):
+            command = f"gitmesh import compose {shlex.join(files.split(','))}"
+            ways.append({"text": "or, with a route and the mesh's database", "command": command})
+        for id_, adoption in adopted.items() if it.project else ():
+            if any(one.project == it.project for one in adoption.there.values()):
+                undo = f"gitmesh unassign {id_.replace('@', ' ')}"
+                ways.append({"text": f"before that, since {id_} has a part of its project", "command": undo})
+    return {"name": it.name, "engine": it.engine, "why": left.why, "ways": ways}
 
 
-def _next(mesh: Mesh, node: str, adopted: Iterable[Adoption], used: Collection[str]) -> Iterator[str]:
-    """What happens then. What others use is ended last."""
+def _take_over(mesh: Mesh, node: str, adopted: Iterable[Adoption], used: Collection[str]) -> str | None:
+    """What others use is ended last, and what waits for a database by the command that copies it."""
     from gitmesh.host.runtimes.foreign_containers import takeover_command
 
     in_turn = sorted(adopted, key=lambda each: each.module in used)
-    copied = [each.module for each in in_turn if _awaited(mesh, f"{each.module}@{node}")]
-    there = [there for each in in_turn if each.module not in copied for there in each.there.values()]
-    if any(one.engine == "docker" for each in in_turn for one in each.there.values()):
+    ended = (each for each in in_turn if not _awaited(mesh, f"{each.module}@{node}"))
+    there = [there for each in ended for there in each.there.values()]
+    return takeover_command(there) if there else None
+
+
+def _next(mesh: Mesh, node: str, adopted: Sequence[Adoption], take_over: str | None) -> Iterator[str]:
+    """What happens then."""
+    copied = [each.module for each in adopted if _awaited(mesh, f"{each.module}@{node}")]
+    if any(one.engine == "docker" for each in adopted for one in each.there.values()):
         yield f"Docker's firewall may keep everybody from the mesh's ports; on {node}: sudo gitmesh doctor"
-    if there:
+    if take_over:
         yield (
             f"once this is deployed, {node} pulls the images and waits: "
             "what runs goes on, and nothing is moved"
         )
-        yield f"then, when it suits you, on {node}: {takeover_command(there)}"
+        yield f"then, when it suits you, on {node}: {take_over}"
         yield "that makes each container anew, once, on the data where it lies (docs/adopting.md)"
     for module in copied:
         yield (

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-import click
-
 from gitmesh.cli.errors import CommandError, UsageError
 from gitmesh.composefile.draft import draft
 from gitmesh.composefile.from_containers import project_of
@@ -15,7 +13,7 @@ from gitmesh.composefile.leftovers import LOST_NAME
 from gitmesh.composefile.variables import SHELL_QUESTION
 from gitmesh.composefile.words import to_module_name
 from gitmesh.core.adopt.inspect_output import RunningContainer
-from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.images.registry import (
     RegistryError,
     RemoteImage,
@@ -23,11 +21,10 @@ from gitmesh.images.registry import (
     inspect,
     why_unavailable,
 )
-from gitmesh.report.safe import safe
 
 
-def draft_module_file(mesh: Mesh, name: str, running: Sequence[RunningContainer]) -> bytes:
-    """The file of the module `name`; says what it leaves out. Raises CommandError."""
+def draft_module_file(mesh: Mesh, name: str, running: Sequence[RunningContainer]) -> tuple[bytes, Json]:
+    """The file of the module `name`, and what there is to say of it. Raises CommandError."""
     if to_module_name(name) != name:
         raise UsageError(f"`{name}` is no name of a module; `{to_module_name(name)}` is one")
     images = _images(mesh, running)
@@ -35,16 +32,22 @@ def draft_module_file(mesh: Mesh, name: str, running: Sequence[RunningContainer]
     done = draft(project, name, mesh, images)
     if done.tells_secret:
         raise CommandError(f"a secret of what runs would stand in the module `{name}`; nothing was written")
-    click.echo(safe(f"the module `{name}` is drafted of {', '.join(each.name for each in running)}"))
-    click.echo("  note: each image is what its tag names today, which may be later than what runs")
-    click.echo(f"  note: {plaintext_warning(name, ['module.yaml'])}")
-    # A take-over removes the old container before the new one shows that it can't start.
-    for each in done.account.of(Disposition.ASKS):
-        if SHELL_QUESTION in each.message or LOST_NAME in each.message:
-            click.echo(safe(f"  first: {each.about}: {each.message}"))
-    for each in done.account.of(Disposition.LEFT):
-        click.echo(safe(f"  left out: {each.about}: {each.message}"))
-    return format_document(done.module)
+    said: dict[str, Json] = {
+        "module": name,
+        "containers": [each.name for each in running],
+        "notes": [
+            "each image is what its tag names today, which may be later than what runs",
+            plaintext_warning(name, ["module.yaml"]),
+        ],
+        # A take-over removes the old container before the new one shows that it can't start.
+        "first": [
+            f"{each.about}: {each.message}"
+            for each in done.account.of(Disposition.ASKS)
+            if SHELL_QUESTION in each.message or LOST_NAME in each.message
+        ],
+        "left_out": [f"{each.about}: {each.message}" for each in done.account.of(Disposition.LEFT)],
+    }
+    return format_document(done.module), said
 
 
 def _images(mesh: Mesh, running: Sequence[RunningContainer]) -> Mapping[str, RemoteImage]:

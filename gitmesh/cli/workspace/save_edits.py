@@ -18,6 +18,7 @@ from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.clear_passwords import AS_HANDED, passwords_in_clear
 from gitmesh.cli.workspace.git_hints import with_usual_name
 from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.fsops import RootDir, exclusive_lock
@@ -39,11 +40,12 @@ def save_and_check(
     about: Sequence[str],
     form: str,
     notes: Sequence[str] = (),
+    besides: Mapping[str, Json] | None = None,
 ) -> None:
     """Write `changes`, say so, and say what the assignments `about` and their modules are still
     refused for, and what else is refused since this edit.
 
-    `notes` are what a person should know besides. Raises OSError.
+    `notes` are what a person should know besides, `besides` are further keys for a program. Raises OSError.
     """
     changes = {path: blob and _deduplicated(checkout, path, blob) for path, blob in changes.items()}
     actions = [(path, _action(checkout, path, blob)) for path, blob in changes.items()]
@@ -57,7 +59,8 @@ def save_and_check(
         notes = [*notes, f"what is refused goes by {checkout.where}; for the newest: git fetch"]
     rest = [with_usual_name(each, after) for each in rest]
     if form == "json":
-        click.echo(as_json.dump(edit_result_json(actions, rest, after.files, notes if real else ())))
+        result = edit_result_json(actions, rest, after.files, notes if real else ())
+        click.echo(as_json.dump({**result, **(besides or {})}))
         return
     for path, action in actions:
         click.echo(_line(path, action))
