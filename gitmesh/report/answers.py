@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import assert_never
 
 from msgspec.structs import asdict
 
 from gitmesh.core.model.mesh import Json, Schema
-from gitmesh.core.model.refusal import At, Cost, Drop, Edit, Fix, Put, Quote, Respell
+from gitmesh.core.model.refusal import TEXT, At, Cost, Drop, Edit, Fix, Overwrite, Put, Quote, Respell
 from gitmesh.repo.yaml.document import locate, read
 from gitmesh.repo.yaml.edit import UneditableError, drop, put
 from gitmesh.repo.yaml.parse import span
@@ -82,7 +82,7 @@ def _text_edits(answer: Fix, refused: At, files: Mapping[str, bytes]) -> Iterato
             raise UneditableError("it is no file that people edit as YAML")
         blob = edited.get(at.file, files[at.file])
         text = blob.decode("utf-8-sig", "replace")
-        for start, end, new in _splices(edit, at, text):
+        for start, end, new in _splices(edit, at, text, answer.types):
             yield {"file": at.file, **asdict(span(text, start, end)), "text": new}
             text = text[:start] + new + text[end:]
         edited[at.file] = text.encode()
@@ -90,7 +90,7 @@ def _text_edits(answer: Fix, refused: At, files: Mapping[str, bytes]) -> Iterato
             raise UneditableError("the file could not be read any more, as with a key that stands twice")
 
 
-def _splices(edit: Edit, at: At, text: str) -> list[Splice]:
+def _splices(edit: Edit, at: At, text: str, words: Collection[str]) -> list[Splice]:
     match edit:
         case Respell():
             return [_respelt(edit, at, text)]
@@ -98,8 +98,15 @@ def _splices(edit: Edit, at: At, text: str) -> list[Splice]:
             # Two insertions, so that the value itself is not repeated: it may be a secret (C10).
             start, end = _stretch(text, at)
             return [(end, end, "'"), (start, start, "'")]
+        case Overwrite():
+            return sorted(edit.stretches, reverse=True)
         case Put():
-            return [_difference(text, put(text.encode(), _names(at.keys), edit.value).decode())]
+            word = next((each for each in words if each == edit.value), "")
+            new = put(text.encode(), _names(at.keys), edit.value).decode()
+            if word == TEXT and TEXT not in text:
+                # `put` keeps the style that was there, and not every text can stand bare or in double quotes.
+                new = re.sub(rf"""['"]?{re.escape(TEXT)}['"]?""", f"'{TEXT}'", new)
+            return [_difference(text, new, word)]
         case Drop():
             return [_difference(text, _dropped(text.encode(), at.keys).decode())]
         case _:
@@ -141,11 +148,15 @@ def _stretch(text: str, at: At) -> tuple[int, int]:
     return lines[found.line - 1] + found.column - 1, lines[found.end_line - 1] + found.end_column - 1
 
 
-def _difference(old: str, new: str) -> Splice:
+def _difference(old: str, new: str, word: str = "") -> Splice:
+    """The placeholder `word` stays whole, also where what it replaces begins or ends alike."""
     if old == new:
         raise UneditableError("it would change nothing")
     head = _alike(old, new)
     tail = _alike(old[head:][::-1], new[head:][::-1])
+    if word:
+        start = new.index(word, max(head - len(word), 0))
+        head, tail = min(head, start), min(tail, len(new) - start - len(word))
     return head, len(old) - tail, new[head : len(new) - tail]
 
 

@@ -25,6 +25,7 @@ pytestmark = pytest.mark.rule("B10")
 
 SCHEMA = Draft202012Validator(json.loads((PROJECT / "schemas/refusals.json").read_text()))
 OF_FORMAT = {"hostname": "new.example.org", "email": "new@example.org"}
+TEXTS = ("word", "word:80", "age1" + "q" * 58)
 
 
 def check():
@@ -33,9 +34,16 @@ def check():
     return said["refusals"]
 
 
+def value_of(schema):
+    """One that fits, by the schema alone."""
+    given = (schema.get("maximum"), schema.get("minimum"), OF_FORMAT.get(schema.get("format")))
+    values = (*given, *schema.get("examples", ()), *schema.get("enum", ()), *TEXTS)
+    return next(each for each in values if each is not None and Draft202012Validator(schema).is_valid(each))
+
+
 def filled(text, answer):
     for word, schema in answer["placeholders"].items():
-        text = text.replace(word, str(schema.get("maximum") or OF_FORMAT[schema["format"]]))
+        text = text.replace(word, str(value_of(schema)))
     return text
 
 
@@ -179,19 +187,168 @@ def refusals(files, record):
     return refused(sort_refusals([*of_files, *resolve(mesh, record).refusals]), files)["refusals"]
 
 
+DESIGN = "only who knows the software can tell what the module should say instead"
+FOR_A_PERSON = {
+    # A code, or those of its cases that begin so: why no edit is right. Taking the change back is no mend.
+    "cycle--one-that-waits": "which requirement it can do without is a matter of design",
+    "cycle--two-that-wait": "which of them can do without the other is a matter of design",
+    "cycle--what-is-asked": DESIGN,
+    "key-held": "new keys are made on the machine, by whoever knows which one is the clone",
+    "contract-bad--a-pattern": "any other pattern takes other values",
+    "contract-unknown--a-seat-of-a-catalogue": "a vendored file is its author's to mend",
+    "defined-twice--a-seat": "a vendored file is its author's to mend",
+    "field-unread": "a literal can't be told from a word, and `unused` would let the mistake pass",
+    "file-missing--a-source": "nobody else has the content of a file that git never had",
+    "no-provider--none-that-accepts": "it takes a module that is not written yet",
+    "node-unknown--assigned": "the node that is likely meant has the module already, with other values",
+    "provides-mismatch--accounts-by-another-adapter": DESIGN,
+    "provides-mismatch--an-answer-without-a-provisioner": DESIGN,
+    "reference-form--a-shell-variable": "escaped, a `${PASSWORD}` would silently become the password",
+    "reference-unknown--environment-from-a-word": DESIGN,
+    "reference-unknown--files-for-consumers-of-nothing": DESIGN,
+    "rename-refused--a-name-that-was": "the name is in every reference, and the old one may have been meant",
+    "retired-form--a-path-of-the-host": "as a requirement it would be another directory, and empty",
+    "retired-form--a-seat": DESIGN,
+    "retired-form--settings-of-a-module": DESIGN,
+    "schema--a-fifth-kind-of-provider": DESIGN,
+    "schema--a-file-inside-a-mount": "the software looks for it at that path",
+    "schema--an-answer-in-the-path-of-a-mount": "the software looks for it at that path",
+    "schema--a-mount-in-a-job-on-the-host": "the job needs either the host or a container",
+    "schema--a-quote-in-an-env-file": "the value is right, and the software has to read it in another way",
+    "schema--a-value-that-its-format": "the value is right, and the software has to read it in another way",
+    "secret-exposed--in-a-command": "given a file, the software would take the path for the secret",
+    "secret-exposed--in-a-program": "given a file, the software would take the path for the secret",
+    "serves-placeholder--one-path": "the software has to find each consumer's file",
+    "serves-placeholder--outside-serves": "it may mean the module itself, or stand in the wrong place",
+    "yaml-syntax--a-bracket-left-open": "where it is closed decides what the file means",
+}
+
+
+def case(name):
+    return mesh_files(HERE / "refused" / name), record_of(HERE / "refused" / name)
+
+
+def test_every_refused_case_has_an_answer_to_follow_or_a_reason_why_not():
+    unanswered = [
+        name
+        for name in REFUSED
+        for refusal in refusals(*case(name))
+        if not any(each["edits"] or each["command"] for each in refusal["answers"])
+    ]
+    assert unanswered == [name for name in REFUSED if name.startswith(tuple(FOR_A_PERSON))]
+    assert all(any(name.startswith(each) for name in unanswered) for each in FOR_A_PERSON)
+
+
+def after(files, answer, fill=filled):
+    mended = dict(files)
+    for edit in answer["edits"]:
+        mended[edit["file"]] = edited(mended[edit["file"]], edit | {"text": fill(edit["text"], answer)})
+    return mended
+
+
 def test_the_edits_of_every_refused_case_answer_its_refusal():
     followed = 0
     for name in REFUSED:
-        files, record = mesh_files(HERE / "refused" / name), record_of(HERE / "refused" / name)
+        files, record = case(name)
         first = refusals(files, record)[0]
         for answer in (each for each in first["answers"] if each["edits"]):
-            mended = dict(files)
-            for edit in answer["edits"]:
-                mended[edit["file"]] = edited(mended[edit["file"]], edit)
-            left = [(each["message"], each["at"]) for each in refusals(mended, record)]
+            left = [(each["message"], each["at"]) for each in refusals(after(files, answer), record)]
             assert (first["message"], first["at"]) not in left and answer["command"] is None, name
+            if answer["placeholders"]:
+                assert not left, f"{name}: filled, it resolves"
+                assert refusals(after(files, answer, lambda text, _: text), record), f"{name}: unfilled"
             followed += 1
-    assert followed >= 60
+    assert followed >= 85
+
+
+@pytest.mark.parametrize(
+    ("name", "line"),
+    [
+        ("host-path-exposed--a-location-in-the-environment", "DATA: '/data'"),
+        ("host-path-exposed--a-location-in-a-job-in-a-container", "{DATA: '/data'}"),
+        ("retired-form--a-bound-value", "URL: '${database:host}'"),
+        ("retired-form--settings", "WORKERS: '${workers:value}'"),
+        ("yaml-duplicate-key--values-twice", "values: {web.name: app.example.org}\n"),
+        ("yaml-feature--an-anchor", "values: {web.name: app.example.org}\n"),
+        ("yaml-syntax--quotes-from-a-chat", 'values: {web.name: "app.example.org"}\n'),
+    ],
+)
+def test_an_exact_edit_says_what_was_meant(name, line):
+    files, record = case(name)
+    (refusal,) = refusals(files, record)
+    mended = after(files, refusal["answers"][0])
+    assert line in mended[refusal["at"]["file"]].decode() and not refusals(mended, record)
+
+
+@pytest.mark.parametrize("written", ["0 3 * * *", '"0 3 * * *"', "|-\n      0 3 * * *"])
+def test_the_placeholder_of_a_text_stands_in_single_quotes(written):
+    files, path = mesh_files(HERE / "base"), "modules/app/module.yaml"
+    files[path] += f"jobs:\n  tidy:\n    at: {written}\n    in: app\n    command: [app]\n".encode()
+    (answer,) = refusals(files, Record())[0]["answers"]
+    assert not refusals(after(files, answer, lambda text, _: text.replace("${VALUE}", "*:0/5")), Record())
+
+
+def test_a_secret_in_the_environment_stays_the_same_variable_and_that_has_its_cost():
+    files, record = case("secret-exposed--in-the-environment")
+    (answer,) = (each for each in refusals(files, record)[0]["answers"] if each["edits"])
+    container = read("", after(files, answer)["modules/app/module.yaml"])[0]["containers"]["app"]
+    assert container["env-file"]["env"] == {"KEY": "${key:value}"} and "KEY" not in container["env"]
+    assert answer["cost"] == "widens-access"
+
+
+@pytest.mark.parametrize(
+    ("path", "old", "new"),
+    [
+        (
+            "modules/app/module.yaml",
+            "{/data: data}",
+            "{/a: data, /b: data}\n    command: ['${data:location}']",
+        ),
+        ("modules/app/module.yaml", "${workers:value}", "${settings:threads}"),
+        ("assignments/athens/app.yaml", "app.example.org", "“app\\new”"),
+        ("assignments/athens/app.yaml", "app.example.org}", "&a app.example.org}\nas: *a"),
+        ("assignments/athens/app.yaml", "app.example.org", "a.org, web.name: b.org"),
+    ],
+)
+def test_no_edit_is_offered_where_it_could_mean_something_else(path, old, new):
+    files = mesh_files(HERE / "base")
+    found = refusals(files | {path: files[path].replace(old.encode(), new.encode())}, Record())
+    assert found and not any(answer["edits"] for each in found for answer in each["answers"])
+
+
+@pytest.mark.parametrize("commit", [False, True])
+@pytest.mark.parametrize(
+    ("path", "old", "new"),
+    [
+        (MODULE, "${database:port}", "${PORT}"),
+        (MODULE, "{module: postgres-database", "{extensions: [vchord], module: postgres-database"),
+        (NEWS, "8080}", "8080"),
+    ],
+)
+def test_what_only_a_person_can_mend_can_be_taken_back_at_its_cost(mesh, path, old, new, commit):
+    text, other = (mesh / path).read_text(), (mesh / CADDY).read_text() + "# stays\n"
+    (mesh / path).write_text(text.replace(old, new))
+    (mesh / CADDY).write_text(other)
+    if commit:
+        git(mesh, "commit", "-qam", "a mistake")
+    assert "git restore" not in gitmesh("check").stdout
+    back = check()[0]["answers"][-1]
+    assert back["cost"] == "discards-text"
+    follow(back)
+    assert not check() and ((mesh / path).read_text(), (mesh / CADDY).read_text()) == (text, other)
+
+
+def test_a_file_beside_a_module_that_was_removed_is_brought_back(mesh):
+    module = mesh / "modules/spare"
+    module.mkdir()
+    text = (HERE / "refused/file-missing--a-source-beside-the-module/modules/app/module.yaml").read_text()
+    (module / "module.yaml").write_text(text.replace("module: app", "module: spare"))
+    (module / "app.conf").write_text("kept")
+    git(mesh, "add", "-A")
+    git(mesh, "commit", "-qm", "a module")
+    (module / "app.conf").unlink()
+    mend()
+    assert (module / "app.conf").read_text() == "kept"
 
 
 @pytest.mark.parametrize(

@@ -6,13 +6,14 @@ import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase
+from functools import cache
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from gitmesh.cli.workspace.behind_main import CATCH_UP
 from gitmesh.cli.workspace.checkout import Checkout
-from gitmesh.core.model.refusal import Code, Drop, Fix, Put, Refusal, sort_refusals
+from gitmesh.core.model.refusal import Code, Cost, Drop, Fix, Put, Refusal, sort_refusals
 from gitmesh.core.resolve.public_names import default_names
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.git.log import untracked
@@ -22,6 +23,9 @@ from gitmesh.repo.load.commit import load
 
 if TYPE_CHECKING:
     from gitmesh.cli.workspace.checkout import Checkout
+
+_TRIED = 8
+"""So many changed files are taken back on trial: each costs a resolution of the mesh."""
 
 
 def with_history(checkout: Checkout, refusals: tuple[Refusal, ...]) -> tuple[Refusal, ...]:
@@ -92,12 +96,50 @@ def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[T
             if any(fnmatchcase(path, each) for each in refusal.missing) and tree.files[path] not in renamed
         )
         if gone:
-            command = shlex.join(("git", "restore", f"--source={str(tree.commit)[:12]}", "--", *gone))
             # A module that was there is not misspelt, and another in its place would be another service.
             guess = refusal.code is Code.MODULE_UNKNOWN
             rest = (each for each in refusal.answers if not (guess and each.text.startswith("did you mean")))
-            return replace(refusal, answers=(Fix("bring back what was removed", command), *rest))
+            return replace(
+                refusal, answers=(Fix("bring back what was removed", _restore(tree, *gone)), *rest)
+            )
     return refusal
+
+
+def _restore(tree: Tree, *paths: str) -> str:
+    return shlex.join(("git", "restore", f"--source={str(tree.commit)[:12]}", "--", *paths))
+
+
+def with_way_back(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refusal, ...]:
+    """With a last answer for each that a change of one file has brought: that file as it was, where a trial
+    shows that this ends the refusal and brings no other. What is deployed is not taken back."""
+    earlier, files = _earlier(checkout), checkout.files
+    if checkout.deployed() not in (None, *(each.commit for each in earlier)):
+        return tuple(refusals)
+    changed = [
+        (number, path)
+        for number, tree in enumerate(earlier)
+        for path in sorted(tree.files.keys() & files.keys())
+        if tree.files[path] != files[path] != earlier[-1].files.get(path)
+    ]
+    named = {each.at.file for each in refusals}
+    changed = sorted(changed, key=lambda each: each[1] not in named)[:_TRIED]
+    known = {(each.code, each.subject) for each in checkout.resolve()[1]}
+
+    @cache
+    def left(number: int, path: str) -> set[tuple[Code, str]]:
+        trial = checkout.with_files({path: earlier[number].files[path]})
+        return {(each.code, each.subject) for each in trial.resolve()[1]}
+
+    def answered(refusal: Refusal) -> Refusal:
+        key = refusal.code, refusal.subject
+        for number, path in changed if key in known else ():
+            if left(number, path) <= known - {key}:
+                command = _restore(earlier[number], path)
+                back = Fix(f"take back all that was changed in {path}", command, cost=Cost.DISCARDS_TEXT)
+                return replace(refusal, answers=(*refusal.answers, back))
+        return refusal
+
+    return tuple(map(answered, refusals))
 
 
 def for_branch(refusal: Refusal, merged: Mapping[str, bytes], own: Mapping[str, bytes]) -> Refusal:

@@ -25,7 +25,7 @@ from gitmesh.core.model.mesh import (
     Requirement,
     RotationMode,
 )
-from gitmesh.core.model.refusal import Code, Fix, Put, Refusal, RelatedPlace, Respell, drop_fix
+from gitmesh.core.model.refusal import Code, Fix, Put, Refusal, RelatedPlace, Respell, drop_fix, fill_fix
 
 VAULT = "mesh-vault"
 
@@ -190,7 +190,9 @@ def _check_asks(checker: ModuleChecker, requirement: Requirement, contract: Cont
                 f"{requirement.name}.{name}",
                 f"`{contract.name}` has to be asked with `{name}`",
                 requirement.at,
-                f"say `{name}:` beside `module: {contract.name}`",
+                fill_fix(
+                    f"say `{name}:` beside `module: {contract.name}`", ask.schema, requirement.at.child(name)
+                ),
                 related=(RelatedPlace(contract.at.child("asks", name), "asked for here"),),
             )
 

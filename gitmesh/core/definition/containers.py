@@ -21,7 +21,7 @@ from gitmesh.core.model import schedule
 from gitmesh.core.model.image_versions import tag_of, version_of
 from gitmesh.core.model.mesh import Container, EnvFile, Job, Json, Mount, ProviderKind, Requirement
 from gitmesh.core.model.reference import Text
-from gitmesh.core.model.refusal import At, Code, Cost, Fix, Put, RelatedPlace, drop_fix
+from gitmesh.core.model.refusal import At, Code, Cost, Fix, Put, RelatedPlace, drop_fix, fill_fix
 
 _PLACES = ("directory", "volume", "access", "device")
 _PATH = re.compile(r"""(?:^|[:,;=\s"'\[]|(?:file|unix)://|sqlite[a-z0-9+]*:///)(/(?!/)[^:,;=\s"'\]?#]+)""")
@@ -52,7 +52,8 @@ def check_containers(checker: ModuleChecker) -> None:
 def _check_schedule(checker: ModuleChecker, job: Job) -> None:
     wrong = schedule.schedule_problem(job.schedule)
     if wrong is not None:
-        checker.refuse(Code.SCHEMA, f"jobs.{job.name}", wrong, job.at.child("at").of_value(), schedule.ANSWER)
+        answer = fill_fix(schedule.ANSWER, {"type": "string", "examples": ["daily", "Mon..Fri *-*-* 02:30"]})
+        checker.refuse(Code.SCHEMA, f"jobs.{job.name}", wrong, job.at.child("at").of_value(), answer)
 
 
 def _check_container(checker: ModuleChecker, container: Container, name: str, inside: Container) -> None:

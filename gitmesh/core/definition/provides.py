@@ -19,9 +19,11 @@ from gitmesh.core.model.mesh import (
     RotationMode,
 )
 from gitmesh.core.model.reference import Ref, Text, references
-from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace, Respell, drop_fix
+from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace, Respell, drop_fix, fill_fix
 
 _LOGIN = Ref("consumer", "login")
+_OWN_LOGIN = {"type": "string", "pattern": r"\$\{consumer:login\}", "examples": [str(_LOGIN)]}
+_ONE_LOGIN = {"type": "string", "not": {"pattern": r"\$\{consumer:"}}
 _OWN = {"vault": "secret", "git": "git-account"}
 """Adapters that are gitmesh's own, and the one contract that each provides."""
 _REACHED = {"vault": ("directory",), "git": ("access",), "edge": ("directory", "port")}
@@ -122,17 +124,17 @@ def _check_credential(checker: ModuleChecker, provision: Provision, contract: Co
         for name in with_login:
             fault = f"`{name}` says a consumer's login, and all consumers have one credential"
             answer = f"write the login out, or don't serve `{credential.secret}`"
-            _mismatch(checker, provision, contract, name, fault, answer)
+            _mismatch(checker, provision, contract, name, fault, fill_fix(answer, _ONE_LOGIN))
     elif login is not None and login in provision.serves and login not in with_login and not shared:
         fault = f"`{login}` is served without `${{consumer:login}}`, and each consumer has its own credential"
         answer = (
             f"write `${{consumer:login}}` in it, or serve `{credential.secret}` too: one credential for all"
         )
-        _mismatch(checker, provision, contract, login, fault, answer)
+        _mismatch(checker, provision, contract, login, fault, fill_fix(answer, _OWN_LOGIN))
 
 
 def _mismatch(
-    checker: ModuleChecker, provision: Provision, contract: Contract, name: str, fault: str, answer: str
+    checker: ModuleChecker, provision: Provision, contract: Contract, name: str, fault: str, answer: str | Fix
 ) -> None:
     checker.refuse(
         Code.PROVIDES_MISMATCH,
@@ -169,8 +171,12 @@ def _check_lacking(checker: ModuleChecker, provision: Provision, contract: Contr
         f"provides.{contract.name}" + ("" if several else f".{lacking[0]}"),
         f"nothing says the {'fields' if several else 'field'} {named} of `{contract.name}`",
         provision.at,
-        f"serve {them}, `serves: {{{lacking[0]}: …}}`, or list {them} in `answers`, if only the backend "
-        f"knows {them}",
+        fill_fix(
+            f"serve {them}, `serves: {{{lacking[0]}: …}}`, or list {them} in `answers`, if only the backend "
+            f"knows {them}",
+            {"type": "string", "description": f"What a consumer gets as `{lacking[0]}`."},
+            provision.at.child("serves", lacking[0]),
+        ),
         related=tuple(
             RelatedPlace(contract.at.child("fields", each), "the contract's field") for each in lacking
         ),
@@ -316,12 +322,18 @@ def _check_provisioner(checker: ModuleChecker, provision: Provision, provisioner
                 root=f"{checker.module.name} provides {contract}",
             )
     if (provisioner.adapter == "git") != (provisioner.keys is not None):
+        answer = "for `git` say `keys: REQUIREMENT`, an access; for another leave `keys` out"
+        folders = [
+            key for key, each in requires.items() if each.contract == "access" and key != provisioner.at
+        ]
         checker.refuse(
             Code.PROVIDES_MISMATCH,
             name,
             "the adapter `git`, and no other, names the folder of its authorized_keys",
             at,
-            "for `git` say `keys: REQUIREMENT`, an access; for another leave `keys` out",
+            drop_fix(answer, at.child("keys"))
+            if provisioner.keys
+            else fill_fix(answer, {"enum": folders}, at.child("keys")),
         )
     wanted = _REACHED.get(provisioner.adapter, ("port",))
     for key, named in (("at", provisioner.at), ("keys", provisioner.keys)):

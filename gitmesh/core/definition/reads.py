@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 
 from gitmesh.core.definition.checker import ModuleChecker, suggest
-from gitmesh.core.definition.retired_forms import RETIRED
+from gitmesh.core.definition.retired_forms import RETIRED, retired_fix
 from gitmesh.core.model.mesh import (
     Container,
     Content,
@@ -22,7 +23,7 @@ from gitmesh.core.model.mesh import (
     Tree,
 )
 from gitmesh.core.model.reference import Ref, Text, references
-from gitmesh.core.model.refusal import At, Code, RelatedPlace, drop_fix
+from gitmesh.core.model.refusal import TEXT, At, Code, Cost, Drop, Fix, Put, RelatedPlace, Respell, drop_fix
 
 _TAKES_SECRETS = (TextPosition.FILE, TextPosition.ENV_FILE, TextPosition.SERVES)
 
@@ -171,7 +172,8 @@ def _check_ref(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> None:
 def _unknown_requirement(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> None:
     if ref.requirement in RETIRED:
         message = f"`${{{ref.requirement}:…}}` is a form that is no more"
-        checker.refuse(Code.RETIRED_FORM, str(ref), message, spot.where, RETIRED[ref.requirement])
+        answer = retired_fix(str(ref), checker.module.requires)
+        checker.refuse(Code.RETIRED_FORM, str(ref), message, spot.where, answer)
         return
     checker.refuse(
         Code.REFERENCE_UNKNOWN,
@@ -223,15 +225,33 @@ def _check_field(
         _check_scalar(checker, spot, ref, schema.get("type"))
 
 
+def _readers(module: Module, spot: ModuleText) -> list[Container]:
+    """The containers that get a text; for a job, the one that it runs in."""
+    pairs = [(each, each) for each in module.containers.values()]
+    pairs += [
+        (job.spec, module.containers.get(job.container or "", job.spec) if job.where == "in" else job.spec)
+        for job in module.jobs.values()
+    ]
+    return [inside for own, inside in pairs if any(each.at == spot.at for each in _of_container(own, False))]
+
+
 def _check_location(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> None:
     if spot.on_host:
         return
+    paths = {
+        tuple(path for path, it in each.mounts.items() if it.requirement == ref.requirement and not it.sub)
+        for each in _readers(checker.module, spot)
+    }
+    answer = Fix(f"mount it, `mounts: {{/a/path: {ref.requirement}}}`, and write that path here")
+    # It replaces a part of a scalar, whatever its quotes are.
+    if len(paths) == 1 and re.fullmatch(r"[\w./-]+", path := " ".join(paths.pop())):
+        answer = Fix(f"write `{path}`, where it is mounted", edits=(Respell(str(ref), path),))
     checker.refuse(
         Code.HOST_PATH_EXPOSED,
         str(ref),
         f"a path of the host stands in {spot.place.value}; software sees the container's side of a mount",
         spot.where,
-        f"mount it, `mounts: {{/a/path: {ref.requirement}}}`, and write that path here",
+        answer,
     )
 
 
@@ -258,8 +278,25 @@ def _check_secret(
             f"a secret stands in {spot.place.value}, where others can read it",
             spot.where,
             f"give it as a file: `{{file: '{ref}'}}` under `env`, or under `files`",
-            "where the software can take it no other way: `env-file`, with a reason",
+            _env_file_fix(checker.module, spot, ref),
         )
+
+
+def _env_file_fix(module: Module, spot: ModuleText, ref: Ref) -> Fix:
+    """The software gets the same variable by it. As a file it would take a path for its secret, so that only
+    who knows the software can write that."""
+    text = "where the software can take it no other way: `env-file`, with a reason"
+    keys = spot.at.keys
+    if spot.text != (ref,) or keys[::2] != ("containers", "env"):
+        return Fix(text)
+    there = At(spot.at.file, (*keys[:2], "env-file"))
+    edits = (Drop(), Put(there.child("env", keys[3]), str(ref)))
+    container = module.containers[str(keys[1])]
+    if container.env_file_reason and container.place("env-file") == there:
+        return Fix(text, edits=edits, cost=Cost.WIDENS_ACCESS)
+    types = {TEXT: {"type": "string", "description": "Why the software can't read it from a file."}}
+    # The placeholder comes last: filled, it would shift the columns of an edit after it.
+    return Fix(text, edits=(*edits, Put(there.child("reason"), TEXT)), types=types, cost=Cost.WIDENS_ACCESS)
 
 
 def _check_served_secret(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> None:
@@ -320,7 +357,11 @@ def _check_consumer(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> None:
         str(ref),
         "this is nothing that may be said of a consumer here",
         spot.where,
-        "it may say " + ", ".join(f"`${{consumer:{each}}}`" for each in may),
+        Fix(
+            "it may say " + ", ".join(f"`${{consumer:{each}}}`" for each in may),
+            edits=(Respell(str(ref), "${consumer:NAME}"),),
+            types={"NAME": {"enum": list(may)}},
+        ),
     )
 
 

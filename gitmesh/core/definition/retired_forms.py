@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+
+from gitmesh.core.model.refusal import Fix, Respell
 
 RETIRED: Mapping[str, str] = {
     "bound": "name the requirement itself: `${requirement:field}`",
@@ -18,3 +20,13 @@ RETIRED: Mapping[str, str] = {
 
 HOST_PATH = "require it, `data: {host: directory, owner: '0:0', mode: '0750'}`, and mount `data`"
 """What stands for a path of the host in a mount."""
+
+_FIELDS = {"secret": ":value", "setting": ":value", "settings": ":value", "bound": ""}
+"""What follows the rest of a form that named a requirement."""
+
+
+def retired_fix(found: str, required: Collection[str]) -> Fix:
+    """The answer to the retired form `found`, with today's where what it names is `required` already."""
+    head, _, rest = found[2:-1].partition(":")
+    is_known = head in _FIELDS and rest.partition(":")[0] in required
+    return Fix(RETIRED[head], edits=(Respell(found, f"${{{rest}{_FIELDS[head]}}}"),) if is_known else ())

@@ -174,13 +174,23 @@ class Drop(Struct, frozen=True):
 
 
 class Put(Struct, frozen=True):
-    """Let a JSON value stand at a place."""
+    """Let a JSON value stand at a place; None is the one that is refused."""
 
-    at: At
+    at: At | None
     value: object
 
 
-Edit = Respell | Quote | Drop | Put
+class Overwrite(Struct, frozen=True):
+    """For a file that can't be read: from where to where its text is replaced, and by what. The indexes count
+    characters of the text as it is, and the stretches don't overlap."""
+
+    stretches: tuple[tuple[int, int, str], ...]
+
+
+Edit = Respell | Quote | Drop | Put | Overwrite
+
+TEXT = "${VALUE}"
+"""The placeholder of a text. It is no reference, so that a module which keeps it is refused."""
 
 
 class Cost(StrEnum):
@@ -212,6 +222,13 @@ class Fix(PartialStruct, frozen=True):
 def drop_fix(text: str, at: At | None = None) -> Fix:
     """The answer that takes out what is refused, or what stands `at` another place."""
     return Fix(text, edits=(Drop(at),))
+
+
+def fill_fix(text: str, schema: Mapping[str, object], at: At | None = None) -> Fix:
+    """The answer that writes a value of `schema` for what is refused, or `at` another place. Only for where
+    the placeholder itself is refused."""
+    word = TEXT if schema.get("type") == "string" else "VALUE"  # in quotes, a number would be none
+    return Fix(text) if schema.get("enum") == [] else Fix(text, edits=(Put(at, word),), types={word: schema})
 
 
 def as_fixes(answers: Iterable[str | Fix]) -> tuple[Fix, ...]:

@@ -17,7 +17,7 @@ from gitmesh.core.definition.checker import handed_value_fix, suggest
 from gitmesh.core.model.hostname import STRAY, has_invalid_character
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Contract, Json, Module, Node, Registry, RolloutPolicy
-from gitmesh.core.model.refusal import At, Code, Drop, Fix, Refusal, Respell, as_fixes
+from gitmesh.core.model.refusal import At, Code, Drop, Fix, Refusal, Respell, as_fixes, fill_fix
 
 FILE = "mesh.yaml"
 
@@ -31,6 +31,8 @@ SHIPPED_SEATS: Mapping[str, str | None] = {
 }
 """The seats of every mesh and what each delivers; a foundation seat delivers nothing."""
 
+_EXAMPLE = "ssh://git@git.example.org/hellas.git"
+_A_REMOTE = {"type": "string", "description": "A git remote, without a password.", "examples": [_EXAMPLE]}
 _REMOTE = re.compile(
     r"(?:ssh|https?)://(?:[^\s/@]+@)?[A-Za-z0-9][A-Za-z0-9.-]*(?::[0-9]{1,5})?/\S*"
     r"|(?:ssh|https?)://(?:[^\s/@]+@)?\[[0-9a-fA-F:.]+\](?::[0-9]{1,5})?/\S*"
@@ -152,14 +154,16 @@ def check_remote(remote: str, at: At) -> Iterator[Refusal]:
         yield _wrong(
             "a password stands in the URL, and every node and every clone reads this file",
             at,
-            "write the URL without it, and change the password: it is no secret any more",
+            fill_fix(
+                "write the URL without it, and change the password: it is no secret any more", _A_REMOTE
+            ),
             "a node's access to git is its own: an ssh key, or a file of git credentials",
             code=Code.SECRET_EXPOSED,
             subject=at.file,
         )
     elif not _REMOTE.fullmatch(remote):
         message = "expected a git remote by ssh, https or an absolute path"
-        yield _wrong(message, at, "such as `ssh://git@git.example.org/hellas.git`", subject=at.file)
+        yield _wrong(message, at, fill_fix(f"such as `{_EXAMPLE}`", _A_REMOTE), subject=at.file)
 
 
 def _check_seat_contracts(settings: Mapping[str, Json], beside: CommitContents) -> Iterator[Refusal]:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.definition.checker import suggest
 from gitmesh.core.definition.reads import module_texts
-from gitmesh.core.definition.retired_forms import RETIRED
+from gitmesh.core.definition.retired_forms import retired_fix
 from gitmesh.core.model.mesh import (
     ConditionalPart,
     Container,
@@ -30,7 +30,7 @@ from gitmesh.core.model.mesh import (
     Upgrade,
 )
 from gitmesh.core.model.reference import Ref, ReferenceSyntaxError, Text, parse
-from gitmesh.core.model.refusal import At, Code, Fix, Refusal, as_fixes
+from gitmesh.core.model.refusal import At, Code, Fix, Refusal, as_fixes, fill_fix
 from gitmesh.core.model.schedule import zone_of
 from gitmesh.repo.load.http_shorthand import expand_http, requirement_at
 from gitmesh.repo.load.like import merge_like
@@ -129,7 +129,9 @@ class _ModuleParser:
         if bad.retired:
             head = bad.found.removeprefix("${").partition(":")[0].rstrip("}")
             message = f"`${{{head}:…}}` is a form that is no more"
-            self.refuse(Code.RETIRED_FORM, message, at, RETIRED[head])
+            self.refuse(
+                Code.RETIRED_FORM, message, at, retired_fix(bad.found, self.value.get("requires", ()))
+            )
             return
         self.refuse(
             Code.REFERENCE_FORM,
@@ -242,7 +244,9 @@ class _ModuleParser:
                 message = f"it is like itself: {' -> '.join((*path, name, other))}"
             if not path:
                 known = [each for each in own if each not in (name, other)]
-                self.refuse(Code.CONTAINER_UNKNOWN, message, at, suggest(other, known, "other container"))
+                answer = suggest(other, known, "other container")
+                answer = answer if answer.edits else fill_fix(answer.text, {"enum": known})
+                self.refuse(Code.CONTAINER_UNKNOWN, message, at, answer)
             return own[name]
         base = self._like(other, entries, own, (*path, name))
         return merge_like(base, own[name], entries[other], entries[name])
@@ -347,6 +351,7 @@ class _ModuleParser:
             at.of_value(),
             suggest(name, self.beside, "file beside the module"),
         )
+        self.refusals[-1] = replace(self.refusals[-1], missing=(f"{folder}/{name}",))
 
     # --- jobs and provisions ---------------------------------------------------------------------------
 

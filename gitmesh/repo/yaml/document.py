@@ -19,7 +19,9 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import (
     At,
     Code,
+    Cost,
     Fix,
+    Overwrite,
     Quote,
     Refusal,
     RelatedPlace,
@@ -47,6 +49,8 @@ __all__ = ["check", "locate", "read"]
 
 if TYPE_CHECKING:
     from gitmesh.repo.yaml.parse import Document, YamlNode
+
+    _Entry = tuple[YamlNode, YamlNode]
 
 _load = ryaml.loads  # type: ignore[attr-defined]  # ryaml's own stubs do not re-export it
 
@@ -195,7 +199,7 @@ class _ValueBuilder:
 
     def _mapping(self, node: YamlNode, keys: tuple[str | int, ...]) -> dict[str, Json]:
         result: dict[str, Json] = {}
-        seen: dict[str, YamlNode] = {}
+        seen: dict[str, _Entry] = {}
         for key_node, value_node in node.entries:
             key = self._key(key_node, keys)
             if key is None:
@@ -203,7 +207,7 @@ class _ValueBuilder:
                 continue
             composed = unicodedata.normalize("NFC", key)
             if composed in seen:
-                self._duplicate(key, seen[composed], key_node, keys)
+                self._duplicate(key, seen[composed], (key_node, value_node), keys)
             elif composed != key:
                 self.refuse(
                     Code.YAML_SCALAR,
@@ -212,7 +216,7 @@ class _ValueBuilder:
                     (*keys, key),
                     "write its accented characters as single characters",
                 )
-            seen.setdefault(composed, key_node)
+            seen.setdefault(composed, (key_node, value_node))
             result[key] = self.value(value_node, (*keys, key))
         return result
 
@@ -232,10 +236,10 @@ class _ValueBuilder:
             self._unquoted(node, keys, f"a key that is no text {where}", is_key=True)
         return None
 
-    def _duplicate(self, key: str, first: YamlNode, second: YamlNode, keys: tuple[str | int, ...]) -> None:
+    def _duplicate(self, key: str, first: _Entry, second: _Entry, keys: tuple[str | int, ...]) -> None:
         if len(self.refusals) >= MAX_PROBLEMS:
             return
-        here, there = self._span(second), self._span(first)
+        here, there = self._span(second[0]), self._span(first[0])
         self.refusals.append(
             Refusal(
                 Code.YAML_DUPLICATE_KEY,
@@ -244,9 +248,17 @@ class _ValueBuilder:
                 At(self.file, (*keys, key), span=here),
                 label="again here",
                 related=(RelatedPlace(At(self.file, (*keys, key), span=there), "first here"),),
-                answers=(Fix("keep one of the two"),),
+                answers=(self._without(second, "keep the first"), self._without(first, "or keep the second")),
             )
         )
+
+    def _without(self, entry: _Entry, text: str) -> Fix:
+        """The answer that takes out an entry which has its lines to itself."""
+        start = self.text.rfind("\n", 0, entry[0].start) + 1
+        rest = re.compile(r"[ \t]*(#.*)?\r?(\n|\Z)").match(self.text, entry[1].end)
+        if rest is None or self.text[start : entry[0].start].strip():
+            return Fix(text)
+        return Fix(text, edits=(Overwrite(((start, rest.end(), ""),)),), cost=Cost.DISCARDS_TEXT)
 
     def _scalar(self, node: YamlNode, keys: tuple[str | int, ...], *, is_key: bool) -> Json:
         text = node.value
@@ -280,13 +292,13 @@ class _ValueBuilder:
             )
         self.refuse(Code.YAML_SCALAR, message, node, keys, answer, value=not is_key)
 
-    def problem(self, kind: str, text: str, start: int, end: int, answer: str) -> None:
+    def problem(self, kind: str, text: str, start: int, end: int, answer: str | Fix) -> None:
         """A problem of the document itself, as a refusal."""
         from gitmesh.repo.yaml import parse as nodes
 
         code = {"syntax": Code.YAML_SYNTAX, "feature": Code.YAML_FEATURE, "size": Code.FILE_TOO_LARGE}[kind]
         at = At(self.file, span=nodes.span(self.text, start, end))
-        answers = (Fix(answer),) if answer else ()
+        answers = as_fixes([answer]) if answer else ()
         self.refusals.append(Refusal(code, self.file, text, at, answers=answers))
 
     def refuse(

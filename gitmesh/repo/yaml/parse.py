@@ -26,7 +26,7 @@ from ruamel.yaml.events import (
     SequenceStartEvent,
 )
 
-from gitmesh.core.model.refusal import Span
+from gitmesh.core.model.refusal import Fix, Overwrite, Span
 from gitmesh.repo.yaml.strict import MAX_DEPTH, MAX_EVENTS, MAX_PROBLEMS
 
 INVISIBLE = re.compile(
@@ -44,7 +44,7 @@ class YamlProblem(Struct, frozen=True):
     text: str
     start: int
     end: int
-    answer: str = ""
+    answer: str | Fix = ""
 
 
 class YamlNode(Struct):
@@ -230,11 +230,15 @@ class _Builder:
 
     def _check_properties(self, event: Any) -> None:
         if event.anchor is not None:
-            self._refuse(event, "an anchor (`&`)", "write the value out where it is needed")
+            found = re.compile(r"&\S+ *").match(self.text, event.start_mark.index)
+            answer = Fix("write the value out where it is needed")
+            if found and f"*{event.anchor}" not in self.text:
+                answer = Fix("remove it: nothing refers to it", edits=(Overwrite(((*found.span(), ""),)),))
+            self._refuse(event, "an anchor (`&`)", answer)
         if event.tag is not None:
             self._refuse(event, "a tag (`!`)", "remove it: a value's type is how it is written")
 
-    def _refuse(self, event: Any, what: str, answer: str) -> None:
+    def _refuse(self, event: Any, what: str, answer: str | Fix) -> None:
         start = event.start_mark.index
         end = max(start, min(event.end_mark.index, self._line_end(start)))
         self.document.problems.append(YamlProblem("feature", what, start, end, answer))

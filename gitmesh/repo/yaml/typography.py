@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
+from gitmesh.core.model.refusal import Fix, Overwrite
 from gitmesh.repo.yaml.parse import Document, YamlNode, YamlProblem, parse, place
 from gitmesh.repo.yaml.strict import PASTED
 
@@ -19,6 +20,8 @@ _NO_WIDTH = "\u200b\u2060"
 _BLANK = " \t\r\n"
 _SHOWN = 5
 """So many more lines are named."""
+_MOST = 100
+"""So many are mended by one answer."""
 
 
 def with_typography_problems(text: str, document: Document) -> Document:
@@ -34,7 +37,8 @@ def with_typography_problems(text: str, document: Document) -> Document:
     found: dict[str, list[int]] = {}
     for index in _misplaced(text, document):
         found.setdefault(PASTED[text[index]], []).append(index)
-    document.problems += [_problem(text, indexes) for indexes in found.values()]
+    ends = {node.start: node.end - 1 for node in _scalars(document.root)}
+    document.problems += [_problem(text, indexes, ends) for indexes in found.values()]
     return document
 
 
@@ -79,16 +83,22 @@ def _is_own(text: str, index: int, node: YamlNode) -> bool:
             return False
 
 
-def _problem(text: str, indexes: list[int]) -> YamlProblem:
-    """Characters of one kind, at the first of them."""
+def _meant(text: str, index: int) -> str:
+    if text[index] == "\u2014" and not text[index + 1 : index + 2].isspace():
+        return "--"
+    return "" if text[index] in _NO_WIDTH else PASTED[text[index]]
+
+
+def _problem(text: str, indexes: list[int], ends: Mapping[int, int]) -> YamlProblem:
+    """Characters of one kind, at the first of them. `ends` leads from a scalar's first character to its
+    last."""
     index = indexes[0]
     char, plain = text[index], PASTED[text[index]]
     if plain == " ":
         message = f"a space that is none to YAML (U+{ord(char):04X}), as copied text has it"
         answer = "remove it" if char in _NO_WIDTH else "write a plain space"
     else:
-        if char == "\u2014" and not text[index + 1 : index + 2].isspace():
-            plain = "--"
+        plain = _meant(text, index)
         message = (
             f"a typographic `{char}`, as word processors and chat programs write it, where YAML has `{plain}`"
         )
@@ -97,4 +107,9 @@ def _problem(text: str, indexes: list[int]) -> YamlProblem:
     if lines:
         more = f" and {len(lines) - _SHOWN} more" if len(lines) > _SHOWN else ""
         message += f"; so on line {', '.join(map(str, lines[:_SHOWN]))}{more}"
-    return YamlProblem("syntax", message, index, index + 1, answer)
+    quoted = [(each, ends.get(each, each)) for each in indexes[:_MOST] if plain in "'\""]
+    mended = {*indexes[:_MOST], *(end for _, end in quoted if text[end] in PASTED)}
+    edit = Overwrite(tuple((each, each + 1, _meant(text, each)) for each in sorted(mended)))
+    # In plain quotes a backslash would begin an escape, and two apostrophes would be one.
+    is_same = not any(re.search(r"\\|''", text[start:end]) for start, end in quoted)
+    return YamlProblem("syntax", message, index, index + 1, Fix(answer, edits=(edit,) if is_same else ()))

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from gitmesh.assets import asset
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import (
+    TEXT,
     At,
     Code,
     Drop,
@@ -27,6 +28,7 @@ from gitmesh.core.model.refusal import (
     Refusal,
     Respell,
     as_fixes,
+    fill_fix,
 )
 from gitmesh.repo.yaml.habits import compose_key_hint, compose_value_hint
 from gitmesh.repo.yaml.root_causes import intended_key, root_violations, unknown_keys
@@ -61,6 +63,7 @@ _MOST = 50
 """More violations than this in one file are not worth reading."""
 
 _SEE_SCHEMA = "see what stands where: gitmesh schema {}"
+_OF_SCALAR = ("description", "type", "enum", "pattern", "minimum", "maximum", "maxLength", "examples")
 _TYPES = {
     "object": "a map",
     "array": "a list",
@@ -154,7 +157,7 @@ def _refusals(file: str, error: Violation) -> Iterator[Refusal]:
             yield _one_of(file, keys, error, message)
         case _:
             text = message or _plain(error)
-            known = compose_value_hint(keys, error.instance) or _answer(file, keys, error)
+            known = compose_value_hint(keys, error.instance) or _fillable(_answer(file, keys, error), error)
             answer = known or (None if "expected" in text else "see its schema: gitmesh schema")
             yield _refusal(file, keys, text, answer, value=True)
 
@@ -253,7 +256,17 @@ def _one_of(file: str, keys: tuple[str | int, ...], error: Violation, message: s
     expected = message or f"expected {_listed(choices, 'or')}"
     tail = f"; did you mean `{close}`?" if close else ""
     answer = Fix(f"write `{close}`", edits=(Respell(error.instance, close),)) if close else None
-    return _refusal(file, keys, expected + tail, answer, value=True)
+    return _refusal(file, keys, expected + tail, _fillable(answer, error), value=True)
+
+
+def _fillable(answer: str | Fix | None, error: Violation) -> str | Fix | None:
+    """With a placeholder for a scalar whose own schema says all that it may be, and refuses that."""
+    known = error.schema if isinstance(error.schema, Mapping) else {}
+    is_narrow = known.get("type") == "string" and not re.search(known.get("pattern", ""), TEXT)
+    is_narrow = is_narrow or known.get("type") in ("integer", "boolean") or "enum" in known
+    if isinstance(answer, Fix) or isinstance(error.instance, dict | list) or not is_narrow:
+        return answer
+    return fill_fix(answer or "write one that fits", {key: known[key] for key in _OF_SCALAR if key in known})
 
 
 def _plain(error: Violation) -> str:
