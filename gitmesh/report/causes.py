@@ -100,7 +100,7 @@ def fold_causes(causes: Iterable[Cause]) -> list[Cause]:
         node = rf"\b{re.escape(subject_node(condition.subject))}\b"
         words = re.sub(rf"{node}|\b[\d.:-]{{5,}}\b", "", condition.message)
         if re.search(rf"{GUARDED.pattern}|\bgitmesh [a-z][^;:,`]*{node}", condition.message):
-            words = condition.subject
+            words = f"{condition.subject}: {condition.message}"
         same = (
             condition.subject.rpartition("@")[0],
             condition.reason,

@@ -9,8 +9,10 @@ from msgspec.structs import replace
 
 from gitmesh import explain
 from gitmesh.core.model.condition import Condition, Reason, Severity, waiting_condition
+from gitmesh.core.model.guarded_command import guarded_by
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import Code
+from gitmesh.report.causes import Cause, fold_causes
 from gitmesh.report.notices import problems_in
 from gitmesh.report.overview import Overview, render, sentence
 from gitmesh.report.report_summary import read_report, with_neighbour_reports
@@ -279,3 +281,9 @@ ANEW = "or let it begin anew: gitmesh assign gitea athens --fresh database"
 def test_what_a_provider_has_lost_is_not_looked_for_in_a_log(ways: str, offered: list[str]) -> None:
     found = told(sparta=[failed(APPS[0], Reason.PROVIDER_REFUSED, f"has trouble with its database: {ways}")])
     assert re.findall("try: (.*)", render(found)) == offered
+
+
+def test_two_directories_of_one_service_each_keep_their_command():
+    copies = (guarded_by("athens", f"rsync sparta:/{each}/ /{each}/") for each in ("config", "data"))
+    causes = [Cause(failed("gitea@athens", Reason.JOB_FAILED, each)) for each in copies]
+    assert fold_causes(causes) == causes
