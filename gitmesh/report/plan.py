@@ -60,7 +60,10 @@ def _step(step: Step) -> str:
 
 def _changed(value: ValueChange) -> str:
     major = " (another MAJOR version)" if value.major else ""
-    same = "; the SAME digest, and so the same image: gitmesh image pin MODULE" if value.same_digest else ""
+    module = value.subject.removeprefix("image of ").partition(".")[0]
+    same = (
+        f"; the SAME digest, and so the same image: gitmesh image pin {module}" if value.same_digest else ""
+    )
     return f"{value.subject}: {value.old} to {value.new}{major}{same}"
 
 

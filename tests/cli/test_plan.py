@@ -487,4 +487,7 @@ def test_a_tag_that_changes_without_its_digest_is_said_to_change_nothing(mesh: P
     pinned = FILES[GITEA].replace("sha256:…", f"sha256:{'0' * 64}")
     commit(make(mesh, {GITEA: pinned}))
     make(mesh, {GITEA: pinned.replace("1.24.6", "1.24.7")})
-    assert "1.24.7; the SAME digest" in plan(mesh, "--base", "HEAD").output
+    assert (
+        "1.24.7; the SAME digest, and so the same image: gitmesh image pin gitea\n"
+        in plan(mesh, "--base", "HEAD").output
+    )

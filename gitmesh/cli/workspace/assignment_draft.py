@@ -144,6 +144,8 @@ def known_module(mesh: Mesh, name: str) -> Module:
         return mesh.modules[name]
     if f"modules/{name}" in mesh.broken:
         raise CommandError(f"module `{name}` is refused itself", "gitmesh check")
+    if name in mesh.nodes:
+        raise UsageError(f"`{name}` is a node, and a module is wanted in its place: MODULE comes before NODE")
     raise unknown_name_error("module", name, mesh.modules, mesh.broken)
 
 
@@ -159,7 +161,8 @@ def known_assignment(mesh: Mesh, id_: str) -> Assignment:
         return mesh.assignments[id_]
     module, at, node = id_.partition("@")
     if not at:
-        raise UsageError(f"`{id_}` is no assignment: one is called MODULE@NODE")
+        known = _list(each.id for each in mesh.assignments.values() if each.module == module)
+        raise UsageError(f"`{id_}` is no assignment: one is called MODULE@NODE{known and f', as {known}'}")
     known_module(mesh, module)
     known_node(mesh, node)
     elsewhere = [each.id for each in mesh.assignments.values() if each.module == module]
