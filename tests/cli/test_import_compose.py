@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import subprocess
 from pathlib import Path
 
 import jsonschema
@@ -94,6 +95,16 @@ def test_it_says_where_to_look_for_a_secret_that_it_missed(mesh: Path, forge: Pa
     (forge / "site.conf").write_text("word rose\n")
     notes = json.loads(imported(mesh, forge, "--yes", "--format", "json").output)["notes"]
     assert "read site.conf, imported.yaml in" in notes[0]
+
+
+def test_passwords_that_the_next_step_would_commit_are_named(mesh, forge):
+    subprocess.run(["git", "init", "-q", mesh], check=True)
+    assert "warning" not in imported(mesh, forge, "--name", "outside").output
+    inside = shutil.copytree(forge, mesh / "old")
+    (inside / ".env").write_text("PASSWORD=tulip-and-rose\n")
+    assert f"in clear in {inside}/compose.yaml, {inside}/.env: " in imported(mesh, inside).output
+    (inside / ".gitignore").write_text("*\n")
+    assert "warning" not in imported(mesh, inside, "--name", "ignored").output
 
 
 def test_an_image_that_its_registry_lacks_is_called_so(mesh: Path, forge: Path) -> None:

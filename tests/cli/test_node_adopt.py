@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import subprocess
 from collections.abc import Callable
 from itertools import takewhile
 from pathlib import Path
@@ -89,6 +90,12 @@ def test_it_says_what_it_did_what_it_could_not_and_what_comes_next(mesh: Path) -
 
 
 @pytest.mark.rule("G13")
+def test_passwords_that_the_next_step_would_commit_are_named(mesh):
+    subprocess.run(["git", "init", "-q", mesh], check=True)
+    inside = changed(mesh, lambda _: None).rename(mesh / "athens.json")
+    assert f"secrets may stand in clear in {inside}: " in adopt(mesh, source=inside).output
+
+
 def test_adopting_again_writes_nothing(mesh: Path) -> None:
     adopt(mesh)
     before = written(mesh)

@@ -21,7 +21,7 @@ from gitmesh.cli.workspace.assignment_draft import AssignmentDraft, known_node, 
 from gitmesh.cli.workspace.checkout import Checkout, open_mesh
 from gitmesh.cli.workspace.file_headings import add_assignment_headings
 from gitmesh.cli.workspace.options import format_option, repo_option
-from gitmesh.cli.workspace.save_edits import next_step, write
+from gitmesh.cli.workspace.save_edits import exposed_inputs, next_step, write
 from gitmesh.composefile.carry_over import (
     RenamedServiceError,
     carry_over,
@@ -45,7 +45,7 @@ from gitmesh.composefile.reimport import (
     why_unread,
 )
 from gitmesh.composefile.scene import image_of
-from gitmesh.composefile.value import ComposeLine, ComposeProblem, ComposeSyntaxError
+from gitmesh.composefile.value import ComposeLine, ComposeProblem, ComposeSyntaxError, scalars
 from gitmesh.composefile.words import to_module_name
 from gitmesh.core.model.mesh import Assignment, Json
 from gitmesh.images.registry import inspect_images
@@ -136,6 +136,7 @@ def compose(
             waits=waits,
             is_new=f"modules/{module}/module.yaml" not in checkout.files,
             repo=checkout.folder,
+            warnings=exposed_inputs(checkout, _inputs(project)),
         )
         if form == "json":
             _tell_program(checkout, changes, shown)
@@ -166,6 +167,13 @@ def _project(files: Sequence[Path], profiles: Iterable[str], form: str) -> Proje
     if not project.parts:
         raise CommandError(f"{found[0]}: no service of it is on", "gitmesh import compose … --profile NAME")
     return project
+
+
+def _inputs(project: Project) -> list[Path]:
+    """The files in which a project's secrets are written."""
+    secrets = (each.get("file") for each in project.sections.get("secrets", {}).values())
+    found = [Path(each.at.file) for part in project.parts.values() for each in scalars(part)]
+    return found + [project.folder / each for each in (*project.env_files, *(e.text for e in secrets if e))]
 
 
 def _unnamed(files: Sequence[Path]) -> list[Path]:
@@ -371,6 +379,7 @@ class _ImportSummary(Struct, frozen=True, kw_only=True):
     waits: bool
     is_new: bool = False
     repo: Path | None = None
+    warnings: Sequence[str] = ()
 
     @property
     def adopting(self) -> str:
@@ -428,11 +437,11 @@ def _actions(checkout: Checkout, changes: dict[str, bytes | None]) -> list[tuple
 
 
 def _in_clear(shown: _ImportSummary, actions: Iterable[tuple[str, str]]) -> list[str]:
-    """The warning for those of the module's files that were written, if any were."""
+    """The warnings for those of the module's files that were written, if any were."""
     folder = f"modules/{shown.module}/"
     written = (path for path, action in actions if action in ("added", "changed"))
     names = [path.removeprefix(folder) for path in written if path.startswith(folder)]
-    return [plaintext_warning(shown.module, names)] if names else []
+    return [plaintext_warning(shown.module, names), *shown.warnings] if names else []
 
 
 def _tell_lists(shown: _ImportSummary) -> None:

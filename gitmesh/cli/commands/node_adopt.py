@@ -26,7 +26,7 @@ from gitmesh.cli.workspace.assignment_draft import AssignmentDraft, known_module
 from gitmesh.cli.workspace.checkout import Checkout, open_mesh
 from gitmesh.cli.workspace.file_headings import add_assignment_headings
 from gitmesh.cli.workspace.options import format_option, repo_option
-from gitmesh.cli.workspace.save_edits import AS_SECRET, edit_errors, save_and_check
+from gitmesh.cli.workspace.save_edits import AS_SECRET, edit_errors, exposed_inputs, save_and_check
 from gitmesh.composefile.reimport import KEPT
 from gitmesh.composefile.sensitive import holds_password
 from gitmesh.core.adopt.assignment import Adoption, adopt
@@ -115,6 +115,7 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
         click.echo(as_json.dump(as_json.failed(message) | found))
         sys.exit(1)
     notes = list(_next(resolution.mesh, name, adopted, found["take_over"]))
+    notes += exposed_inputs(checkout, [source] if source else [])
     save_and_check(before, modules | files, list(drafts), form, notes, found)
 
 

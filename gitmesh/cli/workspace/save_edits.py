@@ -5,8 +5,9 @@ from __future__ import annotations
 import signal
 import stat
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import click
 from msgspec.structs import replace
@@ -22,11 +23,13 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.fsops import RootDir, exclusive_lock
+from gitmesh.repo.git.log import unignored
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.earlier_names import without_duplicate_pins
 from gitmesh.repo.yaml.edit import UneditableError
 from gitmesh.report import json as as_json
 from gitmesh.report.edit_result import edit_result_json
+from gitmesh.report.safe import safe
 from gitmesh.report.terminal import render
 
 Changes = Mapping[str, bytes | None]
@@ -79,6 +82,15 @@ def _in_clear(after: Checkout, changes: Changes) -> Iterator[str]:
     for each in passwords_in_clear(after.mesh):
         if each.at.file in changes:
             yield f"warning: {each.message}; {each.answers[0].text}: {each.answers[0].command}"
+
+
+def exposed_inputs(checkout: Checkout, inputs: Iterable[Path]) -> list[str]:
+    """A warning for those files, from which secrets were read, that the next step would commit."""
+    found = [
+        str(each) for each in dict.fromkeys(inputs) if each.is_file() and unignored(checkout.folder, each)
+    ]
+    how = "before `git add`, move that out of the mesh's repository, or name it in .gitignore"
+    return [safe(f"warning: secrets may stand in clear in {', '.join(found)}: {how}")] if found else []
 
 
 def next_step(actions: Sequence[tuple[str, str]]) -> str:

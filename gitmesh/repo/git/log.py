@@ -52,6 +52,11 @@ def untracked(repo: Path, path: str) -> bool:
     return _git(repo, "ls-files", "--error-unmatch", "--", f":(literal){path}").returncode == 1
 
 
+def unignored(repo: Path, path: Path) -> bool:
+    """Whether `git add -A` would take a file: it lies in the work tree, and no `.gitignore` names it."""
+    return _git(repo, "check-ignore", "--quiet", "--", str(path.resolve())).returncode == 1
+
+
 def commits(repo: Path, after: str, upto: str) -> tuple[Commit, ...]:
     """The commits from `upto` back to `after`, which is not among them, or to the first where that is empty.
     Nothing where the repository lacks one of them."""
