@@ -33,6 +33,7 @@ from gitmesh.composefile.words import (
     SecretOrigin,
     drawn_words,
     is_others_key,
+    is_password,
     is_scrambled,
     is_secret,
     is_usual,
@@ -127,6 +128,8 @@ class ComposeSecret:
     """Whether it may as well be a setting."""
     has_two_forms: bool = False
     """Whether the project has its value both as it is and percent-encoded."""
+    is_login: bool = False
+    """Whether it stands where a password does, as in an address, whatever its variable is called."""
     why_handed: str = ""
     """Why the vault does not make it, where its name does not tell."""
 
@@ -134,7 +137,7 @@ class ComposeSecret:
     def takes(self) -> str | None:
         """How a new value would be taken: the strictest that any of its names tells."""
         names = {self.variable, _own_variable(self.value), *self.aliases}
-        found = set(map(rotation_mode_of, names))
+        found = {*map(rotation_mode_of, names), "first-start" if self.is_login else None}
         return next((each for each in ("never", "first-start") if each in found), None)
 
     @property
@@ -352,6 +355,7 @@ class Secrets:
         if found["value"].startswith("$"):
             return None
         secret = self.by_value.get(found["value"]) or self.add(name, found["value"], at, self.maker(found))
+        secret.is_login |= is_password(name)
         return (found["head"], *self.read(secret))
 
     def _member(self, found: re.Match[str], variable: str, at: ComposeLine) -> Text | None:

@@ -190,7 +190,7 @@ def test_secrets_are_made_or_handed_over_and_stand_nowhere(folder: Path) -> None
         "encryption-key": {"module": "secret", "form": "hex", "length": 32, "takes": "never"},
         "app-key": {"module": "secret", "form": "base64", "length": 43, "takes": "never"},
         "admin-password": {"module": "secret", "takes": "first-start"},
-        "cache": {"module": "secret"},
+        "cache": {"module": "secret", "takes": "first-start"},
         "token": {"module": "secret"},
         "made": {"module": "secret", "takes": "never"},
     }

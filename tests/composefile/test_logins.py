@@ -82,3 +82,15 @@ def test_no_vault_makes_the_password_of_a_machine_outside_the_project(tmp_path, 
     requires = drafted(tmp_path, text, env="PW=rose", c=f"rtsp://a:tulip@{host}/b").module["requires"]
     secrets = [each for each in requires.values() if each.get("module") == "secret"]
     assert [each.get("source") for each in secrets] == [source, "operator"]
+
+
+@pytest.mark.parametrize(
+    "login", ["postgres://sync:GMCANARY2@db/app", "Host=db;User=sync;Password=GMCANARY2"]
+)
+def test_a_password_that_stands_only_in_an_address_may_be_stored_by_its_server(tmp_path_factory, login):
+    folder = tmp_path_factory.mktemp("composefile")
+    compose = project("env_file: .env", db="image: postgres:16, env_file: .env")
+    done = drafted(folder, compose, __env=f"POSTGRES_PASSWORD=GMCANARY1\nSTORAGE_URI={login}")
+    secrets = [each for each in done.module["requires"].values() if each.get("module") == "secret"]
+    assert len(secrets) == 2
+    assert all(each.get("source") == "operator" or each.get("takes") == "first-start" for each in secrets)
