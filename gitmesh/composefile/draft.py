@@ -24,7 +24,7 @@ from gitmesh.composefile.order import name_jobs, put_order
 from gitmesh.composefile.ports import note_dropped_names, port_numbers, put_ports
 from gitmesh.composefile.public import PublicService, http_entry_points, is_web, public_parts, why_private
 from gitmesh.composefile.readers import contents
-from gitmesh.composefile.reuse import mail_settings
+from gitmesh.composefile.reuse import admin_and_server, mail_settings
 from gitmesh.composefile.scene import ImportContext, container_names, host_names, image_of, is_store
 from gitmesh.composefile.sensitive import ComposeSecret, collect_secrets, find_suspected_secrets
 from gitmesh.composefile.untold import outside_logins, untold_logins
@@ -68,6 +68,10 @@ _ORDER = (
 _IMAGE = re.compile(r"[][A-Za-z0-9_./:@-]+")
 _ANYWAY = "a mesh does so anyway"
 _NO_JOBS = "only a job that is `like` a container has that"
+_SHARED = (
+    "they had one value, so both are `{}`, and whoever signs in knows the server's password; "
+    "unless that is meant, require another secret for `{}` in the module"
+)
 _UNTOLD = "`{}` is not told it, and may ask for the old one"
 _NONE: Mapping[str, str] = {}
 
@@ -530,6 +534,8 @@ def _drafted(context: ImportContext, name: str) -> ModuleDraft:
         if secret.name in untold:
             context.secrets.hand_over(secret, _UNTOLD.format(untold[secret.name]))
         context.requires[secret.name] = secret.requirement
+        if both := admin_and_server(secret.aliases):
+            context.account.ask(secret.at, " and ".join(both), _SHARED.format(secret.name, both[0]))
         if secret.is_unset and was.get("module") == "secret" and not was.get("optional"):
             context.account.take(secret.at, secret.variable, f"no file has its value; `{secret.name}` stays")
         elif secret.kind is SecretOrigin.HANDED:

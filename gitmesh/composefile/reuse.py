@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 
 from gitmesh.composefile.load import Project
 from gitmesh.composefile.value import UNSET
 from gitmesh.composefile.words import (
+    LISTS,
     SecretOrigin,
     is_others_key,
+    is_password,
     is_secret,
     looks_generated,
     secret_origin,
@@ -23,6 +26,14 @@ _MAIL_LOGIN = re.compile(r"""(?i)(?:mail|smtp|imap)[\w.-]{0,30}pass\w{0,4}["']?[
 def mail_settings(text: str) -> str:
     """What a file or command gives to the settings that are called as a password for mail is."""
     return "\n".join(_MAIL_LOGIN.findall(text))
+
+
+def admin_and_server(variables: Collection[str]) -> tuple[str, ...]:
+    """Of variables with one value, that of a person's login and that of a server's; none without both."""
+    passwords = sorted(filter(is_password, variables))
+    servers = [each for each in passwords if _OF_SERVER.search(each)]
+    people = [each for each in passwords if each not in servers and words(each) & LISTS["first"]]
+    return (people[0], servers[0]) if people and servers else ()
 
 
 def reused_by_others(project: Project) -> set[tuple[str, str]]:

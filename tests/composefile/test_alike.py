@@ -98,3 +98,9 @@ def test_a_mail_password_in_a_file_or_command_is_never_drawn(folder, line):
 @pytest.mark.parametrize("said", ["depends_on: ['%s']", "secrets: ['%s']", "ulimits: {'%s': 1}"])
 def test_a_variable_under_another_key_is_not_shown(folder, said):
     assert "GMCANARY" not in repr(drafted(folder, project(said % "PW=GMCANARY")))
+
+
+@pytest.mark.parametrize(("value", "is_asked"), [("GMCANARY1", True), ("GMCANARY2", False)])
+def test_an_admin_with_the_password_of_the_database_is_asked_about(folder, value, is_asked):
+    compose = project(f"environment: {{{LOGIN}, ADMIN_PASSWORD: {value}}}", db=f"{DB}, x-gitmesh: container")
+    assert ("ADMIN_PASSWORD and DB_PASSWORD" in said(drafted(folder, compose), Disposition.ASKS)) == is_asked
