@@ -78,11 +78,11 @@ def _list(value: list[Json], depth: int) -> Iterator[str]:
 def _text(text: str, depth: int) -> list[str]:
     """A text of several lines as a block, its head first; none where only quotes can say it."""
     lines = text.split("\n")
-    if len(lines) < 2 or text[:1].isspace() or any(each != each.rstrip() or "\t" in each for each in lines):
-        return []
-    if not text.isprintable() and not text.replace("\n", "").isprintable():
+    if len(lines) < 2 or text[:1].isspace() or not re.sub("[\n\t]", "", text).isprintable():
         return []
     keep = "-" if lines[-1] else "" if (len(lines) > 2 and lines[-2]) or len(lines) == 2 else "+"
     space = "  " * depth
     body = lines if lines[-1] else lines[:-1]
-    return [f"|{keep}", *(f"{space}{each}" if each else "" for each in body)]
+    block = [f"|{keep}", *(f"{space}{each}" if each else "" for each in body)]
+    parsed, _ = read("text", ("a: " + "\n".join(block) + "\n").encode())
+    return block if parsed == {"a": text} else []

@@ -7,7 +7,10 @@ from hashlib import sha384
 
 import pytest
 
+from gitmesh.composefile.layout import format_document
 from gitmesh.composefile.ledger import Disposition
+from gitmesh.repo.yaml.document import read
+from gitmesh.repo.yaml.edit import put
 from tests.composefile.drafts import drafted, refused, said
 from tests.composefile.test_homelab import project
 
@@ -126,3 +129,11 @@ def test_a_reversed_mount_is_left_out(tmp_path, mount):
     done = drafted(tmp_path, f"services: {{a: {{image: a/b:1, volumes: ['{mount}']}}}}")
     assert "mounts" not in done.module["containers"]["a"]
     assert any("comes second" in each.message for each in done.account.of(Disposition.LEFT))
+
+
+@pytest.mark.parametrize("rest", ["\texit;\n", "a = 1 \n  \nb = 2\n", "\t\n", "b\n  "])
+def test_a_file_with_tabs_or_blanks_keeps_its_lines_in_a_module_that_can_be_edited(folder, rest):
+    done = drafted(folder, project(MOUNT), a__conf="port = 1\n" * 9 + f"password = GMCANARY1\n{rest}")
+    blob = format_document(done.module)
+    assert b" port = 1\n" in blob
+    assert read("a", put(blob, ["about"], "Other.")) == (done.module | {"about": "Other."}, [])
