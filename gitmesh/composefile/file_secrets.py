@@ -25,6 +25,8 @@ _KEY = re.compile(
     re.MULTILINE,
 )
 """`password: x`, `"secret" = "x"` or `token=x`, in whatever format a file has."""
+_ASSIGNED = re.compile(r"(?m)^[ \t]*\$+\w+(?= += )")
+"""The name of a variable as PHP sets it: no value, however odd it reads."""
 _MOST_LINES = 12
 
 
@@ -55,7 +57,7 @@ def without_secrets(
         pieces += [text[position:start], *_answer(context, whole, start, end, secret, syntax)]
         position = end
     hidden = secrets.without_sure(join_literals([*pieces, text[position:]]), whole.at)
-    drawn = set(drawn_words(format_text(hidden)))
+    drawn = set(drawn_words(_ASSIGNED.sub("", format_text(hidden))))
     doubted |= {number for number, line in enumerate(text.split("\n"), 1) if drawn & {*drawn_words(line)}}
     if doubted:
         lines = ", ".join(map(str, sorted(doubted)[:_MOST_LINES])) + (" …" * (len(doubted) > _MOST_LINES))

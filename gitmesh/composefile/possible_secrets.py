@@ -21,6 +21,7 @@ _SETTING = re.compile(
     r"|(?:[\w.+-]+@)?[a-z0-9*.-]*\.[a-z]{2,}(?::[0-9]+)?|[\w.-]+:[0-9]{2,5}"  # a mail address, a host
     rf"|{KEY_FILE}"
 )
+_SENDER = re.compile(r"(?:[^\W\d]|[ .'\"-])*<[\w.+-]+@[\w.-]+>")
 _BETWEEN = re.compile(r"""[\s,"'\[\]]+""")
 _PATH = re.compile(r"https?://[^/?\s]+([^\s,\"']*)")
 _PASSWORD = re.compile(r"(?=.*[a-z])(?=.*[A-Z].*[0-9]|.*[0-9].*[A-Z]|.*[!#&%])\w[\w!#&%@$*+?^~-]{7,}")
@@ -53,7 +54,7 @@ def _ends_as_secret(name: str, value: str) -> bool:
 
 def _is_setting(name: str, value: str, plain: Collection[str]) -> bool:
     """By its form, or by the last word of its name: `USER_CODE` is no user."""
-    if value.isdecimal() and words(name) & LISTS["amounts"]:
+    if (value.isdecimal() and words(name) & LISTS["amounts"]) or _SENDER.fullmatch(value):
         return True
     return last_word(name) in LISTS["plain"] | LISTS["settings"] or all(
         each in plain or each.upper() in LISTS["choices"] or _SETTING.fullmatch(each)

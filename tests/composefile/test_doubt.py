@@ -346,3 +346,9 @@ def test_a_job_in_the_image_of_the_application_has_the_stores_that_it_ran_beside
     assert drafted(folder, DESK).module["jobs"]["init"]["after"] == ["search"]
     other = DESK.replace("command: [init]", "image: busybox, command: [init]")
     assert "after" not in drafted(folder, other).module["jobs"]["init"]
+
+
+def test_a_sender_with_a_name_and_the_options_of_libpq_are_settings(folder):
+    lines = "SMTP_FROM_ADDRESS=Our Town <news@a.org>\nDB_SSLMODE=prefer\nDB_TARGET_SESSION_ATTRS=read-write"
+    done = drafted(folder, project("env_file: .env"), __env=lines)
+    assert len(done.module["containers"]["web"]["env"]) == 3

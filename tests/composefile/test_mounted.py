@@ -137,3 +137,8 @@ def test_a_file_with_tabs_or_blanks_keeps_its_lines_in_a_module_that_can_be_edit
     blob = format_document(done.module)
     assert b" port = 1\n" in blob
     assert read("a", put(blob, ["about"], "Other.")) == (done.module | {"about": "Other."}, [])
+
+
+def test_the_name_of_a_variable_of_php_is_not_taken_for_a_secret(folder):
+    done = drafted(folder, project(MOUNT), a__conf="<?php\n$wgEnotifUserTalk = false;\n$wgDBssl = false;\n")
+    assert not any("may have a secret" in each.message for each in done.account.of(Disposition.ASKS))
