@@ -195,7 +195,8 @@ class Server:
                 fields = list(self.others_in(value.text).values())
             else:
                 is_ours = stems.is_ours(name) or (self.is_called(name) and not stems.is_others(name))
-                last = last_word(name) if is_ours and value.text else ""
+                # `BACKUP_DATABASE: true` is a switch.
+                last = last_word(name) if is_ours and value.text.lower() not in ("", "true", "false") else ""
                 fields = [each for each, ends in _ENDS.items() if last.endswith(ends)]
             if fields:
                 return f"`{name}` uses another {'database' if fields[0] == 'database' else 'login'} of it"

@@ -104,3 +104,8 @@ def test_a_variable_under_another_key_is_not_shown(folder, said):
 def test_an_admin_with_the_password_of_the_database_is_asked_about(folder, value, is_asked):
     compose = project(f"environment: {{{LOGIN}, ADMIN_PASSWORD: {value}}}", db=f"{DB}, x-gitmesh: container")
     assert ("ADMIN_PASSWORD and DB_PASSWORD" in said(drafted(folder, compose), Disposition.ASKS)) == is_asked
+
+
+def test_a_switch_is_no_second_database(folder):
+    done = drafted(folder, project(f"environment: {{{LOGIN}, DB_BACKUP_DATABASE: 'true'}}", db=DB))
+    assert "db" not in done.module["containers"]
