@@ -304,7 +304,7 @@ def _with_environment(
             continue
         try:
             raw = form is not None and form.text == "raw"
-            read = read_variables(_text(path), str(path), variables, problems, raw=raw)
+            read = read_variables(_text(path), os.path.normpath(path), variables, problems, raw=raw)
             found |= {name: as_env_file_value(name, value) for name, value in read.items()}
         except ComposeSyntaxError as wrong:
             problems.append(ComposeProblem(each.at, f"`env_file`: {wrong}"))

@@ -109,3 +109,9 @@ def test_an_admin_with_the_password_of_the_database_is_asked_about(folder, value
 def test_a_switch_is_no_second_database(folder):
     done = drafted(folder, project(f"environment: {{{LOGIN}, DB_BACKUP_DATABASE: 'true'}}", db=DB))
     assert "db" not in done.module["containers"]
+
+
+def test_an_env_file_has_one_name_by_whatever_way_it_is_reached(folder):
+    (folder / "sub").mkdir()
+    done = drafted(folder, project("env_file: sub/../a.env"), a__env="A=1")
+    assert not any(".." in each.at.file for each in done.account.entries)
