@@ -436,8 +436,12 @@ def _tell_rest(context: ImportContext) -> None:
     for part, value in context.project.parts.items():
         if not context.service(part):
             continue  # it was told as a whole
+        seen = context.seen(value)
         for key, setting in value.map.items():
-            _tell_key(context, f"{part}.{key}", key, setting)
+            if key == "working_dir" and seen is not None and seen.config.get("WorkingDir") == setting.text:
+                context.account.take(setting.at, f"{part}.{key}", "its image starts there anyway")
+            else:
+                _tell_key(context, f"{part}.{key}", key, setting)
     for part, value in context.project.asleep.items():
         context.account.take(
             value.at, part, "its profile is not on, so that compose does not start it either"

@@ -115,3 +115,9 @@ def test_an_env_file_has_one_name_by_whatever_way_it_is_reached(folder):
     (folder / "sub").mkdir()
     done = drafted(folder, project("env_file: sub/../a.env"), a__env="A=1")
     assert not any(".." in each.at.file for each in done.account.entries)
+
+
+@pytest.mark.parametrize(("own", "is_left"), [("/app", False), ("/srv", True)])
+def test_the_folder_that_its_image_starts_in_anyway_is_not_left_out(folder, own, is_left):
+    done = with_image(folder, project("working_dir: /app"), {"WorkingDir": own})
+    assert done.account.leaves("web.working_dir") == is_left
