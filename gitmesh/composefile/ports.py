@@ -135,13 +135,14 @@ def _put_route(context: ImportContext, part: str, public: PublicService) -> str:
         gate = f"a route lets everybody in; use `{name}` only if the application has a login"
         why = gate if each.is_gate else "a route does not do that"
         context.account.leave(each.value.at, f"{part}.{each.key}", f"{each.what}: {why}")
+    facts = context.facts(value)
     if not public.sure:
         context.account.ask(
             value.at,
             f"{part}.ports",
             f"nothing says at which port it answers; `{port}` listens on 80 until you say another",
         )
-    elif is_guess(value, public.port) and context.facts(value) is None:
+    elif is_guess(value, public.port) and (facts is None or facts.port != public.port):
         why = f"unless it speaks HTTP at {public.port}, change `{port}`, or take its route `{name}` out"
         context.account.ask(value.at, f"{part}.ports", why)
     if public.rivals:

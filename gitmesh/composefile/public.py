@@ -205,7 +205,13 @@ def is_web(port: int) -> bool:
 def is_guess(part: ComposeValue, port: int) -> bool:
     """Whether nothing tells that `port` is the one for HTTP: no label, health check or usual number."""
     fetched = _fetched_port(part)
-    return not _labelled(part) and (port != fetched if fetched else port not in _SURELY_WEB)
+    if port == fetched or proxy.upstream(part)[1]:
+        return False
+    # Neither a label without a port nor a usual number tells one of several alike, such as 8000 and 8080.
+    ports = set(filter(is_web, _targets(part))) - {443, 8443}
+    if len(ports.intersection(_SURELY_WEB) or ports) > 1:
+        return True
+    return not _labelled(part) and (fetched is not None or port not in _SURELY_WEB)
 
 
 def port_ranges(numbers: Collection[int]) -> list[range]:

@@ -36,6 +36,9 @@ def test_localhost_is_no_name_that_makes_a_bound_port_public(tmp_path, host, is_
         ("'5432:5432', '6543:6543'", None, 6543, True),
         ("'9000:9000'", None, 9000, True),
         ("'7575:7575'", 7575, 7575, False),
+        ("'8000:8000', '8080:8080'", None, 8080, True),
+        ("'8000:8000', '8080:8080'", 8080, 8080, False),
+        ("'8000:8000', '9100:9100', '443:443'", None, 8000, False),
     ],
 )
 def test_the_route_is_chosen_by_what_the_file_says_too(tmp_path, ports, fetched, routed, is_asked):
@@ -45,6 +48,23 @@ def test_the_route_is_chosen_by_what_the_file_says_too(tmp_path, ports, fetched,
     assert (
         any("unless it speaks HTTP" in each.message for each in done.account.of(Disposition.ASKS)) is is_asked
     )
+
+
+@pytest.mark.parametrize(
+    ("service", "routed", "is_asked"),
+    [
+        ("image: a/b:1, expose: [8000, 8080], labels: {caddy: a.birds.net}", 8080, True),
+        ("image: a/b:1, expose: [9000, 9001], labels: {caddy: a.birds.net}", 9000, True),
+        ("image: a/b:1, expose: [9000, 443], labels: {caddy: a.birds.net}", 9000, False),
+        ("image: a/b:1, expose: [80, 8000], environment: {VIRTUAL_HOST: a.b, VIRTUAL_PORT: 80}", 80, False),
+        ("image: linuxserver/b:1, expose: [6881, 8112]", 6881, True),
+        ("image: maxking/mailman-web:0.4, expose: [8000, 8080]", 8000, False),
+    ],
+)
+def test_a_label_or_a_known_image_settles_only_the_port_that_it_tells(tmp_path, service, routed, is_asked):
+    done = drafted(tmp_path, f"services: {{app: {{{service}}}}}")
+    assert done.module["requires"]["http"]["listens"] == routed
+    assert ("unless it speaks HTTP" in said(done, Disposition.ASKS).get("app.ports", "")) is is_asked
 
 
 def test_a_long_range_is_left_out_alone(tmp_path):
