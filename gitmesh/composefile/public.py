@@ -70,6 +70,11 @@ def public_parts(
             or [name for name in free if are_agents and name in known and is_web(known[name])]
             or alone
         )
+    if not any(port in _WEB for name in alone for port in _targets(parts[name])):
+        # So does one that answers something else, as a receiver of SNMP traps in the application's image.
+        images = {_image(parts[name]) for name in alone}
+        kin = [name for name in http_entry_points(parts, stores) if _image(parts[name]) in images]
+        alone = [name for name in kin if set(_targets(parts[name])) & set(_SURELY_WEB)] or alone
     ranked = sorted(alone, key=ranks.__getitem__, reverse=True)
     if not ranked or not _speaks_http(parts[ranked[0]], known.get(ranked[0])):
         return []

@@ -78,3 +78,12 @@ def test_an_agent_with_the_socket_of_docker_leaves_the_route_to_what_it_waits_fo
     side = "{image: a/b:1, depends_on: [main], volumes: ['/var/run/docker.sock:/var/run/docker.sock']}"
     done = drafted(tmp_path, f"services: {{main: {{image: grafana/grafana}}, side: {side}}}")
     assert done.module["containers"]["main"].get("publish") == ["http"]
+
+
+@pytest.mark.parametrize(
+    ("image", "port", "routed"), [("a/b:1", 162, 8000), ("a/b:1", 514, 8000), ("a/front:1", 7575, 7575)]
+)
+def test_a_sidecar_with_an_odd_port_leaves_the_route_to_its_application(tmp_path, image, port, routed):
+    side = f"{{image: {image}, depends_on: [main], ports: ['{port}:{port}']}}"
+    done = drafted(tmp_path, f"services: {{main: {{image: a/b:1, ports: ['8000:8000']}}, side: {side}}}")
+    assert done.module["requires"]["http"]["listens"] == routed
