@@ -223,6 +223,12 @@ def test_a_folder_has_the_files_that_its_env_names(mesh, said):
     assert "MODE: debug" in (mesh / "modules/wiki/module.yaml").read_text()
 
 
+def test_a_folder_without_a_usual_file_names_those_that_it_has(mesh):
+    (mesh.parent / "wiki/docker-compose.postgres.yml").write_text("")
+    said = gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki").output
+    assert "name the files" in said and "it has docker-compose.postgres.yml" in said
+
+
 def test_one_of_them_that_is_not_there_is_named(mesh):
     (mesh.parent / "wiki/.env").write_text("COMPOSE_FILE=compose.yaml:prod.yaml\n")
     assert "prod.yaml is not there" in imported(mesh, WEB).output
@@ -265,6 +271,14 @@ def test_a_route_that_moves_is_asked_for_its_name(mesh):
     imported(mesh, app, "side: {image: a/c:1, ports: ['81:80']}")
     said = imported(mesh, app, "side: {image: a/c:1, ports: ['81:80'], labels: {caddy: b.meier.net}}").output
     assert "gitmesh set wiki@athens web.name b.meier.net" in said
+
+
+def test_what_was_placed_elsewhere_is_not_said_to_stay(mesh):
+    imported(mesh, "web: {image: a/b:1, volumes: ['data:/data'], ports: ['80:80']}")
+    gitmesh("assign", "--repo", mesh, "wiki", "athens", "--place", "http=8088", "--place", "data=/srv/new")
+    ports = {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "80"}]}
+    said = adopted(mesh, container("web", "a/b:1", [], [volume("data")], ports))
+    assert "what runs has 80" in said and "what runs has /v/data" in said and " stays " not in said
 
 
 def test_what_the_assignment_and_the_module_have_is_not_said_to_be_otherwise(mesh):

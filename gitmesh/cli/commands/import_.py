@@ -151,7 +151,11 @@ def _project(files: Sequence[Path], profiles: Iterable[str], form: str) -> Proje
     for each in files:
         usual = usual_files(each) if each.is_dir() else (each,)
         if not usual:
-            raise UsageError(f"{each} has no compose file")
+            others = ", ".join(sorted(file.name for file in each.glob("*compose*.y*ml")))
+            raise UsageError(
+                f"{each} has no compose file of a usual name: name the files, as you do after `-f`"
+                + (f"; it has {others}" if others else "")
+            )
         for file in usual:
             if not file.is_file():
                 named = "" if file == each else f"; COMPOSE_FILE in {each / '.env'} names it"

@@ -286,8 +286,8 @@ def _draft(checkout: Checkout, node: str, adoption: Adoption) -> AssignmentDraft
         elif is_ != value:
             adoption.notes.append(f"its assignment says `{'.'.join(keys)}: {is_}`, and what runs has {value}")
             # It does not stay, so nothing may say that.
-            if keys[0] == "values":
-                del adoption.values[keys[1]]
+            if keys[0] != "as":
+                del (adoption.values if keys[0] == "values" else adoption.place)[keys[1]]
     return draft
 
 
