@@ -15,9 +15,11 @@ from gitmesh.core.model.declaration import (
     JobSpec,
     MountSpec,
 )
+from gitmesh.core.model.marker import Marker
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Values, fill
+from gitmesh.host.node.expectations import marker_blob
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.runtimes.data_versions import check_data_versions
 
@@ -32,9 +34,10 @@ def refused(
     variables: dict[str, str],
     moving: DataOrigin | None = None,
     jobs: dict[str, JobSpec] | None = None,
+    begun: int = 0,
 ) -> str:
     """Why the container is not started on what lies below `root`; empty where it is."""
-    directory = DirectorySpec(DATA, "0:0", "0700", moving=moving)
+    directory = DirectorySpec(DATA, "0:0", "0700", moving=moving, begun=begun)
     spec = AssignmentSpec("store_athens", {"data": directory}, {"db": container}, jobs or {})
     declared = Declaration(
         "5" * 32, "hellas", "athens", "10.7.0.11", "/var/lib/mesh", {}, {"store@athens": spec}
@@ -135,3 +138,44 @@ def test_rabbitmq_does_not_begin_empty_beside_the_data_of_its_earlier_name(
     server = ContainerSpec("example.org/mq:1", mounts={"/var/lib/rabbitmq": MountSpec(DATA)}, **said)
     why = refused(tmp_path, server, {"RABBITMQ_DATA_DIR": "/var/lib/rabbitmq"})
     assert f"empty as {begins_as}, beside the data of {lies[0]} in" in why if begins_as else not why
+
+
+@pytest.mark.rule("G8")
+@pytest.mark.parametrize(
+    ("said", "lies", "begins"),
+    [
+        ({"env": {"PGDATA": "/data/pg"}}, "pgdata", f"{DATA}/pg,"),
+        ({"env": {"PGDATA": "/data/pg"}, "command": ("postgres", "-c", "a=b")}, ".", f"{DATA}/pg,"),
+        ({"env": {"PGDATA": "/data"}}, "data/18/docker", f"{DATA},"),
+        ({}, "pgdata", "outside its directories, in /var/lib/postgresql/18/docker,"),
+        ({"env": {"PGDATA": "/data/pg"}}, "pg", ""),
+        ({"command": ("postgres", "-D", "/data/pg")}, "pg", ""),
+        ({"command": ("pg_basebackup", "--pgdata=/data/monday")}, "sunday", ""),
+    ],
+)
+def test_postgresql_does_not_begin_empty_beside_its_data(
+    tmp_path: Path, said: dict[str, Any], lies: str, begins: str
+) -> None:
+    put(tmp_path, f"{DATA}/{lies}/PG_VERSION", "18\n")
+    why = refused(
+        tmp_path, ContainerSpec("postgres:18.1", mounts={"/data": MountSpec(DATA)}, **said), POSTGRES_18
+    )
+    assert f"{begins} beside the data in {tmp_path / DATA[1:] / lies}:" in why if begins else not why
+
+
+@pytest.mark.rule("G8")
+def test_a_server_starts_in_another_folder_once_its_data_is_there_or_it_is_to_begin_anew(
+    tmp_path: Path,
+) -> None:
+    server = ContainerSpec(
+        "mariadb:11.4.8", command=("--datadir=/data/new",), mounts={"/data": MountSpec(DATA)}
+    )
+    top = tmp_path / DATA[1:]
+    put(tmp_path, f"{DATA}/old/ibdata1", "")
+    (top / "old/.gitmesh").write_bytes(marker_blob(Marker("5" * 32, "store_athens", "data")))
+    assert not refused(tmp_path, server, MARIADB), "a copy that lies too deep is told its command elsewhere"
+    (top / "old/.gitmesh").rename(top / ".gitmesh")
+    assert "it would begin empty" in refused(tmp_path, server, MARIADB)
+    assert not refused(tmp_path, server, MARIADB, begun=1)
+    (top / "old").rename(top / "new")
+    assert not refused(tmp_path, server, MARIADB)

@@ -25,7 +25,9 @@ _RABBITMQ_DATA = "/var/lib/rabbitmq"
 class DatabaseImage(Struct, frozen=True):
     """A server whose images have its version in the variable `version`. Its data is in the folder that the
     variable `folder` names, else in `usual`, and tells its own version in one of `files`, the first that is
-    there. `repositories` are its makers', and those of well-known images that add to it."""
+    there. `repositories` are its makers', and those of well-known images that add to it. Every folder of its
+    data has the file `sign`; `options` name another folder than the variable does, the first one also in a
+    file; `programs` start it."""
 
     name: str
     repositories: tuple[str, ...]
@@ -34,6 +36,9 @@ class DatabaseImage(Struct, frozen=True):
     usual: str
     files: tuple[str, ...]
     upgrade: Upgrade
+    sign: str
+    options: tuple[str, ...]
+    programs: tuple[str, ...]
 
 
 POSTGRESQL = DatabaseImage(
@@ -49,6 +54,9 @@ POSTGRESQL = DatabaseImage(
     usual="/var/lib/postgresql/data",
     files=("PG_VERSION",),
     upgrade=Upgrade(1, manual=True),
+    sign="PG_VERSION",
+    options=("data_directory", "-D"),
+    programs=("postgres",),
 )
 IMAGES = (
     POSTGRESQL,
@@ -60,6 +68,9 @@ IMAGES = (
         usual="/var/lib/mysql",
         files=("mariadb_upgrade_info", "mysql_upgrade_info"),  # the second up to 10.11
         upgrade=Upgrade(2, manual=False, confirmed=True),
+        sign="ibdata1",
+        options=("datadir",),
+        programs=("mariadbd", "mysqld"),
     ),
 )
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import socket
 import stat
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from itertools import pairwise
 
@@ -20,12 +20,14 @@ from gitmesh.core.model.database_images import (
 )
 from gitmesh.core.model.image_versions import can_read_data, version_in
 from gitmesh.fsops import PathEscapeError, RootDir
-from gitmesh.host.fill.result import FilledAssignment, FilledContainer
-from gitmesh.host.node.expectations import holds_anything
+from gitmesh.host.fill.result import FilledAssignment, FilledContainer, FilledDirectory, assign_command
+from gitmesh.host.node.expectations import has_marker, holds_anything, is_same_folder, marker_in
 from gitmesh.host.node.programs import ContainerError
 
 _LONGEST = 1024
 """Bytes of a file that says a version."""
+_DEEPEST = 3
+"""So many folders deep data is looked for in a directory: `data/18/docker`."""
 
 
 def check_data_versions(
@@ -40,6 +42,7 @@ def check_data_versions(
     ):  # what can't be read here is for those to say who place directories
         if known is not None:
             _check_version(root, filled, container, variables, known)
+            _check_folder(root, filled, container, variables, known)
         _check_snapshot(root, filled, container)
         _check_server_name(root, filled, container, variables)
 
@@ -63,6 +66,96 @@ def _check_version(
     if known.upgrade.manual:
         raise ContainerError(f"{what}: bring it over (docs/operating.md, A new major version of a database)")
     raise ContainerError(f"{what}: let its module have an image of {old} or later")
+
+
+def _check_folder(
+    root: RootDir,
+    filled: FilledAssignment,
+    container: str,
+    variables: Mapping[str, str],
+    known: DatabaseImage,
+) -> None:
+    """A database server that finds no data where it looks begins anew, and says nothing."""
+    path = _looks_in(filled.containers[container], variables, known)
+    if path is None:
+        return
+    folder = _on_node(root, filled, container, path)
+    if folder is not None and root.exists(f"{folder}/{known.sign}"):
+        return
+    for name, found in _data_in_directories(root, filled, container, known.sign):
+        there = f"outside its directories, in {path}" if folder is None else f"in {root.shown(folder)}"
+        raise ContainerError(
+            f"it would begin empty {there}, beside the data in {root.shown(found)}: let {known.folder} and its "
+            f"mount lead to that again, or stop it and move the data; {_anew(filled, name)}"
+        )
+
+
+def _looks_in(server: FilledContainer, variables: Mapping[str, str], known: DatabaseImage) -> str | None:
+    """Where in its container a server has its data. None where that is said in a way that is not read here,
+    and of a container that helps the server with the same image."""
+    words = " ".join((*server.entrypoint, *server.command)).split()
+    programs = {each.rpartition("/")[2] for each in words}
+    if words and not words[0].startswith("-") and programs.isdisjoint(known.programs):
+        return None
+    if said := [each.partition("=")[2] for each in words if each.startswith("--datadir=")]:
+        return said[-1]
+    if (
+        any(option in each for each in words for option in known.options)
+        or any(known.options[0].encode() in each.blob() for each in server.files.values())
+        or (server.env_file is not None and known.folder.encode() in server.env_file.blob())
+    ):
+        return None
+    return variables.get(known.folder) or known.usual
+
+
+def _data_in_directories(
+    root: RootDir, filled: FilledAssignment, container: str, sign: str
+) -> Iterator[tuple[str, str]]:
+    """The folders with a server's `sign` in the directories that a container writes to, each after its
+    directory's name. Left out is what only other containers have."""
+    own = [each.location for each in filled.containers[container].spec.mounts.values() if not each.read_only]
+    others = [each.location for one in filled.containers.values() for each in one.spec.mounts.values()]
+    apart = {each for each in others if not any(is_in(each, at) or is_in(at, each) for at in own)}
+    for name, each in filled.directories.items():
+        if any(is_in(at, each.location) for at in own) and _goes_on(root, filled, each):
+            for found in _folders_with(root, each.location, sign, _DEEPEST):
+                if not any(is_in(found, at) for at in apart):
+                    yield name, found
+
+
+def _goes_on(root: RootDir, filled: FilledAssignment, directory: FilledDirectory) -> bool:
+    """Whether a directory is to go on with what lies at its place. Not where `fresh` lets it begin anew now;
+    nor while its data is elsewhere or a folder too deep, for which those who place it have the command."""
+    at, now_at = directory.location, _now_at(root, filled, directory.location)
+    if now_at is None or not is_same_folder(root, now_at, at):
+        return False
+    own, there = directory.marker, marker_in(root, at)
+    if own is None:
+        return True
+    if there is None:
+        return not any(has_marker(root, f"{at}/{name}", own) for name in root.entries(at))
+    return there.begun >= own.begun
+
+
+def _folders_with(root: RootDir, path: str, sign: str, depth: int) -> Iterator[str]:
+    with suppress(OSError, PathEscapeError):  # such as lost+found
+        there = root.stat(path)
+        if there is None or not stat.S_ISDIR(there.st_mode):
+            return
+        if root.exists(f"{path}/{sign}"):
+            yield path
+        elif depth:
+            for name in sorted(root.entries(path)):
+                yield from _folders_with(root, f"{path}/{name}", sign, depth - 1)
+
+
+def _anew(filled: FilledAssignment, name: str) -> str:
+    say = (
+        f", or say so: {assign_command(filled.id, f'--fresh {name}')}"
+        if filled.directories[name].fresh
+        else ""
+    )
+    return f"if it is to begin anew, move that data out of the directory{say}"
 
 
 def _check_snapshot(root: RootDir, filled: FilledAssignment, container: str) -> None:
@@ -95,29 +188,27 @@ def _check_server_name(
     if server.env_file is not None and b"RABBITMQ_NODENAME" in server.env_file.blob():
         return
     folder = _on_node(root, filled, container, base)
-    if folder is None:
-        return
-    found = [each for each in root.entries(folder) if _has_messages(root, f"{folder}/{each}")]
+    found = list(_data_in_directories(root, filled, container, "msg_stores"))
     # Whether a name has its domain is a setting, so that is left out.
-    if found and name.partition(".")[0] not in (each.partition(".")[0] for each in found):
+    there = () if folder is None else root.entries(folder)
+    own = (each for each in there if each.partition(".")[0] == name.partition(".")[0])
+    if found and not any(root.exists(f"{folder}/{each}/msg_stores") for each in own):
+        above, _, old = found[0][1].rpartition("/")
         raise ContainerError(
-            f"it would begin empty as {name}, beside the data of {', '.join(found)} in {root.shown(folder)}: "
-            "give it that name again in its module, by `hostname` (not with `network: host`) or "
-            "RABBITMQ_NODENAME; if it is to begin anew, move that data away"
+            f"it would begin empty as {name}, beside the data of {old} in {root.shown(above)}: give it that "
+            "name and folder again in its module, by `hostname` (not with `network: host`) or "
+            f"RABBITMQ_NODENAME; {_anew(filled, found[0][0])}"
         )
-
-
-def _has_messages(root: RootDir, path: str) -> bool:
-    there = root.stat(path)
-    return there is not None and stat.S_ISDIR(there.st_mode) and root.exists(f"{path}/msg_stores")
 
 
 def _on_node(root: RootDir, filled: FilledAssignment, container: str, path: str) -> str | None:
     """Where a path of the container is on the node; of a directory that moves, where its data still is.
     None while that is to be upgraded by hand, which `gitmesh.host.apply.placement.awaits_upgrade` sees to."""
     place = mounted_at(filled.containers[container], path)
-    if place is None:
-        return None
+    return None if place is None else _now_at(root, filled, place)
+
+
+def _now_at(root: RootDir, filled: FilledAssignment, place: str) -> str | None:
     for each in filled.directories.values():
         origin = each.moving
         if origin is None or not is_in(place, each.location) or not filled.id.endswith(f"@{origin.node}"):
