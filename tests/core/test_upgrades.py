@@ -290,8 +290,8 @@ def test_fresh_on_the_directory_of_the_old_version_is_said_to_remove_nothing() -
 )
 def test_the_plan_says_that_a_server_looks_elsewhere_for_its_data(was: str, now: str, anew: bool) -> None:
     old = postgres("17.6")
-    base = planned(Record(), MESH, old)
-    head = planned(base.record, MESH, {path: str(text).replace(was, now) for path, text in old.items()})
+    base = planned(Record(), old)  # in formats whose record can't have it refused
+    head = planned(base.record, {path: str(text).replace(was, now) for path, text in old.items()})
     (changed,) = plan(compose(base)["sparta"], compose(head)["sparta"])
     assert (Verb.BEGIN_EMPTY in [each.verb for each in changed.steps]) == anew
 

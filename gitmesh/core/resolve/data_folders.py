@@ -1,0 +1,128 @@
+"""Where in its directory a server looks for its data, and a commit that has it look elsewhere (G8). Pure.
+
+Such a server begins empty beside its data, and says nothing. This sees what a module and its values tell; the
+node looks at what lies there in any case (`gitmesh.host.runtimes.data_versions`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import PurePosixPath
+
+from msgspec.structs import replace
+
+from gitmesh.core.model.database_images import POSTGRESQL, RABBITMQ, rabbitmq_folder, server_in
+from gitmesh.core.model.format_versions import FIRST, V0_2, can_read
+from gitmesh.core.model.image_versions import compare, repository, version_of
+from gitmesh.core.model.mesh import Assignment, Container, EnvFile
+from gitmesh.core.model.record import AssignmentRecord, Record
+from gitmesh.core.model.refusal import Code, Fix, Refusal
+from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
+from gitmesh.core.resolve.upgrades import with_upgrade
+
+_OUTSIDE = "/"
+"""In the place of a folder: the server has the directory, and looks for its data in no part of it."""
+
+
+def with_folders(reader: FieldReader, before: Record, after: Record) -> tuple[Record, list[Refusal]]:
+    """The record `after` with the folders of its servers, and a refusal for each that is another one than
+    `before`, unsaid. Older formats can't keep them."""
+    if not can_read(after.formats or FIRST, V0_2):
+        return after, []
+    assignments, refused = dict(after.assignments), []
+    for id_, entry in after.assignments.items():
+        assignment = reader.mesh.assignments[id_]
+        found = _folders(reader, assignment, entry) if entry.places else {}
+        if found:
+            folders = {entry.was.get(name, name): each for name, each in found.items() if each != _OUTSIDE}
+            assignments[id_] = replace(entry, folders=folders)
+            refused += _changed(assignment, before.of(id_), entry, found)
+    return replace(after, assignments=assignments), refused
+
+
+def _folders(reader: FieldReader, assignment: Assignment, entry: AssignmentRecord) -> dict[str, str]:
+    """By directory that one server alone writes to, the folder in it that it takes for its data."""
+    module = reader.mesh.modules[assignment.module]
+    servers = with_upgrade(module)
+    found: dict[str, list[str]] = {}
+    for each in module.containers.values():
+        if each.name not in servers and repository(each.image) != RABBITMQ:
+            continue
+        with suppress(UnreadableFieldError):  # which is refused by itself
+            if path := _looks_in(reader, assignment.id, each):
+                for name, folder in _in_mounts(each, PurePosixPath(path)).items():
+                    found.setdefault(name, []).append(folder)
+    return {name: all_[0] for name, all_ in found.items() if name in entry.places and len(all_) == 1}
+
+
+def _in_mounts(container: Container, path: PurePosixPath) -> dict[str, str]:
+    """A path of the container, by each requirement that it mounts to write."""
+    mounts = {at: each for at, each in container.mounts.items() if not each.read_only}
+    found = {each.requirement: _OUTSIDE for each in mounts.values()}
+    if at := max(filter(path.is_relative_to, mounts), key=len, default=None):
+        found[mounts[at].requirement] = str(mounts[at].sub / path.relative_to(at))
+    return found
+
+
+def _looks_in(reader: FieldReader, id_: str, container: Container) -> str | None:
+    """Where in its container a server has its data; None where the module does not tell for sure."""
+    server = server_in(container.image)
+    given = reader.field(id_, container.env_from, "value") if container.env_from else {}
+    said = {
+        name: None if isinstance(text, EnvFile) else reader.text(text, id_)
+        for name, text in container.env.items()
+    }
+    hidden = [name for part in container.when.values() for name in (*part.env, *part.env_file)]
+    env = {**(given if isinstance(given, Mapping) else {}), **said}
+    env |= dict.fromkeys((*hidden, *container.env_file))
+    command = " ".join(str(reader.text(each, id_)) for each in (*container.entrypoint, *container.command))
+    if server is not None:
+        if any(each in command for each in server.options):
+            return None
+        version = version_of(container.image, server.upgrade)
+        # From 18 on each image of PostgreSQL has a folder of its own.
+        is_usual = server is not POSTGRESQL or (version is not None and compare(version, "18") < 0)
+        folder = env.get(server.folder, server.usual if is_usual else None)
+        return folder if isinstance(folder, str) else None
+    hostname = reader.text(container.hostname, id_) if container.hostname else container.name
+    own = {name: each for name, each in env.items() if name.startswith(("RABBITMQ_NODE", "RABBITMQ_MNESIA"))}
+    plain = {name: each for name, each in own.items() if isinstance(each, str)}
+    if plain != own or not isinstance(hostname, str) or container.plain.get("network") == "host":
+        return None
+    base, _, name = (rabbitmq_folder(container.image, plain, hostname) or "").rpartition("/")
+    return f"{base}/{name.partition('.')[0]}" if name else None
+
+
+def _changed(
+    assignment: Assignment, before: AssignmentRecord, after: AssignmentRecord, folders: Mapping[str, str]
+) -> Iterator[Refusal]:
+    """A `moved` of earlier counts too, since the node sees whether it is true. Data that comes to another
+    place or version is laid out by whoever brings it."""
+    if before.earlier or before.versions != after.versions:
+        return
+    for name, new in folders.items():
+        old = before.folders.get(after.was.get(name, name), new)
+        if old == new or name in after.moving or before.places.get(name) != after.places[name]:
+            continue
+        if assignment.has_moved(name) or after.begun.get(name, 0) > before.begun.get(name, 0):
+            continue
+        place, say = (
+            PurePosixPath(after.places[name]),
+            f"gitmesh assign {assignment.module} {assignment.node}",
+        )
+        there = "outside that directory" if new == _OUTSIDE else f"in {place / new}"
+        first = f"take `{name}` out of `fresh`, " if name in before.fresh else ""
+        answers = [
+            Fix("take this change back"),
+            Fix(f"or {first}stop it, move its data there, and say so", f"{say} --moved {name}"),
+        ]
+        if not first:
+            answers.append(Fix("or let it begin anew; the old data stays", f"{say} --fresh {name}"))
+        yield Refusal(
+            Code.MOVE_UNSAID,
+            f"{assignment.id}.{name}",
+            f"its data is in {place / old}, and it would begin empty {there}",
+            assignment.at,
+            answers=tuple(answers),
+        )
