@@ -35,6 +35,7 @@ from gitmesh.core.resolve.candidates import (
     offers_of,
 )
 from gitmesh.core.resolve.checks import CHECKS
+from gitmesh.core.resolve.data_folders import with_folders
 from gitmesh.core.resolve.fields import FieldReader
 from gitmesh.core.resolve.fixed_secrets import generation_settings
 from gitmesh.core.resolve.mass_removal import used_allowances
@@ -124,6 +125,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
     versioned, of_versions = with_versions(mesh, kept, next_record, taken_up, formats)
     on_todays_nodes = apply_node_renames(mesh, record)
     of_versions += check_held(mesh, on_todays_nodes, versioned)
+    versioned, of_folders = with_folders(FieldReader(mesh, bindings), kept, versioned)
 
     draft = ResolutionDraft(
         mesh=mesh,
@@ -142,7 +144,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
         taken_up=taken_up,
     )
     of_stages = [*of_nodes, *of_moves, *of_seats, *of_ports, *of_local, *of_providers, *of_versions]
-    refusals = [*of_stages, *(each for check in CHECKS for each in check(draft))]
+    refusals = [*of_stages, *of_folders, *(each for check in CHECKS for each in check(draft))]
     return Resolution(
         mesh=mesh,
         bindings=bindings,
