@@ -2,8 +2,10 @@
 
 import pytest
 
+from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import Code
+from gitmesh.core.plan.mesh_plan import plan_mesh
 from tests.core.followed import AT_SPARTA, BOTH, MESH, PINNED, STORE, after, declared, follows
 from tests.core.test_renames import ALL, WAS, renamed
 from tests.core.test_resolve import APP
@@ -68,3 +70,24 @@ def test_its_database_is_purged_on_the_machine_that_its_server_has_moved_to(purg
     # The machine waits for its consumer to stop, and may remember that by a name of long ago.
     provision = declared(found, "delphi").assignments["postgres@delphi"].provides["postgres-database"]
     assert provision.left == {"app_athens": "app@athens.database"}
+
+
+@pytest.mark.parametrize("heard", [False, True])
+@pytest.mark.parametrize("name", ["data", "database"])
+def test_what_was_purged_is_expected_where_it_comes_back_to_its_other_data(name, heard):
+    record = lived(module() | AWAY)
+    (id_,) = (id_ for id_, each in record.orphans.items() if each.requirement == name)
+    base, _ = after(record, MESH, module(), AWAY, {"purges.yaml": f"[{id_}]\n"})
+    if heard:
+        base, _ = after(confirm_provider_moves(base.record, [id_]), MESH, module(), AWAY)
+    back, codes = after(base.record, MESH, module())
+    assert not codes and back.record.of("app@athens").had == {"data": 0, "database": 0}
+    (waits,) = (each for each in plan_mesh(base, back).kept if "waits for a restore" in str(each.why))
+    assert waits.verb.value == ("move-data" if heard else "take-up-data")
+
+
+def test_what_is_purged_altogether_comes_back_as_a_new_one():
+    record = lived(module() | AWAY)
+    ids = sorted(record.orphans)
+    record = follows(record, MESH, module(), AWAY, {"purges.yaml": f"[{', '.join(ids)}]\n"})
+    assert not follows(confirm_provider_moves(record, ids), MESH, module()).of("app@athens").had

@@ -23,6 +23,8 @@ from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.successors import apply_node_renames
 from gitmesh.core.resolve.upgrades import upgrade_steps
 
+_RESTORED = "waits for a restore or `fresh`"
+
 
 class SecretPlan(Struct, frozen=True):
     """What becomes of one secret: its step, who sets it, and who reads it; `restarts` are the containers
@@ -325,7 +327,8 @@ def _kept(
         yield Step(Verb.KEEP_DATA, describe_orphan(orphan), why)
     for id_, taken in sorted(new.taken_up.items()):
         why = (f"orphan {id_}", f"by {taken.assignment}.{taken.requirement}")
-        yield Step(Verb.TAKE_UP_DATA, describe_orphan(taken.orphan), why)
+        purged = (f"if its node has purged it by now, it {_RESTORED}",) if id_ in before.purging else ()
+        yield Step(Verb.TAKE_UP_DATA, describe_orphan(taken.orphan), (*why, *purged))
     for id_ in sorted(after.purging.keys() - before.purging.keys()):
         orphan = after.purging[id_]
         warning = filter(None, [purge_warning(after, orphan)])
@@ -338,7 +341,11 @@ def _kept(
         for name, why_empty in _begins_empty(new.mesh, earlier, each, renamed):
             # A store that was there is never begun anew, whatever `fresh` says (S49).
             again = name in earlier.places and _is_store(declared, id_, name)
-            if (id_, name) not in taken_up and not again:
+            if (id_, name) in taken_up or again:
+                continue
+            if not earlier.as_ and each.had.get(name) == each.begun.get(name, 0):
+                yield Step(Verb.MOVE_DATA, f"{id_}.{name}", ("from a backup, since it was purged", _RESTORED))
+            else:
                 yield Step(Verb.BEGIN_EMPTY, f"{id_}.{name}", why_empty)
         yield from _copied_in(old, old_ids.get(id_, id_), new.mesh, id_)
         for name, provider in sorted(each.data_at.items()):

@@ -54,6 +54,7 @@ def update_orphans(
     taken = {
         id_: ReclaimedOrphan(*live[_key(each)], each) for id_, each in known.items() if _key(each) in live
     }
+    after = _with_expected(after, (each for id_, each in taken.items() if id_ in purging))
     orphans = {id_: each for id_, each in known.items() if id_ not in taken}
     listed = {_key(each) for each in known.values()}
     number = before.next_orphan
@@ -66,6 +67,17 @@ def update_orphans(
     purging = {id_: orphans[id_] for id_ in mesh.purges if id_ in known and id_ in orphans}
     orphans = {id_: each for id_, each in orphans.items() if id_ not in purging}
     return replace(after, orphans=orphans, purging=purging, next_orphan=number), taken
+
+
+def _with_expected(record: Record, taken: Iterable[ReclaimedOrphan]) -> Record:
+    """The record in which data is expected that is `taken` up after its purge was published. Only its node
+    knows whether that was carried out: it goes on with what is there, and waits where nothing is."""
+    assignments = dict(record.assignments)
+    for each in taken if record.formats is not None else ():
+        entry, name = assignments[each.assignment], each.requirement
+        if name not in (*entry.moving, *entry.data_at, *entry.leaving, *entry.fresh):
+            assignments[each.assignment] = replace(entry, had={**entry.had, name: entry.begun.get(name, 0)})
+    return replace(record, assignments=assignments)
 
 
 def with_returns(mesh: Mesh, before: Record, after: Record, taken: Mapping[str, ReclaimedOrphan]) -> Record:

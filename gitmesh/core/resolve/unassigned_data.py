@@ -119,6 +119,9 @@ def resumed_record(
         if at == entry.providers[name] and name not in (*leaving, *assignment.from_)
     }
     here = [name for name, at in left.moving.items() if at in lying and name in entry.places.keys() - moving]
+    purged = _purged_in_part(mesh, record, assignment, left, entry)
+    here += [name for name in purged if name in entry.places]
+    stays |= {name: entry.providers[name] for name in purged if name in entry.resources}
     moves = moving or data_at or providers or left.unconfirmed or left.secrets
     return AssignmentRecord(
         "",
@@ -134,6 +137,31 @@ def resumed_record(
         unconfirmed=left.unconfirmed,
         returns=left.returns,
     )
+
+
+def _purged_in_part(
+    mesh: Mesh, record: Record, assignment: Assignment, left: AssignmentRecord, entry: AssignmentRecord
+) -> list[str]:
+    """The requirements that have no orphan any more, of an application that comes back to other data of its
+    own: it would begin empty beside that. One of which all is purged is a new one."""
+    kept = (each for id_, each in record.purging.items() if not each.gone and id_ not in mesh.purges)
+    if all(each.as_ != entry.as_ for each in (*record.orphans.values(), *kept)):
+        return []
+    lying = {DataOrigin(each.node, each.where.rstrip("/")) for each in record.orphans.values()}
+    there = {(each.where, each.as_) for each in record.orphans.values()}
+    found = []
+    for name, last in left.moving.items():
+        places = (last.node, last.location), (assignment.node, entry.places.get(name, ""))
+        if name in entry.places and not any(DataOrigin(node, at.rstrip("/")) in lying for node, at in places):
+            found.append(name)
+    for name, provider in {**left.providers, **left.data_at}.items():
+        resource = entry.resources.get(name)
+        contract = resource and mesh.contracts.get(resource.contract)
+        if resource and contract and contract.keeps_content and name not in assignment.from_:
+            providers = (provider, entry.providers[name], left.leaving.get(name))
+            if not any((at, resource.as_) in there for at in providers):
+                found.append(name)
+    return found
 
 
 def _is_at(origin: DataOrigin, node: str, location: str) -> bool:
