@@ -134,6 +134,17 @@ def test_what_begins_empty_is_said_and_what_is_only_renamed_is_not() -> None:
     assert Step(Verb.BEGIN_EMPTY, "gitea@athens.database", ("at postgres@delphi",)) in fresh.kept
 
 
+def test_what_is_adopted_is_not_said_to_be_empty():
+    release = {"mesh.yaml": BEGUN["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
+    source = "{node: athens, engine: docker, container: db-1, database: app, user: app}"
+    adopted = f"place: {{files: /srv/old}}\nfrom: {{database: {source}}}\n{BEGUN[GITEA]}"
+    found, _ = planned(resolved({**REST, **release}), {**BEGUN, **release, GITEA: adopted})
+    assert [(each.verb, each.subject, each.why[-1]) for each in found.kept] == [
+        (Verb.BEGIN_EMPTY, "gitea@athens.files", "only if nothing is there: what is there stays in use"),
+        (Verb.MOVE_DATA, "gitea@athens.database", "waits until it is there"),
+    ]
+
+
 @pytest.mark.rule("G2")
 def test_a_volume_that_is_called_otherwise_goes_with_what_is_in_it() -> None:
     module = BEGUN[MODULE].replace("  http:", "  cache: {host: volume}\n  http:", 1)

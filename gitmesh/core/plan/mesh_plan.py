@@ -338,7 +338,7 @@ def _kept(
     taken_up = {(taken.assignment, taken.requirement) for taken in new.taken_up.values()}
     for id_, each in sorted(after.assignments.items()):
         earlier = before.of(names.get(id_, id_))
-        for name, why_empty in _begins_empty(new.mesh, earlier, each, renamed):
+        for name, why_empty in _begins_empty(new.mesh, id_, earlier, each, renamed):
             # A store that was there is never begun anew, whatever `fresh` says (S49).
             again = name in earlier.places and _is_store(declared, id_, name)
             if (id_, name) in taken_up or again:
@@ -371,10 +371,12 @@ def _is_store(declared: Mapping[str, Declaration], id_: str, name: str) -> bool:
 
 
 def _begins_empty(
-    mesh: Mesh, before: AssignmentRecord, after: AssignmentRecord, renamed: Mapping[str, str]
+    mesh: Mesh, id_: str, before: AssignmentRecord, after: AssignmentRecord, renamed: Mapping[str, str]
 ) -> Iterator[tuple[str, tuple[str, ...]]]:
     """The directories and the content at providers that an assignment did not have before, and where.
-    `fresh` removes nothing, and no plan can tell whether what it had at the same place is still there."""
+    `fresh` removes nothing, and no plan can tell whether what it had at the same place is still there, nor
+    what lies at a place that a person names, as after adopting."""
+    assignment = mesh.assignments[id_]
     had = {before.was.get(name, name): name for name in (*before.places, *before.resources)}
     where = dict(after.places)
     for name, resource in after.resources.items():
@@ -386,11 +388,11 @@ def _begins_empty(
         provider = before.data_at.get(old, before.providers.get(old))
         elsewhere = name in after.resources and renamed.get(str(provider), provider) != place
         under_way = name in after.data_at or name in after.moving or after.has_moved(name)
-        if _had_there(before, after, name, renamed):
-            if anew:
-                yield name, (f"at {place}", "only if nothing is there: what is there stays in use")
-        elif anew or ((not old or elsewhere) and not under_way):
-            yield name, (f"at {place}",)
+        under_way |= name in assignment.awaited
+        had_there = _had_there(before, after, name, renamed)
+        if anew or ((not old or elsewhere) and not under_way and not had_there):
+            unknown = had_there or (not old and name in assignment.place)
+            yield name, (f"at {place}", *["only if nothing is there: what is there stays in use"] * unknown)
 
 
 def _had_there(
