@@ -1,4 +1,4 @@
-"""A server that is to look for its data in another folder is refused until a commit says what became of it."""
+"""A server that is to look for its data in another folder is refused until a commit says it is meant."""
 
 from __future__ import annotations
 

@@ -75,7 +75,7 @@ class AssignmentRecord(Struct, frozen=True):
 
     Where a person has to bring its data to another version, `addresses` has those of the machines that its
     ports and resources are on, by requirement: the old version learns no others while it waits.
-    `folders` has, by a directory's first name, where in it a server has its data (`core.resolve.data_folders`).
+    `folders` has, by a directory's first name, where in it a server has its data.
     """
 
     as_: str

@@ -7,14 +7,13 @@ node looks at what lies there in any case (`gitmesh.host.runtimes.data_versions`
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
-from pathlib import PurePosixPath
 
 from msgspec.structs import replace
 
 from gitmesh.core.model.database_images import POSTGRESQL, RABBITMQ, rabbitmq_folder, server_in
 from gitmesh.core.model.format_versions import FIRST, V0_2, can_read
 from gitmesh.core.model.image_versions import compare, repository, version_of
+from gitmesh.core.model.marker import holds_any
 from gitmesh.core.model.mesh import Assignment, Container, EnvFile
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import Code, Fix, Refusal
@@ -30,7 +29,7 @@ def with_folders(reader: FieldReader, before: Record, after: Record) -> tuple[Re
     `before`, unsaid. Older formats can't keep them."""
     if not can_read(after.formats or FIRST, V0_2):
         return after, []
-    assignments, refused = dict(after.assignments), []
+    assignments, refused = dict(after.assignments), list[Refusal]()
     for id_, entry in after.assignments.items():
         assignment = reader.mesh.assignments[id_]
         found = _folders(reader, assignment, entry) if entry.places else {}
@@ -49,19 +48,22 @@ def _folders(reader: FieldReader, assignment: Assignment, entry: AssignmentRecor
     for each in module.containers.values():
         if each.name not in servers and repository(each.image) != RABBITMQ:
             continue
-        with suppress(UnreadableFieldError):  # which is refused by itself
-            if path := _looks_in(reader, assignment.id, each):
-                for name, folder in _in_mounts(each, PurePosixPath(path)).items():
-                    found.setdefault(name, []).append(folder)
+        try:
+            path = _looks_in(reader, assignment.id, each)
+        except UnreadableFieldError:
+            continue  # which is refused by itself
+        for name, folder in _in_mounts(each, path).items() if path else ():
+            found.setdefault(name, []).append(folder)
     return {name: all_[0] for name, all_ in found.items() if name in entry.places and len(all_) == 1}
 
 
-def _in_mounts(container: Container, path: PurePosixPath) -> dict[str, str]:
+def _in_mounts(container: Container, path: str) -> dict[str, str]:
     """A path of the container, by each requirement that it mounts to write."""
     mounts = {at: each for at, each in container.mounts.items() if not each.read_only}
     found = {each.requirement: _OUTSIDE for each in mounts.values()}
-    if at := max(filter(path.is_relative_to, mounts), key=len, default=None):
-        found[mounts[at].requirement] = str(mounts[at].sub / path.relative_to(at))
+    if at := max((each for each in mounts if holds_any(each, [path])), key=len, default=None):
+        parts = f"{mounts[at].sub}/{path.removeprefix(at.rstrip('/'))}".split("/")
+        found[mounts[at].requirement] = "/".join(each for each in parts if each not in ("", "."))
     return found
 
 
@@ -107,11 +109,9 @@ def _changed(
             continue
         if assignment.has_moved(name) or after.begun.get(name, 0) > before.begun.get(name, 0):
             continue
-        place, say = (
-            PurePosixPath(after.places[name]),
-            f"gitmesh assign {assignment.module} {assignment.node}",
-        )
-        there = "outside that directory" if new == _OUTSIDE else f"in {place / new}"
+        was, now = (f"{after.places[name].rstrip('/')}/{each}".rstrip("/") for each in (old, new))
+        there = "outside that directory" if new == _OUTSIDE else f"in {now}"
+        say = f"gitmesh assign {assignment.module} {assignment.node}"
         first = f"take `{name}` out of `fresh`, " if name in before.fresh else ""
         answers = [
             Fix("take this change back"),
@@ -122,7 +122,7 @@ def _changed(
         yield Refusal(
             Code.MOVE_UNSAID,
             f"{assignment.id}.{name}",
-            f"its data is in {place / old}, and it would begin empty {there}",
+            f"its data is in {was}, and it would begin empty {there}",
             assignment.at,
             answers=tuple(answers),
         )

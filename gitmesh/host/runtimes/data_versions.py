@@ -85,8 +85,8 @@ def _check_folder(
     for name, found in _data_in_directories(root, filled, container, known.sign):
         there = f"outside its directories, in {path}" if folder is None else f"in {root.shown(folder)}"
         raise ContainerError(
-            f"it would begin empty {there}, beside the data in {root.shown(found)}: let {known.folder} and its "
-            f"mount lead to that again, or stop it and move the data; {_anew(filled, name)}"
+            f"it would begin empty {there}, beside the data in {root.shown(found)}: let {known.folder} and "
+            f"its mount lead to that again, or stop it and move the data; {_anew(filled, name)}"
         )
 
 
