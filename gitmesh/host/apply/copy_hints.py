@@ -10,7 +10,7 @@ from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledDirectory, assign_command
-from gitmesh.host.node.expectations import rename_range
+from gitmesh.host.node.expectations import MARKER, has_marker, holds_anything, rename_range
 
 UPGRADE_PAGE = "docs/operating.md, A new major version of a database"
 _ENTRIES = "-mindepth 1 -maxdepth 1"
@@ -40,6 +40,20 @@ def with_earlier_places(
     return f"{doubt} {'; or, if the one before did too, '.join(ways)}; else {why}"
 
 
+def copies_aside(root: RootDir, each: FilledDirectory) -> str:
+    """Of an empty directory, the copies that a command put aside, as the beginning of a message: the copy
+    that took their place may have brought nothing. Raises OSError."""
+    if each.marker is None or holds_anything(root, each.location, each.subs):
+        return ""
+    place = Path(each.location)
+    until = place.name + UNTIL.partition("$")[0]
+    beside = (
+        str(place.with_name(name)) for name in root.entries(str(place.parent)) if name.startswith(until)
+    )
+    found = sorted(root.shown(at) for at in beside if has_marker(root, at, each.marker))
+    return f"what lay here before a copy is in {', '.join(found)}; " if found else ""
+
+
 def _aside(location: str) -> str:
     """The options that have rsync put aside whatever it replaces or deletes: it may be the only copy, should
     nothing be where it copies from."""
@@ -56,6 +70,9 @@ def move_hint(root: RootDir, origin: str, location: str, taken: bool, moved: str
     if Path(origin) in Path(location).parents:
         stays = True
         first = Path(location).relative_to(origin).parts[0]
+        is_left = set(root.entries(origin)) - {first, "lost+found"}
+        if moved and not is_left and root.exists(f"{location}/{MARKER}"):
+            return f"its data has come here from {old}: say so: {moved}"
         old, new, first = map(shlex.quote, (root.shown(origin), new, first))
         how = f"mkdir -p {new} && find {old} {_ENTRIES} ! -name {first} -exec mv -b -t {new} {{}} +"
     elif Path(location) in Path(origin).parents:
@@ -106,6 +123,9 @@ def copy_hint(
     if each.removed:
         # It takes no deploy any more, and nobody hears whether it has stopped.
         copy = f"it is out of the mesh and may run on, so first run `sudo gitmesh leave` there, then {copy}"
+    if older and DataOrigin(node_of(id_), each.location) in each.unconfirmed:
+        # `with_earlier_places` offers the word. There may be nothing to copy, and this be the only data.
+        return f"its data is on {origin.node}: look that {origin.location} there is not empty, then {copy}"
     if older:
         return (
             f"its data is on {origin.node}, and a copy is here: if that is today's, {last_step}; else {copy}"

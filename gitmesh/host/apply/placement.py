@@ -17,7 +17,7 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.fsops import Owner, PathEscapeError, RootDir
-from gitmesh.host.apply.copy_hints import copy_hint, upgrade_hint, with_earlier_places
+from gitmesh.host.apply.copy_hints import copies_aside, copy_hint, upgrade_hint, with_earlier_places
 from gitmesh.host.apply.directory_checks import (
     ContentGoneError,
     Directories,
@@ -141,6 +141,8 @@ def place_directories(
                         placement.failed[shown] = with_earlier_places(
                             root, filled.id, name, each, at, error_reason(error)
                         )
+                with suppress(OSError, PathEscapeError):
+                    placement.failed[shown] = copies_aside(root, each) + placement.failed[shown]
                 placement.gone[each.location] = error_reason(error)
                 placement.reasons[shown] = Reason.DATA_MISSING
                 placement.outdated = placement.outdated or isinstance(error, OlderCopyError)

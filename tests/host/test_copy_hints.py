@@ -1,0 +1,44 @@
+"""What a person is told to type to bring a directory's data fits what lies there by now (G8)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from gitmesh.core.model.marker import Marker
+from gitmesh.core.model.record import DataOrigin
+from gitmesh.fsops import RootDir
+from gitmesh.host.apply.copy_hints import copies_aside, copy_hint, move_hint, with_earlier_places
+from gitmesh.host.fill.result import FilledDirectory
+from gitmesh.host.node.expectations import MARKER, marker_blob
+
+pytestmark = pytest.mark.rule("G8")
+OWN = Marker("5" * 32, "app_athens", "data")
+
+
+def test_after_a_move_into_its_own_folder_only_the_word_is_left(tmp_path: Path) -> None:
+    with RootDir(tmp_path) as root:
+        root.write(f"/data/new/{MARKER}", marker_blob(OWN))
+        root.write("/data/rest", b"")
+        assert "still is in" in move_hint(root, "/data", "/data/new", True, "WORD")
+        root.remove("/data/rest")
+        assert move_hint(root, "/data", "/data/new", True, "WORD").endswith("/data: say so: WORD")
+
+
+def test_a_move_that_may_never_have_happened_offers_the_word_once_and_doubts_the_copy(tmp_path: Path) -> None:
+    origin = DataOrigin("sparta", "/data")
+    each = FilledDirectory("/data", None, None, (), origin, unconfirmed=(DataOrigin("athens", "/data"),))
+    with RootDir(tmp_path) as root:
+        why = copy_hint(root, "app@athens", "data", origin, "/data", True, each)
+        said = with_earlier_places(root, "app@athens", "data", each, "/data", why)
+    assert said.count("--moved data") == 1 and "there is not empty" in said
+
+
+def test_an_empty_directory_names_what_a_copy_put_aside(tmp_path: Path) -> None:
+    each = FilledDirectory("/srv/data", None, None, (), marker=OWN)
+    with RootDir(tmp_path) as root:
+        root.write(f"/srv/data.until-17/{MARKER}", marker_blob(OWN))
+        assert f"is in {tmp_path}/srv/data.until-17;" in copies_aside(root, each)
+        root.write("/srv/data/rows", b"")
+        assert not copies_aside(root, each)
