@@ -229,3 +229,8 @@ def test_what_a_commit_adds_its_revert_removes(world: World, data: st.DataObject
     assert run_and_stopped(removed) == run_and_stopped(added)[::-1]
     assert removed == plan_mesh(first, second)
     assert gone.id in removed.dropped and any(f"of {gone.id}" in each for each in added.tentative)
+
+
+@pytest.mark.rule("G2")
+def test_the_revert_of_a_rotation_does_nothing() -> None:
+    assert not plan(DECLARATION, DECLARATION, {DATABASE: RequestedVersion(1)}, {})

@@ -88,6 +88,11 @@ def plan(
     `before` and `after` are the versions that each side asks of its secrets.
     """
     before, after = before or {}, after or {}
+    # The vault brings no value back for a lower generation, so that no reader of it is made anew.
+    for id_, old_version in before.items():
+        version = after.get(id_, RequestedVersion())
+        if version.generation < old_version.generation:
+            after = {**after, id_: replace(version, generation=old_version.generation)}
     change = _Change(old, new, before, after, _renewed(old, new, before, after))
     had = {} if old is None else old.assignments
     has = {} if new is None else new.assignments
@@ -195,7 +200,7 @@ def renewal_step(id_: str, before: RequestedVersion, after: RequestedVersion) ->
     """What a secret of another version does: it rotates, or what was handed over anew is taken."""
     if after.begun > before.begun:
         return Step(Verb.ROTATE_SECRET, id_, ("made anew", "what the old value encrypts can't be read"))
-    if before.generation != after.generation:
+    if before.generation < after.generation:
         return Step(Verb.ROTATE_SECRET, id_, (f"generation {before.generation} to {after.generation}",))
     if before.handed != after.handed:
         # Where nothing is handed any more, the vault keeps the value that it has.
