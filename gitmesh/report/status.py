@@ -156,7 +156,8 @@ class MeshStatus(Struct, frozen=True):
         heard = max([self.signed, *(self.now - each.age for each in self.nodes if each.age is not None)])
         says = f"this machine's clock says {in_utc(self.now)}"
         if self.now < self.signed - DAY:
-            return f"{says}, and the mesh signed something on {in_utc(self.signed)}: set the clock"
+            ways = "set the clock; if it is right, the signer's was ahead, and the next change ends this"
+            return f"{says}, and the mesh signed something on {in_utc(self.signed)}: {ways}"
         if self.signed and self.stale and self.now > heard + DAY:
             return f"{says}, and nobody has signed anything since {in_utc(heard)}: if that is wrong, set it"
         return ""

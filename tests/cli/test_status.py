@@ -311,7 +311,7 @@ def test_row_04_what_expired_is_stale_and_no_failure(told: Begun, monkeypatch: p
 
 @pytest.mark.rule("S6")
 @pytest.mark.parametrize(
-    ("days", "said"), [(400, "nobody has signed anything since"), (-400, "set the clock")]
+    ("days", "said"), [(400, "nobody has signed anything since"), (-400, "set the clock; if it is right")]
 )
 def test_a_clock_that_is_wrong_is_named(
     told: Begun, monkeypatch: pytest.MonkeyPatch, days: int, said: str
