@@ -78,9 +78,10 @@ def _chosen(
     all_of: str | None,
     refused: Collection[Refusal],
 ) -> list[str]:
+    rotating = [each.id for each in secrets.values() if each.rotation != "never" and each.handed is None]
     for name in names:
         if name not in secrets:
-            raise unknown_name_error("secret", name, secrets, refused)
+            raise unknown_name_error("secret", name, rotating, refused)
     given = [each.id for each in secrets.values() if each.applier == all_of and each.rotation != "never"]
     if all_of is not None and not given:
         givers = sorted({each.applier for each in secrets.values() if each.applier is not None})
