@@ -7,7 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.cli.output.pull_output import as_text
+from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.repo.yaml.document import read
+from gitmesh.trust.documents import purged_message
 from tests.cli.begun import gitmesh
 from tests.deploy.test_left_provider import all_are_made_again
 from tests.world import World, git
@@ -158,3 +161,7 @@ def deployed(world: World) -> None:
 def test_without_a_record_it_says_that_it_has_none(tmp_path: Path) -> None:
     said = gitmesh("purge", "--repo", World.begin(tmp_path).mesh).output
     assert "the record is empty, since no branch `deploy` of origin was fetched" in said
+
+
+def test_a_pull_names_the_command_that_takes_a_purge_out() -> None:
+    assert "gitmesh purge o12 --done" in as_text(PullResult("athens", remarks=[purged_message("o12")]))
