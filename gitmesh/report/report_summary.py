@@ -26,7 +26,7 @@ from gitmesh.report.status import (
     by_assignment,
 )
 from gitmesh.report.wording import in_utc, short_time
-from gitmesh.trust.documents import NodeState, Report, ReportedPause, Slice, purged_message
+from gitmesh.trust.documents import NodeState, Report, ReportedPause, Slice, with_purge_command
 from gitmesh.trust.moved_away import may_run
 
 _APART = 86_400
@@ -155,12 +155,7 @@ def with_provider_reports(nodes: Sequence[NodeStatus]) -> list[NodeStatus]:
 
 def _remarks(report: Report, record: Record, now: int) -> Iterator[str]:
     """What is to be known of a node, each beginning with its assignment where it has one."""
-    # A node can't know which file asks for a purge.
-    purged = {
-        purged_message(id_): f"{id_} is purged: take it out: gitmesh purge {id_} --done"
-        for id_ in record.purging
-    }
-    yield from (purged.get(each, each) for each in remarks_of(report))
+    yield from map(with_purge_command, remarks_of(report))
     if report.issued > now + _APART:
         yield f"it reported at {in_utc(report.issued)} by its clock, which is wrong, or the one here is"
     yield from _orphans(report, record)

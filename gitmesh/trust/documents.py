@@ -433,6 +433,16 @@ def purged_message(orphan: str) -> str:
     return f"{orphan} is purged: take it out of purges.yaml"
 
 
+def with_purge_command(remark: str) -> str:
+    """A remark for a person: a `purged_message` names the command, since a purge may have its own file."""
+    id_ = remark.partition(" ")[0]
+    return (
+        f"{id_} is purged: take it out: gitmesh purge {id_} --done"
+        if remark == purged_message(id_)
+        else remark
+    )
+
+
 PURGED_IS_BACK = "was purged and is there again"
 NOBODYS_LOGIN = "may sign in there, and no assignment has it"
 """How remarks say what a server has and the record has not; `gitmesh purge` goes by these words."""

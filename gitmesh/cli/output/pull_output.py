@@ -6,7 +6,6 @@ What reads a command line is not loaded here: most pulls end before that is (`cl
 from __future__ import annotations
 
 import json
-import re
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -110,11 +109,9 @@ def as_text(result: PullResult) -> str:
         why = ": its server does not answer" if (each.assignment, each.requirement) in down else ""
         lines.append(f"  waiting: {each.assignment} on {each.on} for {each.requirement}{why}")
     lines += [f"  failed: {each.subject}: {each.message}" for each in result.failed]
-    # A report's words for a purge stay as 0.1.0 had them, when one file asked for all.
-    purged = (
-        r"^(o\d+) is purged: take it out of purges\.yaml$",
-        r"\1 is purged: take it out: gitmesh purge \1 --done",
-    )
-    lines += [f"  note: {re.sub(*purged, each)}" for each in result.remarks]
+    if result.remarks:
+        from gitmesh.trust.documents import with_purge_command  # here, since a glance does without
+
+        lines += [f"  note: {with_purge_command(each)}" for each in result.remarks]
     # What a backend or the vault's node says of a failure is theirs: no terminal is to obey it (F6).
     return "\n".join(map(safe, lines))
