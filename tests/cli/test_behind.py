@@ -82,6 +82,19 @@ def test_a_file_that_main_brought_is_mended_after_catching_up(world):
     assert refusal["answers"][0]["command"].startswith("git rebase")
 
 
+def test_what_only_main_has_removed_is_brought_back_after_catching_up(tmp_path):
+    world = World.begin(tmp_path)
+    run(world, "assign", "postgres", "delphi")
+    deploy(world)
+    git(world.mesh, "branch", "mine")
+    run(world, "unassign", "postgres", "delphi")
+    deploy(world)
+    git(world.mesh, "switch", "-q", "mine")
+    run(world, "assign", "miniflux", "athens", "--pin", "database=postgres@delphi")
+    (refusal,) = said(world, "check")["refusals"]
+    assert refusal["answers"][0]["command"].startswith("git rebase")
+
+
 def test_before_the_first_deploy_main_counts(tmp_path):
     world = World.begin(tmp_path)
     git(world.mesh, "branch", "mine")

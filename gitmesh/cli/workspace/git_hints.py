@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import fnmatch
+import re
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from fnmatch import fnmatchcase
 from functools import cache
 from typing import TYPE_CHECKING
 
@@ -24,6 +25,7 @@ from gitmesh.repo.load.commit import load
 if TYPE_CHECKING:
     from gitmesh.cli.workspace.checkout import Checkout
 
+_NAME = re.compile(rb"(?m)^module:.*")
 _TRIED = 8
 """So many changed files are taken back on trial: each costs a resolution of the mesh."""
 
@@ -89,11 +91,16 @@ def _earlier(checkout: Checkout) -> list[Tree]:
 def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[Tree]) -> Refusal:
     """With the answer that brings back what was removed. A renamed file would be there twice."""
     for tree in earlier if refusal.missing else ():
+        if refusal.code is Code.MODULE_UNKNOWN and (names := _renamed_module(refusal, files, tree.files)):
+            rest = (each for each in refusal.answers if not (each.command or "").startswith("gitmesh move"))
+            move = Fix(f"it is called `{names[1]}` now", shlex.join(("gitmesh", "move", *names)))
+            return replace(refusal, answers=(move, *rest))
         renamed = {files[path] for path in files.keys() - tree.files.keys() if files[path]}
         gone = sorted(
             path
             for path in tree.files.keys() - files.keys()
-            if any(fnmatchcase(path, each) for each in refusal.missing) and tree.files[path] not in renamed
+            if any(fnmatch.fnmatchcase(path, each) for each in refusal.missing)
+            and tree.files[path] not in renamed
         )
         if gone:
             # A module that was there is not misspelt, and another in its place would be another service.
@@ -103,6 +110,21 @@ def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[T
                 refusal, answers=(Fix("bring back what was removed", _restore(tree, *gone)), *rest)
             )
     return refusal
+
+
+def _renamed_module(
+    refusal: Refusal, files: Mapping[str, bytes], earlier: Mapping[str, bytes]
+) -> tuple[str, str] | None:
+    """The old and the new name of a missing module, where one new folder has a file of it, be that another
+    in its `module:` line."""
+
+    def by_content(there: Mapping[str, bytes], paths: Iterable[str]) -> dict[bytes, str]:
+        return {_NAME.sub(b"", there[each]): each.split("/")[1] for each in paths if there[each]}
+
+    old = by_content(earlier, fnmatch.filter(earlier.keys() - files.keys(), refusal.missing[0]))
+    new = by_content(files, fnmatch.filter(files.keys() - earlier.keys(), "modules/*/*"))
+    pairs = {(old[each], new[each]) for each in old.keys() & new.keys()}
+    return pairs.pop() if len(pairs) == 1 else None
 
 
 def _restore(tree: Tree, *paths: str) -> str:
@@ -143,9 +165,11 @@ def with_way_back(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refu
 
 
 def for_branch(refusal: Refusal, merged: Mapping[str, bytes], own: Mapping[str, bytes]) -> Refusal:
-    """A refusal of the files as `merged` with main. What the branch lacks can't be mended in it."""
+    """A refusal of the files as `merged` with main. What the branch lacks can't be mended in it, nor what
+    only main has removed be brought back."""
     edits = (edit for each in refusal.answers for edit in each.edits if isinstance(edit, Put | Drop))
-    if all(
+    is_removed = any(fnmatch.filter(own.keys() - merged.keys(), each) for each in refusal.missing)
+    if not is_removed and all(
         merged.get(at.file) == own.get(at.file)
         for at in (refusal.at, *(each.at for each in edits if each.at))
     ):
