@@ -1,6 +1,7 @@
 """A program that knows nothing of meshes mends a commit by `check --format json` alone."""
 
 import json
+import re
 import shlex
 import shutil
 import subprocess
@@ -140,6 +141,20 @@ def test_a_new_file_under_a_misspelt_name_is_moved(mesh, wrong):
 def test_what_runs_is_offered_no_other_name_than_it_had(mesh):
     (mesh / NEWS).write_text("place: {http: 8080}\n")
     assert "miniflux.example.org" not in json.dumps(check())
+
+
+def test_a_module_whose_folder_was_renamed_goes_on_under_its_new_name(mesh):
+    file = (mesh / "modules/gitea").rename(mesh / "modules/forge") / "module.yaml"
+    file.write_text(file.read_text().replace("module: gitea", "module: forge"))
+    mend()
+    assert (mesh / "assignments/athens/forge.yaml").exists() and not (mesh / "modules/gitea").exists()
+
+
+def test_a_digest_that_was_cut_short_is_refused(mesh):
+    (mesh / MODULE).write_text(re.sub(r"(@sha256:\w{57})\w+", r"\1", (mesh / MODULE).read_text()))
+    assert {(each["code"], each["answers"][0]["command"]) for each in check()} == {
+        ("image-differs", "gitmesh image pin")
+    }
 
 
 def test_a_renamed_file_is_not_brought_back_beside_itself(mesh):

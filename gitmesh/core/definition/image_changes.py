@@ -11,7 +11,7 @@ from gitmesh.core.definition.variables import parts, with_placeholders
 from gitmesh.core.model.database_images import RABBITMQ
 from gitmesh.core.model.image_versions import repository, tag_of
 from gitmesh.core.model.mesh import Container, Module
-from gitmesh.core.model.refusal import Code, Flaw
+from gitmesh.core.model.refusal import Code, Fix, Flaw
 
 _SSL = ("CACERTFILE", "CERTFILE", "DEPTH", "FAIL_IF_NO_PEER_CERT", "KEYFILE", "VERIFY")
 _DEAD = (
@@ -22,6 +22,10 @@ _DEAD = (
 )
 _DEAD_SINCE = (3, 9)
 """The first version of RabbitMQ's image that reads a file for all that, and does not start with them."""
+
+_DIGEST = re.compile(r"@sha256:([0-9a-f]{7,})$")
+"""From the length of a short id on; what is shorter stands for a digest in an example."""
+_DIGITS = 64
 
 _POSTGRES = "docker.io/library/postgres"
 _OLD_DATA = "/var/lib/postgresql/data"
@@ -34,10 +38,22 @@ def image_flaws(module: Module) -> Iterator[Flaw]:
     version and the image's own entrypoint runs, for it is the entrypoint that refuses to start."""
     for container in module.runs:
         image = repository(container.image)
+        yield from _cut_digest(module, container)
         if image == RABBITMQ:
             yield from _dead_variables(module, container)
         elif image == _POSTGRES:
             yield from _moved_cluster(module, container)
+
+
+def _cut_digest(module: Module, container: Container) -> Iterator[Flaw]:
+    found = _DIGEST.search(container.image)
+    if found and len(found[1]) != _DIGITS:
+        message = (
+            f"its image's digest has {len(found[1])} digits, and no registry knows one without {_DIGITS}"
+        )
+        answer = Fix("have its registry tell it", "gitmesh image pin")
+        at = container.place("image")
+        yield Flaw(module_refusal(module, Code.IMAGE_DIFFERS, message, at, answer), sure=True)
 
 
 def _dead_variables(module: Module, container: Container) -> Iterator[Flaw]:
