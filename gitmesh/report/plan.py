@@ -186,6 +186,9 @@ def _weighty(plan: MeshPlan) -> Iterator[str]:
     """What a reviewer must not miss in a long plan, whose end may be cut off. What is new is always empty."""
     new = {each.assignment for planned in plan.nodes.values() for each in planned if each.change == "new"}
     new -= set(plan.moved.values())
+    for each in (each for planned in plan.nodes.values() for each in planned):
+        for step in (step for step in each.steps if step.verb is Verb.BEGIN_EMPTY):
+            yield f"begins EMPTY: {_short(f'{each.assignment} {step.subject} ({step.why[0]})')}"
     for step in plan.kept:
         if step.verb is Verb.BEGIN_EMPTY and assignment_of(step.subject) not in new:
             yield f"begins EMPTY: {_short(_step(step).partition(' ')[2])}"

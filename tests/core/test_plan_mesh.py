@@ -9,7 +9,7 @@ from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.plan.mesh_plan import MeshPlan, SecretPlan, plan_mesh
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
-from gitmesh.report.plan import as_text
+from gitmesh.report.plan import as_markdown, as_text
 from tests.cli.small_mesh import FILES
 
 GITEA, MODULE = "assignments/athens/gitea.yaml", "modules/gitea/module.yaml"
@@ -132,6 +132,16 @@ def test_what_begins_empty_is_said_and_what_is_only_renamed_is_not() -> None:
         resolved(second, begun.record), {**pinned, GITEA: f"fresh: [database]\n{pinned[GITEA]}"}
     )
     assert Step(Verb.BEGIN_EMPTY, "gitea@athens.database", ("at postgres@delphi",)) in fresh.kept
+
+
+@pytest.mark.parametrize("mounts", ["{/dtaa: files}", "{}", "{/data: files, /more: files}"])
+def test_a_directory_that_loses_its_mount_is_said_first(mounts):
+    def mounted(where):
+        return {**BEGUN, MODULE: BEGUN[MODULE].replace("    publish:", f"    mounts: {where}\n    publish:")}
+
+    found, _ = planned(resolved(mounted("{/data: files}")), mounted(mounts))
+    above = as_markdown(found, "").partition("```")[0]
+    assert ("begins EMPTY" in above and "is no longer mounted at /data" in above) == ("more" not in mounts)
 
 
 def test_what_is_adopted_is_not_said_to_be_empty():

@@ -285,11 +285,29 @@ def _steps(change: _Change, old: AssignmentSpec | None, new: AssignmentSpec | No
 
 
 def _looks_elsewhere(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
-    """A database server that finds no data where it looks begins anew, and says nothing."""
+    """Software that finds no data where it looks begins anew, and says nothing."""
     for name in sorted(before.containers.keys() & after.containers.keys()):
         old, new = _looks_in(before.containers[name]), _looks_in(after.containers[name])
         if None not in (old, new) and old != new:
             yield Step(Verb.BEGIN_EMPTY, name, (f"its data is {old}, and it would look {new}",))
+        elif old is None:
+            had, has = _directory_mounts(before, name), _directory_mounts(after, name)
+            for path in sorted(path for path, first in had.items() if has.get(path) != first):
+                why = f"`{had[path]}` is no longer mounted at {path}", "unless it looks elsewhere now"
+                yield Step(Verb.BEGIN_EMPTY, name, why)
+
+
+def _directory_mounts(spec: AssignmentSpec, container: str) -> dict[str, str]:
+    """By path of a container, the first name of the directory that it may write there."""
+    names = {
+        location: each.was or name
+        for name, each in spec.directories.items()
+        for location in (each.location, *(f"{each.location}/{sub}" for sub in each.subs))
+    }
+    mounts = spec.containers[container].mounts.items()
+    return {
+        path: names[each.location] for path, each in mounts if each.location in names and not each.read_only
+    }
 
 
 def _looks_in(container: ContainerSpec) -> str | None:
