@@ -13,6 +13,7 @@ from gitmesh.composefile.from_containers import project_of
 from gitmesh.core.adopt.assignment import adopt as adoption
 from gitmesh.core.adopt.inspect_output import parse_inspect_output
 from gitmesh.images.registry import RemoteImage
+from gitmesh.repo.yaml.edit import drop
 from tests.cli.begun import gitmesh
 from tests.cli.test_adopt_draft import container
 from tests.cli.test_node_adopt import adopt, written
@@ -168,6 +169,20 @@ def test_a_password_that_the_data_knows_is_handed_over(mesh, client, variable):
     imported(mesh, *parts)
     assert re.search(rf"""inspect .*"{variable}=.* wiki-db-1' \| gitmesh hand""", adopted(mesh, *running))
     assert [each.code.value for each in open_mesh(mesh).resolve()[1]] == ["handed-missing"]
+
+
+def test_adopting_other_containers_says_how_they_come_to_count(mesh):
+    web = "web: {image: a/b:1, environment: {URL: 'postgres://a:GMCANARY1@db/a'}, volumes: ['data:/data']}"
+    imported(mesh, web, "db: {image: postgres:17, environment: {POSTGRES_USER: a}}")
+    web = container("web", "a/b:1", ["URL=postgres://a:b@db/a"], [volume("data")])
+    right = [web, container("db", "postgres:17", [], [])]
+    adopted(mesh, *json.loads(json.dumps(right).replace("wiki-", "test-").replace("/v/", "/test/")))
+    file = mesh / "assignments/athens/wiki.yaml"
+    keys = re.findall(r"first: .* take `(\S+)` out of assignments/athens/wiki.yaml", adopted(mesh, *right))
+    assert keys == ["place.data", "from.database"]
+    for key in keys:
+        file.write_bytes(drop(file.read_bytes(), key.split(".")))
+    assert "its assignment says" not in adopted(mesh, *right) and "test" not in file.read_text()
 
 
 def test_a_server_that_a_command_names_is_not_stopped(mesh):

@@ -284,11 +284,19 @@ def _draft(checkout: Checkout, node: str, adoption: Adoption) -> AssignmentDraft
         if is_ is None:
             draft.put(keys, value)
         elif is_ != value:
-            adoption.notes.append(f"its assignment says `{'.'.join(keys)}: {is_}`, and what runs has {value}")
+            _say_differs(draft, adoption, ".".join(keys), is_, value)
             # It does not stay, so nothing may say that.
             if keys[0] != "as":
                 del (adoption.values if keys[0] == "values" else adoption.place)[keys[1]]
     return draft
+
+
+def _say_differs(draft: AssignmentDraft, adoption: Adoption, key: str, said: Json, found: Json) -> None:
+    """An earlier adopt may have been given other containers, such as those of a test."""
+    how = f"for that to count, take `{key}` out of {draft.path}, and run this again"
+    is_data = key.startswith("from.") or (key.startswith("place.") and isinstance(found, str))
+    message = f"its assignment says `{key}: {said}`, and what runs has {found}; {how}"
+    (adoption.first if is_data else adoption.notes).append(message)
 
 
 def _is_default(checkout: Checkout, module: str, key: str, value: Json) -> bool:
@@ -331,6 +339,8 @@ def _put_sources(
             entries = {"node": node, **source_of(mesh, module, adoption.there, name, server), "stop": stop}
             for key, value in entries.items():
                 draft.put(["from", name, key], value)
+        elif (said := _awaited(mesh, f"{module.name}@{node}").get(name)) and said.container != server.name:
+            _say_differs(draft, adoption, f"from.{name}", said.container, server.name)
     for each in gone:
         end = f"; once that runs: {each.engine} rm -f {shlex.quote(each.name)}"
         adoption.notes.append(
