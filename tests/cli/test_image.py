@@ -61,7 +61,7 @@ def test_pin_writes_the_digest_that_lacks_and_nothing_else(mesh, registry, writt
     run("image", "pin")
     assert contents(mesh) == before | {"modules/notes/module.yaml": NOTES.format(f":{tag}@{digest}").encode()}
     run("check")
-    assert run("image", "pin") == "no image has to change\n"
+    assert run("image", "pin").startswith("no image has to change\nafter editing a tag, name its module")
 
 
 def test_check_names_the_command_that_pins(mesh):

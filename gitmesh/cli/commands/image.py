@@ -96,6 +96,8 @@ def _run(repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *
         click.echo(as_json.dump({**document, "images": list(_as_json(found))}))
     else:
         _tell(found, writes=writes)
+        if lookup is complete_image and not changes and not found.errors:
+            click.echo("after editing a tag, name its module: gitmesh image pin MODULE")
         for path in changes:
             click.echo(f"wrote {path}")
         if changes:

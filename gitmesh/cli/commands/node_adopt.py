@@ -115,7 +115,8 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
         click.echo(as_json.dump(as_json.failed(message) | found))
         sys.exit(1)
     notes = list(_next(resolution.mesh, name, adopted, found["take_over"]))
-    notes += exposed_inputs(checkout, [source] if source else [])
+    if source is not None:
+        notes += exposed_inputs(checkout, [Path("/dev/stdin").resolve() if source == Path("-") else source])
     save_and_check(before, modules | files, list(drafts), form, notes, found)
 
 
