@@ -81,7 +81,7 @@ def _of_image(
     anonymous volumes; a node makes a container anew at each start."""
     content = () if "entrypoint" in value.map and not is_store(value) else _content(context, value)
     volumes = _image_volumes(context, value)
-    for target in (*content, *volumes):
+    for target in dict.fromkeys((*content, *volumes)):
         mounted = [path for key in ("mounts", "files", "tmpfs") for path in into.get(key, ())]
         if target in volumes:
             # An engine puts an anonymous volume there also inside another mount.
@@ -97,6 +97,11 @@ def _of_image(
                 source=source,
                 same=f"{part}:{target}",
             )
+        elif target in volumes and target not in mounted and not is_cache(*target.split("/")):
+            # Whoever mounts a part may have chosen what to keep, or may not know that compose kept the rest.
+            kept = f"compose kept all of {target}, a node keeps only {', '.join(sorted(mounted))}"
+            how = f"if the rest has data that you need, mount a named volume at {target} and import again"
+            context.account.ask(value.map["image"].at, f"{part}.image", f"{kept}: {how}")
 
 
 def _image_volumes(context: ImportContext, value: ComposeValue) -> list[str]:

@@ -386,3 +386,19 @@ def test_what_an_image_keeps_is_kept_where_the_file_does_not_name_it(folder):
     mounts = done.module["containers"]["web"]["mounts"]
     kinds = {path: done.module["requires"][name]["host"] for path, name in mounts.items()}
     assert kinds == {"/var/www/html": "directory", "/spool": "volume"}
+
+
+@pytest.mark.parametrize(
+    ("mounts", "is_asked"),
+    [("'a:/srv/part'", True), ("'./a.conf:/srv/a.conf:ro'", True), ("'a:/srv/part', 'b:/srv/'", False)],
+)
+def test_the_rest_of_an_images_volume_around_a_mount_is_asked_about(folder, mounts, is_asked):
+    (folder / "a.conf").write_text("size = 1\n")
+    (folder / "compose.yaml").write_text(
+        f"services: {{web: {{image: 'example/logs:1', volumes: [{mounts}, 'c:/cache/part']}}}}"
+    )
+    images = {"docker.io/example/logs:1": RemoteImage(DIGEST, config={"Volumes": {"/srv": {}, "/cache": {}}})}
+    done = draft(load([folder / "compose.yaml"], ()), "logs", template().mesh, images)
+    asked = " ".join(said(done, Disposition.ASKS).values())
+    assert ("compose kept all of /srv," in asked) is is_asked
+    assert "compose kept all of /cache" not in asked
