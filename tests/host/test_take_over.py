@@ -30,9 +30,9 @@ PORT = {(5432, "tcp"): (PublishedPort(address="", port=31004),)}
 COMPOSED = {"com.docker.compose.project": "store", "com.docker.compose.service": "db"}
 
 
-def found_beside(stranger, folder: Path, monkeypatch):
+def found_beside(stranger, folder: Path, monkeypatch, declaration=DECLARATION):
     monkeypatch.setattr(foreign_containers, "running_here", lambda: (stranger,))
-    filled = fill(DECLARATION, VALUES).assignments[ID]
+    filled = fill(declaration, VALUES).assignments[ID]
     with RootDir(folder) as root, pytest.raises(ContainerError) as raised:
         foreign_containers.ForeignContainers(root, "ours").check(filled, "db")
     what, error = "container db", raised.value
@@ -52,6 +52,16 @@ def test_beside_what_ran_before_it_waits_and_names_the_command(stranger, tmp_pat
     assert not to_format1.failed(found, [week])
     (wait,) = to_format1.waiting(found, [hour], DECLARATION, [], 4600)
     assert "gitmesh pull --take-over old" in describe_wait(ID, wait.on, wait.requirement)
+
+
+def test_a_directory_of_another_container_is_not_missed_in_this_one(tmp_path, monkeypatch):
+    more = {**STORE.directories, "other": replace(STORE.directories["data"], location="/srv/other")}
+    declared = replace(DECLARATION, assignments={ID: replace(STORE, directories=more)})
+    for mounts, is_missed in ((DATA, False), ({}, True)):
+        (found,) = found_beside(
+            replace(SAME, labels=COMPOSED, mounts=mounts), tmp_path, monkeypatch, declared
+        )
+        assert ("without its data" in found.condition.message) == is_missed
 
 
 def test_other_software_at_its_port_is_a_failure(tmp_path, monkeypatch):

@@ -16,6 +16,7 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import PublishSpec
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_versions import repository
+from gitmesh.core.model.marker import holds_any
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError, podman, run, systemctl
@@ -135,6 +136,9 @@ def _would_be_left_behind(filled: FilledAssignment, container: str, stranger: Ru
     if not is_same(stranger, module_of(filled.id), container, spec.image):
         return False
     ours = {each.location for each in filled.directories.values()}
+    # What only another container mounts is held against that one's predecessor.
+    mounted = [each.location for each in spec.mounts.values() if not each.read_only]
+    ours = {each for each in ours if holds_any(each, mounted)} or ours
     return not ours <= set(_held(filled, container, stranger)) if ours else bool(filled.spec.checks)
 
 
