@@ -185,6 +185,33 @@ def test_adopting_other_containers_says_how_they_come_to_count(mesh):
     assert "its assignment says" not in adopted(mesh, *right) and "test" not in file.read_text()
 
 
+def test_a_secret_is_asked_for_again_with_other_data(mesh, monkeypatch):
+    imported(mesh, "web: {image: a/b:1, environment: {SMTP_PASSWORD: GMCANARY1}, volumes: ['data:/data']}")
+
+    def with_handed(opened, *more, **named):
+        return adoption(replace(opened, handed={"wiki@athens.smtp-password": "0" * 64}), *more, **named)
+
+    monkeypatch.setattr("gitmesh.cli.commands.node_adopt.adopt", with_handed)
+    web = container("web", "a/b:1", [], [volume("data")])
+    assert "first: its `smtp-password` was handed over before" in adopted(mesh, web)
+    assert "first:" not in adopted(mesh, web)
+
+
+def test_a_match_that_finds_no_free_container_is_not_offered_again(mesh):
+    imported(mesh, WEB)
+    running = container("web", "a/b:1", [], [volume("data")]), container("more", "a/c:1", [], [])
+    said = adopted(mesh, *running, options=("--match", "wiki-web-1=wiki", "--match", "wiki-more-1=wiki"))
+    assert "a container for this one too" in said and "if it is one: --match wiki-more-1=wiki" not in said
+
+
+def test_a_second_import_that_gets_none_of_the_data_is_named(mesh):
+    imported(mesh, WEB)
+    web = container("web", "a/b:1", [], [volume("data")])
+    assert "would begin empty" not in adopted(mesh, web)
+    gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki", "--node", "athens", "--name", "two")
+    assert "first: two@athens runs the same images, and would begin empty" in adopted(mesh, web)
+
+
 def test_a_server_that_a_command_names_is_not_stopped(mesh):
     web = "web: {image: a/b:1, environment: {URL: 'postgres://a:GMCANARY1@db/a'}}"
     imported(mesh, web, "db: {image: postgres:17, environment: {POSTGRES_USER: a}}")

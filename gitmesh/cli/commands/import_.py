@@ -246,7 +246,9 @@ def _changes(
         return {f"{folder}{path}": blob for path, blob in initial_files(draft).items()}, []
     if KEPT not in there or "module.yaml" not in there:
         raise UsageError(
-            f"there is a module `{module}` that was not imported, or has lost its {KEPT}",
+            f"there is a module `{module}` that was not imported, or has lost its {KEPT}, which git brings "
+            "back. If it is adopt's draft of this project, and not deployed, remove it and its "
+            "assignment first; another project needs another name",
             "gitmesh import compose … --name NAME",
         )
     try:

@@ -37,6 +37,7 @@ from gitmesh.core.compose.declarations import compose
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json, Mesh, Module, SourceDatabase
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.repo.yaml.edit import put
@@ -98,7 +99,15 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
     drafts = {f"{each.module}@{name}": _draft(checkout, name, each) for each in adopted}
     placed, _ = checkout.with_files({draft.path: draft.blob for draft in drafts.values()}).resolve()
     for each in adopted:
-        _put_sources(drafts[f"{each.module}@{name}"], placed, name, each, adopted, running)
+        draft = drafts[f"{each.module}@{name}"]
+        _put_sources(draft, placed, name, each, adopted, running)
+        if draft.blob != before.files.get(draft.path):
+            # These may be other containers than those whose secrets were handed over.
+            each.first += (
+                f"its `{key}` was handed over before; unless that was the value of what runs here: {hand}"
+                for key, hand in each.handed.items()
+            )
+        each.first += _rivals(checkout, name, each, adoptions)
     files = {draft.path: draft.blob for draft in drafts.values()}
     resolution, refused = checkout.with_files(files).resolve()
     used = _say_apart(resolution, name, adopted)
@@ -229,6 +238,19 @@ def _volumes_behind(module: Module, adoption: Adoption, matched: Collection[str]
                 f"{running.name} has {it.source} at {path}: mount a directory there in "
                 f"modules/{module.name}/module.yaml, or leave it behind: "
                 f"--match {running.name}={module.name}"
+            )
+
+
+def _rivals(checkout: Checkout, node: str, adoption: Adoption, all_: Sequence[Adoption]) -> Iterator[str]:
+    """A new import of the same project would begin empty beside the module that gets its containers."""
+    images = {repository(each.image) for each in adoption.there.values()}
+    for name in sorted(checkout.mesh.modules.keys() - {each.module for each in all_}):
+        id_, own = f"{name}@{node}", checkout.mesh.modules[name].containers.values()
+        is_new = id_ in checkout.mesh.assignments and id_ not in checkout.record.assignments
+        if is_new and _is_imported(checkout, name) and {repository(each.image) for each in own} <= images:
+            yield (
+                f"{id_} runs the same images, and would begin empty; if that one is to have the data, remove "
+                f"{adoption.module}@{node}, and its module if that is a draft, and adopt again with --match"
             )
 
 

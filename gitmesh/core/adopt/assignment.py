@@ -60,6 +60,8 @@ class Adoption(Struct):
     """what a person should know besides"""
     needed: list[str] = field(default_factory=list)
     """the secrets that the vault would make anew, while the data there may need the old ones"""
+    handed: dict[str, str] = field(default_factory=dict)
+    """by secret that was handed over before, the command that hands over the value of what runs"""
     uses: list[str] = field(default_factory=list)
     """the optional secrets that what runs has a value for"""
     unbound: list[tuple[RunningContainer, str]] = field(default_factory=list)
@@ -288,6 +290,8 @@ def _secrets(adoption: Adoption, mesh: Mesh, module: Module, node: str, *, is_im
         if is_handed(requirement):
             if f"{module.name}@{node}.{name}" not in mesh.handed:
                 adoption.first.append(f"hand over its `{name}`{_where(module, name)}: {hand}")
+            else:
+                adoption.handed[name] = hand
         elif is_imported and not requirement.optional and _ran_without(adoption, mesh, module, name):
             adoption.notes.append(
                 f"what runs has no `{name}`, and gets one of the vault's; to go on without, take it out of "

@@ -116,4 +116,9 @@ def _take(found: Recognition, module: Module, there: RunningContainer, is_said: 
         return
     others = ", ".join(sorted(each.name for each in taken.values()))
     why = f"`{module.name}` is once on a node, and taken to be {others}"
-    found.rest.append(UnrecognizedContainer(there, why, (module.name,)))
+    if is_said:
+        why += (
+            f"; give modules/{module.name}/module.yaml a container for this one too, or, if that is a draft "
+            "which is not deployed, remove it and its assignment, and name all containers at once"
+        )
+    found.rest.append(UnrecognizedContainer(there, why, () if is_said else (module.name,)))
