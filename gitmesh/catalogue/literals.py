@@ -20,7 +20,7 @@ from gitmesh.core.definition.literals import Literal, literal_text, literals
 from gitmesh.core.definition.variables import parts, with_placeholders
 from gitmesh.core.model.identity import make_identity
 from gitmesh.core.model.mesh import Assignment, Mesh, Module, ModuleText, TextPosition
-from gitmesh.core.model.refusal import Code, Fix, Refusal
+from gitmesh.core.model.refusal import Code, Fix, Refusal, Respell
 
 _LABEL = r"([a-z][a-z0-9_-]*)"
 _HOSTS = (
@@ -35,6 +35,11 @@ _IP = re.compile(
     r"(?:(?<=//)|(?<![\w./-]))(?:\d+\.){3}\d+(?![\w.-]|/\d)|(?<=\[)[0-9a-fA-F]*:[0-9a-fA-F:]+(?=\](?!/\d))"
 )
 """An IP address that is no range, and no part of a word or a path."""
+_SLIP = re.compile(
+    r"\$\(([\w-]+)[:.]([\w-]+)\)|\$([\w-]+):([\w-]+)|(?<![${])\{([\w-]+):([\w-]+)\}"
+    r"|\$?\{\{ *([\w-]+)[:.]([\w-]+) *\}\}"
+)
+"""A requirement and a field as other templates have them, or without a brace or the dollar."""
 _HOST_FOLDERS = ("/srv/", "/mnt/", "/media/", "/home/")
 """Where people keep data on a host. Any other path in a command or a file is mostly the image's own."""
 
@@ -128,6 +133,12 @@ def _found(
             near = suggest(host, module.containers, "container")
             yield host, Code.CONTAINER_UNKNOWN, "named as a host, and is no container of the module", near
     text = literal_text(spot.text)
+    for found in _SLIP.finditer(text):
+        name, field = (each for each in found.groups() if each)
+        if name in module.requires and field[0].isalpha():
+            right = f"${{{name}:{field}}}"
+            respelt = Fix(f"write `{right}`", edits=(Respell(found[0], right),))
+            yield found[0], Code.REFERENCE_FORM, "plain text, though it looks like a reference", respelt
     for word in _WORDS.findall(text):
         if word in mesh_literals.addresses:
             yield word, Code.NAME_WRITTEN_OUT, "the address of a node of this mesh", read
