@@ -23,9 +23,8 @@ _DEAD = (
 _DEAD_SINCE = (3, 9)
 """The first version of RabbitMQ's image that reads a file for all that, and does not start with them."""
 
-_DIGEST = re.compile(r"@sha256:([0-9a-f]{7,})$")
-"""From the length of a short id on; what is shorter stands for a digest in an example."""
-_DIGITS = 64
+_SHORT_ID = 7
+"""What is shorter stands for a digest in an example."""
 
 _POSTGRES = "docker.io/library/postgres"
 _OLD_DATA = "/var/lib/postgresql/data"
@@ -38,19 +37,17 @@ def image_flaws(module: Module) -> Iterator[Flaw]:
     version and the image's own entrypoint runs, for it is the entrypoint that refuses to start."""
     for container in module.runs:
         image = repository(container.image)
-        yield from _cut_digest(module, container)
+        yield from _wrong_digest(module, container)
         if image == RABBITMQ:
             yield from _dead_variables(module, container)
         elif image == _POSTGRES:
             yield from _moved_cluster(module, container)
 
 
-def _cut_digest(module: Module, container: Container) -> Iterator[Flaw]:
-    found = _DIGEST.search(container.image)
-    if found and len(found[1]) != _DIGITS:
-        message = (
-            f"its image's digest has {len(found[1])} digits, and no registry knows one without {_DIGITS}"
-        )
+def _wrong_digest(module: Module, container: Container) -> Iterator[Flaw]:
+    digest = container.image.partition("@sha256:")[2]
+    if len(digest) >= _SHORT_ID and not re.fullmatch("[0-9a-f]{64}", digest):
+        message = "no registry knows this image: a digest is `sha256:` and 64 of 0-9 and a-f"
         answer = Fix("have its registry tell it", "gitmesh image pin")
         at = container.place("image")
         yield Flaw(module_refusal(module, Code.IMAGE_DIFFERS, message, at, answer), sure=True)
