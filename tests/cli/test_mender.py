@@ -150,11 +150,17 @@ def test_a_module_whose_folder_was_renamed_goes_on_under_its_new_name(mesh):
     assert (mesh / "assignments/athens/forge.yaml").exists() and not (mesh / "modules/gitea").exists()
 
 
-def test_a_digest_that_was_cut_short_is_refused(mesh):
-    (mesh / MODULE).write_text(re.sub(r"(@sha256:\w{57})\w+", r"\1", (mesh / MODULE).read_text()))
+@pytest.mark.parametrize("slip", [r"\1\2", r"\1sha256:\2\3", r"\1\2ABCDEF0"])
+def test_a_digest_that_is_none_is_refused(mesh, slip):
+    (mesh / MODULE).write_text(re.sub(r"(@sha256:)(\w{57})(\w+)", slip, (mesh / MODULE).read_text()))
     assert {(each["code"], each["answers"][0]["command"]) for each in check()} == {
         ("image-differs", "gitmesh image pin")
     }
+
+
+def test_a_folder_of_the_system_as_a_place_is_warned_of_at_once(mesh):
+    assert "warning: all of /home would be" in gitmesh("place", "gitea@athens", "data", "/home").output
+    assert "warning" not in gitmesh("place", "gitea@athens", "data", "/home/gitea").output
 
 
 def test_a_renamed_file_is_not_brought_back_beside_itself(mesh):

@@ -6,6 +6,7 @@ import errno
 import json
 import os
 import stat
+import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -47,6 +48,18 @@ def test_the_second_apply_writes_nothing_and_asks_nothing(node: Node) -> None:
     for each in outcomes.values():
         assert (each.changed, each.drifted, each.started, each.removed) == ((), (), (), ())
     assert StateStore(node.root).applied().assignments["app@athens"].since == 100
+
+
+def test_a_folder_of_the_system_keeps_its_mode_until_a_person_changes_it(node):
+    home = node.path / "home"
+    (home / "ada").mkdir(parents=True)
+    home.chmod(0o755)
+    spec = AssignmentSpec("", {"data": DirectorySpec("/home", f"{os.getuid()}:{os.getgid()}", "0700")})
+    declared = replace(DECLARATION, assignments={"own@athens": spec})
+    (why,) = node.apply(declared)["own@athens"].failed.values()
+    assert "is a folder of the system" in why and stat.S_IMODE(home.stat().st_mode) == 0o755
+    subprocess.run(why.partition("is meant: ")[2], shell=True, check=True)
+    assert node.apply(declared)["own@athens"].result == "applied"
 
 
 def test_modes_and_owners(node: Node) -> None:

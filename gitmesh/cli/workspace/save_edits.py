@@ -22,6 +22,7 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Refusal
+from gitmesh.core.resolve.grants import own_folder_warnings
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.repo.git.log import unignored
 from gitmesh.repo.git.tree import open_tree
@@ -55,7 +56,7 @@ def save_and_check(
     real = {path: changes[path] for path, action in actions if action != "unchanged"}
     after = checkout.with_files(real) if real else checkout
     write(checkout, real)
-    notes = [*notes, *_in_clear(after, real)]
+    notes = [*notes, *_warnings(after, real)]
     rest = _left(checkout, after, set(changes), about)
     anyway = replace(after, record=EMPTY).resolve()[1] if rest else ()
     if any(each not in anyway for each in rest):
@@ -77,9 +78,9 @@ def save_and_check(
     click.echo(next_step(actions))
 
 
-def _in_clear(after: Checkout, changes: Changes) -> Iterator[str]:
-    """A warning for each password among the operator's values of the files that are written."""
-    for each in passwords_in_clear(after.mesh):
+def _warnings(after: Checkout, changes: Changes) -> Iterator[str]:
+    """Of the files that are written: passwords among the values, and places that are the machine's."""
+    for each in (*passwords_in_clear(after.mesh), *own_folder_warnings(after.mesh)):
         if each.at.file in changes:
             yield f"warning: {each.message}; {each.answers[0].text}: {each.answers[0].command}"
 

@@ -8,11 +8,11 @@ from ipaddress import ip_address, ip_network
 from gitmesh.core.definition.checker import address_fix, place_fix
 from gitmesh.core.model.mesh import Assignment, Container, Mesh, Module, ProviderKind
 from gitmesh.core.model.refusal import At, Code, Cost, Fix, Put, Refusal, RelatedPlace
+from gitmesh.core.model.system_folders import GITMESH_FOLDERS, is_system_folder
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 _DNS = 53
-_GITMESH = ("/etc/gitmesh", "/var/lib/gitmesh", "/run/gitmesh", "/var/run/gitmesh")
 
 
 def check_grants(draft: ResolutionDraft) -> list[Refusal]:
@@ -90,7 +90,11 @@ def _reaches_beyond(location: str) -> bool:
     """Whether an access is to the whole machine, to a socket, to where the sockets of daemons lie, or to
     gitmesh's keys, state and secrets."""
     path = location.rstrip("/")
-    return path in ("", "/run", "/var/run") or path.endswith((".sock", ".socket")) or _meets(path, _GITMESH)
+    return (
+        path in ("", "/run", "/var/run")
+        or path.endswith((".sock", ".socket"))
+        or _meets(path, GITMESH_FOLDERS)
+    )
 
 
 def _meets(location: str, folders: Iterable[str]) -> bool:
@@ -158,19 +162,21 @@ def public_address_warnings(mesh: Mesh) -> Iterator[Refusal]:
 
 
 def own_folder_warnings(mesh: Mesh) -> Iterator[Refusal]:
-    """A warning for each directory that is placed in one of gitmesh's folders, or around one. It is no
-    refusal: such a mesh was valid."""
+    """A warning for each directory that is placed in one of gitmesh's folders or around one, or is a folder
+    of the system. It is no refusal: such a mesh was valid."""
     for id_, each in sorted(mesh.assignments.items()):
-        requires = mesh.modules[each.module].requires
+        requires = mesh.modules[each.module].requires if each.module in mesh.modules else {}
         for name, place in each.place.items():
-            if name in requires and requires[name].contract == "directory" and _meets(str(place), _GITMESH):
-                yield Refusal(
-                    Code.PLACE_BAD,
-                    f"{id_}.{name}",
-                    "this directory shares its place with gitmesh's own keys and state",
-                    each.at.child("place", name).of_value(),
-                    answers=(place_fix(each, requires[name], "place it elsewhere"),),
-                )
+            if name not in requires or requires[name].contract != "directory":
+                continue
+            if _meets(str(place), GITMESH_FOLDERS):
+                message = "this directory shares its place with gitmesh's own keys and state"
+            elif is_system_folder(str(place)):
+                message = f"all of {place} would be this directory, and not a folder in it"
+            else:
+                continue
+            at, answer = each.at.child("place", name), place_fix(each, requires[name], "place it elsewhere")
+            yield Refusal(Code.PLACE_BAD, f"{id_}.{name}", message, at.of_value(), answers=(answer,))
 
 
 def name_server_warnings(mesh: Mesh) -> Iterator[Refusal]:

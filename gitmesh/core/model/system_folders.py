@@ -1,0 +1,32 @@
+"""Folders that every machine has, and that are no module's own. Pure."""
+
+GITMESH_FOLDERS = ("/etc/gitmesh", "/var/lib/gitmesh", "/run/gitmesh", "/var/run/gitmesh")
+_TOP = (
+    "bin",
+    "boot",
+    "dev",
+    "etc",
+    "home",
+    "lib",
+    "media",
+    "mnt",
+    "opt",
+    "root",
+    "run",
+    "sbin",
+    "srv",
+    "tmp",
+)
+_OF_VAR = ("backups", "cache", "lib", "lib/containers", "lib/docker", "log", "spool", "tmp")
+_SYSTEM = frozenset(
+    (
+        *(f"/{each}" for each in (*_TOP, "usr", "usr/local", "var")),
+        *(f"/var/{each}" for each in _OF_VAR),
+        *GITMESH_FOLDERS,
+    )
+)
+
+
+def is_system_folder(path: str) -> bool:
+    """Whether another owner or mode of this very folder would take it from the machine's other users."""
+    return path.rstrip("/") in _SYSTEM
