@@ -71,7 +71,12 @@ def _renamed(part: ComposeValue) -> ComposeValue:
 def _validator() -> Any:
     from jsonschema_rs import Draft7Validator
 
-    return Draft7Validator(schema())
+    # Compose takes the later of two equal entries. The rule has to go from the schema: among alternatives,
+    # as for `labels`, an error does not tell that it was this one.
+    def lenient(rule: dict[str, Any]) -> dict[str, Any]:
+        return {key: each for key, each in rule.items() if key != "uniqueItems"}
+
+    return Draft7Validator(json.loads(json.dumps(schema()), object_hook=lenient))
 
 
 def _faults(document: ComposeValue) -> Iterator[tuple[Keys, str, str]]:
@@ -80,8 +85,6 @@ def _faults(document: ComposeValue) -> Iterator[tuple[Keys, str, str]]:
     found: dict[Keys, tuple[str, str]] = {}
     for error in _validator().iter_errors(plain(document)):
         path = tuple(error.instance_path)
-        if "uniqueItems" in error.schema_path:  # compose takes the later one
-            continue
         unexpected = getattr(error.kind, "unexpected", None)
         for key in unexpected or ():
             near = get_close_matches(key, _known(path), 1, 0.7)

@@ -352,3 +352,14 @@ def test_a_sender_with_a_name_and_the_options_of_libpq_are_settings(folder):
     lines = "SMTP_FROM_ADDRESS=Our Town <news@a.org>\nDB_SSLMODE=prefer\nDB_TARGET_SESSION_ATTRS=read-write"
     done = drafted(folder, project("env_file: .env"), __env=lines)
     assert len(done.module["containers"]["web"]["env"]) == 3
+
+
+def test_an_entry_that_stands_twice_costs_no_other(folder):
+    done = drafted(
+        folder,
+        "services: {web: {image: 'example/chat:1', environment: [A=1, B=2, A=3, A=1], labels: ["
+        "traefik.enable=true, traefik.http.services.a.loadbalancer.server.port=8008, traefik.enable=true]}}",
+    )
+    assert done.module["containers"]["web"]["env"] == {"A": "1", "B": "2"}
+    assert done.module["requires"]["http"]["listens"] == 8008
+    assert not said(done, Disposition.LEFT)
