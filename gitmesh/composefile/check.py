@@ -17,6 +17,7 @@ from gitmesh.composefile.value import ComposeProblem, ComposeSyntaxError, Compos
 
 _TEXTS = frozenset(("environment", "labels", "annotations", "sysctls", "extra_hosts"))
 _OF_PARTS = frozenset(("image", "build", "extends"))
+_OF_SETTINGS = frozenset(("environment", "env_file", "labels", "label_file", "extends"))
 Keys = tuple[str | int, ...]
 
 
@@ -43,9 +44,9 @@ def validate_document(document: ComposeValue, problems: list[ComposeProblem]) ->
     document = with_services_key(document)
     for keys, message, answer in _faults(document):
         at = at_keys(document, keys).at
-        problems.append(
-            ComposeProblem(at, f"`{'.'.join(quotable(str(each)) for each in keys)}`: {message}", answer)
-        )
+        path = ".".join(quotable(str(each)) for each in keys)
+        hides = len(keys) > 2 and keys[0] == "services" and keys[2] in _OF_SETTINGS
+        problems.append(ComposeProblem(at, f"`{path}`: {message}", answer, hides_settings=hides))
         document = _without(document, keys)
     return document
 

@@ -234,7 +234,9 @@ def _find_public(context: ImportContext) -> dict[str, PublicService]:
     public = {}
     for each in found:
         own = each.name or (name if each is first else None)
-        why = why_private(parts[each.part], each.port, own) or ("" if is_whole else "its file is broken")
+        why = why_private(parts[each.part], each.port, own)
+        if not why and (not is_whole or _may_be_guarded(context, each.part)):
+            why = "what could not be read may have kept people out"
         if not (why or own) and is_store(parts[each.part]):
             why = "it is a store, which may ask for no login"
         public[each.part] = replace(each, name=own, private=why)
@@ -246,6 +248,17 @@ def _find_public(context: ImportContext) -> dict[str, PublicService]:
             why = f"its route's name is from a variable that may mean another server: is it its own? {how}"
             context.account.ask(parts[first.part].at, first.part, why)
     return public
+
+
+def _may_be_guarded(context: ImportContext, part: str) -> bool:
+    """Whether what a proxy was told may be unread. That turns no route off which the last import had on."""
+    project = context.project
+    ports = section(context.before, "containers").get(part, {}).get("publish", ())
+    upstreams = [f"${{{port}:address}}" for port in ports]
+    required = section(context.before, "requires").values()
+    if any(each.get("upstream") in upstreams and not each.get("optional") for each in required):
+        return False
+    return "label_file" in project.parts[part].map or any(each.hides_settings for each in project.problems)
 
 
 def _known_port(context: ImportContext, value: ComposeValue) -> int | None:

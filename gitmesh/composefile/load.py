@@ -272,7 +272,7 @@ def _extended(
         path = base / file.text
         wrong = _unopened(file.text, path, ())
         if wrong:
-            problems.append(ComposeProblem(extends.at, f"`extends`: {wrong}"))
+            problems.append(ComposeProblem(extends.at, f"`extends`: {wrong}", hides_settings=True))
             return own
         document = next(iter(documents(_text(path), str(path), problems)), None)
         if document is None:
@@ -284,7 +284,9 @@ def _extended(
     step = Path(of)
     if of not in parts or (step in way and (file is None or way.count(step) > 1)):
         why = "leads back to itself" if of in parts else "is not there"
-        problems.append(ComposeProblem(extends.at, f"`extends`: the service `{of}` {why}"))
+        problems.append(
+            ComposeProblem(extends.at, f"`extends`: the service `{of}` {why}", hides_settings=True)
+        )
         return own
     return merge_values(_extended(of, parts, base, variables, problems, (*way, step)), own)
 
@@ -298,16 +300,15 @@ def _with_environment(
         path, required, form = Path(each.map["path"].text), each.get("required"), each.get("format")
         if not path.is_file():
             if required is None or required.content is not False:
-                problems.append(
-                    ComposeProblem(each.at, f"`env_file`: {path} is not there", "put it there, or remove it")
-                )
+                why, how = f"`env_file`: {path} is not there", "put it there, or remove it"
+                problems.append(ComposeProblem(each.at, why, how, hides_settings=True))
             continue
         try:
             raw = form is not None and form.text == "raw"
             read = read_variables(_text(path), os.path.normpath(path), variables, problems, raw=raw)
             found |= {name: as_env_file_value(name, value) for name, value in read.items()}
         except ComposeSyntaxError as wrong:
-            problems.append(ComposeProblem(each.at, f"`env_file`: {wrong}"))
+            problems.append(ComposeProblem(each.at, f"`env_file`: {wrong}", hides_settings=True))
     own = part.get("environment")
     declared = {} if own is None else pairs(own, Path(), problems).map
     found |= {

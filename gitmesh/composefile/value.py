@@ -28,12 +28,13 @@ class ComposeLine(Struct, frozen=True):
 
 class ComposeProblem(Struct, frozen=True):
     """Something that compose would not take either, and what would be right. `is_syntax`: it hides what the
-    lines around it say."""
+    lines around it say. `hides_settings`: labels or variables are unread, also those for a proxy."""
 
     at: ComposeLine
     message: str
     answer: str = ""
     is_syntax: bool = False
+    hides_settings: bool = False
 
 
 class ComposeSyntaxError(Exception):

@@ -363,3 +363,21 @@ def test_an_entry_that_stands_twice_costs_no_other(folder):
     assert done.module["containers"]["web"]["env"] == {"A": "1", "B": "2"}
     assert done.module["requires"]["http"]["listens"] == 8008
     assert not said(done, Disposition.LEFT)
+
+
+@pytest.mark.parametrize(
+    ("more", "is_off"),
+    [
+        ("labels: [traefik.http.routers.web.middlewares: auth]", True),
+        ("environment: [NETWORK_ACCESS: internal]", True),
+        ("label_file: labels", True),
+        ("env_file: gone.env", True),
+        ("extends: {file: gone.yaml, service: guarded}", True),
+        ("extends: guarded", True),
+        ("env_file: [{path: gone.env, required: false}]", False),
+        ("restrat: always", False),
+    ],
+)
+def test_unread_labels_or_variables_may_have_kept_people_out(folder, more, is_off):
+    done = drafted(folder, "services: {web: {image: 'example/wiki:1', ports: ['8080:80'], " + more + "}}")
+    assert done.module["requires"]["web"].get("optional", False) is is_off
