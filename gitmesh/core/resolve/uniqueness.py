@@ -103,19 +103,25 @@ def check_places(draft: ResolutionDraft) -> list[Refusal]:
         places.sort(key=lambda each: (each[0], each[1].consumer.id, each[1].requirement.name))
         outer, first = places[0]
         for inner, second in places[1:]:
-            if inner.startswith(outer):
-                refusals.append(_overlap(first, second))
-            else:
+            if not inner.startswith(outer):
                 outer, first = inner, second
+            elif _is_deployed(draft, second) and not _is_deployed(draft, first):
+                refusals.append(_overlap(second, first, "holds"))  # the one without data gives way
+            else:
+                refusals.append(_overlap(first, second))
     return refusals
 
 
-def _overlap(first: Binding, second: Binding) -> Refusal:
+def _is_deployed(draft: ResolutionDraft, directory: Binding) -> bool:
+    return directory.requirement.name in draft.record.of(directory.consumer.id).places
+
+
+def _overlap(first: Binding, second: Binding, how: str = "lies in") -> Refusal:
     name, other = second.requirement.name, first.requirement.name
     return Refusal(
         Code.PLACE_HELD,
         f"{second.consumer.id}.{name}",
-        f"its directory lies in the one of {first.consumer.id}.{other}, or is the same",
+        f"its directory {how} the one of {first.consumer.id}.{other}, or is the same",
         second.consumer.at.child("place", name).of_value(),
         related=(RelatedPlace(first.consumer.at.child("place", other), "the other directory"),),
         answers=(place_fix(second.consumer, second.requirement, "place it elsewhere"),),
