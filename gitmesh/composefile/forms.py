@@ -157,7 +157,9 @@ def _port(value: ComposeValue, problems: Problems) -> Iterator[ComposeValue]:
     """`[[IP:]PUBLISHED:]TARGET[/PROTOCOL]`; a range is a port each."""
     text = value.text
     if re.search("[\u2018-\u201f]", text):
-        problems.append(ComposeProblem(value.at, "a port in curly quotes", 'write `"8080:80"`'))
+        problems.append(
+            ComposeProblem(value.at, "a port in curly quotes", 'write straight ones, as in `"80:80"`')
+        )
         return
     found = _PORT.fullmatch(text)
     if found is None:

@@ -212,6 +212,12 @@ def test_a_second_import_that_gets_none_of_the_data_is_named(mesh):
     assert "first: two@athens runs the same images, and would begin empty" in adopted(mesh, web)
 
 
+def test_an_assignment_to_the_wrong_node_is_named(mesh):
+    imported(mesh, WEB)
+    (mesh / "assignments/athens/wiki.yaml").rename(mesh / "assignments/sparta/wiki.yaml")
+    assert "gitmesh unassign wiki sparta" in adopted(mesh, container("web", "a/b:1", [], [volume("data")]))
+
+
 def test_a_server_that_a_command_names_is_not_stopped(mesh):
     web = "web: {image: a/b:1, environment: {URL: 'postgres://a:GMCANARY1@db/a'}}"
     imported(mesh, web, "db: {image: postgres:17, environment: {POSTGRES_USER: a}}")

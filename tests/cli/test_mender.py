@@ -163,6 +163,21 @@ def test_a_folder_of_the_system_as_a_place_is_warned_of_at_once(mesh):
     assert "warning" not in gitmesh("place", "gitea@athens", "data", "/home/gitea").output
 
 
+def test_a_new_directory_gives_way_to_one_that_runs(mesh):
+    gitmesh("assign", "vaultwarden", "athens", "--place", "data=/var/lib/mesh/gitea")
+    assert {each["subject"] for each in check()} == {"vaultwarden@athens.data"}
+
+
+def test_a_pin_to_another_server_says_that_the_data_stays(mesh):
+    gitmesh("assign", "postgres", "delphi")
+    assert "does not come along" in gitmesh("pin", "gitea@athens", "database", "postgres@delphi").output
+
+
+@pytest.mark.parametrize("name", ["gitea@athens", "gitea/gitea:1.24"])
+def test_an_image_command_names_the_module_that_was_meant(mesh, name):
+    assert "did you mean `gitea`?" in gitmesh("image", "update", name).output
+
+
 def test_a_renamed_file_is_not_brought_back_beside_itself(mesh):
     (mesh / "nodes/sparta.yaml").rename(mesh / "nodes/corinth.yaml")
     assert "git restore" not in json.dumps(check())

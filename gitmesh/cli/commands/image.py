@@ -111,7 +111,9 @@ def _lines(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageLine]:
     defined = {found[1]: path for path in checkout.files if (found := _DEFINITION.fullmatch(path))}
     for name in dict.fromkeys(modules or defined):
         if name not in defined:
-            raise UsageError(f"no module is called `{name}`{did_you_mean(name, list(defined))}")
+            # People give an assignment, `gitea@athens`, or an image, `gitea/gitea:1.24`.
+            meant = re.split("[@:]", name)[0].rpartition("/")[2]
+            raise UsageError(f"no module is called `{name}`{did_you_mean(meant, list(defined))}")
         file, override = defined[name], f"modules/{name}/{OVERRIDE}"
         own = file.startswith("modules/")
         lines = list(image_lines(file, _read(checkout, file))) if own else []

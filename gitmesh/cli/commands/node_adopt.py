@@ -151,7 +151,7 @@ def _running(source: Path | None) -> tuple[RunningContainer, ...]:
         why = (
             str(wrong)
             if isinstance(wrong, InspectOutputError)
-            else "it is no JSON; give it what `docker inspect $(docker ps -q)` prints"
+            else "it is no JSON; give it what `docker inspect $(docker ps -q)` prints, and no banner"
         )
         raise UsageError(f"{source}: {why}") from None
 
@@ -242,7 +242,15 @@ def _volumes_behind(module: Module, adoption: Adoption, matched: Collection[str]
 
 
 def _rivals(checkout: Checkout, node: str, adoption: Adoption, all_: Sequence[Adoption]) -> Iterator[str]:
-    """A new import of the same project would begin empty beside the module that gets its containers."""
+    """What an earlier try has left: the same on another node, or another import, which would begin empty."""
+    for other in checkout.mesh.assignments.values():
+        if (
+            other.module == adoption.module
+            and other.node != node
+            and other.id not in checkout.record.assignments
+        ):
+            undo = f"gitmesh unassign {other.module} {other.node}"
+            yield f"{other.id} is assigned too, and not deployed; if that was the wrong node: {undo}"
     images = {repository(each.image) for each in adoption.there.values()}
     for name in sorted(checkout.mesh.modules.keys() - {each.module for each in all_}):
         id_, own = f"{name}@{node}", checkout.mesh.modules[name].containers.values()

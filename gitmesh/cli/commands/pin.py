@@ -49,6 +49,7 @@ def pin(
             raise UsageError("give a PROVIDER or --unset, one of them")
         checkout = open_mesh(repo)
         drafts: dict[str, AssignmentDraft] = {}
+        notes = []
         for id_, name in [(assignment, requirement), *map(draft_of, also)]:
             opened, module = open_assignment(checkout, id_)
             draft = drafts.setdefault(id_, opened)
@@ -61,6 +62,10 @@ def pin(
             draft.put(["pins", name], provider)
             if checkout.record.of(id_).providers.get(name, provider) != provider:
                 draft.drop_spent(id_, name)
-        notes = [note for id_, draft in drafts.items() for note in spread_notes(draft, id_)]
+                had = checkout.record.of(id_).resources.get(name)
+                contract = had and checkout.mesh.contracts.get(had.contract)
+                if contract and contract.keeps_content:
+                    notes.append(f"the data of {id_}.{name} does not come along by itself: gitmesh plan")
+        notes += [note for id_, draft in drafts.items() for note in spread_notes(draft, id_)]
         changes = {draft.path: draft.blob for draft in drafts.values()}
         save_and_check(checkout, changes, list(drafts), form, notes)

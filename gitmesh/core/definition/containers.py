@@ -357,7 +357,7 @@ def check_upgrade(checker: ModuleChecker, container: Container) -> None:
             container.name,
             f"the image's tag `{tag}` does not begin with a version",
             container.place("upgrade"),
-            "say it beside: `version: '17'`",
+            "take a tag that does, or say the image's version beside it, in the form `version: '17'`",
         )
     elif upgrade.version is not None and not _tells(tag, upgrade.version):
         checker.refuse(
