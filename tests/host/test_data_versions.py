@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -150,7 +151,14 @@ def test_rabbitmq_does_not_begin_empty_beside_the_data_of_its_earlier_name(
         ({}, "pgdata", "outside its directories, in /var/lib/postgresql/18/docker,"),
         ({"env": {"PGDATA": "/data/pg"}}, "pg", ""),
         ({"command": ("postgres", "-D", "/data/pg")}, "pg", ""),
-        ({"command": ("pg_basebackup", "--pgdata=/data/monday")}, "sunday", ""),
+        ({"command": ("pg_basebackup", "-U", "postgres", "--pgdata=/data/monday")}, "sunday", ""),
+        ({"command": ("sh", "-c", "while :; do pg_dump -U postgres postgres; done")}, "sunday", ""),
+        (
+            {"env": {"PGDATA": "/data/a"}, "command": ("sh", "-ec", "a; exec /bin/postgres")},
+            "b",
+            f"{DATA}/a,",
+        ),
+        ({"env": {"PGDATA": "/data/a"}, "command": ("-c", "cluster_name=MY-DB")}, "b", f"{DATA}/a,"),
     ],
 )
 def test_postgresql_does_not_begin_empty_beside_its_data(
@@ -171,7 +179,7 @@ def test_a_server_starts_in_another_folder_once_its_data_is_there_or_it_is_to_be
         "mariadb:11.4.8", command=("--datadir=/data/new",), mounts={"/data": MountSpec(DATA)}
     )
     top = tmp_path / DATA[1:]
-    put(tmp_path, f"{DATA}/old/ibdata1", "")
+    put(tmp_path, f"{DATA}/old/mysql/db.frm", "")
     (top / "old/.gitmesh").write_bytes(marker_blob(Marker("5" * 32, "store_athens", "data")))
     assert not refused(tmp_path, server, MARIADB), "a copy that lies too deep is told its command elsewhere"
     (top / "old/.gitmesh").rename(top / ".gitmesh")
@@ -179,3 +187,23 @@ def test_a_server_starts_in_another_folder_once_its_data_is_there_or_it_is_to_be
     assert not refused(tmp_path, server, MARIADB, begun=1)
     (top / "old").rename(top / "new")
     assert not refused(tmp_path, server, MARIADB)
+
+
+@pytest.mark.parametrize("image", ["postgres:18.1", "example.org/backups:18"])
+def test_a_backup_in_another_directory_keeps_nothing_from_starting(tmp_path, image):
+    put(tmp_path, "/backups/sunday/PG_VERSION", "18\n")
+    mounts = {"/b": MountSpec("/backups")} | (
+        {"/var/lib/postgresql": MountSpec(DATA)} if "18." in image else {}
+    )
+    directories = {"data": DirectorySpec(DATA, "0:0", "0700"), "b": DirectorySpec("/backups", "0:0", "0700")}
+    spec = AssignmentSpec("store_athens", directories, {"db": ContainerSpec(image, mounts=mounts)})
+    declared = Declaration(
+        "5" * 32, "hellas", "athens", "10.7.0.11", "/var/lib/mesh", {}, {"store@athens": spec}
+    )
+    with RootDir(tmp_path) as root:
+        check_data_versions(root, fill(declared, Values({})).assignments["store@athens"], "db", POSTGRES_18)
+        put(tmp_path, f"{DATA}/17/docker/PG_VERSION", "17\n")
+        with pytest.raises(ContainerError) if "18." in image else nullcontext():
+            check_data_versions(
+                root, fill(declared, Values({})).assignments["store@athens"], "db", POSTGRES_18
+            )

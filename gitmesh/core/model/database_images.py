@@ -68,7 +68,7 @@ IMAGES = (
         usual="/var/lib/mysql",
         files=("mariadb_upgrade_info", "mysql_upgrade_info"),  # the second up to 10.11
         upgrade=Upgrade(2, manual=False, confirmed=True),
-        sign="ibdata1",
+        sign="mysql/db.frm",
         options=("datadir",),
         programs=("mariadbd", "mysqld"),
     ),

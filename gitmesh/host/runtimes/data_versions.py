@@ -3,6 +3,7 @@ on data that it can't read, wherever that came from, nor beside data that it wou
 
 from __future__ import annotations
 
+import re
 import socket
 import stat
 from collections.abc import Iterator, Mapping
@@ -16,6 +17,7 @@ from gitmesh.core.model.database_images import (
     image_of,
     rabbitmq_folder,
     reads_snapshot,
+    server_in,
     writes_append_only,
 )
 from gitmesh.core.model.image_versions import can_read_data, version_in
@@ -26,6 +28,8 @@ from gitmesh.host.node.programs import ContainerError
 
 _LONGEST = 1024
 """Bytes of a file that says a version."""
+_PROGRAM = re.compile(r"(?:^|[;&|\n]|\bexec |\.sh |sh -[a-z]*c )(?=\s*(?:\S*/)?([\w-]+)(?![\w./-]))")
+"""A word of a command line that is run, as `postgres` is not in `pg_dump -U postgres`."""
 _DEEPEST = 3
 """So many folders deep data is looked for in a directory: `data/18/docker`."""
 
@@ -82,7 +86,10 @@ def _check_folder(
     folder = _on_node(root, filled, container, path)
     if folder is not None and root.exists(f"{folder}/{known.sign}"):
         return
-    for name, found in _data_in_directories(root, filled, container, known.sign):
+    server = filled.containers[container]
+    if folder is None and not (server.entrypoint or server.command or server_in(server.spec.image)):
+        return  # an image that is built upon the server's may start anything
+    for name, found in _data_in_directories(root, filled, container, known.sign, folder):
         there = f"outside its directories, in {path}" if folder is None else f"in {root.shown(folder)}"
         raise ContainerError(
             f"it would begin empty {there}, beside the data in {root.shown(found)}: let {known.folder} and "
@@ -93,15 +100,18 @@ def _check_folder(
 def _looks_in(server: FilledContainer, variables: Mapping[str, str], known: DatabaseImage) -> str | None:
     """Where in its container a server has its data. None where that is said in a way that is not read here,
     and of a container that helps the server with the same image."""
-    words = " ".join((*server.entrypoint, *server.command)).split()
-    programs = {each.rpartition("/")[2] for each in words}
-    if words and not words[0].startswith("-") and programs.isdisjoint(known.programs):
+    line = " ".join((*server.entrypoint, *server.command))
+    words = line.split()
+    if words and not words[0].startswith("-") and {*_PROGRAM.findall(line)}.isdisjoint(known.programs):
         return None
     if said := [each.partition("=")[2] for each in words if each.startswith("--datadir=")]:
         return said[-1]
     if (
-        any(option in each for each in words for option in known.options)
-        or any(known.options[0].encode() in each.blob() for each in server.files.values())
+        any(each.lstrip("-").startswith(known.options[0]) or each.startswith(known.options) for each in words)
+        or any(
+            re.search(rb"(?m)^[^#\n]*" + known.options[0].encode(), each.blob())
+            for each in server.files.values()
+        )
         or (server.env_file is not None and known.folder.encode() in server.env_file.blob())
     ):
         return None
@@ -109,17 +119,21 @@ def _looks_in(server: FilledContainer, variables: Mapping[str, str], known: Data
 
 
 def _data_in_directories(
-    root: RootDir, filled: FilledAssignment, container: str, sign: str
+    root: RootDir, filled: FilledAssignment, container: str, sign: str, folder: str | None
 ) -> Iterator[tuple[str, str]]:
     """The folders with a server's `sign` in the directories that a container writes to, each after its
-    directory's name. Left out is what only other containers have."""
+    directory's name: in the directory of the `folder` in which it looks, since another may hold backups, and
+    without one in what it mounts. Left out is what only other containers have."""
     own = [each.location for each in filled.containers[container].spec.mounts.values() if not each.read_only]
     others = [each.location for one in filled.containers.values() for each in one.spec.mounts.values()]
     apart = {each for each in others if not any(is_in(each, at) or is_in(at, each) for at in own)}
     for name, each in filled.directories.items():
-        if any(is_in(at, each.location) for at in own) and _goes_on(root, filled, each):
+        if any(is_in(at, each.location) for at in ([folder] if folder else own)) and _goes_on(
+            root, filled, each
+        ):
             for found in _folders_with(root, each.location, sign, _DEEPEST):
-                if not any(is_in(found, at) for at in apart):
+                is_seen = folder is not None or any(is_in(found, at) for at in own)
+                if is_seen and not any(is_in(found, at) for at in apart):
                     yield name, found
 
 
@@ -188,7 +202,7 @@ def _check_server_name(
     if server.env_file is not None and b"RABBITMQ_NODENAME" in server.env_file.blob():
         return
     folder = _on_node(root, filled, container, base)
-    found = list(_data_in_directories(root, filled, container, "msg_stores"))
+    found = list(_data_in_directories(root, filled, container, "msg_stores", folder))
     # Whether a name has its domain is a setting, so that is left out.
     there = () if folder is None else root.entries(folder)
     own = (each for each in there if each.partition(".")[0] == name.partition(".")[0])
