@@ -65,3 +65,8 @@ def test_a_deploy_whose_record_knew_no_folder_still_resolves() -> None:
     record = deployed(MESH, OLD)
     without = {id_: replace(each, folders={}) for id_, each in record.assignments.items()}
     follows(replace(record, assignments=without), MESH, DEEPER)
+
+
+def test_a_word_that_came_too_early_can_be_reverted():
+    record = follows(deployed(MESH, OLD), MESH, DEEPER, {STORE: f"{HELD}moved: [data]\n"})
+    assert not after(record, MESH, OLD)[1]

@@ -99,15 +99,16 @@ def _looks_in(reader: FieldReader, id_: str, container: Container) -> str | None
 def _changed(
     assignment: Assignment, before: AssignmentRecord, after: AssignmentRecord, folders: Mapping[str, str]
 ) -> Iterator[Refusal]:
-    """A `moved` of earlier counts too, since the node sees whether it is true. Data that comes to another
-    place or version is laid out by whoever brings it."""
+    """A `moved` of earlier counts too, also for its revert, since the node sees whether it is true. Data
+    that comes to another place or version is laid out by whoever brings it."""
     if before.earlier or before.versions != after.versions:
         return
     for name, new in folders.items():
         old = before.folders.get(after.was.get(name, name), new)
         if old == new or name in after.moving or before.places.get(name) != after.places[name]:
             continue
-        if assignment.has_moved(name) or after.begun.get(name, 0) > before.begun.get(name, 0):
+        is_said = assignment.has_moved(name) or before.has_moved(name)
+        if is_said or after.begun.get(name, 0) > before.begun.get(name, 0):
             continue
         was, now = (f"{after.places[name].rstrip('/')}/{each}".rstrip("/") for each in (old, new))
         there = "outside that directory" if new == _OUTSIDE else f"in {now}"
