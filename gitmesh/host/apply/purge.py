@@ -125,8 +125,9 @@ def _check(root: RootDir, where: str, used: Mapping[str, str]) -> None:
         raise OSError(f"something is mounted at {mounted}: unmount it first")
     # An empty mount point looks like a directory that was removed by hand, and nobody would look again.
     for point in _fstab_mount_points(root):
-        is_away = os.path.realpath(root.shown(point)) not in _mounts()
-        if point and where.startswith(f"{point}/") and is_away and not holds_anything(root, where):
+        if not point or not where.startswith(f"{point}/"):
+            continue  # and is not looked at: a network disk that is down may never answer
+        if os.path.realpath(root.shown(point)) not in _mounts() and not holds_anything(root, where):
             raise OSError(
                 f"its disk is not mounted at {point}: mount it, or take it out of /etc/fstab if it is gone"
             )
