@@ -7,11 +7,12 @@ means one lists it under `exceptions`.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from ipaddress import ip_address
 
-from msgspec import Struct
+from msgspec import Struct, field
 
+from gitmesh.core.contract.builtin import contract_of
 from gitmesh.core.definition.checker import module_refusal, suggest
 from gitmesh.core.definition.containers import named_paths
 from gitmesh.core.definition.fallbacks import Fallback, fallbacks
@@ -19,7 +20,7 @@ from gitmesh.core.definition.files import is_at_or_below, mount_targets
 from gitmesh.core.definition.literals import Literal, literal_text, literals
 from gitmesh.core.definition.variables import parts, with_placeholders
 from gitmesh.core.model.identity import make_identity
-from gitmesh.core.model.mesh import Assignment, Mesh, Module, ModuleText, TextPosition
+from gitmesh.core.model.mesh import Assignment, Contract, Mesh, Module, ModuleText, TextPosition
 from gitmesh.core.model.refusal import Code, Fix, Refusal, Respell
 
 _LABEL = r"([a-z][a-z0-9_-]*)"
@@ -45,12 +46,13 @@ _HOST_FOLDERS = ("/srv/", "/mnt/", "/media/", "/home/")
 
 
 class MeshLiterals(Struct, frozen=True):
-    """What is one mesh's own: names and addresses of its nodes, identities, and paths on its hosts."""
+    """What is one mesh's own: names and addresses of its nodes, identities, paths on its hosts, contracts."""
 
     nodes: frozenset[str] = frozenset()
     addresses: frozenset[str] = frozenset()
     identities: frozenset[str] = frozenset()
     paths: frozenset[str] = frozenset()
+    contracts: Mapping[str, Contract] = field(default_factory=dict)
 
     @classmethod
     def of(cls, mesh: Mesh) -> MeshLiterals:
@@ -62,6 +64,7 @@ class MeshLiterals(Struct, frozen=True):
             frozenset(each for node in nodes for each in (node.address, node.public) if each) - {"127.0.0.1"},
             frozenset(name for each in assignments for name in _derived(each)),
             frozenset({node.root for node in nodes} | placed) - {"/"},
+            mesh.contracts,
         )
 
 
@@ -134,9 +137,12 @@ def _found(
             yield host, Code.CONTAINER_UNKNOWN, "named as a host, and is no container of the module", near
     text = literal_text(spot.text)
     for found in _SLIP.finditer(text):
-        name, field = (each for each in found.groups() if each)
-        if name in module.requires and field[0].isalpha():
-            right = f"${{{name}:{field}}}"
+        name, key = (each for each in found.groups() if each)
+        contract = (
+            contract_of(module.requires[name], mesh_literals.contracts) if name in module.requires else None
+        )
+        if contract is not None and key in (*contract.fields, *contract.asks):
+            right = f"${{{name}:{key}}}"
             respelt = Fix(f"write `{right}`", edits=(Respell(found[0], right),))
             yield found[0], Code.REFERENCE_FORM, "plain text, though it looks like a reference", respelt
     for word in _WORDS.findall(text):

@@ -251,7 +251,9 @@ def test_a_directory_in_one_of_gitmeshs_own_folders_is_warned_of(tmp_path: Path)
 @pytest.mark.parametrize("slip", ["$key:value", "{key:value}", "{{ key.value }}", "$(key:value)"])
 def test_what_only_looks_like_a_reference_is_warned_of(tmp_path, slip):
     module = "modules/gitea/module.yaml"
-    text = FILES[module].replace("      TITLE:", f"      A: '{slip} $other:value $http:80'\n      TITLE:")
+    text = FILES[module].replace(
+        "      TITLE:", f"      A: '{slip} $other:value $http:80 {{{{ key.title }}}}'\n      TITLE:"
+    )
     done = check(make(tmp_path, FILES | {module: text}))
     assert done.exit_code == 0 and done.stderr.count("looks like a reference") == 1
     assert "write `${key:value}`" in done.stderr

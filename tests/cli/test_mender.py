@@ -80,6 +80,8 @@ def deployed(tmp_path_factory):
     world = World.begin(tmp_path_factory.mktemp("mender"))
     world.write(NEWS, "values: {web.name: news.example.org}\nplace: {http: 8080}\n")
     world.edit(STORE, ["place", "data"], "/mnt/disk/postgres")
+    world.edit(MODULE, ["requires", "title"], {"operator": {"type": "string"}, "default": "Git"})
+    world.edit(MODULE, ["containers", "gitea", "env", "TITLE"], "${title:value}")
     deploy(world)
     return world.mesh
 
@@ -105,7 +107,7 @@ MISTAKES = {
     "a module's key misspelt": (MODULE, "publish", "pubish", "publish"),
     "a value of the wrong type": (CADDY, "ops@example.org", "[4]", "new@example.org"),
     "a number unquoted": (MODULE, "'0750'", "0750", "'0750'"),
-    "a number for a text": (STORE, "holds", "values: {cluster: 17}\nholds", "values: {cluster: '17'}\nholds"),
+    "a number for a text": (NEW, "", f"{NAMED}  title: 17\n", f"{NAMED}  title: '17'\n"),
 }
 
 
@@ -400,3 +402,19 @@ def test_an_edit_fits_the_file_as_it_is_written_and_makes_no_key_twice(text, rig
     files = mesh_files(HERE / "base") | {"assignments/athens/app.yaml": text.encode()}
     edits = refusals(files, Record())[0]["answers"][0]["edits"]
     assert [edited(text.encode(), each).decode() for each in edits] == ([right] if right else [])
+
+
+@pytest.mark.parametrize("value", ["&more to come", "&Xy7pq"])
+def test_a_text_that_begins_like_an_anchor_is_not_cut(value):
+    files = mesh_files(HERE / "base") | {"assignments/athens/app.yaml": f"values:\n  a: {value}\n".encode()}
+    assert not any(each["edits"] for each in refusals(files, Record())[0]["answers"])
+
+
+def test_a_module_that_shares_a_file_with_a_new_one_comes_back_whole(mesh):
+    shutil.copytree(mesh / "modules/miniflux", mesh / "modules/other")
+    file = mesh / "modules/other/module.yaml"
+    file.write_text(file.read_text().replace("module: miniflux", "module: other"))
+    shutil.copy(mesh / "modules/gitea/provision.sh", file.parent)
+    shutil.rmtree(mesh / "modules/gitea")
+    follow(check()[0]["answers"][0])
+    assert not check() and (mesh / "modules/gitea/provision.sh").exists()

@@ -96,6 +96,8 @@ def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[T
             move = Fix(f"it is called `{names[1]}` now", shlex.join(("gitmesh", "move", *names)))
             return replace(refusal, answers=(move, *rest))
         renamed = {files[path] for path in files.keys() - tree.files.keys() if files[path]}
+        if refusal.code is Code.MODULE_UNKNOWN:
+            renamed = set()  # a module comes back whole, whichever other has a file like one of its own
         gone = sorted(
             path
             for path in tree.files.keys() - files.keys()
@@ -115,14 +117,15 @@ def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[T
 def _renamed_module(
     refusal: Refusal, files: Mapping[str, bytes], earlier: Mapping[str, bytes]
 ) -> tuple[str, str] | None:
-    """The old and the new name of a missing module, where one new folder has a file of it, be that another
-    in its `module:` line."""
+    """The old and the new name of a missing module, where one new folder has its definition, but for the
+    line with its name."""
 
     def by_content(there: Mapping[str, bytes], paths: Iterable[str]) -> dict[bytes, str]:
-        return {_NAME.sub(b"", there[each]): each.split("/")[1] for each in paths if there[each]}
+        definitions = fnmatch.filter(paths, "modules/*/module.yaml")
+        return {_NAME.sub(b"", there[each]): each.split("/")[1] for each in definitions}
 
     old = by_content(earlier, fnmatch.filter(earlier.keys() - files.keys(), refusal.missing[0]))
-    new = by_content(files, fnmatch.filter(files.keys() - earlier.keys(), "modules/*/*"))
+    new = by_content(files, files.keys() - earlier.keys())
     pairs = {(old[each], new[each]) for each in old.keys() & new.keys()}
     return pairs.pop() if len(pairs) == 1 else None
 

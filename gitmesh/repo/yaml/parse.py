@@ -230,9 +230,11 @@ class _Builder:
 
     def _check_properties(self, event: Any) -> None:
         if event.anchor is not None:
-            found = re.compile(r"&\S+ *").match(self.text, event.start_mark.index)
+            found = re.compile(rf"&{re.escape(event.anchor)} *").match(self.text, event.start_mark.index)
             answer = Fix("write the value out where it is needed")
-            if found and f"*{event.anchor}" not in self.text:
+            # Before a bare text, or with nothing after it, it may be a text that begins with `&`.
+            is_text = isinstance(event, ScalarEvent) and not event.style
+            if found and not is_text and f"*{event.anchor}" not in self.text:
                 answer = Fix("remove it: nothing refers to it", edits=(Overwrite(((*found.span(), ""),)),))
             self._refuse(event, "an anchor (`&`)", answer)
         if event.tag is not None:
