@@ -9,7 +9,13 @@ import pytest
 from gitmesh.core.model.marker import Marker
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply.copy_hints import copies_aside, copy_hint, move_hint, with_earlier_places
+from gitmesh.host.apply.copy_hints import (
+    copies_aside,
+    copy_hint,
+    is_foreign,
+    move_hint,
+    with_earlier_places,
+)
 from gitmesh.host.fill.result import FilledDirectory
 from gitmesh.host.node.expectations import MARKER, marker_blob
 
@@ -42,3 +48,23 @@ def test_an_empty_directory_names_what_a_copy_put_aside(tmp_path: Path) -> None:
         assert f"is in {tmp_path}/srv/data.until-17;" in copies_aside(root, each)
         root.write("/srv/data/rows", b"")
         assert not copies_aside(root, each)
+
+
+def test_no_command_puts_aside_a_folder_of_the_system_or_another_directory(tmp_path):
+    with RootDir(tmp_path) as root:
+        root.write(f"/a/{MARKER}", marker_blob(OWN))
+        root.write(f"/b/{MARKER}", marker_blob(Marker(OWN.mesh, OWN.as_, "config")))
+        for taken, why in (("/srv", "a folder of the system"), ("/b", "`config` of app_athens lies here")):
+            said = move_hint(root, "/a", taken, True)
+            assert why in said and "mv " not in said
+        assert "the command puts that aside" in move_hint(root, "/a", "/photos", True)
+
+
+def test_what_lies_at_an_earlier_place_may_be_anothers(tmp_path):
+    with RootDir(tmp_path) as root:
+        assert is_foreign(root, "/home", OWN, None)
+        assert not is_foreign(root, "/home", OWN, "/home")
+        assert not is_foreign(root, "/home/ada", OWN, None)
+        root.write(f"/home/{MARKER}", marker_blob(OWN))
+        assert not is_foreign(root, "/home", OWN, None)
+        assert is_foreign(root, "/home", Marker(OWN.mesh, OWN.as_, "config"), "/home")

@@ -7,18 +7,27 @@ from pathlib import Path
 
 from gitmesh.core.model.guarded_command import AWAITED, RSYNC, UNTIL, guarded_here
 from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.marker import Marker
 from gitmesh.core.model.record import DataOrigin
+from gitmesh.core.model.system_folders import is_system_folder
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledDirectory, assign_command
-from gitmesh.host.node.expectations import MARKER, has_marker, holds_anything, rename_range
+from gitmesh.host.node.expectations import MARKER, has_marker, holds_anything, marker_in, rename_range
 
 UPGRADE_PAGE = "docs/operating.md, A new major version of a database"
+_PUT_ASIDE = "the command puts that aside, so choose another place if it is somebody else's"
 _ENTRIES = "-mindepth 1 -maxdepth 1"
 
 
 def guarded(root: RootDir, command: str) -> str:
     """`command`, which does nothing once this node has stopped saying it."""
     return guarded_here(command, shlex.quote(root.shown(AWAITED)))
+
+
+def describe_marker(marker: Marker, mesh: str | None = None) -> str:
+    """Whose directory it is, for a reader in `mesh`."""
+    other = "" if mesh in (None, marker.mesh) else " in another mesh"
+    return f"`{marker.directory}` of {marker.as_}{other}"
 
 
 def with_earlier_places(
@@ -54,6 +63,15 @@ def copies_aside(root: RootDir, each: FilledDirectory) -> str:
     return f"what lay here before a copy is in {', '.join(found)}; " if found else ""
 
 
+def is_foreign(root: RootDir, origin: str, own: Marker | None, last: str | None) -> bool:
+    """Whether what lies at a directory's earlier place is another's: a directory that has come there since,
+    or a folder of the system that the node never took. `last` is where the node has made it last."""
+    there = marker_in(root, origin)
+    if there is None:
+        return is_system_folder(origin) and origin != last
+    return own is not None and describe_marker(there) != describe_marker(own)
+
+
 def _aside(location: str) -> str:
     """The options that have rsync put aside whatever it replaces or deletes: it may be the only copy, should
     nothing be where it copies from."""
@@ -65,6 +83,8 @@ def move_hint(root: RootDir, origin: str, location: str, taken: bool, moved: str
     older copy, is put aside. `moved` is the command that says that it is there, which has to end a move whose
     old place does not get empty."""
     old, new = (root.shown(each).rstrip("/") for each in (origin, location))
+    if taken and (why := _must_stay(root, origin, location)):
+        return f"its data still is in {old}, and {why}"
     old_disk, new_disk = rename_range(Path(old)), rename_range(Path(new))
     stays, then = old_disk == old, ""
     if Path(origin) in Path(location).parents:
@@ -95,8 +115,22 @@ def move_hint(root: RootDir, origin: str, location: str, taken: bool, moved: str
         how = f"{aside}mkdir -p {above} && mv -T {old} {new}"
     if stays and moved:
         then = f", then say so: {moved}"
-    other = ", and other content lies here" if taken and Path(location) not in Path(origin).parents else ""
+    is_aside = taken and Path(location) not in Path(origin).parents
+    other = f", and other content lies here ({_PUT_ASIDE})" if is_aside else ""
     return f"its data still is in {old}{other}: stop what uses it, then {guarded(root, how)}{then}"
+
+
+def _must_stay(root: RootDir, origin: str, location: str) -> str:
+    """Why what lies at `location` is not to be put aside, and what to do; empty where it may be."""
+    if is_system_folder(location):
+        return "this is a folder of the system: let `gitmesh place` name one below it"
+    ours, theirs = marker_in(root, origin), marker_in(root, location)
+    if ours and theirs and describe_marker(ours) != describe_marker(theirs):
+        return (
+            f"{describe_marker(theirs)} lies here, which has to leave first; where the two change "
+            "places, let `gitmesh place` name a third one for this until then"
+        )
+    return ""
 
 
 def upgrade_hint(version: str, id_: str = "") -> str:

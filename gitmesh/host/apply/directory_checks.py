@@ -25,7 +25,7 @@ from gitmesh.core.model.marker import (
 )
 from gitmesh.core.model.record import DataOrigin
 from gitmesh.fsops import RootDir
-from gitmesh.host.apply.copy_hints import guarded, move_hint, rsync, upgrade_hint
+from gitmesh.host.apply.copy_hints import describe_marker, guarded, is_foreign, move_hint, rsync, upgrade_hint
 from gitmesh.host.fill.result import FilledAssignment, FilledDirectory, assign_command
 from gitmesh.host.node import clock
 from gitmesh.host.node.expectations import (
@@ -327,8 +327,8 @@ class Directories(Struct, frozen=True):
             return
         if (there.mesh, there.as_) != (own.mesh, own.as_):
             raise ContentGoneError(
-                f"holds {_named(there, own.mesh)}, and {_named(own)} is to come here: move that away, or "
-                f"choose another place: gitmesh place {self.filled.id} {name} PATH"
+                f"holds {describe_marker(there, own.mesh)}, and {describe_marker(own)} is to come here: "
+                f"move that away, or choose another place: gitmesh place {self.filled.id} {name} PATH"
             )
 
     def has_older(self, name: str) -> bool:
@@ -369,6 +369,8 @@ class Directories(Struct, frozen=True):
         )
         said, origin = each.moving is None, was if each.moving is None else each.moving.location
         if origin is None or is_same_folder(self.root, origin, each.location):
+            return
+        if is_foreign(self.root, origin, each.marker, last.location if last else None):
             return
         if folder is not None and not folder.upgraded and last is not None and last.location == origin:
             unmark_early_copy(self.root, folder.kept, origin, each.location)
@@ -501,7 +503,7 @@ class Directories(Struct, frozen=True):
         self, folder: _Folder, expected: ExpectedContent, content: DirectoryContent, found: ContentVerdict
     ) -> str:
         """What was found, what is expected, since when, and the way back."""
-        since, wanted = self._since(folder), _named(folder.marker)
+        since, wanted = self._since(folder), describe_marker(folder.marker)
         came, here = folder.came, self.root.shown(folder.location)
         if found is ContentVerdict.GONE:
             lies = "empty" if self.root.exists(folder.location) else "not there"
@@ -521,7 +523,7 @@ class Directories(Struct, frozen=True):
         holds = {
             ContentVerdict.ANOTHERS: ""
             if content.marker is None
-            else _named(content.marker, folder.marker.mesh),
+            else describe_marker(content.marker, folder.marker.mesh),
             ContentVerdict.OLDER: f"what {wanted} was before it began anew",
             ContentVerdict.DOUBTED: "something without a marker",
         }[found]
@@ -592,8 +594,3 @@ def is_awaited(root: RootDir, each: FilledDirectory) -> bool:
     before = expected_in(root, folder.kept)
     missed = before is None or (isinstance(before, Marker) and before.moves < folder.marker.moves)
     return isinstance(before, AwaitedContent) or (folder.moved and missed)
-
-
-def _named(marker: Marker, mesh: str | None = None) -> str:
-    other = "" if mesh in (None, marker.mesh) else " in another mesh"
-    return f"`{marker.directory}` of {marker.as_}{other}"
