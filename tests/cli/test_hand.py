@@ -84,6 +84,12 @@ def test_a_handed_value_reaches_its_node_from_commit_to_pull(world: World) -> No
 BYTES = b"GMCANARY\xff\x00\r\n\n"
 
 
+def test_a_whole_line_of_env_is_warned_of(world):
+    assert "a line of .env" not in hand(world, TOKEN, said=VALUE).output
+    done = hand(world, TOKEN, said=f"SECRET_KEY={VALUE}")
+    assert "a line of .env" in done.output and "GMCANARY" not in done.output
+
+
 @pytest.mark.rule("C4")
 def test_bytes_that_are_no_text_reach_the_file_that_they_are(world: World) -> None:
     many(world)

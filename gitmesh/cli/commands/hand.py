@@ -199,7 +199,12 @@ def _bare(checkout: Checkout, secrets: Iterable[str], value: Secret) -> tuple[Se
     except AmbiguousAffixError as twice:
         raise RefusedError(str(twice)) from None
     note = "its module writes the key's `base64:` or padding itself, so that is taken off"
-    return Secret(left), [note] * (left != raw)
+    notes = [note] * (left != raw)
+    if re.fullmatch(rb"(export )?[A-Z][A-Z0-9]*_[A-Z0-9_]+=[^=\n][^\n]*\n?", raw):
+        notes.append(
+            "warning: it looks like a line of .env, NAME=value; if so, hand over the value alone"
+        )
+    return Secret(left), notes
 
 
 def _check(name: str, value: Secret, readers: Mapping[str, ResolvedSecret]) -> None:
