@@ -54,6 +54,7 @@ def test_no_command_puts_aside_a_folder_of_the_system_or_another_directory(tmp_p
     with RootDir(tmp_path) as root:
         root.write(f"/a/{MARKER}", marker_blob(OWN))
         root.write(f"/b/{MARKER}", marker_blob(Marker(OWN.mesh, OWN.as_, "config")))
+        root.write("/srv/photos", b"")
         for taken, why in (("/srv", "a folder of the system"), ("/b", "`config` of app_athens lies here")):
             said = move_hint(root, "/a", taken, True)
             assert why in said and "mv " not in said
@@ -62,6 +63,7 @@ def test_no_command_puts_aside_a_folder_of_the_system_or_another_directory(tmp_p
 
 def test_what_lies_at_an_earlier_place_may_be_anothers(tmp_path):
     with RootDir(tmp_path) as root:
+        root.write("/home/ada/notes", b"")
         assert is_foreign(root, "/home", OWN, None)
         assert not is_foreign(root, "/home", OWN, "/home")
         assert not is_foreign(root, "/home/ada", OWN, None)

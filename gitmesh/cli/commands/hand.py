@@ -201,9 +201,7 @@ def _bare(checkout: Checkout, secrets: Iterable[str], value: Secret) -> tuple[Se
     note = "its module writes the key's `base64:` or padding itself, so that is taken off"
     notes = [note] * (left != raw)
     if re.fullmatch(rb"(export )?[A-Z][A-Z0-9]*_[A-Z0-9_]+=[^=\n][^\n]*\n?", raw):
-        notes.append(
-            "warning: it looks like a line of .env, NAME=value; if so, hand over the value alone"
-        )
+        notes.append("warning: it looks like a line of .env, NAME=value; if so, hand over the value alone")
     return Secret(left), notes
 
 

@@ -63,12 +63,18 @@ def copies_aside(root: RootDir, each: FilledDirectory) -> str:
     return f"what lay here before a copy is in {', '.join(found)}; " if found else ""
 
 
+def is_in_systems_use(root: RootDir, location: str) -> bool:
+    """Whether it is a folder of the system with content that is no directory's. An empty one may be a disk
+    of its own, as at /mnt."""
+    return is_system_folder(location) and holds_anything(root, location) and marker_in(root, location) is None
+
+
 def is_foreign(root: RootDir, origin: str, own: Marker | None, last: str | None) -> bool:
     """Whether what lies at a directory's earlier place is another's: a directory that has come there since,
     or a folder of the system that the node never took. `last` is where the node has made it last."""
     there = marker_in(root, origin)
     if there is None:
-        return is_system_folder(origin) and origin != last
+        return is_in_systems_use(root, origin) and origin != last
     return own is not None and describe_marker(there) != describe_marker(own)
 
 
@@ -122,7 +128,7 @@ def move_hint(root: RootDir, origin: str, location: str, taken: bool, moved: str
 
 def _must_stay(root: RootDir, origin: str, location: str) -> str:
     """Why what lies at `location` is not to be put aside, and what to do; empty where it may be."""
-    if is_system_folder(location):
+    if is_in_systems_use(root, location):
         return "this is a folder of the system: let `gitmesh place` name one below it"
     ours, theirs = marker_in(root, origin), marker_in(root, location)
     if ours and theirs and describe_marker(ours) != describe_marker(theirs):

@@ -16,9 +16,14 @@ from msgspec import Struct, field
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.record import DataOrigin
-from gitmesh.core.model.system_folders import is_system_folder
 from gitmesh.fsops import Owner, PathEscapeError, RootDir
-from gitmesh.host.apply.copy_hints import copies_aside, copy_hint, upgrade_hint, with_earlier_places
+from gitmesh.host.apply.copy_hints import (
+    copies_aside,
+    copy_hint,
+    is_in_systems_use,
+    upgrade_hint,
+    with_earlier_places,
+)
 from gitmesh.host.apply.directory_checks import (
     ContentGoneError,
     Directories,
@@ -192,7 +197,7 @@ def _place_directory(
     keeps_owner = _unset_before(root, before, wanted.location)
     if found is None or not _directory_fits(found, wanted, keeps_owner):
         was_ours = any(each.location == wanted.location for each in before.directories.values())
-        if found is not None and is_system_folder(wanted.location) and not was_ours:
+        if found is not None and not was_ours and is_in_systems_use(root, wanted.location):
             owner = ":".join(map(str, wanted.owner))
             raise OSError(
                 "is a folder of the system, and keeps its owner and mode: place the directory in a folder "
