@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.compose.declarations import compose
 from gitmesh.core.model.declaration import AnswerHole, Declaration, ProvisionSpec, assignment_holes
-from gitmesh.core.model.ids import node_of, renamed_id
+from gitmesh.core.model.ids import assignment_of, node_of, renamed_id
 from gitmesh.core.model.marker import marker_of
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.plan_steps import Step, Verb, sort_steps
@@ -23,6 +23,7 @@ from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.successors import apply_node_renames
 from gitmesh.core.resolve.upgrades import upgrade_steps
 
+_IF_EMPTY = "only if nothing is there: what is there stays in use"
 _RESTORED = "waits for a restore or `fresh`"
 
 
@@ -89,9 +90,7 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
     changed = {each.assignment for plans in nodes.values() for each in plans}
     # A value that only a provider reads, such as a public name, changes nothing at the consumer.
     steps = (step for plans in nodes.values() for each in plans for step in each.steps)
-    served = {
-        each.subject.partition(".")[0] for each in steps if each.verb in (Verb.SERVE, Verb.ENSURE_LOGIN)
-    }
+    served = {assignment_of(each.subject) for each in steps if each.verb in (Verb.SERVE, Verb.ENSURE_LOGIN)}
     return MeshPlan(
         nodes=nodes,
         everywhere=host_changes(_hosts(before_all), _hosts(new_nodes)),
@@ -392,7 +391,7 @@ def _begins_empty(
         had_there = _had_there(before, after, name, renamed)
         if anew or ((not old or elsewhere) and not under_way and not had_there):
             unknown = had_there or (not old and name in assignment.place)
-            yield name, (f"at {place}", *["only if nothing is there: what is there stays in use"] * unknown)
+            yield name, (f"at {place}", _IF_EMPTY) if unknown else (f"at {place}",)
 
 
 def _had_there(

@@ -89,10 +89,11 @@ def plan(
     """
     before, after = before or {}, after or {}
     # The vault brings no value back for a lower generation, so that no reader of it is made anew.
+    after = dict(after)
     for id_, old_version in before.items():
         version = after.get(id_, RequestedVersion())
         if version.generation < old_version.generation:
-            after = {**after, id_: replace(version, generation=old_version.generation)}
+            after[id_] = replace(version, generation=old_version.generation)
     change = _Change(old, new, before, after, _renewed(old, new, before, after))
     had = {} if old is None else old.assignments
     has = {} if new is None else new.assignments
