@@ -8,8 +8,8 @@ from collections.abc import Collection
 from gitmesh.composefile.load import Project
 from gitmesh.composefile.value import UNSET
 from gitmesh.composefile.words import (
-    LISTS,
     SecretOrigin,
+    is_first_users,
     is_others_key,
     is_password,
     is_secret,
@@ -32,7 +32,7 @@ def admin_and_server(variables: Collection[str]) -> tuple[str, ...]:
     """Of variables with one value, that of a person's login and that of a server's; none without both."""
     passwords = sorted(filter(is_password, variables))
     servers = [each for each in passwords if _OF_SERVER.search(each)]
-    people = [each for each in passwords if each not in servers and words(each) & LISTS["first"]]
+    people = [each for each in passwords if each not in servers and is_first_users(each)]
     return (people[0], servers[0]) if people and servers else ()
 
 

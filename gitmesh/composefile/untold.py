@@ -11,9 +11,9 @@ from gitmesh.composefile.sensitive import own_names
 from gitmesh.composefile.stems import Stems, stem
 from gitmesh.composefile.value import ComposeValue, commands, scalars
 from gitmesh.composefile.words import (
-    LISTS,
     any_of,
     holds_host,
+    is_first_users,
     is_foreign,
     is_password,
     is_worker,
@@ -42,7 +42,7 @@ def _why_outside(context: ImportContext, service: str, names: list[str]) -> str:
     """What tells that a service says the secret in these variables to somebody outside; else empty."""
     part = context.project.parts[service]
     variables = part.under("environment")
-    if is_store(part) or any(words(each) & LISTS["first"] and not names_server(each) for each in names):
+    if is_store(part) or any(is_first_users(each) and not names_server(each) for each in names):
         return ""
     hosts = [host for name in names for host in _hosts_of(name, variables, own_names(context.project))]
     ours = re.compile(rf"(?:^|//|[@,(]){any_of(context.hosts)}(?![\w.-]|://)")
@@ -110,5 +110,5 @@ def _passwords(context: ImportContext, client: ComposeValue, server: str) -> Ite
             continue
         if stems.is_ours(name) or (is_store(service) and stem(name) & words(short_image(service))):
             yield value.text, True
-        elif is_store(service) and is_used and not words(name) & LISTS["first"]:
+        elif is_store(service) and is_used and not is_first_users(name):
             yield value.text, False

@@ -92,6 +92,8 @@ _OPEN_ADDRESS = re.compile(r"[a-z][a-z0-9+]*://[\w.-]+(?::[0-9]+)?(?:/[a-z_-]*[0
 """One with no room for a password or a key."""
 _MAIL_ADDRESS = re.compile(r"[\w.+-]+@[a-z0-9.-]+\.[a-z]{2,}")
 _LAST = re.compile(r"(?i)(?:PASSWORD|PASSWD|_PASS|_PWD?|_TOKEN|(?:API|PUSHOVER_USER)_?KEY)$")
+_PASSWORD = re.compile(r"(?:(?<!BY)(?<!COM)PASS|PASSWORD|PASSWD|PWD?)$")
+"""The word for a password at the end of another; a bypass and a compass are none."""
 _BACKENDS = frozenset(("DB", "DATABASE", "SQL", "JDBC", "BROKER", "CELERY", "AMQP", "CACHE", "SMTP", "MAIL"))
 _WHOSE = frozenset(("USER", "EMAIL", "LOGIN", "HOST"))
 """Before one of those endings these tell whose secret it is: `EMAIL_PASS`."""
@@ -218,6 +220,11 @@ def secret_origin(name: str) -> SecretOrigin:
     return SecretOrigin.HANDED if is_issued or is_hash or is_half or terms & _SEVERAL else SecretOrigin.MADE
 
 
+def is_first_users(name: str) -> bool:
+    """Whether a variable is called after a first user, also in one word with what it holds: `ADMINPASS`."""
+    return any(_PASSWORD.sub("", each) in _FIRST for each in words(name))
+
+
 def is_foreign(name: str, ours: str) -> bool:
     """Whether a variable is called after something that is not in `ours`, a project's names in lower case."""
     whose = words(name) - LISTS["api"] - LISTS["own"] - LISTS["outside"] - _FIRST - _KEEPS - _PLAIN
@@ -246,9 +253,7 @@ def rotation_mode_of(name: str) -> str | None:
 
 def is_password(name: str) -> bool:
     """Whether a secret variable is called a password."""
-    return bool(words(name) & {"PASS", "PASSWD", "PWD", "PW", "PASSWORD"}) or name.upper().endswith(
-        "PASSWORD"
-    )
+    return any(map(_PASSWORD.fullmatch, words(name))) or _PASSWORD.search(name.upper()) is not None
 
 
 def holds_host(name: str) -> bool:

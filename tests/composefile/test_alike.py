@@ -101,9 +101,10 @@ def test_a_variable_under_another_key_is_not_shown(folder, said):
 
 
 @pytest.mark.parametrize(("value", "is_asked"), [("GMCANARY1", True), ("GMCANARY2", False)])
-def test_an_admin_with_the_password_of_the_database_is_asked_about(folder, value, is_asked):
-    compose = project(f"environment: {{{LOGIN}, ADMIN_PASSWORD: {value}}}", db=f"{DB}, x-gitmesh: container")
-    assert ("ADMIN_PASSWORD and DB_PASSWORD" in said(drafted(folder, compose), Disposition.ASKS)) == is_asked
+@pytest.mark.parametrize("name", ["ADMIN_PASSWORD", "ADMINPASS", "ADMINPASSWORD"])
+def test_an_admin_with_the_password_of_the_database_is_asked_about(folder, name, value, is_asked):
+    compose = project(f"environment: {{{LOGIN}, {name}: {value}}}", db=f"{DB}, x-gitmesh: container")
+    assert (f"{name} and DB_PASSWORD" in said(drafted(folder, compose), Disposition.ASKS)) == is_asked
 
 
 def test_a_switch_is_no_second_database(folder):
