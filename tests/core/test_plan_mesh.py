@@ -144,6 +144,16 @@ def test_a_directory_that_loses_its_mount_is_said_first(mounts):
     assert ("begins EMPTY" in above and "is no longer mounted at /data" in above) == ("more" not in mounts)
 
 
+def test_a_directory_under_another_name_at_its_old_place_does_not_begin_empty():
+    module = BEGUN[MODULE].replace("    publish:", "    mounts: {/data: files}\n    publish:")
+    renamed = {
+        MODULE: module.replace("files", "repos"),
+        GITEA: f"place: {{repos: /var/lib/mesh/gitea/files}}\n{BEGUN[GITEA]}",
+    }
+    found, _ = planned(resolved({**BEGUN, MODULE: module}), {**BEGUN, **renamed})
+    assert "no longer mounted" not in as_markdown(found, "")
+
+
 def test_what_is_adopted_is_not_said_to_be_empty():
     release = {"mesh.yaml": BEGUN["mesh.yaml"] + "gitmesh: '0.2.0'\n"}
     source = "{node: athens, engine: docker, container: db-1, database: app, user: app}"

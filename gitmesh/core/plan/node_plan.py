@@ -293,15 +293,17 @@ def _looks_elsewhere(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[
             yield Step(Verb.BEGIN_EMPTY, name, (f"its data is {old}, and it would look {new}",))
         elif old is None:
             had, has = _directory_mounts(before, name), _directory_mounts(after, name)
-            for path in sorted(path for path, first in had.items() if has.get(path) != first):
-                why = f"`{had[path]}` is no longer mounted at {path}", "unless it looks elsewhere now"
-                yield Step(Verb.BEGIN_EMPTY, name, why)
+            for path, (first, location) in sorted(had.items()):
+                now_first, now_location = has.get(path, (None, None))
+                if first != now_first and location != now_location:
+                    why = f"`{first}` is no longer mounted at {path}", "unless it looks elsewhere now"
+                    yield Step(Verb.BEGIN_EMPTY, name, why)
 
 
-def _directory_mounts(spec: AssignmentSpec, container: str) -> dict[str, str]:
-    """By path of a container, the first name of the directory that it may write there."""
+def _directory_mounts(spec: AssignmentSpec, container: str) -> dict[str, tuple[str, str]]:
+    """By path of a container, the first name of the directory that it may write there, and where that is."""
     names = {
-        location: each.was or name
+        location: (each.was or name, location)
         for name, each in spec.directories.items()
         for location in (each.location, *(f"{each.location}/{sub}" for sub in each.subs))
     }
