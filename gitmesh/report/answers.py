@@ -30,7 +30,7 @@ _COSTS = (
     (r" --moved ", Cost.NEEDS_DATA_MOVED),
     (r"^gitmesh unassign ", Cost.STOPS_SERVICE),
     (r" --grant |^gitmesh reveal ", Cost.WIDENS_ACCESS),
-    (r" --unset$| --pinned$|^git (rm|checkout) ", Cost.DISCARDS_TEXT),
+    (r" --unset$| --pinned$|^(git rm|rm|git checkout) ", Cost.DISCARDS_TEXT),
 )
 """What a command costs, whichever answer names it."""
 

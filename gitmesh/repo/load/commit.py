@@ -262,6 +262,12 @@ class _CommitLoader:
     def _only(self, kind: str, name: str, files: list[str]) -> str:
         """The one file of a contract or module, the mesh's own where it has one; a second is refused (A6)."""
         files = sorted(files, key=lambda each: each.startswith("catalogue/"))
+        is_own = not files[0].startswith("catalogue/")
+        remove = "remove one of the two; what is vendored, in the repository it comes from"
+        answers = [Fix(remove, f"rm {files[0]}" if is_own else None)]
+        if is_own and kind == "module":
+            rename = f"mv {files[0]} modules/{name}/module.override.yaml"
+            answers.append(Fix("or, where it is to change the vendored one, make it an override", rename))
         for other in files[1:]:
             self.broken.add(f"{kind}s/{name}")
             self.refuse(
@@ -269,10 +275,7 @@ class _CommitLoader:
                 f"{kind} {name}",
                 f"there are two definitions of the {kind} `{name}`",
                 At(other),
-                Fix(
-                    "remove one of the two; what is vendored, in the repository it comes from",
-                    None if files[0].startswith("catalogue/") else f"git rm {files[0]}",
-                ),
+                *answers,
                 related=(RelatedPlace(At(files[0]), "the other one"),),
             )
         return files[0]
