@@ -1,6 +1,7 @@
 """A branch that is behind main is not taken to undo what others did meanwhile."""
 
 import json
+import subprocess
 
 import pytest
 
@@ -9,6 +10,18 @@ from tests.cli.test_earlier_names import deploy, run
 from tests.world import World, git
 
 pytestmark = pytest.mark.rule("G2")
+
+WIKI = """\
+module: wiki
+requires:
+  data: {host: directory}
+  key: {module: secret}
+containers:
+  wiki:
+    image: docker.io/example/wiki:1@sha256:%s
+    mounts: {/data: data}
+    env: {KEY_FILE: {file: '${key:value}'}}
+""" % ("0" * 64)
 
 
 @pytest.fixture
@@ -49,6 +62,39 @@ def test_a_file_that_both_changed_is_left_to_git_and_its_merge_can_be_committed(
     git(world.mesh, "commit", "-qam", "mine")
     git(world.mesh, "merge", "-q", "--no-commit", "-Xours", "origin/main")
     assert "behind" not in said(world, "check", "--staged")["record"]
+
+
+def test_check_and_an_edit_warn_of_a_file_that_both_changed(world):
+    edited = said(world, "set", "caddy@delphi", "acme", "mine@example.org")
+    assert not edited["refusals"] and "behind main, which has changed" in " ".join(edited["notes"])
+    checked = gitmesh("check", "--repo", world.mesh)
+    assert "behind main, which has changed" in checked.stderr
+
+
+def test_an_edit_is_refused_for_what_its_merge_would_be(world):
+    edited = said(world, "assign", "miniflux", "athens", "--set", "web.name=code.example.org")
+    assert [each["code"] for each in edited["refusals"]] == ["name-held"]
+
+
+def test_what_only_main_has_is_neither_made_again_nor_taken_for_gone(tmp_path):
+    world = World.begin(tmp_path)
+    git(world.mesh, "branch", "mine")
+    world.write("modules/wiki/module.yaml", WIKI)
+    run(world, "assign", "wiki", "athens")
+    world.write("modules/wiki/module.yaml", WIKI.replace("secret}", "secret, source: operator}"))
+    (tmp_path / "key").write_text("a-value-of-others")
+    run(world, "hand", "wiki@athens.key", "--file", tmp_path / "key")
+    deploy(world)
+    git(world.mesh, "switch", "-q", "mine")
+    assert not said(world, "assign", "redis", "athens")["refusals"]
+    for command in (
+        "set wiki@athens title mine",
+        "unassign wiki athens",
+        "move wiki@athens redis@athens",
+        "hand wiki@athens.key --stdin",
+    ):
+        done = gitmesh(*command.split(), "--repo", world.mesh)
+        assert done.exit_code == 1 and "is on main" in done.output and "git rebase" in done.output, command
 
 
 def test_what_is_refused_of_its_own_files_is_refused_all_the_same(world):
@@ -104,3 +150,18 @@ def test_before_the_first_deploy_main_counts(tmp_path):
     git(world.mesh, "push", "-q", "origin", "main")
     git(world.mesh, "switch", "-q", "mine")
     assert not said(world, "plan")["nodes"]
+
+
+def test_a_new_value_that_two_branches_handed_over_has_a_way_out(tmp_path):
+    world = World.begin(tmp_path)
+    deploy(world)
+    for branch in ("theirs", "mine"):
+        git(world.mesh, "switch", "-qc", branch, "main")
+        (tmp_path / "key").write_text(f"a-value-of-{branch}")
+        run(world, "hand", "--new", "mail", "--file", tmp_path / "key")
+        git(world.mesh, "add", "-A")
+        git(world.mesh, "commit", "-qm", branch)
+    subprocess.run(["git", "merge", "theirs"], cwd=world.mesh, capture_output=True)
+    (refusal,) = said(world, "check")["refusals"]
+    git(world.mesh, *refusal["answers"][-1]["command"].split()[1:])
+    assert said(world, "check")["result"] == "resolved"

@@ -301,6 +301,11 @@ def test_unassigning_what_others_use_is_refused_naming_them(mesh: Path) -> None:
     assert files(mesh) == before
 
 
+def test_no_pin_is_offered_for_what_takes_none(mesh: Path) -> None:
+    done = gitmesh("unassign", "gitmesh-vault", "delphi")
+    assert done.exit_code == 3 and "which can only move" in done.output and "gitmesh pin" not in done.output
+
+
 def test_unassigning_from_a_spread_names_the_spread(mesh: Path) -> None:
     (mesh / "spreads").mkdir()
     (mesh / "spreads/forges.yaml").write_text("module: gitea\nlabel: linux\n")

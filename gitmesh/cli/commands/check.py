@@ -110,12 +110,14 @@ def _tell_warnings(checkout: Checkout, warnings: tuple[Refusal, ...]) -> None:
 def _merged(checkout: Checkout) -> Checkout:
     """As it would be merged. Where git has to do that, a branch that resolves may still take commits."""
     from gitmesh.cli.workspace.behind_main import merge_with_deployed
+    from gitmesh.report.safe import safe
 
     try:
         return merge_with_deployed(checkout)
-    except CommandError:
+    except CommandError as conflict:
         if checkout.resolve()[1]:
             raise
+        click.echo(safe(f"warning: {conflict.message}; it is judged alone ({conflict.command})"), err=True)
         return checkout
 
 

@@ -107,6 +107,7 @@ def _rules(checkout: Checkout, root: Root) -> dict[str, bytes]:
 
 def _readers(checkout: Checkout, name: str, new: bool) -> Mapping[str, ResolvedSecret]:
     """The secrets that read what is handed under this name, by id. Raises UsageError where there are none."""
+    from gitmesh.cli.workspace.behind_main import require_caught_up
     from gitmesh.repo.git.path_grammar import PathFault, Shape, classify_path
 
     resolution, refused = checkout.resolve()
@@ -122,6 +123,11 @@ def _readers(checkout: Checkout, name: str, new: bool) -> Mapping[str, ResolvedS
     if shared is not None:
         raise UsageError(f"{name} is made by the vault: nobody hands it over")
     if not new:
+        require_caught_up(
+            checkout,
+            name,
+            lambda merged: any(one.handed == name for one in merged.resolve()[0].secrets.values()),
+        )
         names = ", ".join(sorted(asked)) or "nothing that an operator hands over"
         raise not_found_error(
             f"nothing asks for `{name}`{did_you_mean(name, sorted(asked))}; asked for: {names}",

@@ -15,6 +15,7 @@ from gitmesh.cli.workspace.assignment_draft import (
     known_module,
     known_node,
 )
+from gitmesh.cli.workspace.behind_main import require_caught_up
 from gitmesh.cli.workspace.checkout import Checkout, open_mesh
 from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.rename_edits import Changes, assignment_renames, rename_in_files
@@ -61,7 +62,8 @@ def _check_move(checkout: Checkout, old: str, new: str) -> None:
         raise UsageError(f"{old} is on `{node}` already")
     if old not in mesh.assignments:
         if old not in checkout.record.assignments:
-            known_assignment(mesh, old)
+            known_assignment(checkout, old)
+        require_caught_up(checkout, old, lambda merged: old in merged.mesh.assignments)
         if new not in mesh.assignments:
             raise UsageError(
                 f"{old} is gone, and {new} is not there either", f"gitmesh assign {module} {node}"

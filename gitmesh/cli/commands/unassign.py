@@ -15,6 +15,7 @@ from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.prompts import is_interactive
 from gitmesh.cli.workspace.request_edits import rename_in_requests
 from gitmesh.cli.workspace.save_edits import save_and_check
+from gitmesh.core.model.mesh import Mesh
 
 
 @click.command(epilog="Example: gitmesh unassign gitea athens")
@@ -32,7 +33,7 @@ def unassign(module: str, node: str, yes: bool, repo: Path | None, form: str) ->
         checkout = open_mesh(repo)
         path = f"assignments/{node}/{module}.yaml"
         if path not in checkout.files:
-            assignment = known_assignment(checkout.mesh, f"{module}@{node}")
+            assignment = known_assignment(checkout, f"{module}@{node}")
             raise CommandError(
                 f"{assignment.id} comes from {assignment.at.file}; edit that, or the node's labels"
             )
@@ -47,9 +48,19 @@ def _refuse_consumers(checkout: Checkout, id_: str) -> None:
     """Refuse to take away what answers others, naming them (B21)."""
     consumers = _consumers(checkout, id_)
     if consumers:
-        lines = [f"  {each}.{name}    gitmesh pin {each} {name} PROVIDER" for each, name in consumers]
-        last = "nothing was written; pin them to another provider or unassign them first"
+        lines = [f"  {each}.{name}    {_way_out(checkout.mesh, each, name)}" for each, name in consumers]
+        last = "nothing was written; give them another provider or unassign them first"
         raise RefusedError("\n".join((f"{id_} is still used:", *lines, last)))
+
+
+def _way_out(mesh: Mesh, consumer: str, name: str) -> str:
+    """How a requirement gets another provider. Neither a secret nor one that names a seat can be pinned."""
+    requirement = mesh.modules[mesh.assignments[consumer].module].requires.get(name)
+    if requirement is not None and requirement.contract == "secret":
+        return "a secret of the vault, which can only move (docs/trust.md)"
+    if requirement is not None and requirement.seat is not None:
+        return f"give the seat `{requirement.seat}` to another assignment"
+    return f"gitmesh pin {consumer} {name} PROVIDER"
 
 
 def _consumers(checkout: Checkout, id_: str) -> list[tuple[str, str]]:

@@ -8,6 +8,7 @@ from pathlib import PurePosixPath
 from msgspec import Struct
 
 from gitmesh.cli.errors import CommandError, UsageError, did_you_mean, not_found_error, unknown_name_error
+from gitmesh.cli.workspace.behind_main import require_caught_up
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.save_edits import edit_errors, save_and_check
 from gitmesh.core.contract.values import check_value
@@ -155,10 +156,12 @@ def known_node(mesh: Mesh, name: str) -> None:
         raise unknown_name_error("node", name, mesh.nodes, mesh.broken)
 
 
-def known_assignment(mesh: Mesh, id_: str) -> Assignment:
-    """The assignment `module@node`. Raises UsageError."""
+def known_assignment(checkout: Checkout, id_: str) -> Assignment:
+    """The assignment `module@node`. Raises UsageError, and CommandError where only main has it."""
+    mesh = checkout.mesh
     if id_ in mesh.assignments:
         return mesh.assignments[id_]
+    require_caught_up(checkout, id_, lambda merged: id_ in merged.mesh.assignments)
     module, at, node = id_.partition("@")
     if not at:
         known = _list(each.id for each in mesh.assignments.values() if each.module == module)
@@ -343,7 +346,7 @@ def draft_of(text: str) -> tuple[str, str]:
 
 def open_assignment(checkout: Checkout, id_: str) -> tuple[AssignmentDraft, Module]:
     """The draft of an assignment that is there, and its module. Raises CommandError."""
-    assignment = known_assignment(checkout.mesh, id_)
+    assignment = known_assignment(checkout, id_)
     module = known_module(checkout.mesh, assignment.module)
     return AssignmentDraft.of(checkout, assignment.module, assignment.node), module
 

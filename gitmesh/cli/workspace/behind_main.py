@@ -6,6 +6,8 @@ since, and the answers to that would do so for real.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from msgspec.structs import replace
 
 from gitmesh.cli.errors import CommandError
@@ -14,6 +16,14 @@ from gitmesh.repo.git.log import fork_point
 from gitmesh.repo.git.tree import open_tree
 
 CATCH_UP = "git rebase --autostash origin/main"
+
+
+def require_caught_up(checkout: Checkout, name: str, is_in: Callable[[Checkout], bool]) -> None:
+    """For a `name` that the files at hand lack: raise CommandError where catching up brings it, since making
+    it here would be a second one. Raises RepoError."""
+    merged = merge_with_deployed(checkout)
+    if merged is not checkout and is_in(merged):
+        raise CommandError(f"`{name}` is on main, and this branch is behind that", CATCH_UP)
 
 
 def merge_with_deployed(checkout: Checkout) -> Checkout:

@@ -15,9 +15,10 @@ from msgspec.structs import replace
 from gitmesh.cli.errors import CommandError, ConcurrentEditError
 from gitmesh.cli.main import colourful
 from gitmesh.cli.output.progress import announce_lock_wait
+from gitmesh.cli.workspace.behind_main import merge_with_deployed
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.clear_passwords import AS_HANDED, passwords_in_clear
-from gitmesh.cli.workspace.git_hints import with_usual_name
+from gitmesh.cli.workspace.git_hints import for_branch, with_usual_name
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import EMPTY
@@ -55,13 +56,20 @@ def save_and_check(
     actions = [(path, _action(checkout, path, blob)) for path, blob in changes.items()]
     real = {path: changes[path] for path, action in actions if action != "unchanged"}
     after = checkout.with_files(real) if real else checkout
-    write(checkout, real)
     notes = [*notes, *_warnings(after, real)]
-    rest = _left(checkout, after, set(changes), about)
+    own = after.files
+    try:
+        before, after = merge_with_deployed(checkout), merge_with_deployed(after)
+    except CommandError as conflict:
+        # Held against the record, it would seem to undo what main has done since.
+        before, after = replace(checkout, record=EMPTY), replace(after, record=EMPTY)
+        notes = [*notes, safe(f"warning: {conflict.message}: {conflict.command}")]
+    write(checkout, real)
+    rest = _left(before, after, set(changes), about)
     anyway = replace(after, record=EMPTY).resolve()[1] if rest else ()
     if any(each not in anyway for each in rest):
-        notes = [*notes, f"what is refused goes by {checkout.where}; for the newest: git fetch"]
-    rest = [with_usual_name(each, after) for each in rest]
+        notes = [*notes, f"what is refused goes by {after.where}; for the newest: git fetch"]
+    rest = [for_branch(with_usual_name(each, after), after.files, own) for each in rest]
     if form == "json":
         result = edit_result_json(actions, rest, after.files, notes if real else ())
         click.echo(as_json.dump({**result, **(besides or {})}))

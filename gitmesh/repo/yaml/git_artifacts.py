@@ -21,10 +21,13 @@ def unmerged_refusal(file: str) -> Refusal:
     """The refusal of a file in `handed/` or `trust/` while a merge is not finished: git merges none there, so
     that it holds one side and no markers, and looks whole."""
     message = "a merge is not finished: here is one side alone, and git does not merge this file"
-    answer = Fix("take main's, and hand your value over again", f"{_MAINS} {shlex.quote(file)}")
+    answers: tuple[Fix, ...] = (
+        Fix("take main's, and hand your value over again", f"{_MAINS} {shlex.quote(file)}"),
+        Fix("or, where main has no such file, keep this side", f"git add {shlex.quote(file)}"),
+    )
     if file.startswith("trust/"):
-        answer = root_conflict_fix()
-    return Refusal(Code.FILE_CONFLICT, file, message, At(file), "one side alone", answers=(answer,))
+        answers = (root_conflict_fix(),)
+    return Refusal(Code.FILE_CONFLICT, file, message, At(file), "one side alone", answers=answers)
 
 
 def root_conflict_fix() -> Fix:
