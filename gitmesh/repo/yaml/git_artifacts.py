@@ -48,8 +48,11 @@ def artifact_refusal(file: str, blob: bytes) -> Refusal | None:
         at = At(file, span=Span(line, 1, line, 8))
         message = "a merge was not finished here: its markers still stand in the file"
         ways = (
-            Fix("keep your side, while the merge is under way", f"git checkout --ours -- {quoted}"),
-            Fix("take the other side, while it is", f"git checkout --theirs -- {quoted}"),
+            Fix(
+                "keep the upper side: yours in a merge, main's in a rebase",
+                f"git checkout --ours -- {quoted}",
+            ),
+            Fix("or the lower side: yours in a rebase", f"git checkout --theirs -- {quoted}"),
             Fix(
                 "or edit it: keep what you mean, and remove the lines with `<<<<<<<`, `=======` and `>>>>>>>`"
             ),
