@@ -95,6 +95,15 @@ def test_what_only_main_has_is_neither_made_again_nor_taken_for_gone(tmp_path):
     ):
         done = gitmesh(*command.split(), "--repo", world.mesh)
         assert done.exit_code == 1 and "is on main" in done.output and "git rebase" in done.output, command
+    for command in ("assign wiki athens", "image update wiki", "rotate wiki@athens.key"):
+        assert "is behind main" in gitmesh(*command.split(), "--repo", world.mesh).stderr, command
+
+
+def test_the_way_to_catch_up_works_with_a_new_file_that_main_has_too(world):
+    world.write("assignments/delphi/gitea.yaml", "values: {web.name: mine.example.org}\n")
+    mend = said(world, "plan")["error"]["command"]
+    subprocess.run(mend, shell=True, cwd=world.mesh, capture_output=True)
+    assert "file-conflict" in [each["code"] for each in said(world, "check")["refusals"]]
 
 
 def test_what_is_refused_of_its_own_files_is_refused_all_the_same(world):

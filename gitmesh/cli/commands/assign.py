@@ -28,7 +28,8 @@ from gitmesh.cli.workspace.assignment_draft import (
     pin_all,
     save_draft,
 )
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
+from gitmesh.cli.workspace.behind_main import open_to_edit
+from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.file_headings import add_assignment_headings
 from gitmesh.cli.workspace.options import Command, format_option, repo_option
 from gitmesh.cli.workspace.prompts import is_interactive
@@ -102,7 +103,7 @@ def assign(module: str, node: str, repo: Path | None, form: str, **options: tupl
             raise UsageError(
                 f"the data of `{both[0]}` either has --moved here or begins --fresh: say one of them"
             )
-        checkout = open_mesh(repo)
+        checkout = open_to_edit(repo)
         definition = assignable_module(checkout, module)
         draft, again = draft_assignment(checkout, definition, node, wishes)
         notes = complete_assignment(draft, definition, id_, is_interactive() and form == "text")

@@ -10,7 +10,7 @@ from gitmesh.cli.errors import CommandError, unknown_name_error
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.workspace import completers
 from gitmesh.cli.workspace.assignment_draft import check_provider
-from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.cli.workspace.behind_main import open_to_edit
 from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.request_edits import with_entries
 from gitmesh.cli.workspace.save_edits import save_and_check
@@ -28,7 +28,7 @@ def choose(contract: str, provider: str, repo: Path | None, form: str) -> None:
     consumer's own node, come first. It is written to choose.d/.
     """
     with report_errors_as(form):
-        checkout = open_mesh(repo)
+        checkout = open_to_edit(repo)
         mesh = checkout.mesh
         if contract not in mesh.contracts:
             raise unknown_name_error("contract", contract, mesh.contracts, mesh.broken)

@@ -19,7 +19,8 @@ from gitmesh.cli.nodes.registry_logins import with_logins
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
 from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
+from gitmesh.cli.workspace.behind_main import open_to_edit
+from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.save_edits import edit_errors, write
 from gitmesh.core.model.mesh import Json, Mesh
@@ -86,7 +87,7 @@ class _Lookups(Struct):
 
 def _run(repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *, writes: bool) -> None:
     with report_errors_as(form):
-        before = open_mesh(repo).with_settings()
+        before = open_to_edit(repo).with_settings()
         found = _look_up(list(_lines(before, modules)), with_logins(before), lookup)
         changes = _changes(before, found) if writes else {}
         write(before, changes)

@@ -18,7 +18,8 @@ from gitmesh.cli.nodes.ssh_forward import with_route
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.workspace import completers
 from gitmesh.cli.workspace.assignment_draft import AssignmentDraft, known_node, name_routes, pin_all
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
+from gitmesh.cli.workspace.behind_main import open_to_edit
+from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.file_headings import add_assignment_headings
 from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.save_edits import exposed_inputs, next_step, write
@@ -90,7 +91,7 @@ def compose(
     and so does what the files no longer have.
     """
     with report_errors_as(form):
-        checkout = open_mesh(repo).with_settings()
+        checkout = open_to_edit(repo).with_settings()
         if node is not None:
             known_node(checkout.mesh, node)
         project = _project(files, profiles, form)

@@ -23,7 +23,8 @@ from gitmesh.cli.nodes.ssh_forward import with_route
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.workspace import completers
 from gitmesh.cli.workspace.assignment_draft import AssignmentDraft, known_module, known_node, parse_value
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
+from gitmesh.cli.workspace.behind_main import open_to_edit
+from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.file_headings import add_assignment_headings
 from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.save_edits import AS_SECRET, edit_errors, exposed_inputs, save_and_check
@@ -73,7 +74,7 @@ def adopt_node(name: str, source: Path | None, pairs: tuple[str, ...], repo: Pat
     module waits, its image pulled, until you end the container whose data it takes over.
     """
     with report_errors_as(form):
-        _adopt(open_mesh(repo).with_settings(), name, source, pairs, form)
+        _adopt(open_to_edit(repo).with_settings(), name, source, pairs, form)
 
 
 def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[str], form: str) -> None:

@@ -8,7 +8,8 @@ import click
 
 from gitmesh.cli.errors import CommandError, RefusedError, UsageError
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
+from gitmesh.cli.workspace.behind_main import open_to_edit
+from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.prompts import is_interactive
 from gitmesh.cli.workspace.request_edits import with_entries
@@ -31,7 +32,7 @@ def purge(orphans: tuple[str, ...], done: bool, yes: bool, repo: Path | None, fo
     purges.d/, and happens with the next deploy.
     """
     with report_errors_as(form):
-        checkout = open_mesh(repo)
+        checkout = open_to_edit(repo)
         lines = list(checkout.mesh.purges)
         if done and not orphans:
             raise _nameless(lines)

@@ -49,12 +49,12 @@ def rotate(
     second login, every reader moves to it and signs in, and then the old one goes; `gitmesh status` says whom
     that waits on. One that is asked for while another runs comes after it.
     """
-    from gitmesh.cli.workspace.checkout import open_mesh
+    from gitmesh.cli.workspace.behind_main import open_to_edit
 
     with report_errors_as(form):
         if abandon and emergency:
             raise UsageError("--abandon and --emergency are two things")
-        checkout = open_mesh(repo)
+        checkout = open_to_edit(repo)
         resolution, refused = checkout.resolve()
         secrets = resolution.secrets
         mesh, chosen = checkout.mesh, _chosen(secrets, names, all_of, refused)
