@@ -74,5 +74,5 @@ def check_reveal_keys(
 
 
 def _refusal(message: str) -> Refusal:
-    answer = Fix("take it out; gitmesh hand writes it as the root says", f"git rm {_FILE}")
+    answer = Fix("take it out; gitmesh hand writes it as the root says", f"rm {_FILE}")
     return Refusal(Code.SOPS_RULES, _FILE, message, At(_FILE), answers=(answer,))
