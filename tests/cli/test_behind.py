@@ -1,16 +1,19 @@
 """A branch that is behind main is not taken to undo what others did meanwhile."""
 
 import json
+import re
 import subprocess
 
 import pytest
 
+from gitmesh.cli.workspace.behind_main import REBASE
 from tests.cli.begun import gitmesh
 from tests.cli.test_earlier_names import deploy, run
 from tests.world import World, git
 
 pytestmark = pytest.mark.rule("G2")
 
+CADDY = "assignments/delphi/caddy.yaml"
 WIKI = """\
 module: wiki
 requires:
@@ -53,8 +56,8 @@ def test_check_and_plan_say_what_the_merge_would_do(world):
         assert "code.example.org" in refusal["message"], "each of the two branches alone resolves"
 
 
-def test_a_file_that_both_changed_is_left_to_git_and_its_merge_can_be_committed(world):
-    run(world, "set", "caddy@delphi", "acme", "mine@example.org")
+def test_a_line_that_both_changed_is_left_to_git_and_its_merge_can_be_committed(world):
+    world.edit(CADDY, ["values", "acme"], "mine@example.org")
     done = gitmesh("plan", "--repo", world.mesh)
     assert (
         done.exit_code == 1 and "behind main, which has changed assignments/delphi/caddy.yaml" in done.output
@@ -64,11 +67,36 @@ def test_a_file_that_both_changed_is_left_to_git_and_its_merge_can_be_committed(
     assert "behind" not in said(world, "check", "--staged")["record"]
 
 
-def test_check_and_an_edit_warn_of_a_file_that_both_changed(world):
-    edited = said(world, "set", "caddy@delphi", "acme", "mine@example.org")
-    assert not edited["refusals"] and "behind main, which has changed" in " ".join(edited["notes"])
-    checked = gitmesh("check", "--repo", world.mesh)
-    assert "behind main, which has changed" in checked.stderr
+def test_beside_a_conflict_check_warns_and_an_edit_waits(world):
+    world.edit(CADDY, ["values", "acme"], "mine@example.org")
+    assert "behind main, which has changed" in gitmesh("check", "--repo", world.mesh).stderr
+    assert said(world, "assign", "redis", "delphi")["error"]["command"] == REBASE
+
+
+def test_a_line_that_main_has_changed_is_edited_after_catching_up(world):
+    own = (world.mesh / CADDY).read_text()
+    for value in ("mine@example.org", re.search(r"acme: ([\w@.]+)", own)[1]):
+        error = said(world, "set", "caddy@delphi", "acme", value)["error"]
+        assert error["command"] == REBASE and "nothing was written" in error["message"]
+    assert (world.mesh / CADDY).read_text() == own
+
+
+def test_other_lines_of_a_file_that_main_has_changed_are_edited_and_judged_with_those(tmp_path):
+    world = World.begin(tmp_path)
+    path = "assignments/athens/gitea.yaml"
+    world.write(path, "# mine\n\n\nvalues:\n  web.name: git.example.org\n")
+    deploy(world)
+    git(world.mesh, "branch", "mine")
+    world.write(path, "# theirs\n\n\nvalues:\n  web.name: git.example.org\n")
+    run(world, "assign", "redis", "delphi")
+    deploy(world)
+    git(world.mesh, "switch", "-q", "mine")
+    run(world, "set", "gitea@athens", "web.name", "code.example.org")
+    assert (world.mesh / path).read_text() == "# mine\n\n\nvalues:\n  web.name: code.example.org\n"
+    planned = said(world, "plan")
+    assert planned["nodes"] and "judged as merged" in planned["record"]
+    subprocess.run(REBASE, shell=True, cwd=world.mesh, capture_output=True, check=True)
+    assert (world.mesh / path).read_text() == "# theirs\n\n\nvalues:\n  web.name: code.example.org\n"
 
 
 def test_an_edit_is_refused_for_what_its_merge_would_be(world):
@@ -88,15 +116,16 @@ def test_what_only_main_has_is_neither_made_again_nor_taken_for_gone(tmp_path):
     git(world.mesh, "switch", "-q", "mine")
     assert not said(world, "assign", "redis", "athens")["refusals"]
     for command in (
-        "set wiki@athens title mine",
-        "unassign wiki athens",
-        "move wiki@athens redis@athens",
-        "hand wiki@athens.key --stdin",
+        "place wiki@athens data /srv/wiki",
+        "unassign wiki athens --yes",
+        "move wiki@athens delphi",
+        f"hand wiki@athens.key --file {tmp_path / 'key'}",
     ):
         done = gitmesh(*command.split(), "--repo", world.mesh)
-        assert done.exit_code == 1 and "is on main" in done.output and "git rebase" in done.output, command
+        assert done.exit_code == 1 and f"nothing was written\n  try: {REBASE}" in done.output, done.output
     for command in ("assign wiki athens", "image update wiki", "rotate wiki@athens.key"):
         assert "is behind main" in gitmesh(*command.split(), "--repo", world.mesh).stderr, command
+    assert git(world.mesh, "status", "--short") == "?? assignments/athens/redis.yaml"
 
 
 def test_the_way_to_catch_up_works_with_a_new_file_that_main_has_too(world):
@@ -104,6 +133,15 @@ def test_the_way_to_catch_up_works_with_a_new_file_that_main_has_too(world):
     mend = said(world, "plan")["error"]["command"]
     subprocess.run(mend, shell=True, cwd=world.mesh, capture_output=True)
     assert "file-conflict" in [each["code"] for each in said(world, "check")["refusals"]]
+
+
+@pytest.mark.parametrize("command", ["check", "plan", "assign redis delphi"])
+def test_the_way_to_catch_up_works_with_a_new_file_that_is_the_same_as_mains(world, command):
+    path = "assignments/delphi/gitea.yaml"
+    world.write(path, git(world.mesh, "show", f"main:{path}") + "\n")
+    mend = re.search(f"git add .* && {REBASE}", gitmesh(*command.split(), "--repo", world.mesh).output)[0]
+    subprocess.run(mend, shell=True, cwd=world.mesh, capture_output=True, check=True)
+    assert "behind" not in said(world, "check")["record"]
 
 
 def test_what_is_refused_of_its_own_files_is_refused_all_the_same(world):
@@ -145,7 +183,7 @@ def test_what_only_main_has_removed_is_brought_back_after_catching_up(tmp_path):
     run(world, "unassign", "postgres", "delphi")
     deploy(world)
     git(world.mesh, "switch", "-q", "mine")
-    run(world, "assign", "miniflux", "athens", "--pin", "database=postgres@delphi")
+    world.write("assignments/athens/miniflux.yaml", "pins: {database: postgres@delphi}\n")
     (refusal,) = said(world, "check")["refusals"]
     assert refusal["answers"][0]["command"].startswith("git rebase")
 

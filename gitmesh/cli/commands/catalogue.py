@@ -28,7 +28,8 @@ from gitmesh.catalogue.vendor import (
 from gitmesh.cli.errors import CommandError, RefusedError, UsageError, did_you_mean
 from gitmesh.cli.main import colourful
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
+from gitmesh.cli.workspace.behind_main import open_to_edit
+from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.clear_passwords import passwords_in_clear
 from gitmesh.cli.workspace.options import make_format_option, repo_option
 from gitmesh.cli.workspace.prompts import is_interactive
@@ -239,7 +240,7 @@ def _outcome(
 def _opened(repo: Path | None) -> tuple[Checkout, dict[str, Pin]]:
     """The mesh repo, and its pins by catalogue. Raises CommandError where catalogue.yaml is refused
     itself."""
-    checkout = open_mesh(repo)
+    checkout = open_to_edit(repo)
     value, refused = document.read(FILE, checkout.files.get(FILE, b""))
     if refused or document.check("catalogue", FILE, value):
         raise CommandError(f"{FILE} is refused itself", "gitmesh check")

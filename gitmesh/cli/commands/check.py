@@ -55,9 +55,7 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
     if refusals:
         from gitmesh.cli.workspace.git_hints import for_branch, with_history, with_way_back
 
-        refusals = tuple(
-            for_branch(each, checkout.files, own.files) for each in with_history(checkout, refusals)
-        )
+        refusals = tuple(for_branch(each, checkout) for each in with_history(checkout, refusals))
         if form == "json" and checkout is own:  # a person knows git, and would lose work by pasting it
             refusals = with_way_back(checkout, refusals)
     warnings = checkout.warnings  # also of one that is refused: a file that is ignored may be the cause

@@ -56,7 +56,7 @@ def hand(
     refused (exit code 3), and so is any while the vault's node is revoked.
     """
     from gitmesh.cli.keys.leavers import current_roots, recipients
-    from gitmesh.cli.workspace.checkout import open_mesh
+    from gitmesh.cli.workspace.behind_main import open_to_edit
     from gitmesh.cli.workspace.save_edits import save_and_check
 
     with report_errors_as(form):
@@ -65,7 +65,7 @@ def hand(
             raise UsageError(f"{message}: it asks for that", "gitmesh hand NAME")
         if file is not None and stdin:
             raise UsageError("--file and --stdin are two places")
-        checkout = open_mesh(repo)
+        checkout = open_to_edit(repo)
         readers = _readers(checkout, name, new)
         roots = current_roots(checkout)
         root = roots.chain[-1].root
@@ -107,7 +107,6 @@ def _rules(checkout: Checkout, root: Root) -> dict[str, bytes]:
 
 def _readers(checkout: Checkout, name: str, new: bool) -> Mapping[str, ResolvedSecret]:
     """The secrets that read what is handed under this name, by id. Raises UsageError where there are none."""
-    from gitmesh.cli.workspace.behind_main import require_caught_up
     from gitmesh.repo.git.path_grammar import PathFault, Shape, classify_path
 
     resolution, refused = checkout.resolve()
@@ -123,11 +122,6 @@ def _readers(checkout: Checkout, name: str, new: bool) -> Mapping[str, ResolvedS
     if shared is not None:
         raise UsageError(f"{name} is made by the vault: nobody hands it over")
     if not new:
-        require_caught_up(
-            checkout,
-            name,
-            lambda merged: any(one.handed == name for one in merged.resolve()[0].secrets.values()),
-        )
         names = ", ".join(sorted(asked)) or "nothing that an operator hands over"
         raise not_found_error(
             f"nothing asks for `{name}`{did_you_mean(name, sorted(asked))}; asked for: {names}",

@@ -15,8 +15,8 @@ from gitmesh.cli.workspace.assignment_draft import (
     known_module,
     known_node,
 )
-from gitmesh.cli.workspace.behind_main import require_caught_up
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
+from gitmesh.cli.workspace.behind_main import open_to_edit
+from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.rename_edits import Changes, assignment_renames, rename_in_files
 from gitmesh.cli.workspace.save_edits import edit_errors, save_and_check
@@ -41,7 +41,7 @@ def move(assignment: str, to: str, repo: Path | None, form: str) -> None:
     what is missing. All of it is one commit.
     """
     with report_errors_as(form):
-        checkout = open_mesh(repo)
+        checkout = open_to_edit(repo)
         if "@" not in assignment:
             _rename_module(checkout, assignment, to, form)
             return
@@ -63,7 +63,6 @@ def _check_move(checkout: Checkout, old: str, new: str) -> None:
     if old not in mesh.assignments:
         if old not in checkout.record.assignments:
             known_assignment(checkout, old)
-        require_caught_up(checkout, old, lambda merged: old in merged.mesh.assignments)
         if new not in mesh.assignments:
             raise UsageError(
                 f"{old} is gone, and {new} is not there either", f"gitmesh assign {module} {node}"

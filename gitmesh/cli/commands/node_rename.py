@@ -13,7 +13,8 @@ from gitmesh.cli.keys.node_token import NodeFile, check_name
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.workspace import completers
 from gitmesh.cli.workspace.assignment_draft import known_node
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
+from gitmesh.cli.workspace.behind_main import open_to_edit
+from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.rename_edits import Changes, assignment_renames, rename_in_files
 from gitmesh.cli.workspace.save_edits import edit_errors, save_and_check
 from gitmesh.core.model.ids import node_of
@@ -35,7 +36,7 @@ def rename_node(old: str, new: str, keys: tuple[Path, ...], yes: bool, repo: Pat
     with `gitmesh trust sign`.
     """
     with report_errors_as(form):
-        checkout = open_mesh(repo).fetched()
+        checkout = open_to_edit(repo, fetch=True)
         changes = _node_file(checkout, old, new)
         names = assignment_renames(checkout, lambda id_: _on(id_, old, new))
         changes |= rename_in_files(checkout, names, {old: new})

@@ -21,6 +21,7 @@ from gitmesh.cli.nodes.this_machine import needs_root_error, root_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.workspace import completers
 from gitmesh.cli.workspace.assignment_draft import known_node
+from gitmesh.cli.workspace.behind_main import open_to_edit
 from gitmesh.cli.workspace.checkout import Checkout, open_mesh
 from gitmesh.cli.workspace.clone import stage_with_rotations
 from gitmesh.cli.workspace.options import format_option, repo_option
@@ -78,7 +79,7 @@ def pause(
         click.echo(f"paused until {until}: {reason}")
         return
     with report_errors_as(form):
-        checkout = open_mesh(repo)
+        checkout = open_to_edit(repo)
         node, file = _standing(checkout, name)
         if node.state == "revoked":
             raise RefusedError(f"`{name}` is revoked", f"gitmesh node replace {name}")
@@ -136,7 +137,7 @@ def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form
         click.echo("it goes on with the next pull" if ended else "it was not paused on this machine")
         return
     with report_errors_as(form):
-        checkout = open_mesh(repo)
+        checkout = open_to_edit(repo)
         node, file = _standing(checkout, name)
         if node.state == "revoked":
             raise RefusedError(
@@ -163,7 +164,7 @@ def revoke(name: str, repo: Path | None, form: str) -> None:
     NAME may be a node whose file was removed, as that of a machine which is given back or sold.
     """
     with report_errors_as(form):
-        checkout = open_mesh(repo)
+        checkout = open_to_edit(repo)
         if _is_removed(checkout, name):
             _ask_after(checkout, name, form)
             return

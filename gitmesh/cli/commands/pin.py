@@ -17,7 +17,7 @@ from gitmesh.cli.workspace.assignment_draft import (
     open_assignment,
     spread_notes,
 )
-from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.cli.workspace.behind_main import open_to_edit
 from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.save_edits import save_and_check
 
@@ -47,7 +47,7 @@ def pin(
     with report_errors_as(form):
         if unset is (provider is not None):
             raise UsageError("give a PROVIDER or --unset, one of them")
-        checkout = open_mesh(repo)
+        checkout = open_to_edit(repo)
         drafts: dict[str, AssignmentDraft] = {}
         notes = []
         for id_, name in [(assignment, requirement), *map(draft_of, also)]:

@@ -14,7 +14,7 @@ from gitmesh.cli.workspace.assignment_draft import (
     parse_place,
     placeable_requirement,
 )
-from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.cli.workspace.behind_main import open_to_edit
 from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.save_edits import save_and_check
 
@@ -36,7 +36,7 @@ def place(
     with report_errors_as(form):
         if unset is (where is not None):
             raise UsageError("give a PATH, a NUMBER or --unset, one of them")
-        checkout = open_mesh(repo)
+        checkout = open_to_edit(repo)
         draft, module = open_assignment(checkout, assignment)
         if where is None:
             if not draft.says("place", requirement):

@@ -98,6 +98,7 @@ def reveal(
     Anybody else asks in git. Once the commit is approved and deployed, the vault seals the value to the key
     named by --to, which has to stand in the mesh's root; --open shows it. Then take the line out with --done.
     """
+    from gitmesh.cli.workspace.behind_main import open_to_edit
     from gitmesh.cli.workspace.checkout import open_mesh
 
     with report_errors_as(form):
@@ -112,7 +113,7 @@ def reveal(
             raise UsageError("--to, --done and --open are three things")
         if not opens and (key_file or stdout or save or mailbox or credentials):
             raise UsageError("--key, --stdout, --save, --mailbox and --credentials go with --open")
-        checkout = open_mesh(repo)
+        checkout = open_mesh(repo) if opens else open_to_edit(repo)
         if opens:
             read = partial(_revealed, checkout, name, mailbox, credentials)
             _open(name, read, key_file, stdout, save)

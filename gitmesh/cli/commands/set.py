@@ -17,7 +17,7 @@ from gitmesh.cli.workspace.assignment_draft import (
     parse_value,
     save_draft,
 )
-from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.cli.workspace.behind_main import open_to_edit
 from gitmesh.cli.workspace.file_headings import add_values_headings
 from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.save_edits import save_and_check
@@ -64,7 +64,7 @@ def set_value(
         if for_mesh or label is not None:
             _set_shared(repo, assignment, key, value, label, form)
             return
-        checkout = open_mesh(repo)
+        checkout = open_to_edit(repo)
         draft, module = open_assignment(checkout, assignment)
         if value is None:
             if not draft.says("values", key):
@@ -79,7 +79,7 @@ def _set_shared(
     repo: Path | None, module: str, key: str, value: str | None, label: str | None, form: str
 ) -> None:
     """Write a value once for the mesh, or for a label (B5, G17)."""
-    checkout = open_mesh(repo)
+    checkout = open_to_edit(repo)
     mesh = checkout.mesh
     definition = known_module(mesh, module)
     labels = sorted({each for node in mesh.nodes.values() for each in node.labels})

@@ -10,7 +10,8 @@ from gitmesh.cli.errors import CommandError, RefusedError
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.workspace import completers
 from gitmesh.cli.workspace.assignment_draft import known_assignment
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
+from gitmesh.cli.workspace.behind_main import open_to_edit
+from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.prompts import is_interactive
 from gitmesh.cli.workspace.request_edits import rename_in_requests
@@ -30,7 +31,7 @@ def unassign(module: str, node: str, yes: bool, repo: Path | None, form: str) ->
     A terminal is asked first. What others still use is refused (exit code 3), naming them.
     """
     with report_errors_as(form):
-        checkout = open_mesh(repo)
+        checkout = open_to_edit(repo)
         path = f"assignments/{node}/{module}.yaml"
         if path not in checkout.files:
             assignment = known_assignment(checkout, f"{module}@{node}")

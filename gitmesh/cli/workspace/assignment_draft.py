@@ -8,7 +8,6 @@ from pathlib import PurePosixPath
 from msgspec import Struct
 
 from gitmesh.cli.errors import CommandError, UsageError, did_you_mean, not_found_error, unknown_name_error
-from gitmesh.cli.workspace.behind_main import require_caught_up
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.save_edits import edit_errors, save_and_check
 from gitmesh.core.contract.values import check_value
@@ -157,11 +156,10 @@ def known_node(mesh: Mesh, name: str) -> None:
 
 
 def known_assignment(checkout: Checkout, id_: str) -> Assignment:
-    """The assignment `module@node`. Raises UsageError, and CommandError where only main has it."""
+    """The assignment `module@node`. Raises UsageError."""
     mesh = checkout.mesh
     if id_ in mesh.assignments:
         return mesh.assignments[id_]
-    require_caught_up(checkout, id_, lambda merged: id_ in merged.mesh.assignments)
     module, at, node = id_.partition("@")
     if not at:
         known = _list(each.id for each in mesh.assignments.values() if each.module == module)

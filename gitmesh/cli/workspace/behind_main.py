@@ -1,4 +1,4 @@
-"""A branch that lacks what is deployed is judged as its merge would be.
+"""A branch that lacks what is deployed is judged and edited as its merge would be.
 
 The record is that of the last deploy. Held against it, such a branch would seem to undo all that others did
 since, and the answers to that would do so for real.
@@ -7,7 +7,7 @@ since, and the answers to that would do so for real.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 import click
@@ -16,48 +16,85 @@ from msgspec.structs import replace
 from gitmesh.cli.errors import CommandError
 from gitmesh.cli.workspace.checkout import Checkout, open_mesh
 from gitmesh.repo.git.log import fork_point, untracked
+from gitmesh.repo.git.merge import MergeConflictError, merge_file
 from gitmesh.repo.git.tree import open_tree
+from gitmesh.report.safe import safe
 
-CATCH_UP = "git rebase --autostash origin/main"
+REBASE = "git rebase --autostash origin/main"
 
 
-def open_to_edit(repo: Path | None) -> Checkout:
-    """The files as they lie there, for a command that goes by them alone: it warns where they lack what is
-    deployed. Raises as `open_mesh` does."""
-    checkout = open_mesh(repo)
-    deployed = checkout.deployed()
-    if deployed is not None and fork_point(checkout.folder, deployed) is not None:
-        click.echo(f"warning: this branch is behind main, and lacks what is new there: {CATCH_UP}", err=True)
+def open_to_edit(repo: Path | None, *, fetch: bool = False) -> Checkout:
+    """The files for a command that changes them, as `merge_with_deployed` has them; it says so where those
+    are not what lies there. Raises CommandError, RepoError."""
+    own = open_mesh(repo)
+    checkout = merge_with_deployed(own.fetched() if fetch else own)
+    if checkout.on_branch:
+        command = catch_up(checkout.folder, checkout.on_branch)
+        click.echo(safe(f"warning: this branch is behind main, and is taken as merged: {command}"), err=True)
     return checkout
 
 
-def require_caught_up(checkout: Checkout, name: str, is_in: Callable[[Checkout], bool]) -> None:
-    """For a `name` that the files at hand lack: raise CommandError where catching up brings it, since making
-    it here would be a second one. Raises RepoError."""
-    merged = merge_with_deployed(checkout)
-    if merged is not checkout and is_in(merged):
-        raise CommandError(f"`{name}` is on main, and this branch is behind that", CATCH_UP)
-
-
 def merge_with_deployed(checkout: Checkout) -> Checkout:
-    """The files at hand with what was deployed since their branch left main. Raises CommandError where both
-    have changed one file, which is git's to merge, and RepoError."""
-    if checkout.refused:
-        return checkout  # its files are wrong as they are, whatever was deployed
+    """The files at hand with what was deployed since their branch left main. Raises CommandError where git
+    would stop at a conflict, and RepoError."""
     # Before the first deploy a plan is held against main.
     deployed = checkout.deployed() or "refs/remotes/origin/main"
     fork = fork_point(checkout.folder, deployed)
     if fork is None:
         return checkout
     base, theirs = (open_tree(checkout.folder, each).files for each in (fork, deployed))
-    news = {path: theirs.get(path) for path in {*base, *theirs} if base.get(path) != theirs.get(path)}
-    both = sorted(
-        path for path, blob in news.items() if checkout.files.get(path) not in (base.get(path), blob)
+    own = {path: checkout.files.get(path) for path in {*base, *theirs} if base.get(path) != theirs.get(path)}
+    if not own:
+        return checkout
+    files, conflicts = _merge(base, own, theirs, own)
+    command = catch_up(checkout.folder, own)
+    if conflicts and checkout.refused:
+        return checkout  # its files are wrong as they are, whatever was deployed
+    if conflicts:
+        message = f"this branch is behind main, which has changed {', '.join(conflicts)} too"
+        raise CommandError(message, command)
+    merged = checkout.with_files(files)
+    # A link or an unfinished merge is refused where the folder is read, and no loading finds it again.
+    loaded = checkout.with_files({}).refused if checkout.refused else ()
+    unread = (each for each in checkout.refused if each not in loaded)
+    return replace(
+        merged,
+        refused=tuple(dict.fromkeys((*unread, *merged.refused))),
+        where=f"{checkout.where}; this branch is behind that, and is judged as merged ({command})",
+        on_branch=own,
     )
-    if both:
-        # A rebase stops at a file that git does not know yet.
-        new = [path for path in both if path in checkout.files and untracked(checkout.folder, path)]
-        mend = f"git add {shlex.join(new)} && {CATCH_UP}" if new else CATCH_UP
-        raise CommandError(f"this branch is behind main, which has changed {', '.join(both)} too", mend)
-    where = f"{checkout.where}; this branch is behind that, and is judged as merged ({CATCH_UP})"
-    return replace(checkout.with_files(news), where=where) if news else checkout
+
+
+def changes_on_branch(checkout: Checkout, changes: Mapping[str, bytes | None]) -> dict[str, bytes | None]:
+    """Changes to the files as merged, made to the branch's own. Raises CommandError where they touch what
+    only main has."""
+    shared = changes.keys() & checkout.on_branch.keys()
+    files, _ = _merge(checkout.files, checkout.on_branch, changes, shared)
+    # Setting back what main has changed merges cleanly, as no change at all, and main's would win.
+    again, _ = _merge(checkout.on_branch, files, checkout.files, files)
+    if conflicts := sorted(path for path in shared if path not in again or again[path] != changes[path]):
+        message = f"this branch is behind main, which has changed {', '.join(conflicts)}; nothing was written"
+        raise CommandError(message, catch_up(checkout.folder, checkout.on_branch))
+    return {**changes, **files}
+
+
+def catch_up(folder: Path, on_branch: Mapping[str, bytes | None]) -> str:
+    """The command that does it. A rebase stops at a file that main brings and git does not know here yet."""
+    new = untracked(folder, [path for path, blob in on_branch.items() if blob is not None])
+    return f"git add {shlex.join(new)} && {REBASE}" if new else REBASE
+
+
+def _merge(
+    base: Mapping[str, bytes | None],
+    ours: Mapping[str, bytes | None],
+    theirs: Mapping[str, bytes | None],
+    paths: Iterable[str],
+) -> tuple[dict[str, bytes | None], list[str]]:
+    """Those files as git would merge them, and those at which it would stop."""
+    files, conflicts = {}, []
+    for path in sorted(paths):
+        try:
+            files[path] = merge_file(base.get(path), ours.get(path), theirs.get(path))
+        except MergeConflictError:
+            conflicts.append(path)
+    return files, conflicts

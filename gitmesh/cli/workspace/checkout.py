@@ -38,6 +38,8 @@ class Checkout(Struct, frozen=True):
     where: str
     warnings: tuple[Refusal, ...] = ()
     """Of files that are ignored, and may have been meant to count."""
+    on_branch: Mapping[str, bytes | None] = {}
+    """Where `files` are merged with main: what the branch itself has of those that main has changed."""
 
     def resolve(self) -> tuple[Resolution, tuple[Refusal, ...]]:
         """The resolution, and everything that the commit is refused for."""
@@ -75,16 +77,7 @@ class Checkout(Struct, frozen=True):
         changed = {**self.files, **changes}
         files = {path: blob for path, blob in changed.items() if blob is not None}
         mesh, refused = load(files)
-        return Checkout(
-            folder=self.folder,
-            files=files,
-            commit=None,
-            mesh=mesh,
-            refused=tuple(refused),
-            record=self.record,
-            where=self.where,
-            warnings=self.warnings,
-        )
+        return replace(self, files=files, commit=None, mesh=mesh, refused=tuple(refused))
 
 
 def open_mesh(repo: Path | None, revision: str | None = None, *, staged: bool = False) -> Checkout:

@@ -8,11 +8,10 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from gitmesh.cli.workspace.behind_main import CATCH_UP
+from gitmesh.cli.workspace.behind_main import catch_up
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.core.model.refusal import Code, Cost, Drop, Fix, Put, Refusal, sort_refusals
 from gitmesh.core.resolve.public_names import default_names
@@ -21,9 +20,6 @@ from gitmesh.repo.git.log import untracked
 from gitmesh.repo.git.run import RepoError
 from gitmesh.repo.git.tree import Tree, open_tree
 from gitmesh.repo.load.commit import load
-
-if TYPE_CHECKING:
-    from gitmesh.cli.workspace.checkout import Checkout
 
 _NAME = re.compile(rb"(?m)^module:.*")
 _TRIED = 8
@@ -52,7 +48,7 @@ def _moving(refusal: Refusal, checkout: Checkout) -> Refusal:
     if (
         checkout.commit
         or not command.startswith("git mv ")
-        or not untracked(checkout.folder, refusal.at.file)
+        or not untracked(checkout.folder, [refusal.at.file])
     ):
         return refusal
     return replace(refusal, answers=(replace(refusal.answers[0], command=command.removeprefix("git ")),))
@@ -167,18 +163,17 @@ def with_way_back(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refu
     return tuple(map(answered, refusals))
 
 
-def for_branch(refusal: Refusal, merged: Mapping[str, bytes], own: Mapping[str, bytes]) -> Refusal:
-    """A refusal of the files as `merged` with main. What the branch lacks can't be mended in it, nor what
-    only main has removed be brought back."""
+def for_branch(refusal: Refusal, checkout: Checkout) -> Refusal:
+    """A refusal of the files as merged with main. What the branch lacks can't be mended in it, nor what only
+    main has removed be brought back."""
+    differ = {path for path, blob in checkout.on_branch.items() if blob != checkout.files.get(path)}
     edits = (edit for each in refusal.answers for edit in each.edits if isinstance(edit, Put | Drop))
-    is_removed = any(fnmatch.filter(own.keys() - merged.keys(), each) for each in refusal.missing)
-    if not is_removed and all(
-        merged.get(at.file) == own.get(at.file)
-        for at in (refusal.at, *(each.at for each in edits if each.at))
-    ):
+    is_removed = any(fnmatch.filter(differ - checkout.files.keys(), each) for each in refusal.missing)
+    if not is_removed and differ.isdisjoint({refusal.at.file, *(each.at.file for each in edits if each.at)}):
         return refusal
     later = (replace(each, edits=()) for each in refusal.answers)
-    return replace(refusal, answers=(Fix("catch up with main first", CATCH_UP), *later))
+    first = Fix("catch up with main first", catch_up(checkout.folder, checkout.on_branch))
+    return replace(refusal, answers=(first, *later))
 
 
 def irreversible_refusals(checkout: Checkout, *, merged: bool) -> tuple[Refusal, ...]:

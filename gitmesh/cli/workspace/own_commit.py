@@ -12,7 +12,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from gitmesh.cli.errors import CommandError
-from gitmesh.cli.workspace.behind_main import CATCH_UP
+from gitmesh.cli.workspace.behind_main import REBASE
 from gitmesh.cli.workspace.clone import origin_of
 from gitmesh.repo.git.run import without_credentials
 
@@ -51,7 +51,7 @@ class OwnCommit(Struct, frozen=True):
         if not self._git("rev-list", "-1", "HEAD..origin/main"):
             return False
         behind = "this clone is behind origin, and can't be fast-forwarded"
-        self._git("merge", "--quiet", "--ff-only", "origin/main", failed=behind, mend=CATCH_UP)
+        self._git("merge", "--quiet", "--ff-only", "origin/main", failed=behind, mend=REBASE)
         return True
 
     def unpushed(self) -> list[str]:

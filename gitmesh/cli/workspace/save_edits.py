@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from gitmesh.cli.errors import CommandError, ConcurrentEditError
 from gitmesh.cli.main import colourful
 from gitmesh.cli.output.progress import announce_lock_wait
-from gitmesh.cli.workspace.behind_main import merge_with_deployed
+from gitmesh.cli.workspace.behind_main import changes_on_branch
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.clear_passwords import AS_HANDED, passwords_in_clear
 from gitmesh.cli.workspace.git_hints import for_branch, with_usual_name
@@ -57,19 +57,12 @@ def save_and_check(
     real = {path: changes[path] for path, action in actions if action != "unchanged"}
     after = checkout.with_files(real) if real else checkout
     notes = [*notes, *_warnings(after, real)]
-    own = after.files
-    try:
-        before, after = merge_with_deployed(checkout), merge_with_deployed(after)
-    except CommandError as conflict:
-        # Held against the record, it would seem to undo what main has done since.
-        before, after = replace(checkout, record=EMPTY), replace(after, record=EMPTY)
-        notes = [*notes, safe(f"warning: {conflict.message}: {conflict.command}")]
     write(checkout, real)
-    rest = _left(before, after, set(changes), about)
+    rest = _left(checkout, after, set(changes), about)
     anyway = replace(after, record=EMPTY).resolve()[1] if rest else ()
     if any(each not in anyway for each in rest):
         notes = [*notes, f"what is refused goes by {after.where}; for the newest: git fetch"]
-    rest = [for_branch(with_usual_name(each, after), after.files, own) for each in rest]
+    rest = [for_branch(with_usual_name(each, after), after) for each in rest]
     if form == "json":
         result = edit_result_json(actions, rest, after.files, notes if real else ())
         click.echo(as_json.dump({**result, **(besides or {})}))
@@ -142,14 +135,16 @@ def write(checkout: Checkout, changes: Changes) -> None:
     """Write the files that stay, then remove those that go: at no moment is less said than before.
 
     An edit is whole or not there: Ctrl-C waits for the few files, and an error puts them back. Raises
-    OSError, and `ConcurrentEditError` where somebody else has changed one of them since it was read.
+    OSError, `ConcurrentEditError` where somebody else has changed one of them since it was read, and
+    CommandError where main has, and this branch is behind it.
     """
+    changes, before = changes_on_branch(checkout, changes), {**checkout.files, **checkout.on_branch}
     with (
         exclusive_lock(checkout.folder, announce_lock_wait),
         _uninterrupted(),
         RootDir(checkout.folder) as root,
     ):
-        _check_same(checkout, root, changes)
+        _check_same(root, before, changes)
         done: list[str] = []
         try:
             for path in sorted(changes, key=lambda each: changes[each] is None):
@@ -158,7 +153,7 @@ def write(checkout: Checkout, changes: Changes) -> None:
         except OSError:
             for path in reversed(done):
                 with suppress(OSError):  # the first error is the one to tell
-                    _put(root, path, checkout.files.get(path))
+                    _put(root, path, before.get(path))
             raise
 
 
@@ -174,12 +169,12 @@ def _put(root: RootDir, path: str, blob: bytes | None) -> None:
             folder = folder.rpartition("/")[0]
 
 
-def _check_same(checkout: Checkout, root: RootDir, changes: Changes) -> None:
+def _check_same(root: RootDir, read: Changes, changes: Changes) -> None:
     for path in changes:
         current = root.read_if_there(path)
         # Looked at again in the way that it was read, which may know a file by other bytes, or not at all.
-        before = checkout.files.get(path)
-        if current != before and open_tree(checkout.folder).files.get(path) != before:
+        before = read.get(path)
+        if current != before and open_tree(root.path).files.get(path) != before:
             raise ConcurrentEditError(path)
 
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 from collections.abc import Iterable
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 from msgspec import Struct
 
@@ -47,9 +48,12 @@ def fork_point(repo: Path, commit: str) -> str | None:
     return _git(repo, "merge-base", "HEAD", commit).stdout.decode().strip() or None
 
 
-def untracked(repo: Path, path: str) -> bool:
-    """Whether the index has nothing at `path` or below it; not where there is no repository."""
-    return _git(repo, "ls-files", "--error-unmatch", "--", f":(literal){path}").returncode == 1
+def untracked(repo: Path, paths: Iterable[str]) -> list[str]:
+    """Those at and below which the index has nothing, sorted; none where there is no repository."""
+    done = _git(repo, "ls-files", "-z")
+    known = {PurePosixPath(each) for each in os.fsdecode(done.stdout).split("\0")}
+    known |= {folder for each in known for folder in each.parents}
+    return [] if done.returncode else sorted(each for each in paths if PurePosixPath(each) not in known)
 
 
 def unignored(repo: Path, path: Path) -> bool:
