@@ -30,8 +30,7 @@ exec 9> lock && flock 9
 if [ ! -e root ]; then
     mirror=$(apt-get indextargets --format '$(SITE)' 'Created-By: Packages' | grep -m 1 '/debian/*$')
     rm -rf root.new
-    debootstrap --variant=minbase --include=systemd-sysv,openssh-server,runc "$release" root.new "$mirror"
-    rm root.new/var/cache/apt/archives/*.deb
+    mmdebstrap --quiet --variant=minbase --include=systemd-sysv,openssh-server,runc "$release" root.new "$mirror"
     mv root.new root
 fi
 test ! -e "$offered" || exit 0

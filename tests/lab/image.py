@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import io
+import json
 import os
 import subprocess
 import tarfile
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from hashlib import file_digest, sha256
 from pathlib import Path
+from typing import Any
 
 _ALWAYS = ("/usr/bin/dash", "/usr/bin/busybox", "/usr/bin/env", "/usr/bin/id", "/usr/bin/locale")
 _LEFT_OUT = ("/usr/share/doc/", "/usr/share/man/", "/usr/share/locale/", "/usr/include/", "/bitcode/")
@@ -31,6 +34,11 @@ _APPLETS = (
 _LINKS = {
     "bin": "usr/bin", "sbin": "usr/sbin", "lib": "usr/lib", "lib64": "usr/lib64", "var/run": "../run",
     "usr/bin/sh": "dash", **{f"usr/bin/{each}": "busybox" for each in _APPLETS},
+}  # fmt: skip
+_OCI = "application/vnd.oci.image"
+_SETTINGS = {
+    "CMD": "Cmd", "ENTRYPOINT": "Entrypoint", "STOPSIGNAL": "StopSignal", "USER": "User",
+    "WORKDIR": "WorkingDir",
 }  # fmt: skip
 _FOLDERS = {"tmp": 0o1777, "run": 0o755, "run/postgresql": 0o1777, "etc": 0o755, "root": 0o700}
 _USERS = "root:x:0:0::/root:/bin/sh\npostgres:x:999:999::/var/lib/postgresql:/bin/sh\n"
@@ -55,6 +63,30 @@ class Image:
     """empty ones, each with its owner"""
     copied: Mapping[str, str] = field(default_factory=dict)
     """programs that are not Debian's, by their path in it"""
+
+    def write(self, folder: Path) -> str:
+        """Write it as skopeo's `dir:` has images, and answer its digest. Its one layer is not compressed:
+        that and the way back would take longer than all else that is done with it."""
+        folder.mkdir()
+        self.write_root(folder / "layer")
+        layer = _blob(folder / "layer", "layer.v1.tar")
+        machine = {"x86_64": "amd64", "aarch64": "arm64"}[os.uname().machine]
+        rootfs = {"type": "layers", "diff_ids": [layer["digest"]]}
+        config = {"os": "linux", "architecture": machine, "config": self._config(), "rootfs": rootfs}
+        (folder / "config").write_text(json.dumps(config))
+        parts = {"config": _blob(folder / "config", "config.v1+json"), "layers": [layer]}
+        manifest = json.dumps({"schemaVersion": 2, "mediaType": f"{_OCI}.manifest.v1+json", **parts})
+        (folder / "manifest.json").write_text(manifest)
+        return f"sha256:{sha256(manifest.encode()).hexdigest()}"
+
+    def _config(self) -> dict[str, Any]:
+        config: dict[str, Any] = {"Env": []}
+        for word, _, value in (each.partition(" ") for each in self.changes):
+            if word == "ENV":
+                config["Env"].append(value)
+            else:
+                config[_SETTINGS[word]] = json.loads(value) if value.startswith("[") else value
+        return config
 
     def write_root(self, tar: Path) -> None:
         """Write the files of its root folder, as `podman import` takes them."""
@@ -103,6 +135,14 @@ class Image:
             and not any(each in path for each in _LEFT_OUT)
             and (Path(path).is_file() or Path(path).is_symlink())
         )
+
+
+def _blob(file: Path, kind: str) -> dict[str, Any]:
+    """Name a file by its digest; answers how a manifest names it."""
+    with file.open("rb") as opened:
+        digest = file_digest(opened, "sha256").hexdigest()
+    size = file.rename(file.with_name(digest)).stat().st_size
+    return {"mediaType": f"{_OCI}.{kind}", "digest": f"sha256:{digest}", "size": size}
 
 
 def _packaged(packages: Sequence[str]) -> set[str]:

@@ -105,6 +105,8 @@ class Machine:
             "etc/hostname": f"{self.name}\n",
             "etc/hosts": f"127.0.0.1 localhost\n{names}",
             "etc/machine-id": "",
+            # The usual one, which is safe from quantum computers, costs more than the pull that it is for.
+            "etc/ssh/sshd_config.d/lab.conf": "KexAlgorithms curve25519-sha256\n",
             "etc/containers/containers.conf": _CONTAINERS,
             "etc/containers/policy.json": '{"default": [{"type": "insecureAcceptAnything"}]}\n',
         }.items():
@@ -198,6 +200,10 @@ class Machine:
             time.sleep(0.1)
         console = (self.folder / "console").read_text(errors="replace")
         pytest.fail(f"{self.name} did not boot: {said}\n{console[-3000:]}")
+
+    @property
+    def is_on(self) -> bool:
+        return self._init() is not None
 
     def _init(self) -> int | None:
         """Its first process, by its number out here; None while it is off."""

@@ -6,6 +6,8 @@ import json
 import re
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from itertools import chain, repeat
 from pathlib import Path
 from typing import Any
 
@@ -17,9 +19,15 @@ from tests.real import PROJECT
 FIRST = "delphi"
 """Where the operator works; it has git, the vault, the controller and the way in from outside."""
 REPO = "/srv/git/hellas.git"
-EVERY = 4
-"""Seconds between the pulls of a node, where the timer that ships leaves a minute."""
-TIMER = f"[Timer]\nOnCalendar=\nOnCalendar=*:*:0/{EVERY}\nRandomizedDelaySec=0\n"
+PAUSES = (0.5, 0.5, 0.5, 1, 1, 1, 2, 2, 3)
+"""Seconds after each look at what is waited for; the last goes on."""
+
+# systemd would let it start five times in ten seconds. A pull that takes long goes on beside the next look.
+_PULL = """\
+systemctl --quiet is-active gitmesh.timer || exit 0
+systemctl reset-failed gitmesh.service
+timeout 15 systemctl start gitmesh.service
+"""
 
 _GATES = (PROJECT / "docs/gates.md").read_text()
 _OPERATOR = """\
@@ -41,10 +49,8 @@ class House:
     # --- what has to be there --------------------------------------------------------------------------
 
     def prepare(self) -> None:
-        """Root on the first machine has a key, which lets it in as `git` there and as root everywhere; pulls
-        will come every few seconds."""
+        """Root on the first machine has a key, which lets it in as `git` there and as root everywhere."""
         for machine in self.lab.machines.values():
-            machine.write("etc/systemd/system/gitmesh.timer.d/lab.conf", TIMER)
             machine.shell("install -d -m 0700 ~/.ssh && systemctl --quiet enable --now ssh")
         self._first.shell(_OPERATOR)
         account = next(each for each in blocks(_GATES) if each.startswith("useradd "))
@@ -139,13 +145,21 @@ class House:
         asked = ("podman", "ps", "--quiet", f"--filter=name=^{container}$")
         return bool(self.lab[node].run(*asked, check=False).said.strip())
 
+    def next_minute(self) -> None:
+        """Start now what the timer of each machine would start within a minute. Timers that came every few
+        seconds would keep the processors busy with pulls that find nothing."""
+        running = [each for each in self.lab.machines.values() if each.is_on]
+        with ThreadPoolExecutor() as together:
+            list(together.map(lambda each: each.shell(_PULL, check=False), running))
+
     def until(self, what: str, holds: Callable[[], object], within: float = 400) -> None:
-        """Wait until something holds. Else fail, with what each node's pulls said last."""
-        end = time.monotonic() + within
+        """Let the nodes pull until something holds. Else fail, with what their pulls said last."""
+        end, pauses = time.monotonic() + within, chain(PAUSES, repeat(PAUSES[-1]))
         while not holds():
             if time.monotonic() > end:
                 pytest.fail(f"not within {within:.0f} s: {what}\n{self.told()}")
-            time.sleep(0.5)
+            self.next_minute()
+            time.sleep(next(pauses))
 
     def told(self) -> str:
         """What `gitmesh status` and the nodes' journals say, for whoever looks for a mistake."""

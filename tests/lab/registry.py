@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.lab.image import Image
 from tests.lab.lab import Lab
 from tests.lab.network import MESH
+from tests.real import require
 
 PLACE = f"{MESH}.1:5000"
 _CONFIG = """\
@@ -23,6 +25,7 @@ class Registry:
     """Debian's docker-registry, beside the machines."""
 
     def __init__(self, lab: Lab) -> None:
+        require(shutil.which("skopeo"), "skopeo is not installed")
         self._around = lab.network.enclosure
         self._folder = folder = lab.folder / "registry"
         folder.mkdir()
@@ -34,18 +37,13 @@ class Registry:
     def publish(self, name: str, image: Image) -> str:
         """Push the image; answers how a module names it, with its digest."""
         files = self._folder / name.replace("/", "-").replace(":", "-")
-        image.write_root(files.with_suffix(".tar"))
-        changes = [f"--change={each}" for each in image.changes]
-        self._podman("import", "--quiet", *changes, str(files.with_suffix(".tar")), f"{PLACE}/{name}")
-        digest = files.with_suffix(".digest")
-        self._podman("push", "--quiet", "--tls-verify=false", f"--digestfile={digest}", f"{PLACE}/{name}")
-        return f"{PLACE}/{name}@{digest.read_text()}"
+        digest = image.write(files)
+        plainly = ("--insecure-policy", "--dest-tls-verify=false", "--preserve-digests")
+        self._around.run("skopeo", "copy", "--quiet", *plainly, f"dir:{files}", f"docker://{PLACE}/{name}")
+        shutil.rmtree(files)
+        return f"{PLACE}/{name}@{digest}"
 
     def publish_all(self, images: dict[str, Image]) -> dict[str, str]:
         """Push several; by name, how a module names each."""
         with ThreadPoolExecutor(2) as together:
             return dict(zip(images, together.map(self.publish, images.keys(), images.values()), strict=True))
-
-    def _podman(self, *arguments: str) -> None:
-        store = (f"--root={self._folder}/store", "--runroot=/run/store", "--cgroup-manager=cgroupfs")
-        self._around.run("podman", *store, *arguments)

@@ -9,7 +9,6 @@ each visit in its database on another machine, and shows them all: nothing that 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -18,7 +17,7 @@ from threading import Event
 import pytest
 
 from tests.lab.lab import ORIGIN, lab
-from tests.lab.mesh import EVERY, FIRST, House, start_lines
+from tests.lab.mesh import FIRST, House, start_lines
 from tests.lab.registry import Registry
 from tests.lab.software import images
 
@@ -150,7 +149,8 @@ def test_an_edited_file_is_repaired(house: House, site: Site) -> None:
 @pytest.mark.rule("E2", "G9")
 def test_a_full_disk_loses_nothing(house: House, site: Site) -> None:
     with house.lab["sparta"].full_disk():
-        time.sleep(10)
+        for _ in range(2):
+            house.next_minute()
     site.comes_back("full")
     house.until("sparta is as it should be", lambda: house.stands("postgres@sparta") == "applied")
 
@@ -244,7 +244,8 @@ def test_a_rotation_waits_for_a_machine_that_is_off(house: House, site: Site) ->
         house.until("it begins", lambda: house.rotation(secret)[0] in ("ensure", "move"))
         athens.cut_power()
         house.until("it waits for athens", lambda: house.rotation(secret) == ("move", ["athens"]))
-        time.sleep(3 * EVERY)
+        for _ in range(3):
+            house.next_minute()
         assert house.rotation(secret) == ("move", ["athens"])
         assert before in logins(house)
         athens.boot()

@@ -264,5 +264,5 @@ def test_a_machine_leaves_with_its_services_and_keeps_their_data(house: House, s
         "find /etc/systemd /etc/containers /usr/local/lib/systemd /usr/local/share /run /var/lib -maxdepth 3"
     )
     found = delphi.shell(f"{left} -name '*gitmesh*' -o -name 'hellas*' 2> /dev/null").split()
-    # The lab's own drop-in, and what its podman leaves for being older than its Quadlet.
-    assert [each for each in found if not re.search(r"^/var/lib/mesh/|gitmesh.timer.d$|\.cid$", each)] == []
+    # What the lab's podman leaves for being older than its Quadlet.
+    assert [each for each in found if not re.search(r"^/var/lib/mesh/|\.cid$", each)] == []

@@ -6,7 +6,6 @@ The mesh is that of docs/getting-started.md. Each test mends what it broke, and 
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -58,7 +57,6 @@ def blames(house: House, reasons: dict[str, str]) -> dict[str, str]:
     found = {}
 
     def holds() -> bool:
-        time.sleep(2)  # a look costs as much as a pull
         found.clear()
         found.update(house.causes())
         told = {subject: each["reason"] for subject, each in found.items()}
