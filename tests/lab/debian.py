@@ -30,7 +30,8 @@ exec 9> lock && flock 9
 if [ ! -e root ]; then
     mirror=$(apt-get indextargets --format '$(SITE)' 'Created-By: Packages' | grep -m 1 '/debian/*$')
     rm -rf root.new
-    mmdebstrap --quiet --variant=minbase --include=systemd-sysv,openssh-server,runc "$release" root.new "$mirror"
+    mmdebstrap --quiet --variant=minbase --include=systemd-sysv,openssh-server,runc \\
+        "$release" root.new "$mirror"
     mv root.new root
 fi
 test ! -e "$offered" || exit 0

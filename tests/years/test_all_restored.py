@@ -6,7 +6,6 @@ import json
 import re
 import shutil
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -20,21 +19,12 @@ from tests.house import sections
 from tests.world import DAY, git
 from tests.years.household import Stuck
 from tests.years.played import Application
+from tests.years.test_year import lived as lived
 from tests.years.test_year import year as year
 from tests.years.year import Definition, Year
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("S49")]
 SECTION = "The vault went back with the git host"
-
-
-@pytest.fixture
-def lived(year: type[Year]) -> Iterator[Year]:
-    made = year()
-    try:
-        made.begin(words=1)
-        yield made
-    finally:
-        made.teardown()
 
 
 def notes(lived: Year, node: str) -> Application:

@@ -24,7 +24,7 @@ from tests.years.test_all_restored import (
     secrets,
     status,
 )
-from tests.years.test_all_restored import lived as lived
+from tests.years.test_year import lived as lived
 from tests.years.test_year import year as year
 from tests.years.year import Definition, Year
 

@@ -8,8 +8,8 @@ import pytest
 
 from tests.world import git
 from tests.years.test_older_copy import USUAL, at
-from tests.years.test_too_early import lived as lived
 from tests.years.test_too_early import merged, says, why
+from tests.years.test_year import lived as lived
 from tests.years.test_year import year as year
 from tests.years.year import Year, copy
 

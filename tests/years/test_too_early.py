@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import subprocess
-from collections.abc import Iterator
 
 import pytest
 
@@ -12,20 +11,11 @@ from gitmesh.cli.keys.first_keys import ROOT_KEY
 from gitmesh.cli.output.pull_output import as_text
 from gitmesh.host.pull.pull_result import PullResult
 from tests.world import World, git
+from tests.years.test_year import lived as lived
 from tests.years.test_year import year as year
 from tests.years.year import Year, copy
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]
-
-
-@pytest.fixture
-def lived(year: type[Year]) -> Iterator[Year]:
-    made = year()
-    try:
-        made.begin(words=1)
-        yield made
-    finally:
-        made.teardown()
 
 
 def says(lived: Year, line: str, *pulling: str) -> None:

@@ -53,11 +53,25 @@ def year() -> Iterator[type[Year]]:
         (folder / "world").mkdir()
         house = Household(begin(folder / "world"), addresses, folder / "model")
         try:
-            house.settle()
+            with played_git():
+                house.settle()
             assert {each["state"] for each in house.states().values()} == {"applied"}
         finally:
             house.end()
         yield type("Year", (Year,), {"begun": house})
+
+
+@pytest.fixture
+def lived(year: type[Year]) -> Iterator[Year]:
+    """That mesh on its first day, for a test that says itself what happens. Only where years pass are its
+    fetches and pushes git's own."""
+    with nullcontext() if YEARS else played_git():
+        made = year()
+        try:
+            made.begin(words=1)
+            yield made
+        finally:
+            made.teardown()
 
 
 def _live(year: type[Year], number: int, *phases: Phase) -> None:
@@ -118,27 +132,22 @@ def test_three_years_need_no_hand(year: type[Year]) -> None:
 
 
 @pytest.mark.real
-def test_the_way_out_that_begins_anew_keeps_what_was_there(year: type[Year]) -> None:
+def test_the_way_out_that_begins_anew_keeps_what_was_there(lived: Year) -> None:
     """The years leave it out, since their applications never give up their data."""
-    lived = year()
-    try:
-        lived.begin(words=1)
-        before = lived.software[1]
-        lived.house.gives_up = True
-        lived.rename_module(who=1)
-        lived.house.merge("another one")
-        anew = replace(before, id="our-tasks@sparta").at(lived.world)
-        anew.keep("new")
-        assert anew.kept() == {"new"} and anew.secrets()[anew.key] != before.key
-        lived.holds()
-        assert not before.runs
+    before = lived.software[1]
+    lived.house.gives_up = True
+    lived.rename_module(who=1)
+    lived.house.merge("another one")
+    anew = replace(before, id="our-tasks@sparta").at(lived.world)
+    anew.keep("new")
+    assert anew.kept() == {"new"} and anew.secrets()[anew.key] != before.key
+    lived.holds()
+    assert not before.runs
 
-        git(lived.world.mesh, "revert", "--no-commit", "HEAD")
-        lived.house.gives_up = False
-        lived.done(days=1)
-        assert before.runs, "and `done` found its rows, its files and its first key"
-    finally:
-        lived.teardown()
+    git(lived.world.mesh, "revert", "--no-commit", "HEAD")
+    lived.house.gives_up = False
+    lived.done(days=1)
+    assert before.runs, "and `done` found its rows, its files and its first key"
 
 
 # --- faults that are made on purpose -------------------------------------------------------------------
@@ -177,16 +186,9 @@ PLANTED: dict[str, tuple[str, Any, Callable[[Year], None], type[AssertionError],
 
 @pytest.mark.real
 @pytest.mark.parametrize("fault", PLANTED)
-def test_a_fault_that_was_planted_is_found(
-    year: type[Year], fault: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_fault_that_was_planted_is_found(lived: Year, fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     place, planted, act, error, said = PLANTED[fault]
-    lived = year()
-    try:
-        lived.begin(words=1)
-        lived.house.doubt = lived.applied_is_whole
-        monkeypatch.setattr(place, planted)
-        with pytest.raises(error, match=said):
-            act(lived)
-    finally:
-        lived.teardown()
+    lived.house.doubt = lived.applied_is_whole
+    monkeypatch.setattr(place, planted)
+    with pytest.raises(error, match=said):
+        act(lived)
