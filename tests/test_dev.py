@@ -145,22 +145,24 @@ def test_a_folder_that_was_chosen_is_left_alone(
     assert not list(tmp_path.glob("gitmesh.*"))
 
 
-SHARED_OUT = ["--numprocesses=auto", "--dist=loadfile", "--no-loadscope-reorder"]
+BY_FILE = ["--dist=loadfile", "--no-loadscope-reorder"]
+QUICKLY = ["--numprocesses=auto", *BY_FILE, "-rfE", "-m", "not real"]
 
 
 @pytest.mark.parametrize(
     ("arguments", "passed", "installs"),
     [
-        ([], SHARED_OUT, True),
+        ([], ["--numprocesses=5", *BY_FILE], True),
         (["tests/core"], ["tests/core"], True),
-        (["--quick"], [*SHARED_OUT, "-rfE", "-m", "not real"], False),
-        (["tests/core", "--quick"], [*SHARED_OUT, "-rfE", "-m", "not real", "tests/core"], False),
+        (["--quick"], QUICKLY, False),
+        (["tests/core", "--quick"], [*QUICKLY, "tests/core"], False),
     ],
 )
 def test_quick_leaves_out_what_is_real_and_installs_no_server(dev, monkeypatch, arguments, passed, installs):
     ran, installed = [], []
     monkeypatch.setenv("GITMESH_QUICK", "")
     monkeypatch.setattr(sys, "argv", ["dev", "test", *arguments])
+    monkeypatch.setattr(os, "cpu_count", lambda: 4)
     monkeypatch.setattr(dev, "free_memory", lambda: 0)
     monkeypatch.setattr(dev, "make_environment", lambda: None)
     monkeypatch.setattr(dev, "provide", installed.append)
