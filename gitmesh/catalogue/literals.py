@@ -16,11 +16,12 @@ from gitmesh.core.contract.builtin import contract_of
 from gitmesh.core.definition.checker import module_refusal, suggest
 from gitmesh.core.definition.containers import named_paths
 from gitmesh.core.definition.fallbacks import Fallback, fallbacks
-from gitmesh.core.definition.files import is_at_or_below, mount_targets
+from gitmesh.core.definition.files import mount_targets
 from gitmesh.core.definition.literals import Literal, literal_text, literals
 from gitmesh.core.definition.variables import parts, with_placeholders
 from gitmesh.core.model.identity import make_identity
 from gitmesh.core.model.mesh import Assignment, Contract, Mesh, Module, ModuleText, TextPosition
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.refusal import Code, Fix, Refusal, Respell
 
 _LABEL = r"([a-z][a-z0-9_-]*)"

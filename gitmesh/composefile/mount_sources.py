@@ -25,10 +25,10 @@ from gitmesh.composefile.texts import answers_in, format_text
 from gitmesh.composefile.value import END, UNSET, ComposeLine, ComposeValue, blank_unset
 from gitmesh.composefile.variables import FILED, USER_IDS, user_id
 from gitmesh.composefile.words import LISTS, is_cache, is_secret, to_module_name
-from gitmesh.core.definition.files import is_at_or_below
 from gitmesh.core.model.database_images import server_in
 from gitmesh.core.model.format_versions import V0_2
 from gitmesh.core.model.mesh import ANYBODY, Json
+from gitmesh.core.model.paths import innermost, is_at_or_below
 from gitmesh.core.model.reference import references
 from gitmesh.images import unmounted_paths
 
@@ -121,8 +121,7 @@ def _content(context: ImportContext, value: ComposeValue) -> tuple[str, ...]:
     folder = (brought.get("PGDATA", "") if pgdata is None else pgdata.text).rstrip("/")
     if not folder or UNSET in folder:
         return known
-    enclosing = (each for each in (*known, *_image_volumes(context, value)) if is_at_or_below(folder, each))
-    return (max(enclosing, key=len, default=folder),)
+    return (innermost(folder, (*known, *_image_volumes(context, value))) or folder,)
 
 
 def _put(context: ImportContext, part: str, mount: ServiceMount, into: dict[str, Json]) -> None:

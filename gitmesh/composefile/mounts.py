@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from gitmesh.composefile.value import UNSET, blank_unset
 from gitmesh.composefile.words import LISTS, is_cache, words
+from gitmesh.core.model.paths import is_at_or_below
 
 CLOCK = ("/etc/localtime", "/etc/timezone")
 _SYSTEM = LISTS["system"]
@@ -85,7 +86,7 @@ def _somebodys(path: str) -> str:
 
 
 def _is_system(path: str) -> bool:
-    is_below = any(f"{path}/".startswith(f"{each}/") for each in _SYSTEM)
+    is_below = any(is_at_or_below(path, each) for each in _SYSTEM)
     return is_below or path == "/" or path.rstrip("/") in LISTS["trees"]
 
 

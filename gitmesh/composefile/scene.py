@@ -25,9 +25,9 @@ from gitmesh.composefile.words import (
     says_host,
     to_module_name,
 )
-from gitmesh.core.definition.files import is_at_or_below
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.reference import Ref, Text
 from gitmesh.images import ImageFacts, facts_of
 from gitmesh.images.registry import Images, RemoteImage, full_image_name

@@ -14,8 +14,8 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from gitmesh.core.definition.files import is_at_or_below
 from gitmesh.core.model.image_versions import tag_of
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.repo.yaml.document import read
 
 _FOLDER = Path(__file__).resolve().parent

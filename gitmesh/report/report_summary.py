@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.heartbeat import SILENT
 from gitmesh.core.model.ids import assignment_of, node_of
-from gitmesh.core.model.marker import holds_any
+from gitmesh.core.model.paths import holds_any
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.orphans import describe_orphan, purge_warning
 from gitmesh.report.causes import silent_nodes

@@ -34,6 +34,7 @@ from gitmesh.core.model.mesh import (
     Requirement,
     RotationMode,
 )
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.reference import Ref, references
 from gitmesh.core.resolve.assignment_schema import is_handed, value_schemas
 
@@ -199,7 +200,7 @@ def _elsewhere(module: Module, container: Container, running: RunningContainer) 
     """Where a variable names a folder inside a mount, and what runs has another one there: the software would
     find nothing, and begin anew."""
     for name, plain in _other_literals(container, running):
-        if any(f"{plain}/".startswith(f"{path}/") for path in container.mounts):
+        if any(is_at_or_below(plain, path) for path in container.mounts):
             yield (
                 f"its data is in another folder of the container than {plain}: let {name} in "
                 f"modules/{module.name}/module.yaml be an operator's value, with that as its default"

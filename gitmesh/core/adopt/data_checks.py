@@ -8,7 +8,6 @@ from collections.abc import Collection, Iterator, Mapping
 
 from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.definition.containers import named_paths
-from gitmesh.core.definition.files import is_at_or_below
 from gitmesh.core.model.database_images import (
     finds_data_by_hostname,
     image_of,
@@ -25,6 +24,7 @@ from gitmesh.core.model.image_versions import (
     version_of,
 )
 from gitmesh.core.model.mesh import Assignment, Container, Mesh, Module, ProviderKind, Upgrade
+from gitmesh.core.model.paths import innermost, is_at_or_below
 from gitmesh.core.model.reference import Text
 from gitmesh.core.resolve.next_record import with_content
 from gitmesh.core.resolve.upgrades import REBUILT
@@ -129,8 +129,7 @@ def _database_behind(module: Module, container: Container, running: RunningConta
         return
     folder = running.env.get(known.folder, known.usual).rstrip("/")
     in_memory = running.host_config.get("Tmpfs") or ()
-    enclosing = (each for each in (*running.mounts, *in_memory) if is_at_or_below(folder, each))
-    path = max(enclosing, key=len, default=None)
+    path = innermost(folder, (*running.mounts, *in_memory))
     if path is None:
         yield (
             f"{running.name} has its database in no volume, and a take-over would remove it: stop it, "

@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 
 from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.model.mesh import Container, EnvFile, FieldName, Mesh, Module, ProviderKind, Requirement
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.reference import Ref, Text
 
 Hole = TypeVar("Hole", Ref, FieldName)
@@ -49,7 +50,7 @@ def print_secret_command(container: Container, running: RunningContainer, secret
             return _print_variable(running, variable) + cut
         # The variable names a file. Only a path that is mounted is surely no secret itself.
         path = running.env[variable]
-        if _PATH.fullmatch(path) and any(f"{path}/".startswith(f"{each}/") for each in running.mounts):
+        if _PATH.fullmatch(path) and any(is_at_or_below(path, each) for each in running.mounts):
             return f"{running.engine} cp {running.name}:{path} - | tar -xOf -{cut}"
         if not _FILE.search(variable) and not path.startswith(("/", "file:")):
             return _print_variable(running, variable) + cut

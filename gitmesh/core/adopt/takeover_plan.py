@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from gitmesh.core.adopt.inspect_output import PublishedPort, RunningContainer
 from gitmesh.core.model.declaration import AssignmentSpec, ContainerSpec, PublishSpec, qualify_image
+from gitmesh.core.model.paths import is_at_or_below
 
 _OF_ANY_IMAGE = {"PATH", "HOME", "HOSTNAME", "TERM", "LANG", "container"}
 _OPTION = re.compile(r"--[^=\s]+|-[A-Za-z]")
@@ -54,7 +55,7 @@ def _options(command: tuple[str, ...]) -> Iterator[str]:
 
 def has_files(files: Iterable[str], path: str) -> bool:
     """Whether one of a module's `files` is at `path`, or in a folder there."""
-    return any(f"{each}/".startswith(f"{path}/") for each in files)
+    return any(is_at_or_below(each, path) for each in files)
 
 
 def _mounts(container: ContainerSpec, running: RunningContainer) -> Iterator[str]:

@@ -9,7 +9,7 @@ from graphlib import CycleError, TopologicalSorter
 
 from gitmesh.core.contract.values import check_value
 from gitmesh.core.definition.checker import ModuleChecker, suggest
-from gitmesh.core.definition.files import check_files, is_at_or_below, mount_targets
+from gitmesh.core.definition.files import check_files, mount_targets
 from gitmesh.core.definition.variables import (
     EnvironmentPart,
     check_variables,
@@ -20,6 +20,7 @@ from gitmesh.core.definition.variables import (
 from gitmesh.core.model import schedule
 from gitmesh.core.model.image_versions import tag_of, version_of
 from gitmesh.core.model.mesh import Container, EnvFile, Job, Json, Mount, ProviderKind, Requirement
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.reference import Text
 from gitmesh.core.model.refusal import At, Code, Cost, Fix, Put, RelatedPlace, drop_fix, fill_fix
 

@@ -8,6 +8,7 @@ from gitmesh.core.definition.checker import ModuleChecker, suggest
 from gitmesh.core.definition.variables import EnvironmentPart, parts, with_placeholders
 from gitmesh.core.model.file_formats import UnwritableError, render
 from gitmesh.core.model.mesh import Container, Content, Json, ProviderKind, Tree
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.reference import Ref, Text
 from gitmesh.core.model.refusal import At, Code, RelatedPlace, drop_fix
 
@@ -57,12 +58,6 @@ def fixed(path: Text) -> str:
     if all(isinstance(each, str) for each in path):
         return with_placeholders(path)
     return str(path[0]).rpartition("/")[0] if path and isinstance(path[0], str) else "/"
-
-
-def is_at_or_below(path: str, side: str) -> bool:
-    """Whether `path` is `side`, or lies below it."""
-    side = side.rstrip("/")
-    return path == side or path.startswith(f"{side}/")
 
 
 def mount_targets(part: EnvironmentPart) -> Iterator[str]:

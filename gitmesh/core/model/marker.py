@@ -22,7 +22,7 @@ and another disk has another's. The node keeps what it expects to find:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from enum import Enum, auto
 
 from msgspec import Struct
@@ -132,9 +132,3 @@ def classify_content(
         return ContentVerdict.BEGINS
     had_one = isinstance(expected, Marker) or (isinstance(expected, AwaitedContent) and not vouched)
     return ContentVerdict.DOUBTED if had_one and not content.runs else ContentVerdict.UNMARKED
-
-
-def holds_any(folder: str, locations: Iterable[str]) -> bool:
-    """Whether one of `locations` is `folder` or lies below it, so that it would be deleted with that."""
-    above = f"{folder.rstrip('/')}/"
-    return any(f"{each}/".startswith(above) for each in locations)

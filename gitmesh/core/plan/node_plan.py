@@ -30,6 +30,7 @@ from gitmesh.core.model.dependencies import sort_by_dependency, unmet_dependenci
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.partial_struct import PartialStruct
+from gitmesh.core.model.paths import innermost
 from gitmesh.core.model.plan_steps import Step, Verb, sort_steps
 from gitmesh.core.plan.compare import ContainerAction, changed_keys, container_fingerprint, decide
 
@@ -319,9 +320,10 @@ def _looks_in(container: ContainerSpec) -> str | None:
     folder = None if server is None else container.env.get(server.folder, server.usual)
     if not isinstance(folder, str):
         return None
-    path = f"{folder.rstrip('/')}/"
-    above = [each.rstrip("/") for each in container.mounts if path.startswith(f"{each.rstrip('/')}/")]
-    return f"in .{path.removeprefix(max(above, key=len))} of its mount" if above else "outside its mounts"
+    mount = innermost(folder, container.mounts)
+    if mount is None:
+        return "outside its mounts"
+    return f"in .{folder.rstrip('/').removeprefix(mount.rstrip('/'))}/ of its mount"
 
 
 def _directories(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:

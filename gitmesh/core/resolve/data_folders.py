@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from gitmesh.core.model.database_images import POSTGRESQL, RABBITMQ, rabbitmq_folder, server_in
 from gitmesh.core.model.format_versions import FIRST, V0_2, can_read
 from gitmesh.core.model.image_versions import compare, repository, version_of
-from gitmesh.core.model.marker import holds_any
 from gitmesh.core.model.mesh import Assignment, Container, EnvFile
+from gitmesh.core.model.paths import innermost
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import Code, Fix, Refusal
 from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
@@ -61,7 +61,7 @@ def _in_mounts(container: Container, path: str) -> dict[str, str]:
     """A path of the container, by each requirement that it mounts to write."""
     mounts = {at: each for at, each in container.mounts.items() if not each.read_only}
     found = {each.requirement: _OUTSIDE for each in mounts.values()}
-    if at := max((each for each in mounts if holds_any(each, [path])), key=len, default=None):
+    if at := innermost(path, mounts):
         parts = f"{mounts[at].sub}/{path.removeprefix(at.rstrip('/'))}".split("/")
         found[mounts[at].requirement] = "/".join(each for each in parts if each not in ("", "."))
     return found

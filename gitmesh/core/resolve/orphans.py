@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.format_versions import V0_2, can_read, formats_of
 from gitmesh.core.model.ids import node_of
-from gitmesh.core.model.marker import holds_any
 from gitmesh.core.model.mesh import Json, Mesh, Module
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.record import (
     AssignmentRecord,
     DataOrigin,
@@ -222,7 +222,7 @@ def purge_warning(record: Record, orphan: Orphan) -> str | None:
         for used in (
             each.places.values() if orphan.kind == "directory" and node_of(id_) == orphan.node else ()
         ):
-            if holds_any(used, [orphan.where]) or holds_any(orphan.where, [used]):
+            if is_at_or_below(orphan.where, used) or is_at_or_below(used, orphan.where):
                 return f"can't be purged while {id_} uses {used}"
         if any(place in places for places in each.unconfirmed.values()):
             return f"may be the only copy: no deploy has heard yet that {id_} works at its new place"

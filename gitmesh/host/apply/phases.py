@@ -20,8 +20,8 @@ from msgspec.structs import replace
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.dependencies import sort_by_dependency
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.marker import holds_any
 from gitmesh.core.model.partial_struct import PartialStruct
+from gitmesh.core.model.paths import holds_any, is_at_or_below
 from gitmesh.core.plan.compare import ContainerAction, ContainerFingerprint, Decision, decide
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.directory_checks import Directories
@@ -306,7 +306,7 @@ class _AssignmentRun:
         for container in self._filled.containers.values():
             for mount in container.spec.mounts.values():
                 for location, why_ in gone.items() - self.gone.items():
-                    if f"{mount.location}/".startswith(f"{location}/"):
+                    if is_at_or_below(mount.location, location):
                         shown = self._root.shown(mount.location)
                         self._placement.failed[shown] = f"is in {self._root.shown(location)}: {why_}"
                         self._placement.reasons[shown] = Reason.DATA_MISSING
@@ -446,7 +446,7 @@ class _AssignmentRun:
         directories = [each.location for each in self._filled.directories.values()]
         needed = [self._root.shown(path) for path, item in self._items.items() if item.unit == name]
         for mount in mounts:
-            needed += [self._root.shown(each) for each in directories if f"{mount}/".startswith(f"{each}/")]
+            needed += [self._root.shown(each) for each in directories if is_at_or_below(mount, each)]
             needed.append(self._root.shown(mount))
         return any(each in failed for each in needed)
 

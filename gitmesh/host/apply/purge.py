@@ -14,7 +14,8 @@ from pathlib import Path
 from msgspec import Struct, field
 
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.core.model.marker import FreshStart, holds_any
+from gitmesh.core.model.marker import FreshStart
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.record import Orphan
 from gitmesh.fsops import PathEscapeError, RootDir
 from gitmesh.host.apply.placement import error_reason
@@ -120,7 +121,7 @@ def _check(root: RootDir, where: str, used: Mapping[str, str]) -> None:
         if path.startswith("/") and (_is_within(root, path, where) or _is_within(root, where, path)):
             raise OSError(f"{by} uses {root.shown(path)}: revert the commit of this purge")
     whole = root.shown(where)
-    mounted = next((each for each in _mounts() if holds_any(whole, [each])), None)
+    mounted = next((each for each in _mounts() if is_at_or_below(each, whole)), None)
     if mounted is not None:
         raise OSError(f"something is mounted at {mounted}: unmount it first")
     # An empty mount point looks like a directory that was removed by hand, and nobody would look again.

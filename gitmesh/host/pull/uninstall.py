@@ -13,7 +13,7 @@ from contextlib import nullcontext, suppress
 from msgspec import Struct
 
 from gitmesh.core.model.declaration import Declaration
-from gitmesh.core.model.marker import holds_any
+from gitmesh.core.model.paths import holds_any
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.node import wireguard
 from gitmesh.host.node.enrolment import SERVICE, TIMER

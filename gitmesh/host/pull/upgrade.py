@@ -21,6 +21,7 @@ from gitmesh.core.model.database_images import POSTGRESQL
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.image_versions import compare, version_in
 from gitmesh.core.model.marker import AwaitedContent
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.apply.copy_hints import UPGRADE_PAGE
 from gitmesh.host.apply.directory_checks import is_awaited
@@ -48,7 +49,7 @@ from gitmesh.host.pull.steps.verify import reopen
 from gitmesh.host.runtimes import manual_changes
 from gitmesh.host.runtimes.base import FILES, SECRETS, files_of, hosts_path, text_file
 from gitmesh.host.runtimes.create import runtime_of
-from gitmesh.host.runtimes.data_versions import is_in, mounted_at
+from gitmesh.host.runtimes.data_versions import mounted_at
 from gitmesh.host.runtimes.images import is_here, variables_of
 from gitmesh.host.runtimes.options import options_of
 from gitmesh.host.runtimes.ownership import from_images
@@ -190,12 +191,12 @@ def _version(filled: FilledAssignment, location: str) -> _Version:
     found = []
     for name, each in filled.containers.items():
         writes = (one.location for one in each.spec.mounts.values() if not one.read_only)
-        if any(is_in(one, location) for one in writes):
+        if any(is_at_or_below(one, location) for one in writes):
             variables = variables_of(each.spec.image) | dict(each.env)
             folder = variables.get(POSTGRESQL.folder) or POSTGRESQL.usual
             if POSTGRESQL.version in variables:
                 found.append(_Version(filled, name, location, mounted_at(each, folder) or ""))
-                if not is_in(found[-1].cluster, location):
+                if not is_at_or_below(found[-1].cluster, location):
                     raise UpgradeError(
                         f"{name} would have its data in {folder}, outside of {location}: let its module "
                         "mount that directory there, or set PGDATA"
@@ -233,7 +234,7 @@ def _old_version(root: RootDir, before: Iterable[FilledAssignment], new: _Versio
             noted = root.read_if_there(f"{kept}/{NEXT_PLACE}") == root.shown(new.location).encode()
             if not (noted or isinstance(expected_in(root, kept), AwaitedContent)):
                 raise UpgradeError("no pull has begun to wait for its data; `gitmesh pull` says why")
-            if is_in(old.location, new.location) or is_in(new.location, old.cluster):
+            if is_at_or_below(old.location, new.location) or is_at_or_below(new.location, old.cluster):
                 raise UpgradeError("its old and its new directory lie in each other: choose another place")
             return old
     raise UpgradeError(
@@ -334,7 +335,7 @@ def _beside(root: RootDir, old: _Version) -> list[str]:
     """What the old directory has that is not the cluster."""
     names = set() if old.cluster == old.location else set(root.entries(old.location)) - {MARKER, "lost+found"}
     paths = (f"{old.location}/{each}" for each in sorted(names))
-    return [root.shown(each) for each in paths if not is_in(old.cluster, each)]
+    return [root.shown(each) for each in paths if not is_at_or_below(old.cluster, each)]
 
 
 def _start(root: RootDir, owner: MeshOwner, version: _Version, name: str, sockets: str) -> ClusterServer:

@@ -21,6 +21,7 @@ from gitmesh.core.model.database_images import (
     writes_append_only,
 )
 from gitmesh.core.model.image_versions import can_read_data, version_in
+from gitmesh.core.model.paths import innermost, is_at_or_below
 from gitmesh.fsops import PathEscapeError, RootDir
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer, FilledDirectory, assign_command
 from gitmesh.host.node.expectations import has_marker, holds_anything, is_same_folder, marker_in
@@ -126,14 +127,16 @@ def _data_in_directories(
     without one in what it mounts. Left out is what only other containers have."""
     own = [each.location for each in filled.containers[container].spec.mounts.values() if not each.read_only]
     others = [each.location for one in filled.containers.values() for each in one.spec.mounts.values()]
-    apart = {each for each in others if not any(is_in(each, at) or is_in(at, each) for at in own)}
+    apart = {
+        each for each in others if not any(is_at_or_below(each, at) or is_at_or_below(at, each) for at in own)
+    }
     for name, each in filled.directories.items():
-        if any(is_in(at, each.location) for at in ([folder] if folder else own)) and _goes_on(
+        if any(is_at_or_below(at, each.location) for at in ([folder] if folder else own)) and _goes_on(
             root, filled, each
         ):
             for found in _folders_with(root, each.location, sign, _DEEPEST):
-                is_seen = folder is not None or any(is_in(found, at) for at in own)
-                if is_seen and not any(is_in(found, at) for at in apart):
+                is_seen = folder is not None or any(is_at_or_below(found, at) for at in own)
+                if is_seen and not any(is_at_or_below(found, at) for at in apart):
                     yield name, found
 
 
@@ -225,7 +228,11 @@ def _on_node(root: RootDir, filled: FilledAssignment, container: str, path: str)
 def _now_at(root: RootDir, filled: FilledAssignment, place: str) -> str | None:
     for each in filled.directories.values():
         origin = each.moving
-        if origin is None or not is_in(place, each.location) or not filled.id.endswith(f"@{origin.node}"):
+        if (
+            origin is None
+            or not is_at_or_below(place, each.location)
+            or not filled.id.endswith(f"@{origin.node}")
+        ):
             continue
         if each.earlier is not None:
             return None
@@ -237,15 +244,10 @@ def _now_at(root: RootDir, filled: FilledAssignment, place: str) -> str | None:
 def mounted_at(container: FilledContainer, path: str) -> str | None:
     """Where a path of the container is on the node; None where no folder of the node is mounted there."""
     mounts = container.spec.mounts
-    above = max((each for each in mounts if is_in(path, each)), key=len, default=None)
+    above = innermost(path, mounts)
     if above is None or mounts[above].kind not in ("directory", "access"):
         return None
     return _put(path, above, mounts[above].location)
-
-
-def is_in(path: str, folder: str) -> bool:
-    """Whether a path is that folder, or lies below it."""
-    return f"{path}/".startswith(f"{folder.rstrip('/')}/")
 
 
 def _put(path: str, folder: str, other: str) -> str:

@@ -16,7 +16,7 @@ from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import PublishSpec
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_versions import repository
-from gitmesh.core.model.marker import holds_any
+from gitmesh.core.model.paths import holds_any
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError, podman, run, systemctl

@@ -8,6 +8,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from gitmesh.core.model.declaration import qualify_image
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.fsops import Owner, PathEscapeError, RootDir
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError, podman, run
@@ -25,7 +26,7 @@ def from_images(filled: FilledAssignment, location: str) -> Ownership:
         _from_image(qualify_image(each.spec.image), each.spec.user, path)
         for each in filled.containers.values()
         for path, mount in each.spec.mounts.items()
-        if not mount.read_only and f"{mount.location}/".startswith(f"{location}/")
+        if not mount.read_only and is_at_or_below(mount.location, location)
     )
     return next((each for each in needs if each != OF_ROOT), OF_ROOT)
 

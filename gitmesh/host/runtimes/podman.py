@@ -27,6 +27,7 @@ from gitmesh.core.model.health import (
     health_timeout,
 )
 from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.schedule import job_timeout, zone_of
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Values
@@ -219,7 +220,7 @@ class PodmanRuntime:
         for name, container in filled.containers.items():
             there = self._find(filled.id, name)
             for path, mount in container.spec.mounts.items():
-                if there is not None and f"{mount.location}/".startswith(f"{location}/"):
+                if there is not None and is_at_or_below(mount.location, location):
                     outside = self._root.stat(mount.location)
                     if outside is not None and os.path.samestat(
                         outside, Path(f"/proc/{there.pid}/root{path}").stat()

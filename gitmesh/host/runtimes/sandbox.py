@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.host.node.home import ETC, HOME
 from gitmesh.host.runtimes.unit_text import setting
 
@@ -72,7 +73,7 @@ def controller_sandbox(origin: str, directories: Sequence[str]) -> Iterator[tupl
     yield "ReadWritePaths", f"/{HOME}"
     folder = origin.removeprefix("file://")
     for each in (*(f"/{path}" for path in _OF_THE_NODE), *directories):
-        if not f"{folder}/".startswith(f"{each}/"):
+        if not is_at_or_below(folder, each):
             yield "InaccessiblePaths", setting(f"-{each}")
     if folder.startswith("/"):
         # It pushes into the repository itself, which may be the account git's.
