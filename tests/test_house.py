@@ -66,6 +66,7 @@ MAY_WRITE: Mapping[str, str] = {
     "gitmesh.cli.commands.demo": "the demo's own temporary folder",
     "gitmesh.cli.commands.demo_postgres": "the demo's own temporary folder",
     "gitmesh.cli.output.job_summary": "the summary of a job, which GitHub's runner makes and reads",
+    "gitmesh.repo.git.merge": "the three sides of a merge, in its own temporary folder",
     "gitmesh.repo.git.transport": "an empty file for git, remade where it is missing",
 }
 WRITING_CALLS = frozenset({"os.rename", "os.replace", "os.fsync", "os.fdatasync", "os.link", "os.symlink",

@@ -285,6 +285,6 @@ def test_what_git_does_not_give_is_told_as_json_too(mesh: Path, monkeypatch: pyt
     def unreadable(*_: object, **__: object) -> NoReturn:
         raise RepoError("no repository", "git init")
 
-    monkeypatch.setattr(place, "open_mesh", unreadable)
+    monkeypatch.setattr(place, "open_to_edit", unreadable)
     done = gitmesh("place", "gitea@athens", "http", "8080", "--format", "json")
     assert (done.exit_code, json.loads(done.output)["error"]["message"]) == (1, "no repository")
