@@ -183,9 +183,22 @@ def test_what_only_main_has_removed_is_brought_back_after_catching_up(tmp_path):
     run(world, "unassign", "postgres", "delphi")
     deploy(world)
     git(world.mesh, "switch", "-q", "mine")
-    world.write("assignments/athens/miniflux.yaml", "pins: {database: postgres@delphi}\n")
-    (refusal,) = said(world, "check")["refusals"]
-    assert refusal["answers"][0]["command"].startswith("git rebase")
+    run(world, "assign", "miniflux", "athens", "--pin", "database=postgres@delphi")
+    for command in ("check", "plan"):
+        (refusal,) = said(world, command)["refusals"]
+        assert refusal["answers"][0]["command"] == REBASE
+    subprocess.run(
+        refusal["answers"][1]["command"], shell=True, cwd=world.mesh, capture_output=True, check=True
+    )
+    assert said(world, "check")["result"] == "resolved"
+
+
+def test_an_edit_blames_who_came_second_to_a_name(tmp_path):
+    world = World.begin(tmp_path)
+    run(world, "assign", "miniflux", "athens", "--set", "web.name=news.example.org")
+    deploy(world)
+    (refusal,) = said(world, "set", "gitea@athens", "web.name", "news.example.org")["refusals"]
+    assert refusal["subject"].startswith("gitea@athens") and [refusal] == said(world, "check")["refusals"]
 
 
 def test_before_the_first_deploy_main_counts(tmp_path):

@@ -53,9 +53,9 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
     resolution, refusals = checkout.resolve()
     refusals = refusals or irreversible_refusals(checkout, merged=checkout is not own)
     if refusals:
-        from gitmesh.cli.workspace.git_hints import for_branch, with_history, with_way_back
+        from gitmesh.cli.workspace.git_hints import with_history, with_way_back
 
-        refusals = tuple(for_branch(each, checkout) for each in with_history(checkout, refusals))
+        refusals = with_history(checkout, refusals)
         if form == "json" and checkout is own:  # a person knows git, and would lose work by pasting it
             refusals = with_way_back(checkout, refusals)
     warnings = checkout.warnings  # also of one that is refused: a file that is ignored may be the cause

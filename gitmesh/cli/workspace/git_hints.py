@@ -27,19 +27,14 @@ _TRIED = 8
 
 
 def with_history(checkout: Checkout, refusals: tuple[Refusal, ...]) -> tuple[Refusal, ...]:
-    """The refusals of `checkout`, answered with what its last commits and the deployed one tell."""
-    refusals = tuple(with_usual_name(_moving(each, checkout), checkout) for each in refusals)
+    """The refusals of `checkout`, answered with what its last commits, the deployed one and main tell."""
     name_held = any(each.code is Code.NAME_HELD for each in refusals)
-    if not name_held and not any(each.missing for each in refusals):
-        return refusals
-    earlier = _earlier(checkout)
+    earlier = _earlier(checkout) if name_held or any(each.missing for each in refusals) else []
     if name_held and earlier:
         resolution = resolve(checkout.mesh, checkout.record, load(earlier[-1].files)[0])
-        refusals = tuple(
-            with_usual_name(each, checkout)
-            for each in sort_refusals([*checkout.refused, *resolution.refusals])
-        )
-    return tuple(_restoring(each, checkout.files, earlier) for each in refusals)
+        refusals = sort_refusals([*checkout.refused, *resolution.refusals])
+    answered = (_with_usual_name(_moving(each, checkout), checkout) for each in refusals)
+    return tuple(_for_branch(_restoring(each, checkout.files, earlier), checkout) for each in answered)
 
 
 def _moving(refusal: Refusal, checkout: Checkout) -> Refusal:
@@ -54,7 +49,7 @@ def _moving(refusal: Refusal, checkout: Checkout) -> Refusal:
     return replace(refusal, answers=(replace(refusal.answers[0], command=command.removeprefix("git ")),))
 
 
-def with_usual_name(refusal: Refusal, checkout: Checkout) -> Refusal:
+def _with_usual_name(refusal: Refusal, checkout: Checkout) -> Refusal:
     """With the name that `assign` would have written. What was deployed has a name that people know."""
     id_, _, key = refusal.subject.partition(".")
     assignment = checkout.mesh.assignments.get(id_)
@@ -163,7 +158,7 @@ def with_way_back(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refu
     return tuple(map(answered, refusals))
 
 
-def for_branch(refusal: Refusal, checkout: Checkout) -> Refusal:
+def _for_branch(refusal: Refusal, checkout: Checkout) -> Refusal:
     """A refusal of the files as merged with main. What the branch lacks can't be mended in it, nor what only
     main has removed be brought back."""
     differ = {path for path, blob in checkout.on_branch.items() if blob != checkout.files.get(path)}
@@ -171,9 +166,16 @@ def for_branch(refusal: Refusal, checkout: Checkout) -> Refusal:
     is_removed = any(fnmatch.filter(differ - checkout.files.keys(), each) for each in refusal.missing)
     if not is_removed and differ.isdisjoint({refusal.at.file, *(each.at.file for each in edits if each.at)}):
         return refusal
-    later = (replace(each, edits=()) for each in refusal.answers)
-    first = Fix("catch up with main first", catch_up(checkout.folder, checkout.on_branch))
-    return replace(refusal, answers=(first, *later))
+    rebase = catch_up(checkout.folder, checkout.on_branch)
+
+    def later(answer: Fix) -> Fix:
+        # gitmesh's own commands say so when they come too early; git would restore what is still there.
+        is_gits = (answer.command or "").startswith("git ")
+        return replace(
+            answer, edits=(), command=f"{rebase} && {answer.command}" if is_gits else answer.command
+        )
+
+    return replace(refusal, answers=(Fix("catch up with main first", rebase), *map(later, refusal.answers)))
 
 
 def irreversible_refusals(checkout: Checkout, *, merged: bool) -> tuple[Refusal, ...]:

@@ -18,7 +18,7 @@ from gitmesh.cli.output.progress import announce_lock_wait
 from gitmesh.cli.workspace.behind_main import changes_on_branch
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.clear_passwords import AS_HANDED, passwords_in_clear
-from gitmesh.cli.workspace.git_hints import for_branch, with_usual_name
+from gitmesh.cli.workspace.git_hints import with_history
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import EMPTY
@@ -59,10 +59,9 @@ def save_and_check(
     notes = [*notes, *_warnings(after, real)]
     write(checkout, real)
     rest = _left(checkout, after, set(changes), about)
-    anyway = replace(after, record=EMPTY).resolve()[1] if rest else ()
-    if any(each not in anyway for each in rest):
+    anyway = {each.message for each in _refusals(replace(after, record=EMPTY))} if rest else set()
+    if any(each.message not in anyway for each in rest):
         notes = [*notes, f"what is refused goes by {after.where}; for the newest: git fetch"]
-    rest = [for_branch(with_usual_name(each, after), after) for each in rest]
     if form == "json":
         result = edit_result_json(actions, rest, after.files, notes if real else ())
         click.echo(as_json.dump({**result, **(besides or {})}))
@@ -193,11 +192,16 @@ def _uninterrupted() -> Iterator[None]:
             signal.raise_signal(number)
 
 
+def _refusals(checkout: Checkout) -> tuple[Refusal, ...]:
+    """As `check` says them: of two that claim one name, it is git that knows who had it first."""
+    return with_history(checkout, checkout.resolve()[1])
+
+
 def _left(before: Checkout, after: Checkout, paths: set[str], about: Sequence[str]) -> list[Refusal]:
     """What is refused after an edit, without what was before it and concerns others."""
-    refusals = after.resolve()[1]
+    refusals = _refusals(after)
     others = {each for each in refusals if not _is_about(each, paths, about)}
-    known = {(each.code, each.subject) for each in before.resolve()[1]} if others else set()
+    known = {(each.code, each.subject) for each in _refusals(before)} if others else set()
     return [each for each in refusals if each not in others or (each.code, each.subject) not in known]
 
 
