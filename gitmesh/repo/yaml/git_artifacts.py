@@ -12,8 +12,14 @@ _MARKERS = re.compile(rb"^(?:<{7}|>{7})(?: .*)?\r?$|^<{8} \S+:\S", re.MULTILINE)
 _POINTER = b"version https://git-lfs.github.com/spec/"
 _POINTER_LIMIT = 1024
 """Bytes; the specification of the pointer allows no more."""
-
-
+_MARKED_SIDES = (
+    r"perl -0pi -e 's/^<{7}.*?\n(.*?)^[|=]{7}.*?^>{7}.*?\n/$1/gms'",
+    r"perl -0pi -e 's/^<{7}.*?^={7}.*?\n(.*?)^>{7}.*?\n/$1/gms'",
+)
+"""git's own `--ours` takes the whole file, and so undoes the other's lines that have merged. Perl comes with
+git, and `sed -i` is not the same on every laptop."""
+_WHOLE_SIDES = ("git checkout --ours --", "git checkout --theirs --")
+"""For what is encrypted or signed as a whole."""
 _MAINS = "git restore --source=origin/main --staged --worktree"
 
 
@@ -47,12 +53,10 @@ def artifact_refusal(file: str, blob: bytes) -> Refusal | None:
         line = blob.count(b"\n", 0, marker.start()) + 1
         at = At(file, span=Span(line, 1, line, 8))
         message = "a merge was not finished here: its markers still stand in the file"
+        upper, lower = _WHOLE_SIDES if file.startswith(("handed/", "trust/")) else _MARKED_SIDES
         ways = (
-            Fix(
-                "keep the upper side: yours in a merge, main's in a rebase",
-                f"git checkout --ours -- {quoted}",
-            ),
-            Fix("or the lower side: yours in a rebase", f"git checkout --theirs -- {quoted}"),
+            Fix("keep the upper side: yours in a merge, main's in a rebase", f"{upper} {quoted}"),
+            Fix("or the lower side: yours in a rebase", f"{lower} {quoted}"),
             Fix(
                 "or edit it: keep what you mean, and remove the lines with `<<<<<<<`, `=======` and `>>>>>>>`"
             ),
