@@ -183,7 +183,8 @@ def test_what_only_main_has_removed_is_brought_back_after_catching_up(tmp_path):
     run(world, "unassign", "postgres", "delphi")
     deploy(world)
     git(world.mesh, "switch", "-q", "mine")
-    run(world, "assign", "miniflux", "athens", "--pin", "database=postgres@delphi")
+    text = "values: {web.name: news.example.org}\npins: {database: postgres@delphi}\n"
+    world.write("assignments/athens/miniflux.yaml", text)
     for command in ("check", "plan"):
         (refusal,) = said(world, command)["refusals"]
         assert refusal["answers"][0]["command"] == REBASE
@@ -225,3 +226,38 @@ def test_a_new_value_that_two_branches_handed_over_has_a_way_out(tmp_path):
     (refusal,) = said(world, "check")["refusals"]
     git(world.mesh, *refusal["answers"][-1]["command"].split()[1:])
     assert said(world, "check")["result"] == "resolved"
+
+
+@pytest.mark.parametrize("style", ["merge", "diff3"])
+@pytest.mark.parametrize(("answer", "kept"), [(0, "mine"), (1, "theirs")])
+def test_one_side_of_a_conflict_is_kept_with_the_lines_that_have_merged(tmp_path, style, answer, kept):
+    world = World.begin(tmp_path)
+    path = "assignments/athens/gitea.yaml"
+    text = "# {}\n\n\nvalues:\n  web.name: {}.example.org\n\n\n# {}\n".format
+    for branch, words in (("main", "a git z"), ("theirs", "b theirs z"), ("mine", "a mine y")):
+        git(world.mesh, "switch", "-qC", branch, "main")
+        world.write(path, text(*words.split()))
+        git(world.mesh, "commit", "-qam", branch)
+    merge = ["git", "-c", f"merge.conflictStyle={style}", "merge", "theirs"]
+    subprocess.run(merge, cwd=world.mesh, capture_output=True)
+    (refusal,) = said(world, "check")["refusals"]
+    for _ in range(2):
+        subprocess.run(refusal["answers"][answer]["command"], shell=True, cwd=world.mesh, check=True)
+        assert (world.mesh / path).read_text() == text("b", kept, "y")
+
+
+@pytest.mark.parametrize("command", ["rotate gitea@athens.internal", "node revoke athens"])
+def test_a_generation_that_somebody_has_deployed_is_not_asked_for_again(tmp_path, command):
+    world = World.begin(tmp_path)
+    deploy(world)
+    known = {each: git(world.mesh, "rev-parse", f"origin/{each}") for each in ("main", "deploy")}
+    run(world, "rotate", "gitea@athens.internal")
+    deploy(world)
+    git(world.mesh, "reset", "-q", "--hard", known["main"])
+    for branch, commit in known.items():
+        git(world.mesh, "update-ref", f"refs/remotes/origin/{branch}", commit)
+    assert said(world, *command.split())["error"]["command"] == REBASE
+    git(world.mesh, *REBASE.split()[1:])
+    git(world.mesh, "config", "remote.origin.uploadpack", "false")
+    done = gitmesh(*command.split(), "--repo", world.mesh)
+    assert done.exit_code == 0 and "origin could not be fetched" in done.stderr

@@ -164,7 +164,7 @@ def revoke(name: str, repo: Path | None, form: str) -> None:
     NAME may be a node whose file was removed, as that of a machine which is given back or sold.
     """
     with report_errors_as(form):
-        checkout = open_to_edit(repo)
+        checkout = open_to_edit(repo, fetch=True)
         if _is_removed(checkout, name):
             _ask_after(checkout, name, form)
             return

@@ -54,7 +54,7 @@ def rotate(
     with report_errors_as(form):
         if abandon and emergency:
             raise UsageError("--abandon and --emergency are two things")
-        checkout = open_to_edit(repo)
+        checkout = open_to_edit(repo, fetch=True)
         resolution, refused = checkout.resolve()
         secrets = resolution.secrets
         mesh, chosen = checkout.mesh, _chosen(secrets, names, all_of, refused)

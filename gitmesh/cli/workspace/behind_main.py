@@ -21,13 +21,17 @@ from gitmesh.repo.git.tree import open_tree
 from gitmesh.report.safe import safe
 
 REBASE = "git rebase --autostash origin/main"
+_UNHEARD = "origin could not be fetched"
 
 
 def open_to_edit(repo: Path | None, *, fetch: bool = False) -> Checkout:
     """The files for a command that changes them, as `merge_with_deployed` has them; it says so where those
-    are not what lies there. Raises CommandError, RepoError."""
+    are not what lies there. A command that goes on from what is deployed must `fetch`: a generation that is
+    asked for a second time is no change to git, and nothing is rotated. Raises CommandError, RepoError."""
     own = open_mesh(repo)
-    checkout = merge_with_deployed(own.fetched() if fetch else own)
+    checkout = merge_with_deployed(own.fetched(f"; {_UNHEARD}") if fetch else own)
+    if _UNHEARD in checkout.where:
+        click.echo(f"warning: {_UNHEARD}; what others deployed since is not known here: git fetch", err=True)
     if checkout.on_branch:
         command = catch_up(checkout.folder, checkout.on_branch)
         click.echo(safe(f"warning: this branch is behind main, and is taken as merged: {command}"), err=True)
