@@ -25,6 +25,8 @@ _SENDER = re.compile(r"(?:[^\W\d]|[ .'\"-])*<[\w.+-]+@[\w.-]+>")
 _BETWEEN = re.compile(r"""[\s,"'\[\]]+""")
 _PATH = re.compile(r"https?://[^/?\s]+([^\s,\"']*)")
 _PASSWORD = re.compile(r"(?=.*[a-z])(?=.*[A-Z].*[0-9]|.*[0-9].*[A-Z]|.*[!#&%])\w[\w!#&%@$*+?^~-]{7,}")
+_SAYS_SO = re.compile(r"(?i)[\w-]*(?:passw(?:or)?d|secret)[_-]?[0-9]+")
+"""As in an example that nobody has changed: `my-password123`."""
 _OPAQUE = re.compile(r"(?=.*[0-9].*[A-Za-z]|.*[A-Z].*[A-Z0-9]).{8,}")
 
 
@@ -39,7 +41,7 @@ def suspected_secrets(name: str, value: str, plain: Collection[str], *, is_apart
         return
     is_code = last_word(name) in LISTS["codes"] and value.isdecimal()
     may_be = is_apart or _PASSWORD.fullmatch(value) or _ends_as_secret(name, value)
-    if is_code or (may_be and not _is_setting(name, value, plain)):
+    if is_code or _SAYS_SO.fullmatch(value) or (may_be and not _is_setting(name, value, plain)):
         yield value
 
 

@@ -34,7 +34,9 @@ def test_what_was_kept_out_of_the_compose_file_is_kept_out_of_the_module(folder,
     assert "may be a secret" in said(done, Disposition.ASKS)["DOOR"]
 
 
-@pytest.mark.parametrize("line", ["DOOR: GMCANARY-s3same", "SIM_PIN: 4711", "WLAN: GMCANARYs!x"])
+@pytest.mark.parametrize(
+    "line", ["DOOR: GMCANARY-s3same", "SIM_PIN: 4711", "WLAN: GMCANARYs!x", "HEADER_VALUE: my-password123"]
+)
 def test_what_is_written_as_a_password_is_in_doubt_in_the_compose_file_too(folder, line):
     done = drafted(folder, project(f"environment: {{{line}}}"))
     assert line.split()[1].encode() not in format_document(done.module)
@@ -46,6 +48,11 @@ def test_what_is_plainly_a_setting_is_written(folder):
     )
     done = drafted(folder, project("env_file: .env, environment: {H: fast}"), __env=lines.replace(" ", "\n"))
     assert len(done.module["containers"]["web"]["env"]) == 9
+
+
+def test_what_laravel_chooses_among_is_a_setting(folder):
+    done = drafted(folder, project("env_file: .env"), __env="LOG_CHANNEL=daily\nQUEUE_CONNECTION=sync\n")
+    assert done.module["containers"]["web"]["env"] == {"LOG_CHANNEL": "daily", "QUEUE_CONNECTION": "sync"}
 
 
 def test_a_number_is_a_setting_where_any_word_of_its_name_tells_an_amount(folder):
