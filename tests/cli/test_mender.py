@@ -418,3 +418,24 @@ def test_a_module_that_shares_a_file_with_a_new_one_comes_back_whole(mesh):
     shutil.rmtree(mesh / "modules/gitea")
     follow(check()[0]["answers"][0])
     assert not check() and (mesh / "modules/gitea/provision.sh").exists()
+
+
+@pytest.mark.parametrize(
+    ("command", "hint"),
+    [
+        ("assign redis@athens", "try: gitmesh assign redis athens"),
+        ("unassign gitea@athens", "try: gitmesh unassign gitea athens"),
+        ("rotate gitea@athens", "its secrets: gitea@athens."),
+    ],
+)
+def test_an_assignment_in_place_of_another_name_is_understood(mesh, command, hint):
+    assert hint in gitmesh(*command.split()).output
+
+
+def test_a_purge_of_an_assignment_names_its_orphans(tmp_path):
+    world = World.begin(tmp_path)
+    gitmesh("assign", "redis", "athens", "--repo", world.mesh)
+    deploy(world)
+    gitmesh("unassign", "gitea", "athens", "--repo", world.mesh)
+    deploy(world)
+    assert "its data is o1, o2" in gitmesh("purge", "gitea@athens", "--repo", world.mesh).output

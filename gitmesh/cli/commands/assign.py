@@ -31,7 +31,7 @@ from gitmesh.cli.workspace.assignment_draft import (
 from gitmesh.cli.workspace.behind_main import open_to_edit
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.file_headings import add_assignment_headings
-from gitmesh.cli.workspace.options import Command, format_option, repo_option
+from gitmesh.cli.workspace.options import Command, format_option, module_alone, repo_option
 from gitmesh.cli.workspace.prompts import is_interactive
 from gitmesh.cli.workspace.save_edits import is_of_module
 from gitmesh.core.model.format_versions import V0_2, can_read, raise_release_fix
@@ -77,7 +77,7 @@ def wish_options(command: Command) -> Command:
 
 
 @click.command(epilog="Example: gitmesh assign gitea athens --use smtp --set web.name=git.example.org")
-@click.argument("module", shell_complete=completers.modules)
+@click.argument("module", callback=module_alone, shell_complete=completers.modules)
 @click.argument("node", shell_complete=completers.nodes)
 @wish_options
 @click.option(

@@ -98,6 +98,8 @@ def _check(known: dict[str, Orphan], orphans: tuple[str, ...], lines: list[str],
     if unknown:
         why = "; the mesh is refused now, and that may be why" if refused else ""
         command = "gitmesh check" if refused else "git fetch && gitmesh purge"
+        if meant := [id_ for id_, each in known.items() if each.assignment in unknown]:
+            why, command = f"; its data is {', '.join(meant)}", "gitmesh purge"
         raise RefusedError(f"nothing orphaned has the id {', '.join(unknown)}{why}", command)
 
 

@@ -80,6 +80,8 @@ def _chosen(
 ) -> list[str]:
     rotating = [each.id for each in secrets.values() if each.rotation != "never" and each.handed is None]
     for name in names:
+        if own := [each for each in rotating if each.startswith(f"{name}.") and name not in secrets]:
+            raise UsageError(f"say which of its secrets: {', '.join(own)}")
         if name not in secrets:
             raise unknown_name_error("secret", name, rotating, refused)
     given = [each.id for each in secrets.values() if each.applier == all_of and each.rotation != "never"]

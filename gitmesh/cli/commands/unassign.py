@@ -12,7 +12,7 @@ from gitmesh.cli.workspace import completers
 from gitmesh.cli.workspace.assignment_draft import known_assignment
 from gitmesh.cli.workspace.behind_main import open_to_edit
 from gitmesh.cli.workspace.checkout import Checkout
-from gitmesh.cli.workspace.options import format_option, repo_option
+from gitmesh.cli.workspace.options import format_option, module_alone, repo_option
 from gitmesh.cli.workspace.prompts import is_interactive
 from gitmesh.cli.workspace.request_edits import rename_in_requests
 from gitmesh.cli.workspace.save_edits import save_and_check
@@ -20,7 +20,7 @@ from gitmesh.core.model.mesh import Mesh
 
 
 @click.command(epilog="Example: gitmesh unassign gitea athens")
-@click.argument("module", shell_complete=completers.assigned_modules)
+@click.argument("module", callback=module_alone, shell_complete=completers.assigned_modules)
 @click.argument("node", shell_complete=completers.assigned_nodes)
 @click.option("--yes", is_flag=True, help="Ask nothing.")
 @repo_option

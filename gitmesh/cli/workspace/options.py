@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import click
+
+from gitmesh.cli.errors import UsageError
 
 Command = Callable[..., Any]
 
@@ -36,3 +39,11 @@ def make_format_option(*forms: str, help_: str = "How to print the result.") -> 
 
 
 format_option = make_format_option("text", "json")
+
+
+def module_alone(ctx: click.Context, _: click.Parameter, module: str) -> str:
+    """For MODULE before NODE, where one may type an assignment as most other commands take it."""
+    if "@" in (module or "") and not ctx.resilient_parsing:
+        command = f"gitmesh {ctx.info_name} {shlex.join(module.split('@', 1))}"
+        raise UsageError("MODULE and NODE are two words here", command)
+    return module
