@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import subprocess
+
 import pytest
 
-from gitmesh.core.model.data_copy import import_command
+from gitmesh.core.model.data_copy import _stop, import_command
 from gitmesh.core.model.mesh import SourceDatabase
 from tests.host.benches import consumer, credential
 from tests.host.declared import DATABASE
@@ -64,3 +66,11 @@ def test_tables_are_found_as_their_user_found_them() -> None:
             asked = "SELECT n, current_setting('search_path') FROM users"
             assert ask_postgres(two.new, given.login, given.secret, asked) == [[7, path]]
             as_administrator(two.new, f"DROP DATABASE {who.as_} WITH (FORCE)")
+
+
+@pytest.mark.parametrize(("runs", "is_stopped"), [("db-1", True), ("db-1 job-1", False)])
+def test_a_container_that_is_gone_counts_as_stopped(runs, is_stopped):
+    source = SourceDatabase("sparta", "docker", "db-1", "old", "root", "", ())
+    played = f'ssh() {{ eval "$2"; }}; docker() {{ [ $1 = ps ] && printf "%s\\n" {runs}; }}'
+    done = subprocess.run(["sh", "-c", f"{played}; {_stop(source, ['web-1', 'job-1'])}"], capture_output=True)
+    assert (done.returncode == 0) == is_stopped

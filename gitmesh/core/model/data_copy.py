@@ -157,10 +157,12 @@ def _inside(server: DatabaseServer, program: str, **words: str) -> str:
 
 
 def _stop(source: SourceDatabase, containers: list[str]) -> str:
-    """So that no boot starts them, and it can be run again. podman 4 can't change a restart policy."""
+    """So that no boot starts them, and it can be run again, also once a take-over has removed one. podman 4
+    can't change a restart policy."""
     names = " ".join(containers)
+    none_runs = f"! docker ps --format '{{{{.Names}}}}' | grep -Fx -e {' -e '.join(containers)}"
     how = {
-        "docker": f"docker update --restart=no {names} && docker stop {names}",
+        "docker": f"docker update --restart=no {names}; docker stop {names} || {none_runs}",
         "podman": f"podman stop --ignore {names} && podman rm --ignore {names}",
     }
     return f'ssh root@{source.node} "{how[source.engine]}"' if names else ""
