@@ -397,9 +397,9 @@ def _put_reader(context: ImportContext, part: str, into: dict[str, Json]) -> Non
     secret = any(isinstance(each, dict) for settings in sections for each in settings.get("env", {}).values())
     in_file = any(isinstance(each, str) or "text" in each for each in into.get("files", {}).values())
     name = str(into.get("user", "root")).partition(":")[0]
-    # What begins as root reads its variables' files as root, and its settings as whom it becomes.
-    is_unknown = context.facts(context.project.parts[part]) is None
-    is_needed = in_file or (secret and (name != "root" or is_unknown))
+    # A server's entrypoint reads its variables' files as root; WordPress does as whom it has become.
+    facts = context.facts(context.project.parts[part])
+    is_needed = in_file or (secret and (name != "root" or facts is None or facts.contract is None))
     if is_needed and not name.isdecimal() and (owner := reader_of(context, part)) is not None:
         into["reads-as"] = owner
 

@@ -27,6 +27,7 @@ from gitmesh.composefile.variables import FILED, USER_IDS, user_id
 from gitmesh.composefile.words import LISTS, is_cache, is_secret, to_module_name
 from gitmesh.core.model.database_images import server_in
 from gitmesh.core.model.format_versions import V0_2
+from gitmesh.core.model.image_versions import tag_of
 from gitmesh.core.model.mesh import ANYBODY, Json
 from gitmesh.core.model.paths import innermost, is_at_or_below
 from gitmesh.core.model.reference import references
@@ -322,7 +323,7 @@ def _ask_for_release(context: ImportContext, part: str) -> None:
 def reader_of(context: ImportContext, part: str) -> str | None:
     """What `reads-as` says of a service; None where root reads its secret files, or its `user` does."""
     value = context.project.parts[part]
-    if not _is_unnumbered(context, part):
+    if not _is_unnumbered(context, part) and (context.says_owners or not _is_of_other_build(context, part)):
         owner = _owner_of(context, part)
         # An image of which nothing is known may begin as root, and become another before it reads them.
         was_open = bool(value.under("secrets")) and not _had_closed(context, part)
@@ -332,6 +333,15 @@ def reader_of(context: ImportContext, part: str) -> str | None:
         _ask_for_release(context, part)
     context.account.take(value.at, f"{part}.user", "each user of its container may read its secret files")
     return ANYBODY
+
+
+def _is_of_other_build(context: ImportContext, part: str) -> bool:
+    """Whether its user's number is known of another build of its image: Alpine's `www-data` is not 33."""
+    value = context.project.parts[part]
+    facts = context.facts(value)
+    if _owner_in_env(context, value) or value.get("user") or facts is None or facts.owner is None:
+        return False
+    return re.search("alpine|cli", tag_of(image_of(value))) is not None
 
 
 def _had_closed(context: ImportContext, part: str) -> bool:

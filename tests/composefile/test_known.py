@@ -100,3 +100,10 @@ def test_a_key_that_was_closed_to_others_stays_so(folder):
     (folder / "key").touch(0o600)
     done = drafted(folder, "services: {web: {image: a/b:1, secrets: [key]}}\nsecrets: {key: {file: key}}")
     assert "reads-as" not in done.module["containers"]["web"]
+
+
+@pytest.mark.parametrize(("tag", "reader"), [("6", "33:33"), ("6-fpm-alpine", "anybody"), ("cli", "anybody")])
+def test_wordpress_reads_its_password_as_whom_it_has_become(folder, tag, reader):
+    part = f"image: 'wordpress:{tag}', environment: {{WORDPRESS_DB_PASSWORD: GMCANARY1}}"
+    web = drafted(folder, f"services: {{web: {{{part}}}}}").module["containers"]["web"]
+    assert "WORDPRESS_DB_PASSWORD_FILE" in web["env"] and web["reads-as"] == reader
