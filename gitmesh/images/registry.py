@@ -25,6 +25,7 @@ AT_ONCE = 8
 """So many images are asked about at a time."""
 _MESSAGE = re.compile(r'msg="(.*)"')
 _DENIED = re.compile(r"unauthorized|authentication required|denied|invalid username", re.IGNORECASE)
+_MALFORMED = "invalid reference format"
 _UNKNOWN = re.compile(r"manifest unknown|name unknown|not found|StatusCode: 404", re.IGNORECASE)
 
 
@@ -145,6 +146,8 @@ def _run(image: str, registries: Mapping[str, Registry], *arguments: str) -> byt
     if done.returncode == 0:
         return done.stdout
     errors = done.stderr.decode(errors="replace").strip()
+    if _MALFORMED in errors:
+        raise RegistryError(f"`{image}` is no name of an image: one is in lower case, as docker.io/a/b:1.2")
     if _DENIED.search(errors):
         why = f"{name} is private, or is not there"
         if login is not None:

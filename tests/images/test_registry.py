@@ -26,6 +26,8 @@ def test_it_tells_the_digest_and_what_the_image_says_whichever_machine_asks(tmp_
         )
         with pytest.raises(RegistryError, match="a/gone:1 is not there"):
             inspect(names[1], {})
+        with pytest.raises(RegistryError, match="is no name of an image"):
+            inspect(f"{registry.address}/A/b:1", {})
 
 
 @pytest.mark.real
