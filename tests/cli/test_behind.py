@@ -261,3 +261,12 @@ def test_a_generation_that_somebody_has_deployed_is_not_asked_for_again(tmp_path
     git(world.mesh, "config", "remote.origin.uploadpack", "false")
     done = gitmesh(*command.split(), "--repo", world.mesh)
     assert done.exit_code == 0 and "origin could not be fetched" in done.stderr
+
+
+def test_a_rotation_after_a_revert_goes_beyond_what_is_deployed(tmp_path):
+    world = World.begin(tmp_path)
+    run(world, "rotate", "gitea@athens.internal")
+    deploy(world)
+    git(world.mesh, "revert", "--no-edit", "HEAD")
+    run(world, "rotate", "gitea@athens.internal")
+    assert [each.read_text() for each in world.mesh.glob("rotations.d/*")] == ["gitea@athens.internal: 2\n"]

@@ -57,7 +57,7 @@ def rotate(
         checkout = open_to_edit(repo, fetch=True)
         resolution, refused = checkout.resolve()
         secrets = resolution.secrets
-        mesh, chosen = checkout.mesh, _chosen(secrets, names, all_of, refused)
+        chosen = _chosen(secrets, names, all_of, refused)
         if abandon:
             note = f"the next one is asked for as before, and ends this: gitmesh rotate {chosen[0]}"
             _finish(checkout, {("abandon", each): True for each in chosen}, chosen, form, note)
@@ -66,7 +66,7 @@ def rotate(
         silent = _silent(repo, chosen) if emergency else {}
         if silent and not yes:
             _confirm(silent, form)
-        edits: dict[Keys, Json] = {(each,): mesh.rotations.get(each, 0) + 1 for each in chosen}
+        edits: dict[Keys, Json] = {(each,): next_ for each, next_ in _generations(checkout, chosen).items()}
         edits |= {("abandon", each): None for each in chosen}
         edits |= {("cut-off", each): silent.get(each, []) if emergency else None for each in chosen}
         _finish(checkout, edits, chosen, form, "once it is deployed, see whom it waits on: gitmesh status")
@@ -109,6 +109,16 @@ def _check(secrets: Mapping[str, ResolvedSecret], chosen: Iterable[str]) -> None
             if secret.takes not in ("first-start", "never"):
                 why = f"a credential of `{secret.contract}` is never rotated"
             raise CommandError(f"{name} can't be rotated: {why}", "gitmesh explain rotation-refused")
+
+
+def _generations(checkout: Checkout, chosen: Iterable[str]) -> dict[str, int]:
+    """The next of each. After a revert the files are below what is deployed, and the vault has that one."""
+    from gitmesh.repo.git.tree import open_tree
+    from gitmesh.repo.load.commit import load
+
+    commit = checkout.deployed()
+    deployed = load(open_tree(checkout.folder, commit).files)[0].rotations if commit else {}
+    return {each: max(checkout.mesh.rotations.get(each, 0), deployed.get(each, 0)) + 1 for each in chosen}
 
 
 def _silent(repo: Path | None, chosen: Iterable[str]) -> dict[str, list[str]]:
