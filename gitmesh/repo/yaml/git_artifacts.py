@@ -54,9 +54,10 @@ def artifact_refusal(file: str, blob: bytes) -> Refusal | None:
         at = At(file, span=Span(line, 1, line, 8))
         message = "a merge was not finished here: its markers still stand in the file"
         upper, lower = _WHOLE_SIDES if file.startswith(("handed/", "trust/")) else _MARKED_SIDES
+        then = f"{quoted} && git add {quoted}"
         ways = (
-            Fix("keep the upper side: yours in a merge, main's in a rebase", f"{upper} {quoted}"),
-            Fix("or the lower side: yours in a rebase", f"{lower} {quoted}"),
+            Fix("keep the upper side: yours in a merge, main's in a rebase", f"{upper} {then}"),
+            Fix("or the lower side: yours in a rebase", f"{lower} {then}"),
             Fix(
                 "or edit it: keep what you mean, and remove the lines with `<<<<<<<`, `=======` and `>>>>>>>`"
             ),
