@@ -130,13 +130,18 @@ def _take(
 def _held(each: PortRequest, number: int, other: PortRequest) -> Refusal:
     name = each.requirement.name
     holder = f"{other.assignment.id}.{other.requirement.name}"
+    answers = [place_fix(each.assignment, each.requirement, "place it at another port")]
+    asks = each.requirement.asks
+    if asks.get("number") == number != other.requirement.asks.get("number") and asks.get("reach") == "public":
+        # The world knocks at this number, as at an edge's 80.
+        answers.insert(0, place_fix(other.assignment, other.requirement, f"place {holder} at another port"))
     return Refusal(
         Code.PORT_HELD,
         f"{each.assignment.id}.{name}",
         f"port {number} of `{each.assignment.node}` is held by {holder} already",
         each.at,
         related=(RelatedPlace(each.requirement.at, "required here"), RelatedPlace(other.at, "held here")),
-        answers=(place_fix(each.assignment, each.requirement, "place it at another port"),),
+        answers=tuple(answers),
     )
 
 
