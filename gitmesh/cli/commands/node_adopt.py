@@ -10,7 +10,8 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.commands.node_adopt_draft import draft_module_file, draft_options
+from gitmesh.cli.commands.node_adopt_draft import OWN, draft_module_file, draft_options
+from gitmesh.cli.commands.node_adopt_guards import mind_clients, second_data, strangers
 from gitmesh.cli.commands.node_adopt_server import (
     containers_to_stop,
     database_containers,
@@ -96,6 +97,7 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
     if handing := _with_keys_handed(checkout, name, adoptions):
         modules, checkout = modules | handing, checkout.with_files(handing)
         adoptions, rest = _adoptions(checkout, name, running, matches)
+    mind_clients(adoptions, rest, matches)
     adopted = [each for each in adoptions if not each.against]
     drafts = {f"{each.module}@{name}": _draft(checkout, name, each) for each in adopted}
     placed, _ = checkout.with_files({draft.path: draft.blob for draft in drafts.values()}).resolve()
@@ -182,6 +184,7 @@ def _new_modules(
         # Where the mesh has modules for all of them, a name near one is more likely misspelt than new.
         is_near = (
             did_you_mean(name, list(checkout.mesh.modules))
+            and not name.startswith(OWN)
             and not recognize(checkout.mesh, containers, {}).rest
         )
         if f"modules/{name}" in checkout.mesh.broken or is_near:
@@ -215,14 +218,19 @@ def _adoptions(
     ]
     replaced = [*copied.values(), *(each for each in gone if each.name not in matches)]
     found = recognize(mesh, (each for each in running if each not in replaced), matches)
-    adoptions = []
+    adoptions: list[Adoption] = []
     for name, there in found.modules.items():
         databases, is_imported = [each for of, each in copied if of == name], _is_imported(checkout, name)
         adoption = adopt(
             mesh, mesh.nodes[node], mesh.modules[name], there, databases, is_imported=is_imported
         )
+        if others := strangers(checkout, node, adoption, matches):
+            without = [each for each in running if each not in there.values()]
+            adoptions, rest = _adoptions(checkout, node, without, matches)
+            return adoptions, [*others, *rest]
         if is_imported:
             adoption.against += _volumes_behind(mesh.modules[name], adoption, matches)
+        adoption.against += second_data(checkout, node, adoption)
         adoptions.append(adoption)
     return adoptions, found.rest
 

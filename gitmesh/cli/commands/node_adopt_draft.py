@@ -22,6 +22,9 @@ from gitmesh.images.registry import (
     why_unavailable,
 )
 
+OWN = "our-"
+"""Before the name that is proposed for a draft, where a module has that of its project."""
+
 
 def draft_module_file(mesh: Mesh, name: str, running: Sequence[RunningContainer]) -> tuple[bytes, Json]:
     """The file of the module `name`, and what there is to say of it. Raises CommandError."""
@@ -65,5 +68,5 @@ def draft_options(mesh: Mesh, container: RunningContainer, running: Sequence[Run
     """The options that draft a module of a container, with all others of its compose project."""
     together = [each for each in running if each.project == container.project] if container.project else []
     name = to_module_name(container.project or container.name)
-    name = f"our-{name}" if name in mesh.modules else name
+    name = f"{OWN}{name}" if name in mesh.modules else name
     return " ".join(f"--match {each.name}={name}" for each in together or [container])

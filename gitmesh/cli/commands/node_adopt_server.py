@@ -22,9 +22,9 @@ def database_containers(
 ) -> Iterator[tuple[str, RunningContainer]]:
     """By requirement, the container that has the database of those `there`, where they name just one."""
     others = (each for each in running if each not in there and not each.is_of_gitmesh)
-    named = [each for each in others if any(_names(one, each) for one in there)]
+    named = [each for each in others if any(is_client(one, each) for one in there)]
     for name in databases(mesh, module):
-        found = [each for each in named if _contract(each) == module.requires[name].contract]
+        found = [each for each in named if contract_of(each) == module.requires[name].contract]
         if len(found) == 1:
             yield name, found[0]
 
@@ -37,18 +37,19 @@ def replaced_redis(
         return
     projects = {each.project for each in there} - {""}
     for server in running:
-        if server not in there and server.project in projects and _contract(server) == CONTRACT:
-            clients = [each for each in running if each != server and _names(each, server)]
+        if server not in there and server.project in projects and contract_of(server) == CONTRACT:
+            clients = [each for each in running if each != server and is_client(each, server)]
             if clients and all(each in there for each in clients):
                 yield server
 
 
-def _contract(server: RunningContainer) -> str | None:
+def contract_of(server: RunningContainer) -> str | None:
+    """What others use it by, where its image is a known server's."""
     facts = facts_of(repository(server.image))
     return None if facts is None else facts.contract
 
 
-def _names(client: RunningContainer, server: RunningContainer) -> bool:
+def is_client(client: RunningContainer, server: RunningContainer) -> bool:
     """Whether a variable or the command names the server. Its short names hold in its own project alone."""
     names = {server.name}
     if client.project == server.project:
@@ -89,5 +90,5 @@ def containers_to_stop(
 ) -> list[str]:
     """What is stopped for the copy: those `there`, and their server unless anybody else may use it."""
     is_theirs = server.project and all(each.project == server.project for each in there)
-    shared = any(_names(each, server) for each in running if each not in (*there, server))
+    shared = any(is_client(each, server) for each in running if each not in (*there, server))
     return [each.name for each in there] + ([server.name] if is_theirs and not shared else [])

@@ -97,7 +97,7 @@ def adopt(
         if len(alike) > 1 and not is_called(running, name):
             adoption.notes.append(f"{running.name} is taken for `{name}`, though it is called otherwise")
         _directories(adoption, node, module, container, running, is_imported=is_imported)
-        _ports(adoption, module, container, running)
+        _ports(adoption, module, container, running, _insisted(mesh, node, module))
     learnt = infer_values(mesh, module, there)
     adoption.values = _values(mesh, module, learnt)
     _identity(
@@ -219,14 +219,36 @@ def _other_literals(container: Container, running: RunningContainer) -> Iterator
 # --- ports ---------------------------------------------------------------------------------------------
 
 
-def _ports(adoption: Adoption, module: Module, container: Container, running: RunningContainer) -> None:
+def _insisted(mesh: Mesh, node: Node, module: Module) -> dict[Json, str]:
+    """The ports that the node's edge, or another service for everybody, can't do without, and whose."""
+    return {
+        port.asks["number"]: each.id
+        for each in mesh.assignments.values()
+        if each.node == node.name and each.module != module.name and each.module in mesh.modules
+        for port in mesh.modules[each.module].requires.values()
+        if "number" in port.asks and port.asks.get("reach") == "public"
+        if port.name not in each.place and (not port.optional or port.name in each.uses)
+    }
+
+
+def _ports(
+    adoption: Adoption,
+    module: Module,
+    container: Container,
+    running: RunningContainer,
+    insisted: Mapping[Json, str],
+) -> None:
     for name in container.publish:
         asks = module.requires[name].asks
         listens = int(str(asks.get("listens", asks.get("number", 0))))
         protocols = str(asks.get("protocol", "tcp")).split("+")
         found = [running.ports[listens, each] for each in protocols if (listens, each) in running.ports]
-        if found and found[0][0].port != asks.get("number"):
-            adoption.place[name] = found[0][0].port
+        if not found or (port := found[0][0].port) == asks.get("number"):
+            continue
+        if port in insisted:
+            adoption.notes.append(f"port {port} is that of {insisted[port]}, so its `{name}` gets another")
+        else:
+            adoption.place[name] = port
 
 
 # --- what it is told -----------------------------------------------------------------------------------

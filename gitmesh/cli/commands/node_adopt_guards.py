@@ -1,0 +1,80 @@
+"""What `node adopt` must not do to a service that runs: in the mesh, or beside what it takes up."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterable, Iterator, Sequence
+
+from gitmesh.cli.commands.node_adopt_server import contract_of, is_client
+from gitmesh.cli.workspace.checkout import Checkout
+from gitmesh.core.adopt.assignment import Adoption
+from gitmesh.core.adopt.inspect_output import RunningContainer
+from gitmesh.core.adopt.recognize import UnrecognizedContainer, is_same
+from gitmesh.core.model.mesh import Json
+
+
+def strangers(
+    checkout: Checkout, node: str, adoption: Adoption, matched: Collection[str]
+) -> list[UnrecognizedContainer]:
+    """Its containers, where they have no more than the image in common with a deployed assignment."""
+    own = checkout.mesh.modules[adoption.module].containers
+    is_known = any(
+        each.name in matched or is_same(each, adoption.module, name, own[name].image)
+        for name, each in adoption.there.items()
+    )
+    if is_known or not _other_places(checkout, node, adoption):
+        return []
+    why = f"{adoption.module}@{node} has its image, and is deployed with other data or ports"
+    return [UnrecognizedContainer(each, why) for each in adoption.there.values()]
+
+
+def second_data(checkout: Checkout, node: str, adoption: Adoption) -> Iterator[str]:
+    """A deployed assignment has directories of its own. Another place alone would ask to move them over
+    what is adopted, and only a person knows which of the two is the real data."""
+    own = checkout.record.of(f"{adoption.module}@{node}").places
+    other = {name: path for name, path in _other_places(checkout, node, adoption).items() if name in own}
+    if other:
+        options = (each for name in other for each in ("--place", f"{name}={other[name]}", "--moved", name))
+        command = shlex.join(("gitmesh", "assign", adoption.module, node, *options))
+        yield (
+            f"it is deployed with its data at {', '.join(own[name] for name in other)}; to leave that "
+            f"behind and go on with the data of what runs: {command}, and run this again"
+        )
+
+
+def _other_places(checkout: Checkout, node: str, adoption: Adoption) -> dict[str, Json]:
+    """The directories and ports of what runs that are not the deployed ones, nor what its file says now."""
+    id_ = f"{adoption.module}@{node}"
+    record, standing = checkout.record.of(id_), checkout.mesh.assignments.get(id_)
+    deployed: dict[str, Json] = {**record.places, **record.ports}
+    said = {} if standing is None else standing.place
+    return {
+        name: place
+        for name, place in adoption.place.items()
+        if name in deployed and place not in (deployed[name], said.get(name))
+    }
+
+
+def mind_clients(
+    adoptions: Sequence[Adoption], rest: Iterable[UnrecognizedContainer], matched: Collection[str]
+) -> None:
+    """A container that is taken over leaves its network, and those who stay there lose its name. A server is
+    not taken from under its application unless a person has `matched` it."""
+    alone = [each.container for each in rest]
+    staying = [*alone, *(one for each in adoptions if each.against for one in each.there.values())]
+    for adoption in adoptions:
+        for server, client in _clients(adoption.there.values(), staying):
+            lost = f"{client.name} is not taken up, and would no longer reach {server.name} by its name"
+            if contract_of(server) and client in alone and server.name not in matched:
+                adoption.against.append(
+                    f"{lost}: take up both, as is said of {client.name} below, or this one all the same: "
+                    f"--match {server.name}={adoption.module}"
+                )
+            else:
+                adoption.first.append(f"{lost}: take it up too, or give it the node's address")
+
+
+def _clients(
+    there: Collection[RunningContainer], staying: Collection[RunningContainer]
+) -> Iterator[tuple[RunningContainer, RunningContainer]]:
+    return ((one, each) for one in there for each in staying if each not in there and is_client(each, one))

@@ -1,0 +1,70 @@
+"""`node adopt` harms no service that runs, in the mesh or beside it."""
+
+import re
+import shlex
+
+import pytest
+
+from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.images.registry import RemoteImage
+from tests.cli import test_adopt_imported
+from tests.cli.begun import gitmesh
+from tests.cli.test_adopt_draft import RUNNING, container
+from tests.cli.test_adopt_imported import WEB, adopted, imported, volume
+from tests.cli.test_earlier_names import deploy, run
+from tests.cli.test_node_adopt import written
+from tests.world import World, git
+
+mesh = test_adopt_imported.mesh
+DATA = {**volume("db"), "Destination": "/var/lib/postgresql/data"}
+SERVER = container("db", "postgres:17", ["PG_MAJOR=17"], [DATA])
+
+
+@pytest.fixture
+def world(tmp_path, mesh):
+    (tmp_path / "wiki").mkdir()
+    world = World.begin(tmp_path)
+    imported(world.mesh, WEB)
+    deploy(world)
+    return world
+
+
+def test_another_project_of_a_deployed_image_is_left_alone(world):
+    other = container("web", "a/b:1", [], [volume("data")])
+    other["Config"]["Labels"]["com.docker.compose.project"] = "staging"
+    assert "left alone: wiki-web-1 (docker): wiki@athens has its image" in adopted(world.mesh, other)
+    assert not git(world.mesh, "status", "--short")
+
+
+def test_a_person_says_that_deployed_data_is_left_behind(world):
+    web = container("web", "a/b:1", [], [volume("data")])
+    said = adopted(world.mesh, web)
+    assert "not taken up" in said and not git(world.mesh, "status", "--short")
+    run(world, *shlex.split(re.search(r"gitmesh (assign .*), and run", said)[1]))
+    assert "takes over wiki-web-1" in adopted(world.mesh, web)
+    deploy(world)
+    kept = open_mesh(world.mesh).record.of("wiki@athens")
+    assert kept.places == {"data": "/v/data"} and not kept.moving
+    assert "takes over wiki-web-1" in adopted(world.mesh, web)
+
+
+def test_a_server_is_not_taken_from_under_its_application(mesh):
+    said = adopted(mesh, RUNNING[0], SERVER)
+    assert "wiki-app-1 is not taken up, and would no longer reach wiki-db-1" in said and not written(mesh)
+    said = adopted(mesh, RUNNING[0], SERVER, options=("--match", "wiki-db-1=postgres"))
+    assert "first: wiki-app-1 is not taken up" in said and "postgres" in written(mesh)
+
+
+def test_the_edge_keeps_its_port(mesh):
+    gitmesh("move", "caddy@delphi", "athens", "--repo", mesh)
+    imported(mesh, "web: {image: a/b:1, ports: ['80:80']}")
+    web = container("web", "a/b:1", [], [], {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "80"}]})
+    assert "port 80 is that of caddy@athens" in adopted(mesh, web) and "place" not in written(mesh)["wiki"]
+
+
+def test_the_name_that_is_proposed_for_a_draft_is_no_slip(mesh, monkeypatch):
+    imported(mesh, WEB)
+    image = {"docker.io/a/b:1": RemoteImage(f"sha256:{'0' * 64}")}
+    monkeypatch.setattr("gitmesh.cli.commands.node_adopt_draft._images", lambda *_: image)
+    said = adopted(mesh, container("web", "a/b:1", [], []), options=("--match", "wiki-web-1=our-wiki"))
+    assert "`our-wiki` is drafted" in said
