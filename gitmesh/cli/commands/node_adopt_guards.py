@@ -38,7 +38,8 @@ def second_data(checkout: Checkout, node: str, adoption: Adoption) -> Iterator[s
         command = shlex.join(("gitmesh", "assign", adoption.module, node, *options))
         yield (
             f"it is deployed with its data at {', '.join(own[name] for name in other)}; to leave that "
-            f"behind and go on with the data of what runs: {command}, and run this again"
+            f"behind and go on with the data of what runs: {command}, and run this again; once that is "
+            "deployed, `gitmesh status` asks whether what lies there is meant"
         )
 
 
