@@ -39,13 +39,11 @@ def test_another_project_of_a_deployed_image_is_left_alone(world):
 def test_a_person_says_that_deployed_data_is_left_behind(world):
     web = container("web", "a/b:1", [], [volume("data")])
     said = adopted(world.mesh, web)
-    assert "not taken up" in said and not git(world.mesh, "status", "--short")
-    run(world, *shlex.split(re.search(r"gitmesh (assign .*), and run", said)[1]))
-    assert "takes over wiki-web-1" in adopted(world.mesh, web)
+    run(world, *shlex.split(re.search(r"first: .*: gitmesh (assign .*);", said)[1]))
     deploy(world)
     kept = open_mesh(world.mesh).record.of("wiki@athens")
     assert kept.places == {"data": "/v/data"} and not kept.moving
-    assert "takes over wiki-web-1" in adopted(world.mesh, web)
+    assert "data of its own" not in adopted(world.mesh, web)
 
 
 def test_a_server_is_not_taken_from_under_its_application(mesh):

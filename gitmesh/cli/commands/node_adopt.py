@@ -230,7 +230,7 @@ def _adoptions(
             return adoptions, [*others, *rest]
         if is_imported:
             adoption.against += _volumes_behind(mesh.modules[name], adoption, matches)
-        adoption.against += second_data(checkout, node, adoption)
+        adoption.first += second_data(checkout, node, adoption)
         adoptions.append(adoption)
     return adoptions, found.rest
 

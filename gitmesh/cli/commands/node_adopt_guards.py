@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from gitmesh.cli.commands.node_adopt_server import contract_of, is_client
@@ -29,31 +28,23 @@ def strangers(
 
 
 def second_data(checkout: Checkout, node: str, adoption: Adoption) -> Iterator[str]:
-    """A deployed assignment has directories of its own. Another place alone would ask to move them over
-    what is adopted, and only a person knows which of the two is the real data."""
+    """A deployed assignment may have directories of its own, and another place asks to move them over what is
+    adopted. git does not know whether it has run, or has waited for these containers."""
     own = checkout.record.of(f"{adoption.module}@{node}").places
-    other = {name: path for name, path in _other_places(checkout, node, adoption).items() if name in own}
-    if other:
-        options = (each for name in other for each in ("--place", f"{name}={other[name]}", "--moved", name))
-        command = shlex.join(("gitmesh", "assign", adoption.module, node, *options))
+    if other := [name for name in _other_places(checkout, node, adoption) if name in own]:
+        moved = "".join(f" --moved {name}" for name in other)
         yield (
-            f"it is deployed with its data at {', '.join(own[name] for name in other)}; to leave that "
-            f"behind and go on with the data of what runs: {command}, and run this again; once that is "
-            "deployed, `gitmesh status` asks whether what lies there is meant"
+            "unless `gitmesh status` shows it waiting for these containers, it has data of its own, at "
+            f"{', '.join(own[name] for name in other)}; to leave that behind: gitmesh assign "
+            f"{adoption.module} {node}{moved}; once that is deployed, status asks whether this data is meant"
         )
 
 
-def _other_places(checkout: Checkout, node: str, adoption: Adoption) -> dict[str, Json]:
-    """The directories and ports of what runs that are not the deployed ones, nor what its file says now."""
-    id_ = f"{adoption.module}@{node}"
-    record, standing = checkout.record.of(id_), checkout.mesh.assignments.get(id_)
+def _other_places(checkout: Checkout, node: str, adoption: Adoption) -> list[str]:
+    """The directories and ports of what runs that are not the deployed ones."""
+    record = checkout.record.of(f"{adoption.module}@{node}")
     deployed: dict[str, Json] = {**record.places, **record.ports}
-    said = {} if standing is None else standing.place
-    return {
-        name: place
-        for name, place in adoption.place.items()
-        if name in deployed and place not in (deployed[name], said.get(name))
-    }
+    return [name for name, place in adoption.place.items() if deployed.get(name, place) != place]
 
 
 def mind_clients(
