@@ -288,7 +288,6 @@ def test_adopting_it_lets_it_wait_for_a_copy_of_its_database(mesh: Path, forge: 
     running = changed(mesh, change)
     shutil.rmtree(mesh / "assignments/athens")
     assert "gitmesh import compose /srv/forge/compose.yaml\n" in adopt(mesh, source=running).output
-    shutil.rmtree(mesh / "assignments/athens")
     imported(mesh, forge, "--node", "athens")
     done = adopt(mesh, source=running)
     assert "`gitmesh status` has the one command" in done.output and "--take-over" not in done.output

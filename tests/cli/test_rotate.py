@@ -67,7 +67,7 @@ def test_giving_up_stands_until_the_next_one_is_asked_for(rotated: Rotated) -> N
     ("words", "told"),
     [
         (["gitea@athens.databse"], "did you mean"),
-        (["gitea@athens"], "did you mean `gitea@athens.jwt`"),
+        (["gitea@athens"], "say which of its secrets: gitea@athens.database, "),
         (["--all-of", "gitea@athens"], "gives no login"),
         ([], "say which secret"),
         (["gitea@athens.key"], "takes no new value"),
