@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import product
 
 from gitmesh.cli.commands.node_adopt_server import contract_of, is_client
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.core.adopt.assignment import Adoption
-from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.adopt.recognize import UnrecognizedContainer, is_same
 from gitmesh.core.model.mesh import Json
 
@@ -55,7 +55,10 @@ def mind_clients(
     alone = [each.container for each in rest]
     staying = [*alone, *(one for each in adoptions if each.against for one in each.there.values())]
     for adoption in adoptions:
-        for server, client in _clients(adoption.there.values(), staying):
+        there = adoption.there.values()
+        for server, client in product(there, staying):
+            if client in there or not is_client(client, server):
+                continue
             lost = f"{client.name} is not taken up, and would no longer reach {server.name} by its name"
             if contract_of(server) and client in alone and server.name not in matched:
                 adoption.against.append(
@@ -64,9 +67,3 @@ def mind_clients(
                 )
             else:
                 adoption.first.append(f"{lost}: take it up too, or give it the node's address")
-
-
-def _clients(
-    there: Collection[RunningContainer], staying: Collection[RunningContainer]
-) -> Iterator[tuple[RunningContainer, RunningContainer]]:
-    return ((one, each) for one in there for each in staying if each not in there and is_client(each, one))
