@@ -112,13 +112,18 @@ def _check(secrets: Mapping[str, ResolvedSecret], chosen: Iterable[str]) -> None
 
 
 def _generations(checkout: Checkout, chosen: Iterable[str]) -> dict[str, int]:
-    """The next of each. After a revert the files are below what is deployed, and the vault has that one."""
-    from gitmesh.repo.git.tree import open_tree
-    from gitmesh.repo.load.commit import load
+    """The next of each. A revert takes the files back, and the vault may still have what they once said."""
+    from gitmesh.repo.git.history import versions
+    from gitmesh.repo.yaml.document import read
 
+    last = {each: checkout.mesh.rotations.get(each, 0) for each in chosen}
     commit = checkout.deployed()
-    deployed = load(open_tree(checkout.folder, commit).files)[0].rotations if commit else {}
-    return {each: max(checkout.mesh.rotations.get(each, 0), deployed.get(each, 0)) + 1 for each in chosen}
+    for blob in versions(checkout.folder, commit, "rotations.yaml", "rotations.d") if commit else ():
+        asked, _ = read("rotations.yaml", blob)
+        for each, generation in asked.items() if isinstance(asked, dict) else ():
+            if each in last and isinstance(generation, int):
+                last[each] = max(last[each], generation)
+    return {each: generation + 1 for each, generation in last.items()}
 
 
 def _silent(repo: Path | None, chosen: Iterable[str]) -> dict[str, list[str]]:

@@ -25,6 +25,13 @@ def removed_files(repo: Path, tip: str, pattern: str) -> Iterator[bytes]:
     return filter(None, files_at(repo, [line.split()[2] for line in lines if line.startswith(":")]))
 
 
+def versions(repo: Path, tip: str, *paths: str) -> Iterator[bytes]:
+    """All that the files at and below `paths` have held up to `tip`. Raises `DamagedRepoError`."""
+    listed = ["--full-history", "-m", "--root", "--no-renames", "--diff-filter=AM", "--raw", "--no-abbrev"]
+    lines = _lines(repo, "log", *listed, "--format=", tip, "--", *paths)
+    return filter(None, files_at(repo, sorted({line.split()[3] for line in lines if line.startswith(":")})))
+
+
 def _lines(repo: Path, *arguments: str) -> tuple[str, ...]:
     command = [*in_repository(repo), *arguments]
     done = subprocess.run(command, env=environment(), capture_output=True, text=True, check=False)
