@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 from gitmesh.cli.workspace.behind_main import REBASE
+from gitmesh.repo.yaml.git_artifacts import artifact_refusal
 from tests.cli.begun import gitmesh
 from tests.cli.test_earlier_names import deploy, run
 from tests.world import World, git
@@ -263,10 +264,40 @@ def test_a_generation_that_somebody_has_deployed_is_not_asked_for_again(tmp_path
     assert done.exit_code == 0 and "origin could not be fetched" in done.stderr
 
 
-def test_a_rotation_after_a_revert_goes_beyond_what_is_deployed(tmp_path):
+@pytest.mark.parametrize("revert_is_deployed", [False, True])
+def test_a_rotation_after_a_revert_goes_beyond_what_is_deployed(tmp_path, revert_is_deployed):
     world = World.begin(tmp_path)
     run(world, "rotate", "gitea@athens.internal")
     deploy(world)
     git(world.mesh, "revert", "--no-edit", "HEAD")
+    if revert_is_deployed:
+        world.write("README.md", "Another line.\n")
+        deploy(world)
     run(world, "rotate", "gitea@athens.internal")
     assert [each.read_text() for each in world.mesh.glob("rotations.d/*")] == ["gitea@athens.internal: 2\n"]
+
+
+@pytest.mark.parametrize("answer", [0, 1])
+def test_a_rebase_that_stopped_at_a_removed_file_does_not_resolve(tmp_path, answer):
+    world, file = World.begin(tmp_path), "assignments/delphi/redis.yaml"
+    run(world, "assign", "redis", "delphi")
+    git(world.mesh, "add", "-A")
+    git(world.mesh, "commit", "-qm", "both have it")
+    git(world.mesh, "branch", "mine")
+    git(world.mesh, "rm", "-q", file)
+    git(world.mesh, "commit", "-qm", "theirs")
+    git(world.mesh, "switch", "-q", "mine")
+    run(world, "place", "redis@delphi", "data", "/srv/redis")
+    git(world.mesh, "commit", "-qam", "mine")
+    assert subprocess.run(["git", "rebase", "main"], cwd=world.mesh, capture_output=True).returncode
+    (refusal,) = said(world, "check")["refusals"]
+    assert (refusal["code"], refusal["subject"]) == ("file-conflict", file)
+    git(world.mesh, *refusal["answers"][answer]["command"].split()[1:])
+    assert said(world, "check")["result"] == "resolved"
+
+
+@pytest.mark.parametrize("left", ["<<<<<<< HEAD", "=======", ">>>>>>> theirs"])
+def test_no_side_is_offered_where_markers_were_partly_removed(left):
+    conflict = "b: 1\n<<<<<<< HEAD\nc: 1\n||||||| base\nc: 0\n=======\nc: 2\n>>>>>>> theirs\n"
+    assert any(each.command for each in artifact_refusal(CADDY, (conflict * 2).encode()).answers)
+    assert not any(each.command for each in artifact_refusal(CADDY, f"{left}\n{conflict}".encode()).answers)

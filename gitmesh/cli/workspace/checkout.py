@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from gitmesh.cli.errors import CommandError
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import EMPTY, Record
-from gitmesh.core.model.refusal import Refusal, sort_refusals
+from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.git.approved_commit import approved_commit, fetch_deployed
 from gitmesh.repo.git.last_record import last_record
@@ -92,7 +92,8 @@ def open_mesh(repo: Path | None, revision: str | None = None, *, staged: bool = 
     if record is EMPTY:
         where += _unchecked(folder, mesh, tree.files)
     if revision is None and not staged:
-        refused = [*refused, *map(unmerged_refusal, unmerged(folder))]
+        unmarked = tree.files.keys() - {each.at.file for each in refused if each.code is Code.FILE_CONFLICT}
+        refused = [*refused, *map(unmerged_refusal, unmerged(folder, unmarked))]
     refusals = (*tree.refusals, *refused)
     return Checkout(
         folder=folder,

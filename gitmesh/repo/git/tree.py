@@ -13,7 +13,7 @@ import re
 import shlex
 import stat
 import subprocess
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections.abc import Container, Iterable, Iterator, Mapping, Set
 from pathlib import Path
 from typing import IO
 
@@ -36,6 +36,8 @@ from gitmesh.repo.git.run import RepoError, environment, in_repository, refuse_f
 ENTRY_LIMIT = 1 << 20
 TOTAL_LIMIT = 512 << 20
 """Entries and bytes of a whole mesh repo, which is read into memory; each file has its own limit too."""
+_BOTH_SIDES = {"2", "3"}
+"""The stages of git's index for ours and theirs."""
 
 
 class Tree(Struct, frozen=True):
@@ -77,11 +79,18 @@ def would_commit(path: Path, file: str) -> bool:
     return bool(_git(path, "ls-files", "--cached", "--others", "--exclude-standard", "--", file).stdout)
 
 
-def unmerged(path: Path) -> tuple[str, ...]:
-    """The files of `handed/` and `trust/`, where git merges none, that an unfinished merge left two of."""
-    done = _git(path, "ls-files", "--unmerged", "-z", "--", "handed", "trust")
-    records = (each.partition(b"\t")[2] for each in done.stdout.split(b"\0") if each)
-    return tuple(dict.fromkeys(each.decode("utf-8", "surrogateescape") for each in records))
+def unmerged(path: Path, files: Container[str]) -> tuple[str, ...]:
+    """Where an unfinished merge has left no markers: in `handed/` and `trust/`, where git merges nothing, and
+    in those of `files` that one side lacks."""
+    stages: dict[str, set[str]] = {}
+    for record in filter(None, os.fsdecode(_git(path, "ls-files", "--unmerged", "-z").stdout).split("\0")):
+        head, _, name = record.partition("\t")
+        stages.setdefault(name, set()).add(head[-1])
+    return tuple(
+        name
+        for name, found in stages.items()
+        if name.startswith(("handed/", "trust/")) or (name in files and not found >= _BOTH_SIDES)
+    )
 
 
 def _read(path: Path, listed: Iterable[TreeEntry], commit: str | None) -> Tree:

@@ -9,6 +9,9 @@ from gitmesh.core.model.refusal import At, Code, Fix, Refusal, Span
 
 _MARKERS = re.compile(rb"^(?:<{7}|>{7})(?: .*)?\r?$|^<{8} \S+:\S", re.MULTILINE)
 """Where both sides renamed a file, git's are one longer and name the paths."""
+_ANY_MARKER = re.compile(rb"^([<|=>])\1{6}", re.MULTILINE)
+_PAIRED = re.compile(rb"(?:<\|?=>)+")
+"""The markers' first characters, in the order in which git leaves them."""
 _POINTER = b"version https://git-lfs.github.com/spec/"
 _POINTER_LIMIT = 1024
 """Bytes; the specification of the pointer allows no more."""
@@ -19,13 +22,15 @@ _MARKED_SIDES = (
 """git's own `--ours` takes the whole file, and so undoes the other's lines that have merged. Perl comes with
 git, and `sed -i` is not the same on every laptop."""
 _WHOLE_SIDES = ("git checkout --ours --", "git checkout --theirs --")
-"""For what is encrypted or signed as a whole."""
+_UNMERGEABLE = ("handed/", "trust/")
+"""What lies there is encrypted or signed as a whole."""
 _MAINS = "git restore --source=origin/main --staged --worktree"
 
 
 def unmerged_refusal(file: str) -> Refusal:
-    """The refusal of a file in `handed/` or `trust/` while a merge is not finished: git merges none there, so
-    that it holds one side and no markers, and looks whole."""
+    """The refusal of a file that holds one side of an unfinished merge, has no markers, and looks whole."""
+    if not file.startswith(_UNMERGEABLE):
+        return _removed_on_one_side(file)
     message = "a merge is not finished: here is one side alone, and git does not merge this file"
     answers: tuple[Fix, ...] = (
         Fix("take main's, and hand your value over again", f"{_MAINS} {shlex.quote(file)}"),
@@ -33,6 +38,15 @@ def unmerged_refusal(file: str) -> Refusal:
     )
     if file.startswith("trust/"):
         answers = (root_conflict_fix(),)
+    return Refusal(Code.FILE_CONFLICT, file, message, At(file), "one side alone", answers=answers)
+
+
+def _removed_on_one_side(file: str) -> Refusal:
+    message = "a merge is not finished: one side has changed this file, and the other has removed or moved it"
+    answers = (
+        Fix("let it go, and make the change again where it has moved to", f"git rm {shlex.quote(file)}"),
+        Fix("or keep it", f"git add {shlex.quote(file)}"),
+    )
     return Refusal(Code.FILE_CONFLICT, file, message, At(file), "one side alone", answers=answers)
 
 
@@ -53,14 +67,21 @@ def artifact_refusal(file: str, blob: bytes) -> Refusal | None:
         line = blob.count(b"\n", 0, marker.start()) + 1
         at = At(file, span=Span(line, 1, line, 8))
         message = "a merge was not finished here: its markers still stand in the file"
-        upper, lower = _WHOLE_SIDES if file.startswith(("handed/", "trust/")) else _MARKED_SIDES
-        then = f"{quoted} && git add {quoted}"
-        ways = (
-            Fix("keep the upper side: yours in a merge, main's in a rebase", f"{upper} {then}"),
-            Fix("or the lower side: yours in a rebase", f"{lower} {then}"),
-            Fix(
-                "or edit it: keep what you mean, and remove the lines with `<<<<<<<`, `=======` and `>>>>>>>`"
-            ),
-        )
+        ways = _conflict_fixes(file, blob)
         return Refusal(Code.FILE_CONFLICT, file, message, at, "not yours nor theirs", answers=ways)
     return None
+
+
+def _conflict_fixes(file: str, blob: bytes) -> tuple[Fix, ...]:
+    by_hand = "edit it: keep what you mean, and remove the lines with `<<<<<<<`, `=======` and `>>>>>>>`"
+    is_whole = file.startswith(_UNMERGEABLE)
+    if not is_whole and not _PAIRED.fullmatch(b"".join(_ANY_MARKER.findall(blob))):
+        # Somebody has begun by hand, and a side would reach from one conflict into the next.
+        return (Fix(by_hand),)
+    upper, lower = _WHOLE_SIDES if is_whole else _MARKED_SIDES
+    then = f"{shlex.quote(file)} && git add {shlex.quote(file)}"
+    return (
+        Fix("keep the upper side: yours in a merge, main's in a rebase", f"{upper} {then}"),
+        Fix("or the lower side: yours in a rebase", f"{lower} {then}"),
+        Fix(f"or {by_hand}"),
+    )
