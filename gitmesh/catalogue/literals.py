@@ -23,6 +23,7 @@ from gitmesh.core.model.identity import make_identity
 from gitmesh.core.model.mesh import Assignment, Contract, Mesh, Module, ModuleText, TextPosition
 from gitmesh.core.model.paths import is_at_or_below
 from gitmesh.core.model.refusal import Code, Fix, Refusal, Respell
+from gitmesh.core.resolve.bindings import private_name
 
 _LABEL = r"([a-z][a-z0-9_-]*)"
 _HOSTS = (
@@ -87,9 +88,20 @@ def literal_warnings(module: Module, mesh_literals: MeshLiterals) -> Iterator[Re
             )
 
 
-def written_out(module: Module, names: Collection[str]) -> Iterator[Refusal]:
-    """The domains, fallback paths and `names` that a module writes out without listing them."""
-    yield from (_literal(module, each) for each in literals(module, names))
+def given_names(mesh: Mesh) -> set[str]:
+    """The names that change with `mesh`. A mail server's does not, and may stand in a module of one's own."""
+    values = (value for each in mesh.assignments.values() for value in each.values.values())
+    private = (private_name(mesh, node) for node in mesh.nodes)
+    return {mesh.name, *mesh.nodes, *private, *(each.lower() for each in values if isinstance(each, str))}
+
+
+def written_out(
+    module: Module, names: Collection[str], among: Collection[str] | None = None
+) -> Iterator[Refusal]:
+    """The fallback paths, domains and `names` that a module writes out without listing them; of the last two
+    only those `among` the given ones."""
+    found = literals(module, names)
+    yield from (_literal(module, each) for each in found if among is None or each.name in among)
     for each in fallbacks(module):
         if each.path not in module.exceptions:
             yield _fallback(module, each)

@@ -116,7 +116,7 @@ def warned_by_check(folder: Path, files: dict[str, bytes]) -> list[str]:
 
 def test_a_check_warns_once_of_a_name_that_the_lint_refuses(tmp_path: Path) -> None:
     assert warned_by_check(tmp_path, template()) == []
-    files = mesh("env: {URL: 'https://git.example.org', DB_HOST: sparta}")
+    files = mesh("env: {URL: 'https://git.example.org', DB_HOST: sparta, SMTP_HOST: smtp.example.net}")
     assert warned_by_check(tmp_path, files) == ["name-written-out"] * 2
 
 

@@ -76,21 +76,21 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
 
 def _warnings(mesh: Mesh, record: Record) -> list[Refusal]:
     """What looks wrong in the modules that run, and in where they run: no gate runs the lint."""
-    from gitmesh.catalogue.literals import MeshLiterals, literal_warnings, written_out
+    from gitmesh.catalogue.literals import MeshLiterals, given_names, literal_warnings, written_out
     from gitmesh.core.definition.provides import open_api_warnings
     from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
     from gitmesh.core.resolve.grants import name_server_warnings, own_folder_warnings, public_address_warnings
     from gitmesh.core.resolve.mass_removal import removed_node_warnings
 
     given, consumed = MeshLiterals.of(mesh), consumed_fields(mesh.modules.values())
-    names = {mesh.name, *mesh.nodes}
+    names, own = {mesh.name, *mesh.nodes}, given_names(mesh)
     found = [*public_address_warnings(mesh), *own_folder_warnings(mesh), *name_server_warnings(mesh)]
     found += removed_node_warnings(mesh, record)
     for name in {each.module for each in mesh.assignments.values()}:
         module = mesh.modules[name]
         found += [*open_api_warnings(module), *needed_yet_unused(module, consumed)]
         if module.at.file.startswith("modules/"):
-            written = list(written_out(module, names))
+            written = list(written_out(module, names, own))
             told = {each.at.of_value() for each in written}
             found += [*written, *(each for each in literal_warnings(module, given) if each.at not in told)]
     return [relocate_refusal(each, mesh.dropped_in) for each in found]
