@@ -19,6 +19,7 @@ _SETTING = re.compile(
     r"|[~.]{0,2}/[\w./*-]*|[*/0-9-]{1,5}"  # a path, a field of cron
     r"|[0-9a-f.]*[.:][0-9a-f.:]*(?:/[0-9]+)?"  # an IP address or a network
     r"|(?:[\w.+-]+@)?[a-z0-9*.-]*\.[a-z]{2,}(?::[0-9]+)?|[\w.-]+:[0-9]{2,5}"  # a mail address, a host
+    r"|[a-z]{2}[-_](?:[a-z]{2}|[A-Z]{2})|[a-z_]+/(?:[a-z_]+/)*"  # a locale, a folder
     rf"|{KEY_FILE}"
 )
 _SENDER = re.compile(r"(?:[^\W\d]|[ .'\"-])*<[\w.+-]+@[\w.-]+>")
@@ -57,6 +58,8 @@ def _ends_as_secret(name: str, value: str) -> bool:
 def _is_setting(name: str, value: str, plain: Collection[str]) -> bool:
     """By its form, or by the last word of its name: `USER_CODE` is no user."""
     if (value.isdecimal() and words(name) & LISTS["amounts"]) or _SENDER.fullmatch(value):
+        return True
+    if last_word(name) == "ROOT" and words(name) & LISTS["folders"]:
         return True
     return last_word(name) in LISTS["plain"] | LISTS["settings"] or all(
         each in plain or each.upper() in LISTS["choices"] or _SETTING.fullmatch(each)

@@ -38,6 +38,9 @@ choices:
    FILE, DATABASE, HTTP, HTTPS, SMTP, STARTTLS, REDIS, MYSQL, MARIADB, PGSQL, POSTGRES, POSTGRESQL, SQLITE,
    PROD, STAGING, SYNC, DAILY, STACK, STDERR, STDOUT, SYSLOG, COOKIE, ARRAY, MEMCACHED]
 
+# Before `ROOT` one of these tells a folder, and no superuser.
+folders: [STATIC, MEDIA, DOCUMENT, DOC, UPLOAD, UPLOADS, DATA, STORAGE]
+
 # A number under a name that ends in one of these may open something.
 codes: [PIN, CODE, PASSCODE]
 

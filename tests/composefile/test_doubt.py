@@ -388,3 +388,12 @@ def test_an_entry_that_stands_twice_costs_no_other(folder):
 def test_unread_labels_or_variables_may_have_kept_people_out(folder, more, is_off):
     done = drafted(folder, "services: {web: {image: 'example/wiki:1', ports: ['8080:80'], " + more + "}}")
     assert done.module["requires"]["web"].get("optional", False) is is_off
+
+
+def test_a_locale_a_folder_and_a_cache_of_nginx_are_settings(folder):
+    lines = "LANGUAGE_CODE=en-us\nSTATIC_ROOT=static\nASSETS=public/assets/\nDB_ROOT=sesame\n"
+    service = project("env_file: .env, volumes: ['./site:/etc/nginx/site.conf:ro']")
+    done = drafted(folder, service, __env=lines, site="proxy_cache_path /tmp/c keys_zone=pages:10m;\n")
+    assert [name for name, each in done.module["requires"].items() if each.get("module") == "secret"] == [
+        "db-root"
+    ]
