@@ -66,3 +66,17 @@ def test_the_name_that_is_proposed_for_a_draft_is_no_slip(mesh, monkeypatch):
     monkeypatch.setattr("gitmesh.cli.commands.node_adopt_draft._images", lambda *_: image)
     said = adopted(mesh, container("web", "a/b:1", [], []), options=("--match", "wiki-web-1=our-wiki"))
     assert "`our-wiki` is drafted" in said
+
+
+@pytest.mark.parametrize(
+    ("variables", "is_client"),
+    [
+        ("DB_TYPE=postgres PGUSER=postgres POSTGRES_DB=postgres URL=pg://postgres:x@db/postgres", False),
+        ("DATABASE_HOST=postgres", True),
+        ("URL=pg://shop:x@postgres:5432/shop", True),
+    ],
+)
+def test_another_project_uses_a_server_only_where_that_is_its_host(mesh, variables, is_client):
+    other = container("shop", "a/shop:1", variables.split(), [])
+    other["Config"]["Labels"]["com.docker.compose.project"] = "shop"
+    assert ("would no longer reach" in adopted(mesh, other, {**SERVER, "Name": "/postgres"})) == is_client

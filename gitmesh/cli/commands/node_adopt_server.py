@@ -6,6 +6,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from gitmesh.composefile.redis import CONTRACT
+from gitmesh.composefile.words import holds_host, holds_user, says_host
 from gitmesh.core.adopt.data_checks import databases
 from gitmesh.core.adopt.environment import infer_values
 from gitmesh.core.adopt.inspect_output import RunningContainer
@@ -15,6 +16,8 @@ from gitmesh.images import facts_of
 
 _ROOT = ("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD")
 _PASSWORD = ("MARIADB_PASSWORD", "MYSQL_PASSWORD")
+_ADDRESS = re.compile(r"://(?:[^/\s]*@)?([^/?\s]*)[^?;\s]*")
+"""An address from its login to its path; the group is the host."""
 
 
 def database_containers(
@@ -52,10 +55,21 @@ def contract_of(server: RunningContainer) -> str | None:
 def is_client(client: RunningContainer, server: RunningContainer) -> bool:
     """Whether a variable or the command names the server. Its short names hold in its own project alone."""
     names = {server.name}
+    texts = [*client.env.values(), *client.command[1:]]
     if client.project == server.project:
         names |= {server.part, *server.aliases}
+    else:
+        # Many a project calls its user, its database and that one's kind `postgres`, as others a container.
+        values = (value for key, value in client.env.items() if value != server.name or _may_be_host(key))
+        texts = [_ADDRESS.sub(r"://\1", each) for each in (*values, *client.command[1:])]
     word = re.compile(rf"(?<![\w.-])(?:{'|'.join(map(re.escape, names))})(?![\w.-]|://)")
-    return any(map(word.search, (*client.env.values(), *client.command[1:])))
+    return any(map(word.search, texts))
+
+
+def _may_be_host(variable: str) -> bool:
+    return says_host(variable) or (
+        holds_host(variable) and not holds_user(variable) and not variable.endswith("_DB")
+    )
 
 
 def source_of(
