@@ -105,6 +105,8 @@ def upstream(part: ComposeValue) -> tuple[str, str]:
     """The scheme and the port at which a proxy reaches it; each is empty where nothing says it."""
     scheme = port = ""
     for _, name, value in proxy_settings(part):
+        if name.startswith(("traefik.tcp.", "traefik.udp.")):
+            continue
         if name == "caddy.reverse_proxy" and (found := re.search(_UPSTREAMS, value.text)):
             scheme, port = scheme or found[1] or "", port or found[2] or ""
         elif name.endswith((".server.scheme", "VIRTUAL_PROTO")) and value.text in ("http", "https", "h2c"):

@@ -18,12 +18,13 @@ _MADE = ("password", "base64", "hash", "jwt", "uuid")
 @dataclass(frozen=True, slots=True)
 class Template:
     """A template written to `folder`. `secrets` are the values that its catalogue generates, `public` the
-    services that it gives a domain."""
+    services that it gives a domain, and `ports` those with each port that a domain leads to."""
 
     name: str
     folder: Path
     public: frozenset[str]
     secrets: frozenset[str]
+    ports: frozenset[tuple[str, str]]
 
 
 def written(source: Path, folder: Path) -> Template:
@@ -45,7 +46,8 @@ def written(source: Path, folder: Path) -> Template:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(values.filled(mount.get("content", "")))
     public = frozenset(each["serviceName"] for each in _domains(config) if "serviceName" in each)
-    return Template(source.name, code, public, frozenset(values.secrets))
+    ports = frozenset((each.get("serviceName", ""), str(each.get("port"))) for each in _domains(config))
+    return Template(source.name, code, public, frozenset(values.secrets), ports)
 
 
 def _toml(text: str) -> dict[str, Any]:

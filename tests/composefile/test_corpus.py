@@ -242,6 +242,26 @@ def routed(done: ModuleDraft) -> set[str]:
     }
 
 
+def misled(done: ModuleDraft, ports: frozenset[tuple[str, str]]) -> list[str]:
+    """The routes that lead to none of their service's `ports`, while no question names the port."""
+    requires, found = done.module["requires"], []
+    ways = [each.get("upstream") for each in requires.values()]
+    asked = " ".join(
+        each.message for each in done.account.of(Disposition.ASKS) if "address" not in each.about
+    )
+    for name, container in done.module["containers"].items():
+        right = {port for part, port in ports if to_module_name(part) == name}
+        for each in container.get("publish", ()):
+            port = str(requires[each]["listens"])
+            if (
+                right
+                and f"${{{each}:address}}" in ways
+                and port not in {*right, *re.findall("[0-9]+", asked)}
+            ):
+                found.append(f"{name} {port}, not {right}")
+    return found
+
+
 def told_secrets(project: Project, done: ModuleDraft, known: frozenset[str] = frozenset()) -> list[str]:
     """The secrets that stand in a written file, the assignment or a list: the `known` values, those of
     variables that are named like a secret, and passwords in addresses. A short one or a plain word, which may
@@ -273,7 +293,7 @@ def test_application_templates_become_modules_that_resolve(
     slow()
     folder, there = tmp_path_factory.mktemp("composefile"), mesh()
     counted: Counter[str] = Counter()
-    refused, told = [], []
+    refused, told, wrong = [], [], []
     for source in sorted(each for each in shared("templates").iterdir() if each.is_dir()):
         found = written(source, folder / source.name)
         monkeypatch.chdir(found.folder)
@@ -290,7 +310,8 @@ def test_application_templates_become_modules_that_resolve(
             counted["public"] += 1
             counted["found"] += bool(routed(done) & {to_module_name(each) for each in found.public})
         told += [source.name] if done.tells_secret or told_secrets(project, done, found.secrets) else []
-    assert not told
+        wrong += [f"{source.name}: {each}" for each in misled(done, found.ports)]
+    assert not told and not wrong, wrong
     assert counted["whole"] >= 0.95 * counted["all"]
     assert counted["resolve"] >= 0.85 * counted["all"], refused
     assert counted["found"] >= 0.95 * counted["public"]

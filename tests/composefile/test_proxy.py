@@ -86,3 +86,8 @@ def test_a_service_that_gets_no_route_says_so(folder):
     parts = f"web: {{image: a/b:1, labels: ['{RULE}']}}"
     parts += ", api: {image: a/c:1, labels: ['traefik.http.routers.b.rule=PathPrefix(`/api`)']}"
     assert "no route" in said(drafted(folder, f"services: {{{parts}}}"), Disposition.LEFT)["api.labels"]
+
+
+def test_the_port_of_a_tcp_router_is_not_the_routes(folder):
+    done = web(folder, RULE, "traefik.tcp.services.ssh.loadbalancer.server.port=22", PORT.format("a", 3000))
+    assert done.module["requires"]["http"]["listens"] == 3000
