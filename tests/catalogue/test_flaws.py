@@ -67,8 +67,8 @@ def test_what_cannot_run_is_refused_by_a_check_once_it_is_assigned(
         mesh(f"{OLD_DATA}, command: [pg_upgrade]", DATA, "postgres:18.1"),
     ],
 )
-def test_an_image_that_may_start_is_left_to_the_lint(files: dict[str, bytes]) -> None:
-    assert refusals_of(files) == ()
+def test_an_image_that_may_start_is_left_to_the_lint(files: dict[str, bytes], tmp_path: Path) -> None:
+    assert warned_by_check(tmp_path, files) == ["image-differs"]
     assert [each.code for each in lint(files).refusals] == ["image-differs"]
 
 
@@ -101,7 +101,7 @@ def test_what_may_work_is_a_warning(code: str, files: dict[str, bytes], tmp_path
     found = lint(files)
     assert refusals_of(files) == found.refusals == ()
     assert [each.code for each in found.warnings] == [code]
-    if code not in ("command-ignored", "script-crlf") and b"jobs" not in files["modules/app/module.yaml"]:
+    if b"jobs" not in files["modules/app/module.yaml"]:
         assert warned_by_check(tmp_path, files) == [code]
 
 

@@ -77,6 +77,8 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
 def _warnings(mesh: Mesh, record: Record) -> list[Refusal]:
     """What looks wrong in the modules that run, and in where they run: no gate runs the lint."""
     from gitmesh.catalogue.literals import MeshLiterals, given_names, literal_warnings, written_out
+    from gitmesh.core.definition.commands import command_flaws
+    from gitmesh.core.definition.image_changes import image_flaws
     from gitmesh.core.definition.provides import open_api_warnings
     from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
     from gitmesh.core.resolve.grants import name_server_warnings, own_folder_warnings, public_address_warnings
@@ -89,6 +91,7 @@ def _warnings(mesh: Mesh, record: Record) -> list[Refusal]:
     for name in {each.module for each in mesh.assignments.values()}:
         module = mesh.modules[name]
         found += [*open_api_warnings(module), *needed_yet_unused(module, consumed)]
+        found += [each.refusal for each in (*image_flaws(module), *command_flaws(module)) if not each.sure]
         if module.at.file.startswith("modules/"):
             written = list(written_out(module, names, own))
             told = {each.at.of_value() for each in written}
