@@ -33,7 +33,7 @@ from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 from gitmesh.core.resolve.seats import check_guarded
 from gitmesh.core.resolve.secret_requests import check_secret_requests
 from gitmesh.core.resolve.unassigned_data import check_older
-from gitmesh.core.resolve.uniqueness import check_names, check_places
+from gitmesh.core.resolve.uniqueness import check_left_places, check_names, check_places
 
 
 def check_identities(draft: ResolutionDraft) -> list[Refusal]:
@@ -164,6 +164,7 @@ CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
     # What only one may hold.
     check_names,
     check_places,
+    check_left_places,
     check_identities,
     # What the nodes' release and the operator allow.
     check_newer_keys,

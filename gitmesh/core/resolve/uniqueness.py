@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 
 from gitmesh.core.definition.checker import place_fix, value_fix
 from gitmesh.core.model.declaration import TextWithHoles
+from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.hostname import canonical
 from gitmesh.core.model.mesh import Json, Mesh, ProviderKind
 from gitmesh.core.model.record import Record
@@ -94,26 +96,57 @@ def _asked_at(binding: Binding) -> At:
 def check_places(draft: ResolutionDraft) -> list[Refusal]:
     """Refuse directories of one node that are the same or lie in one another."""
     refusals = []
-    by_node: dict[str, list[tuple[str, Binding]]] = {}
-    for binding in draft.bindings.values():
-        if binding.requirement.kind is ProviderKind.HOST and binding.requirement.contract == "directory":
-            location = str(binding.fields["location"]).rstrip("/") + "/"
-            by_node.setdefault(binding.consumer.node, []).append((location, binding))
-    for places in by_node.values():
+    for places in _directories(draft).values():
         places.sort(key=lambda each: (each[0], each[1].consumer.id, each[1].requirement.name))
         outer, first = places[0]
         for inner, second in places[1:]:
             if not inner.startswith(outer):
                 outer, first = inner, second
             elif _is_deployed(draft, second) and not _is_deployed(draft, first):
-                refusals.append(_overlap(second, first, "holds"))  # the one without data gives way
+                refusals.append(_overlap(second, first, "holds"))  # the one without data there gives way
             else:
                 refusals.append(_overlap(first, second))
     return refusals
 
 
+def check_left_places(draft: ResolutionDraft) -> Iterator[Refusal]:
+    """Refuse a new directory where another assignment's data still lies. Only from the formats of 0.2.0 on,
+    since an audit resolves the deploys of 0.1.0 again."""
+    left = [
+        (id_, *each) for id_, entry in draft.next_record.assignments.items() for each in entry.moving.items()
+    ]
+    by_node = _directories(draft) if left and can_read(draft.formats, V0_2) else {}
+    for id_, name, origin in left:
+        old = origin.location.rstrip("/") + "/"
+        for place, new in by_node.get(origin.node, ()):
+            overlaps = place.startswith(old) or old.startswith(place)
+            if overlaps and new.consumer.id != id_ and not _is_deployed(draft, new):
+                yield Refusal(
+                    Code.PLACE_HELD,
+                    f"{new.consumer.id}.{new.requirement.name}",
+                    f"the data of {id_}.{name} still lies in {origin.location}",
+                    new.consumer.at.child("place", new.requirement.name).of_value(),
+                    answers=(
+                        place_fix(new.consumer, new.requirement, "place it elsewhere"),
+                        Fix(f"or take this place later, once a deploy has seen {id_} at its new one"),
+                    ),
+                )
+
+
+def _directories(draft: ResolutionDraft) -> dict[str, list[tuple[str, Binding]]]:
+    """By node, each behind its location, which ends in `/`."""
+    by_node: dict[str, list[tuple[str, Binding]]] = {}
+    for binding in draft.bindings.values():
+        if binding.requirement.kind is ProviderKind.HOST and binding.requirement.contract == "directory":
+            location = str(binding.fields["location"]).rstrip("/") + "/"
+            by_node.setdefault(binding.consumer.node, []).append((location, binding))
+    return by_node
+
+
 def _is_deployed(draft: ResolutionDraft, directory: Binding) -> bool:
-    return directory.requirement.name in draft.record.of(directory.consumer.id).places
+    """Whether it is where the last deploy had it."""
+    was = draft.record.of(directory.consumer.id).places.get(directory.requirement.name, "")
+    return was.rstrip("/") == str(directory.fields["location"]).rstrip("/")
 
 
 def _overlap(first: Binding, second: Binding, how: str = "lies in") -> Refusal:
