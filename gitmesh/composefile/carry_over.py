@@ -48,8 +48,8 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
     at = ComposeLine(f"modules/{module['module']}/module.yaml", 1)
     new, old, standing = _services(module), _services(before), _services(current)
 
-    def tell(about: str, *, is_lost: bool) -> None:
-        how = "no longer have it" if is_lost else "now say it otherwise"
+    def tell(about: str, *, is_lost: bool, now: str = "") -> None:
+        how = "no longer have it" if is_lost else f"now say it otherwise{now}"
         do = "take it out of" if is_lost else "write it anew in"
         ledger.ask(
             at, about, f"the files {how}, and it stays in the module; if that is meant, {do} {at.file}"
@@ -67,7 +67,8 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
             tell(f"{heading}.{name}", is_lost=True)
             continue
         for what, is_lost in _carry_service(new[name], service, standing[name][1], module["requires"], ways):
-            tell(f"{new[name][0]}.{name}.{what}", is_lost=is_lost)
+            now = _drafted_as(draft.module[new[name][0]][name], what)
+            tell(f"{new[name][0]}.{name}.{what}", is_lost=is_lost, now=now)
         if not is_whole and new[name][0] == heading:
             for key in (each for each in service if each in standing[name][1] and each not in _PLACES):
                 if key not in new[name][1]:
@@ -109,6 +110,11 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
         files={name: blob for name, blob in draft.files.items() if mounts_file(module, name)},
         folders={name: each for name, each in folders.items() if name in module["requires"]},
     )
+
+
+def _drafted_as(service: dict[str, Json], variable: str) -> str:
+    """Its value as a clause; empty where there is no such variable."""
+    return "".join(f", as `{each}`" for each in _slots(service).get(("variable", variable), {}).values())
 
 
 def why_unseen(module: Json, before: Json, unseen: Mapping[str, str]) -> str:

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from difflib import get_close_matches
 from functools import cache
 from pathlib import Path
@@ -95,7 +95,7 @@ def _faults(document: ComposeValue) -> Iterator[tuple[Keys, str, str]]:
             )
         if unexpected is None and path:
             for keys in _nearer(at_keys(document, path), path):
-                found[keys] = ("not of the form that compose takes here", "")
+                found[keys] = ("not of the form that compose takes here", _right_form(document, keys))
     for keys in sorted(
         found, key=lambda keys: [(isinstance(each, int), each) for each in keys], reverse=True
     ):
@@ -103,9 +103,21 @@ def _faults(document: ComposeValue) -> Iterator[tuple[Keys, str, str]]:
 
 
 def _nearer(value: ComposeValue, path: Keys) -> list[Keys]:
-    """The entries that a map of texts is wrong for, where it is one; else the whole."""
-    wrong = [key for key, each in value.map.items() if isinstance(each.content, dict | list)]
+    """The entries that a map or list of texts is wrong for, where it is one; else the whole."""
+    entries: Iterable[tuple[str | int, ComposeValue]] = (*value.map.items(), *enumerate(value.items))
+    wrong = [key for key, each in entries if isinstance(each.content, dict | list)]
     return [(*path, key) for key in wrong] if wrong and path[-1] in _TEXTS else [path]
+
+
+def _right_form(document: ComposeValue, keys: Keys) -> str:
+    """How an item is written that YAML has read as a map for its `: `; empty for any other fault."""
+    if not isinstance(keys[-1], int) or len(at_keys(document, keys).map) != 1:
+        return ""
+    return (
+        "in a list write `NAME=value`, in quotes if it has `: `"
+        if keys[-2] in _TEXTS
+        else "write no blank after `:`"
+    )
 
 
 def _known(path: Keys) -> list[str]:

@@ -218,7 +218,7 @@ def _volume(value: ComposeValue, problems: Problems) -> ComposeValue | None:
     source, target, *mode = parts if len(parts) > 1 else ("", parts[0])
     if source and _MODE.fullmatch(target.split(",")[0]) and source.startswith("/"):
         source, target, mode = "", source, [target]
-    if len(mode) > 1 or not target:
+    if len(mode) > 1 or not target or (not source and target.startswith((".", "~"))):
         problems.append(ComposeProblem(value.at, "no volume", "write `name:/path` or `./folder:/path`"))
         return None
     if source and not target.startswith(("/", UNSET)):

@@ -40,3 +40,17 @@ def test_a_variable_without_its_equals_sign_is_left_out_with_its_value(tmp_path,
 def test_a_secret_that_would_be_written_is_told_by_its_line(tmp_path):
     lines = "    environment:\n      PASSWORD: Tulip4Ever9x\n      A-Tulip4Ever9x: b\n"
     assert drafted(tmp_path, f"services:\n  a:\n    image: a/b:1\n{lines}").tells_secret.endswith(":5")
+
+
+@pytest.mark.parametrize(
+    ("keys", "answer"),
+    [
+        ("environment: [A=1, B: 2]", "write `NAME=value`"),
+        ("environment: [A=1], volumes: [./data: /data]", "no blank after `:`"),
+        ("environment: [A=1], volumes: [./data/data]", "`./folder:/path`"),
+    ],
+)
+def test_a_mistyped_item_is_left_out_alone_with_its_right_form(tmp_path, keys, answer):
+    done = drafted(tmp_path, f"services: {{web: {{image: a/b:1, {keys}}}}}")
+    (left,) = done.account.of(Disposition.LEFT)
+    assert answer in left.message and done.module["containers"]["web"]["env"] == {"A": "1"}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fnmatch
 import re
 import shlex
 import sys
@@ -21,6 +22,7 @@ from gitmesh.cli.workspace.assignment_draft import AssignmentDraft, known_node, 
 from gitmesh.cli.workspace.behind_main import open_to_edit
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.file_headings import add_assignment_headings
+from gitmesh.cli.workspace.git_hints import with_history
 from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.save_edits import exposed_inputs, next_step, write
 from gitmesh.composefile.carry_over import (
@@ -48,13 +50,18 @@ from gitmesh.composefile.reimport import (
 from gitmesh.composefile.scene import image_of
 from gitmesh.composefile.value import ComposeLine, ComposeProblem, ComposeSyntaxError, scalars
 from gitmesh.composefile.words import to_module_name
+from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Json
+from gitmesh.core.model.refusal import Code
 from gitmesh.images.registry import inspect_images
+from gitmesh.repo.load.override import OVERRIDE
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import UneditableError
 from gitmesh.report import json as as_json
 from gitmesh.report.edit_result import edit_result_json
 from gitmesh.report.safe import safe
+
+_OF_THE_MESH = (Code.AMBIGUOUS_PROVIDER, Code.NO_PROVIDER, Code.NAME_HELD, Code.PORT_HELD, Code.PLACE_HELD)
 
 
 @click.group("import", epilog="Example: gitmesh import compose ~/forge/compose.yaml")
@@ -120,7 +127,9 @@ def compose(
         _drop_answered(checkout.with_files(changes) if differences else checkout, module, node, draft.account)
         if node is not None:
             changes |= _assigned(checkout, module, node, draft, changes)
-        _hold_against_assignments(checkout.with_files(changes), module, draft)
+        after = checkout.with_files(changes)
+        _hold_against_assignments(after, module, draft)
+        _ask_of_conflicts(after, module, draft.account)
         waits = bool(differences) and not yes
         if not dry_run and not waits:
             write(
@@ -217,12 +226,35 @@ def _drafted(project: Project, module: str, checkout: Checkout, form: str) -> Mo
         )
     if before is None:
         _ask_if_renamed(checkout, module, drafted)
+        return drafted
     try:
-        return (
-            drafted if before is None else carry_over(drafted, before, current, is_whole=not project.problems)
-        )
+        drafted = carry_over(drafted, before, current, is_whole=not project.problems)
     except RenamedServiceError as twin:
         raise CommandError(f"{twin}; modules/{module} stays as it is") from None
+    if not project.problems and not _has_run(checkout, module):
+        _offer_beginning(checkout, drafted, draft(project, module, checkout.mesh, images, why))
+    return drafted
+
+
+def _has_run(checkout: Checkout, module: str) -> bool:
+    record = checkout.record
+    return module in map(
+        module_of, (*record.assignments, *(each.assignment for each in record.orphans.values()))
+    )
+
+
+def _offer_beginning(checkout: Checkout, drafted: ModuleDraft, anew: ModuleDraft) -> None:
+    """What an import keeps for the sake of data may be no more than a slip in the first one's files."""
+
+    def kinds(of: ModuleDraft) -> list[str]:
+        return sorted(str(each.get("module", each.get("host"))) for each in of.module["requires"].values())
+
+    if kinds(drafted) != kinds(anew):
+        module = drafted.module["module"]
+        own = [f"modules/{module}", *fnmatch.filter(checkout.files, f"assignments/*/{module}.yaml")]
+        why = "the last import's choices stay; if it has never run, remove it, edits too, and import anew"
+        remove = shlex.join(("rm", "-r", *(str(checkout.folder / each) for each in own)))
+        drafted.account.ask(ComposeLine(f"modules/{module}/module.yaml", 1), "", f"{why}: {remove}")
 
 
 def _ask_if_renamed(checkout: Checkout, module: str, drafted: ModuleDraft) -> None:
@@ -245,6 +277,10 @@ def _changes(
     }
     if not there:
         return {f"{folder}{path}": blob for path, blob in initial_files(draft).items()}, []
+    if there.keys().isdisjoint((KEPT, "module.yaml", OVERRIDE)):
+        raise UsageError(
+            f"modules/{module} has files, and no module.yaml: move them out of the mesh's repository"
+        )
     if KEPT not in there or "module.yaml" not in there:
         raise UsageError(
             f"there is a module `{module}` that was not imported, or has lost its {KEPT}, which git brings "
@@ -330,6 +366,16 @@ def _hold_against_assignments(after: Checkout, module: str, draft: ModuleDraft) 
                     else f"set {each.id} {name} {value}"
                 )
                 draft.account.ask(at, name, f"{why}: which is it?", f"gitmesh {how}")
+
+
+def _ask_of_conflicts(after: Checkout, module: str, ledger: Ledger) -> None:
+    """What the rest of the mesh leaves open: which provider, and a name, port or place that another has."""
+    for refusal in with_history(after, after.resolve()[1]):
+        if refusal.code in _OF_THE_MESH and module_of(refusal.subject) == module:
+            first = next((each for each in refusal.answers if each.command), None)
+            how = "`gitmesh check` has all answers" + (f"; one is to {first.text}" if first else "")
+            at = ComposeLine(refusal.at.file, 1)
+            ledger.ask(at, refusal.subject, f"{refusal.message}: {how}", first.command if first else None)
 
 
 def _assigned(

@@ -1,0 +1,37 @@
+"""What an import leaves open is asked, and what answers it works."""
+
+import re
+import shlex
+import subprocess
+
+from tests.cli import test_adopt_imported
+from tests.cli.begun import gitmesh
+from tests.cli.test_adopt_imported import imported
+
+mesh = test_adopt_imported.mesh
+APP = "web: {image: a/b:1, ports: ['80:80'], environment: {DATABASE_URL: 'postgres://wiki:tulip@db/wiki'}}"
+SERVER = "db: {image: 'postgres:17', environment: {POSTGRES_USER: wiki, POSTGRES_PASSWORD: tulip}}"
+
+
+def test_of_two_providers_one_is_asked_for(mesh):
+    (mesh / "assignments/delphi/postgres.yaml").write_text("")
+    command = re.search(r"gitmesh (pin .*)", imported(mesh, APP, SERVER).output)[1]
+    gitmesh(*shlex.split(command), "--repo", mesh)
+    assert gitmesh("check", "--repo", mesh).exit_code == 0
+    assert "gitmesh pin" not in imported(mesh, APP, SERVER).output
+
+
+def test_a_draft_that_keeps_a_slip_can_be_begun_anew(mesh):
+    imported(mesh, APP)
+    said = imported(mesh, APP, SERVER).output
+    assert "${database:password}" in said, "what the files say now is shown"
+    subprocess.run(shlex.split(re.search(r"rm -r .*", said)[0]), check=True)
+    imported(mesh, APP, SERVER)
+    assert "postgres-database" in (mesh / "modules/wiki/module.yaml").read_text()
+    assert "rm -r" not in imported(mesh, APP, SERVER).output
+
+
+def test_a_folder_without_a_definition_is_not_called_a_module(mesh):
+    (mesh / "modules/wiki").mkdir()
+    (mesh / "modules/wiki/compose.yaml").write_text("")
+    assert "modules/wiki has files, and no module.yaml" in imported(mesh, APP).output
