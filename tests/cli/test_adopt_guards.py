@@ -7,7 +7,7 @@ import pytest
 
 from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.images.registry import RemoteImage
-from tests.cli import test_adopt_imported
+from tests.cli import test_adopt_imported, test_import_asks
 from tests.cli.begun import gitmesh
 from tests.cli.test_adopt_draft import RUNNING, container
 from tests.cli.test_adopt_imported import WEB, adopted, imported, volume
@@ -80,3 +80,17 @@ def test_another_project_uses_a_server_only_where_that_is_its_host(mesh, variabl
     other = container("shop", "a/shop:1", variables.split(), [])
     other["Config"]["Labels"]["com.docker.compose.project"] = "shop"
     assert ("would no longer reach" in adopted(mesh, other, {**SERVER, "Name": "/postgres"})) == is_client
+
+
+def test_half_of_an_imported_project_is_not_taken_up(mesh):
+    imported(mesh, test_import_asks.APP, test_import_asks.SERVER)
+    web = container("web", "a/b:1", ["DATABASE_URL=postgres://wiki:tulip@db:5432/wiki"], [])
+    said = adopted(mesh, web)
+    assert "is not among what runs" in said and "--take-over" not in said
+    assert "of which nothing else runs" in adopted(mesh, SERVER) and "postgres" not in written(mesh)
+    assert "is a copy of `wiki` of wiki-db-1" in adopted(mesh, web, SERVER)
+
+
+def test_a_slip_in_what_adopt_is_given_is_named(mesh):
+    assert "it names no container" in adopted(mesh)
+    assert "did you mean `wiki-db-1`" in adopted(mesh, SERVER, options=("--match", "db=wiki"))

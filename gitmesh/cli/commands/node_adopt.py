@@ -11,7 +11,13 @@ from pathlib import Path
 import click
 
 from gitmesh.cli.commands.node_adopt_draft import OWN, draft_module_file, draft_options
-from gitmesh.cli.commands.node_adopt_guards import mind_clients, second_data, strangers
+from gitmesh.cli.commands.node_adopt_guards import (
+    idle_servers,
+    mind_clients,
+    missing_servers,
+    second_data,
+    strangers,
+)
 from gitmesh.cli.commands.node_adopt_server import (
     containers_to_stop,
     database_containers,
@@ -146,6 +152,10 @@ def _running(source: Path | None) -> tuple[RunningContainer, ...]:
             raise CommandError(str(failed)) from None
     try:
         blob = sys.stdin.buffer.read() if source == Path("-") else source.read_bytes()
+        if blob.strip() in (b"", b"[]"):
+            raise UsageError(
+                f"{source}: it names no container: did ssh get in, and does `docker ps` list any?"
+            )
         return parse_inspect_output(json.loads(blob))
     except FileNotFoundError:
         raise UsageError(f"{source} is not there") from None
@@ -159,16 +169,15 @@ def _running(source: Path | None) -> tuple[RunningContainer, ...]:
         raise UsageError(f"{source}: {why}") from None
 
 
-def _matches(pairs: Iterable[str], running: Iterable[RunningContainer]) -> dict[str, str]:
+def _matches(pairs: Iterable[str], running: Sequence[RunningContainer]) -> dict[str, str]:
     names, matches = [each.name for each in running], {}
     for each in pairs:
         container, equals, module = each.partition("=")
         if not equals:
             raise UsageError("--match takes CONTAINER=MODULE")
         if container not in names:
-            raise UsageError(
-                f"no container that runs is called `{container}`{did_you_mean(container, names)}"
-            )
+            meant = next((one.name for one in running if one.part == container), container)
+            raise UsageError(f"no container that runs is called `{container}`{did_you_mean(meant, names)}")
         matches[container] = module
     return matches
 
@@ -217,6 +226,11 @@ def _adoptions(
         each for of, there in imported.items() for each in replaced_redis(mesh.modules[of], there, running)
     ]
     replaced = [*copied.values(), *(each for each in gone if each.name not in matches)]
+    stopped = [
+        each for name, each in mesh.modules.items() if _is_imported(checkout, name) and name not in imported
+    ]
+    idle = list(idle_servers(stopped, running, matches))
+    replaced += (each.container for each in idle)
     found = recognize(mesh, (each for each in running if each not in replaced), matches)
     adoptions: list[Adoption] = []
     for name, there in found.modules.items():
@@ -230,9 +244,10 @@ def _adoptions(
             return adoptions, [*others, *rest]
         if is_imported:
             adoption.against += _volumes_behind(mesh.modules[name], adoption, matches)
+            adoption.against += missing_servers(mesh, node, adoption, running, matches)
         adoption.first += second_data(checkout, node, adoption)
         adoptions.append(adoption)
-    return adoptions, found.rest
+    return adoptions, [*idle, *found.rest]
 
 
 def _volumes_behind(module: Module, adoption: Adoption, matched: Collection[str]) -> Iterator[str]:

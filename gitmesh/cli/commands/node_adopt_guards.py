@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import product
 
-from gitmesh.cli.commands.node_adopt_server import contract_of, is_client
+from gitmesh.cli.commands.node_adopt_server import contract_of, database_containers, is_client
 from gitmesh.cli.workspace.checkout import Checkout
+from gitmesh.composefile.words import to_module_name
 from gitmesh.core.adopt.assignment import Adoption
+from gitmesh.core.adopt.data_checks import databases
+from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.adopt.recognize import UnrecognizedContainer, is_same
-from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.mesh import Json, Mesh, Module
 
 
 def strangers(
@@ -67,3 +70,37 @@ def mind_clients(
                 )
             else:
                 adoption.first.append(f"{lost}: take it up too, or give it the node's address")
+
+
+def missing_servers(
+    mesh: Mesh, node: str, adoption: Adoption, running: Sequence[RunningContainer], matched: Collection[str]
+) -> Iterator[str]:
+    """An imported database had a container. While that is stopped, nothing would wait for its copy."""
+    module, there = mesh.modules[adoption.module], list(adoption.there.values())
+    said = mesh.assignments.get(f"{module.name}@{node}")
+    found = dict(database_containers(mesh, module, there, running))
+    for name in databases(mesh, module) if all(each.name not in matched for each in there) else ():
+        is_settled = said is not None and (
+            name in said.awaited or said.has_moved(name) or said.begins_anew(name)
+        )
+        if name not in found and not is_settled:
+            yield (
+                f"the server of its `{name}` is not among what runs: start that, and run this again; "
+                f"or copy the database yourself: --match {there[0].name}={module.name}"
+            )
+
+
+def idle_servers(
+    stopped: Iterable[Module], running: Sequence[RunningContainer], matched: Collection[str]
+) -> Iterator[UnrecognizedContainer]:
+    """The old servers of imported modules that are `stopped`. They are to be copied, and not taken up."""
+    for module, server in product(stopped, running):
+        required = {each.contract for each in module.requires.values()}
+        is_its = to_module_name(server.project) == module.name and contract_of(server) in required
+        if (
+            is_its
+            and server.name not in matched
+            and not any(is_client(each, server) for each in running if each != server)
+        ):
+            why = f"it served `{module.name}`, of which nothing else runs: start that, if it is stopped"
+            yield UnrecognizedContainer(server, why)
