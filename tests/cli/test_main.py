@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -219,3 +220,9 @@ def test_a_tab_does_not_wait_for_what_only_the_command_needs(command) -> None:
 def test_a_pull_begins_without_the_vault_and_the_slow_reader() -> None:
     heavy = {"ruamel.yaml", "gitmesh.vault.run", "argon2", "bcrypt", "passlib", "cryptography", "pg8000"}
     assert not heavy & imported_by("import gitmesh.host.pull.pipeline")
+
+
+def test_a_program_is_told_in_json_that_an_argument_is_missing():
+    done = run("set", "--format", "json")
+    assert done.returncode == 2 and json.loads(done.stdout)["error"]["command"] == "gitmesh set --help"
+    assert not run("set").stdout

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from itertools import pairwise
 
 import click
 
@@ -24,3 +25,11 @@ def report_errors_as(form: str) -> Iterator[None]:
 
         click.echo(as_json.dump(as_json.failed(error.message, error.command)))
         sys.exit(error.exit_code)
+
+
+def report_usage_error(error: click.UsageError, arguments: Sequence[str]) -> None:
+    """The same for `arguments` that could not be parsed, and so have reached no command."""
+    if error.ctx and ("--format=json" in arguments or ("--format", "json") in pairwise(arguments)):
+        from gitmesh.report import json as as_json
+
+        click.echo(as_json.dump(as_json.failed(error.format_message(), f"{error.ctx.command_path} --help")))
