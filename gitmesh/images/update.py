@@ -146,8 +146,12 @@ def _stale(line: ImageLine, digest: str, mesh: Mesh) -> tuple[str, ...]:
         has = str(value) if key == "user" else value
         wanted = new.get(_START[key]) or nothing
         if has != wanted and (old is None or has == (old.get(_START[key]) or nothing)):
-            how = "may repeat" if old is None else "repeats"
-            found.append(f"its `{key}` {how} the old image's, and the new one says {json.dumps(wanted)}")
+            how = (
+                "may repeat the old image's, which can't be read"
+                if old is None
+                else "repeats the old image's"
+            )
+            found.append(f"its `{key}` {how}, and the new one says {json.dumps(wanted)}")
     return tuple(found)
 
 

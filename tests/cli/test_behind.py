@@ -200,7 +200,9 @@ def test_an_edit_blames_who_came_second_to_a_name(tmp_path):
     run(world, "assign", "miniflux", "athens", "--set", "web.name=news.example.org")
     deploy(world)
     (refusal,) = said(world, "set", "gitea@athens", "web.name", "news.example.org")["refusals"]
-    assert refusal["subject"].startswith("gitea@athens") and [refusal] == said(world, "check")["refusals"]
+    (checked,) = said(world, "check")["refusals"]
+    assert checked["answers"].pop()["command"].endswith("-- assignments/athens/gitea.yaml"), "the way back"
+    assert refusal["subject"].startswith("gitea@athens") and refusal == checked
 
 
 def test_before_the_first_deploy_main_counts(tmp_path):
@@ -301,3 +303,12 @@ def test_no_side_is_offered_where_markers_were_partly_removed(left):
     conflict = "b: 1\n<<<<<<< HEAD\nc: 1\n||||||| base\nc: 0\n=======\nc: 2\n>>>>>>> theirs\n"
     assert any(each.command for each in artifact_refusal(CADDY, (conflict * 2).encode()).answers)
     assert not any(each.command for each in artifact_refusal(CADDY, f"{left}\n{conflict}".encode()).answers)
+
+
+def test_what_comes_out_of_the_stash_is_the_lower_side():
+    conflict = b"<<<<<<< Updated upstream\na: 1\n=======\na: 2\n>>>>>>> Stashed changes\n"
+    assert ["yours" in each.text for each in artifact_refusal(CADDY, conflict).answers] == [
+        False,
+        True,
+        False,
+    ]

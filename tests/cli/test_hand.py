@@ -181,7 +181,7 @@ def test_a_name_that_nothing_asks_for_is_a_mistake_unless_it_is_said_to_be_new(w
     asked = {
         "rely": "did you mean `relay`?",
         TOKEN: "gitmesh hand relay",
-        "gitea@athens.jwt": "is made by the vault",
+        "gitea@athens.jwt": "say `source: operator` for `jwt` in modules/gitea/module.yaml",
         "../escape": "nothing asks for",
     }
     for name, told in asked.items():

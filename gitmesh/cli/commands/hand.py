@@ -120,7 +120,12 @@ def _readers(checkout: Checkout, name: str, new: bool) -> Mapping[str, ResolvedS
     if shared is not None and shared.handed is not None:
         raise UsageError(f"{name} reads the value `{shared.handed}`", f"gitmesh hand {shared.handed}")
     if shared is not None:
-        raise UsageError(f"{name} is made by the vault: nobody hands it over")
+        id_, _, key = name.partition(".")
+        binding = resolution.bindings.get((id_, key))
+        how = ""
+        if binding is not None and binding.requirement.contract == "secret":
+            how = f"; for yours, say `source: operator` for `{key}` in {binding.requirement.at.file}"
+        raise UsageError(f"{name} is made by the vault: nobody hands it over{how}")
     if not new:
         names = ", ".join(sorted(asked)) or "nothing that an operator hands over"
         raise not_found_error(

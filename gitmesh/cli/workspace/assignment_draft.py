@@ -301,6 +301,9 @@ def _schema(mesh: Mesh, module: Module, key: str) -> Schema:
     settable = value_schemas(mesh, module)
     if key in settable:
         return settable[key]
+    if key in module.requires and module.requires[key].contract == "secret":
+        message = f"`{module.name}` takes no value `{key}`: that is a secret, which the vault makes"
+        raise UsageError(message, f"gitmesh reveal {module.name}@NODE.{key}")
     hint = did_you_mean(key, list(settable)) or f"; there is {_list(settable) or 'none'}"
     raise UsageError(f"`{module.name}` takes no value `{key}`{hint}")
 

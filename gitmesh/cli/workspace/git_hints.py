@@ -139,16 +139,17 @@ def with_way_back(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refu
     ]
     named = {each.at.file for each in refusals}
     changed = sorted(changed, key=lambda each: each[1] not in named)[:_TRIED]
-    known = {(each.code, each.subject) for each in checkout.resolve()[1]}
+    known = set(map(_identity, checkout.resolve()[1]))
 
     @cache
     def left(number: int, path: str) -> set[tuple[Code, str]]:
         trial = checkout.with_files({path: earlier[number].files[path]})
-        return {(each.code, each.subject) for each in trial.resolve()[1]}
+        return set(map(_identity, trial.resolve()[1]))
 
     def answered(refusal: Refusal) -> Refusal:
-        key = refusal.code, refusal.subject
-        for number, path in changed if key in known else ():
+        key = _identity(refusal)
+        # In a merge the file as it was lacks all of the other side.
+        for number, path in changed if key in known and refusal.code is not Code.FILE_CONFLICT else ():
             if left(number, path) <= known - {key}:
                 command = _restore(earlier[number], path)
                 back = Fix(f"take back all that was changed in {path}", command, cost=Cost.DISCARDS_TEXT)
@@ -156,6 +157,11 @@ def with_way_back(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refu
         return refusal
 
     return tuple(map(answered, refusals))
+
+
+def _identity(refusal: Refusal) -> tuple[Code, str]:
+    """Of two that claim a name, a trial may blame the other one: it does not ask git who came first."""
+    return refusal.code, "" if refusal.code is Code.NAME_HELD else refusal.subject
 
 
 def _for_branch(refusal: Refusal, checkout: Checkout) -> Refusal:

@@ -80,8 +80,11 @@ def _conflict_fixes(file: str, blob: bytes) -> tuple[Fix, ...]:
         return (Fix(by_hand),)
     upper, lower = _WHOLE_SIDES if is_whole else _MARKED_SIDES
     then = f"{shlex.quote(file)} && git add {shlex.quote(file)}"
+    is_stash = b">>>>>>> Stashed changes" in blob
+    above = "what is committed" if is_stash else "yours in a merge, main's in a rebase"
+    below = "yours, from the stash" if is_stash else "yours in a rebase"
     return (
-        Fix("keep the upper side: yours in a merge, main's in a rebase", f"{upper} {then}"),
-        Fix("or the lower side: yours in a rebase", f"{lower} {then}"),
+        Fix(f"keep the upper side: {above}", f"{upper} {then}"),
+        Fix(f"or the lower side: {below}", f"{lower} {then}"),
         Fix(f"or {by_hand}"),
     )
