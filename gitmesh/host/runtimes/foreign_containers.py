@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator
 from functools import cached_property
 from pathlib import Path
 
-from gitmesh.core.adopt.inspect_output import RunningContainer, parse_inspect_output
-from gitmesh.core.adopt.recognize import is_same
+from gitmesh.core.adopt.inspect_output import MountPoint, RunningContainer, parse_inspect_output
+from gitmesh.core.adopt.recognize import is_called, is_same
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.declaration import PublishSpec
 from gitmesh.core.model.ids import module_of
@@ -68,7 +68,7 @@ class ForeignContainers:
                     f"{each.name} of {each.engine} runs the same, and this may begin without its data; "
                     "to go on with that, in the mesh's repository: "
                     f"gitmesh node adopt {filled.id.partition('@')[2]}; "
-                    f"if that is done, or nothing is to be kept: {takeover_command([each])}",
+                    f"if that is done, or nothing is to be kept: {self._command(filled, each)}",
                     Reason.AWAITS_TAKE_OVER,
                 )
         image = repository(filled.containers[container].spec.image)
@@ -78,7 +78,7 @@ class ForeignContainers:
                 is_clash = resource.startswith("port ") and repository(each.image) != image
                 raise ContainerError(
                     f"{each.name} of {each.engine}, which is not gitmesh's, has {resource}; if this is to "
-                    f"take its place: {takeover_command([each])}",
+                    f"take its place: {self._command(filled, each)}",
                     Reason.PORT_TAKEN if is_clash else Reason.AWAITS_TAKE_OVER,
                 )
 
@@ -99,9 +99,21 @@ class ForeignContainers:
             if each.id in ended:
                 _stop(self._root, each)
         for id_ in sorted(ended):
-            run(takeovers[id_], "rm", id_)
+            _remove(takeovers[id_], id_)
         self._running[:] = [each for each in self._running if each.id not in ended]
         save_takeovers(self._root, {id_: engine for id_, engine in takeovers.items() if id_ not in ended})
+
+    def _command(self, filled: FilledAssignment, first: RunningContainer) -> str:
+        """The take-over of `first`, and of the rest of its project whose place the assignment takes."""
+        images = {repository(each.spec.image) for each in filled.containers.values()}
+        project = (each for each in self._running if first.project and each.project == first.project)
+        rest = (
+            each
+            for each in project
+            if each != first and repository(each.image) in images
+            if any(is_called(each, name) for name in filled.containers)
+        )
+        return takeover_command([first, *rest])
 
     def _in_the_way(self, filled: FilledAssignment, container: str) -> Iterator[tuple[RunningContainer, str]]:
         for each in self._running:
@@ -129,6 +141,19 @@ def _stop(root: RootDir, container: RunningContainer) -> None:
     done = run(container.engine, "stop", container.id)
     if done.returncode:
         raise ContainerError(f"{container.name} of {container.engine} could not be stopped")
+
+
+def _remove(engine: str, id_: str) -> None:
+    """Docker's stays, stopped, where it has an anonymous volume: only by its container does compose find that
+    again, and does `docker volume prune` spare it. podman 4 can't keep one from starting at a boot."""
+    if engine == "docker":
+        volumes = run(
+            engine, "container", "inspect", "--format={{range .Mounts}}{{.Name}} {{end}}", id_
+        ).stdout
+        is_needed = any(MountPoint("", each).is_anonymous for each in volumes.split())
+        if is_needed and run(engine, "update", "--restart=no", id_).returncode == 0:
+            return
+    run(engine, "rm", id_)
 
 
 def _would_be_left_behind(filled: FilledAssignment, container: str, stranger: RunningContainer) -> bool:
