@@ -17,6 +17,7 @@ from gitmesh.composefile.value import ComposeLine
 from gitmesh.composefile.words import to_module_name
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Json
+from gitmesh.images import facts_of
 
 Keys = tuple[str, ...]
 Slots = dict[tuple[str, str], dict[Keys, Json]]
@@ -97,6 +98,11 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
         ledger.ask(entry.at, entry.about, "it is not taken over: the module keeps what it had there")
     for name, is_lost in lost.items():
         tell(f"requires.{name}", is_lost=is_lost)
+    for name in _late_passwords(module, before):
+        why = (
+            "a server reads a new password only while it has no data: else set it there by its own tools too"
+        )
+        ledger.ask(at, f"requires.{name}", f"{why}; `gitmesh reveal` shows it")
     folders = {**before.get(FOLDERS, {}), **draft.folders}
     assignment = {
         key: {name: each for name, each in entries.items() if name.partition(".")[0] not in unread}
@@ -110,6 +116,17 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
         files={name: blob for name, blob in draft.files.items() if mounts_file(module, name)},
         folders={name: each for name, each in folders.items() if name in module["requires"]},
     )
+
+
+def _late_passwords(module: Json, before: Json) -> list[str]:
+    """The new secrets with which a database that was there `before` would make its first login."""
+    found = set()
+    for name in section(module, "containers").keys() & section(before, "containers").keys():
+        service = module["containers"][name]
+        facts, slots = facts_of(repository_of(service)), _slots(service)
+        for variable in () if facts is None else facts.login.get("password", ()):
+            found.update(_bindings(slots.get(("variable", variable), {})))
+    return sorted(found - section(before, "requires").keys())
 
 
 def _drafted_as(service: dict[str, Json], variable: str) -> str:

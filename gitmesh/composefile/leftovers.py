@@ -16,7 +16,7 @@ from gitmesh.composefile.addresses import own_words
 from gitmesh.composefile.choices import OWN_KEY
 from gitmesh.composefile.readers import contents
 from gitmesh.composefile.redis import RedisServer
-from gitmesh.composefile.scene import ImportContext
+from gitmesh.composefile.scene import ImportContext, is_store
 from gitmesh.composefile.servers import MYSQL, Server
 from gitmesh.composefile.words import (
     LISTS,
@@ -84,6 +84,7 @@ def ask_of_leftovers(context: ImportContext) -> None:
     _ask_of_lost_names(context, settings)
     if context.project.runs:
         return
+    _ask_of_open_stores(context)
     for part in [*context.public, *(each for each in parts if parts[each].under("ports"))][:1]:
         change = "its ports have other numbers"
         if context.public:
@@ -190,6 +191,7 @@ def _ask_of_server(context: ImportContext, server: Server, staying: str) -> None
     settings = [name for name in own if name not in login and not last_word(name).endswith(_USUAL)]
     mounted = [each.target for each in context.mounts if each.part == server.part and not each.is_written]
     lost = [*settings, *mounted, *value.under("configs"), *value.map.keys() & {"command"}]
+    rights = _lost_rights(context, server)
     again = "and, before it has data, remove the module and import anew"
     if isinstance(server, RedisServer):
         lost, again = [], "and import again with --yes"
@@ -198,8 +200,33 @@ def _ask_of_server(context: ImportContext, server: Server, staying: str) -> None
         change = "the mesh's server is MariaDB, and gives one database with one login"
     elif lost or staying:
         change = "the mesh's server has its own version and settings, and gives one database with one login"
+    elif rights:
+        change = "the mesh's server gives one database with one login"
     else:
         return
+    change += rights
     change += f"; it runs without {', '.join(f'`{each}`' for each in lost)}" if lost else ""
     how = f"If that won't do, say `{OWN_KEY}: container` in this service, {again}"
     context.account.ask(value.at, server.part, f"{change}{staying}. {how}")
+
+
+def _lost_rights(context: ImportContext, server: Server) -> str:
+    """A clause where its users were administrators, as the one user of PostgreSQL's image is."""
+    if server.facts.contract == "postgres-database":
+        return f", which is no superuser: list what it creates under `extensions` of `{server.requirement}`"
+    variables = (
+        each for user in server.users for each in context.project.parts[user].under("environment").values()
+    )
+    is_root = any(re.search(r"(?:^|//|=)root(?:$|[:@;&])", each.text) for each in variables)
+    return ", which is not root" if is_root and not isinstance(server, RedisServer) else ""
+
+
+def _ask_of_open_stores(context: ImportContext) -> None:
+    """Docker kept other projects from a store that asks for no login."""
+    for part, value in context.project.parts.items():
+        service = context.containers.get(context.names[part])
+        if service is None or not is_store(value) or "files" in service or part in context.public:
+            continue
+        if not any(f"${{{name}:" in str(service) for name in context.secrets.used):
+            why = "nothing gives it a password, and the node's other containers reach it: do you trust them?"
+            context.account.ask(value.at, f"{part}'s network", why)

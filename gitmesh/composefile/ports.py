@@ -39,7 +39,7 @@ def put_ports(
     """Require the ports of a service, and publish them. The public one is reached by its route."""
     ports: list[str] = into.setdefault("publish", [])
     if public is not None:
-        ports.append(_put_route(context, part, public))
+        ports.append(_put_route(context, part, public, into))
     found: dict[tuple[int, str], tuple[ComposeValue, set[str]]] = {}
     for port in value.under("ports").values():
         listens, protocol = port.map["target"].text, port.get("protocol")
@@ -118,7 +118,7 @@ def note_dropped_names(context: ImportContext, part: str, public: PublicService 
             context.account.leave(setting.at, f"{part}.{key}", f"{shown}: {why}")
 
 
-def _put_route(context: ImportContext, part: str, public: PublicService) -> str:
+def _put_route(context: ImportContext, part: str, public: PublicService, into: dict[str, Json]) -> str:
     """Require the port and the way to it; returns the port's name."""
     port = context.require("http", {"host": "port", "listens": public.port})
     asks: dict[str, Json] = {"module": "route", "upstream": f"${{{port}:address}}"}
@@ -160,6 +160,8 @@ def _put_route(context: ImportContext, part: str, public: PublicService) -> str:
         return port
     if not was_public(value):
         why = f"its route lets everybody in; if it is for your own network, take `{name}` out of the module"
+        if f"${{{name}:" in str(into):
+            why += ", and write its address where variables read that"
         context.account.ask(value.at, part, why)
     if host is not None and _is_name(host):
         context.values[f"{name}.name"] = host

@@ -124,7 +124,10 @@ def _doubt(name: str, value: Text) -> str:
     if not text and needs_value(name):
         return "it is empty; if it needs a value, give it one in your files, and import again"
     if name.endswith("HOST_AUTH_METHOD") and text == "trust":
-        return "it lets in without a password, and the node's other containers reach it: give it one"
+        return (
+            "it lets in without a password, and the node's other containers reach it: give it one. "
+            "With data that takes `ALTER ROLE … PASSWORD`, and `scram-sha-256` for `trust` in its pg_hba.conf"
+        )
     return ""
 
 

@@ -35,3 +35,20 @@ def test_a_folder_without_a_definition_is_not_called_a_module(mesh):
     (mesh / "modules/wiki").mkdir()
     (mesh / "modules/wiki/compose.yaml").write_text("")
     assert "modules/wiki has files, and no module.yaml" in imported(mesh, APP).output
+
+
+def test_an_application_is_told_that_it_is_no_superuser_any_more(mesh):
+    assert (
+        "no superuser: list what it creates under `extensions` of `database`"
+        in imported(mesh, APP, SERVER).output
+    )
+
+
+def test_a_password_that_comes_after_the_data_has_to_be_set_by_hand(mesh):
+    web = "web: {image: a/b:1}"
+    said = imported(
+        mesh, web, "db: {image: 'postgres:17', environment: [POSTGRES_HOST_AUTH_METHOD=trust]}"
+    ).output
+    assert "pg_hba.conf" in said and "nothing gives it a password" in said
+    said = imported(mesh, web, SERVER).output
+    assert "a new password only while it has no data" in said and "nothing gives it a password" not in said

@@ -78,7 +78,9 @@ def test_a_database_is_required_and_wired(folder: Path) -> None:
     }
     assert done.assignment == {"values": {"web.name": "git.forge.net"}}
     assert not done.account.of(Disposition.LEFT)
-    assert all("everybody" in each.message for each in done.account.of(Disposition.ASKS))
+    assert all(
+        "everybody" in each.message or each.about == "db" for each in done.account.of(Disposition.ASKS)
+    )
     assert refused(done) == []
 
 

@@ -146,7 +146,7 @@ def test_one_question_names_what_the_server_was_told_and_what_its_users_still_sa
     done = drafted(folder, text.replace("{POSTGRES_USER", "{LC_COLLATE: C, POSTGRES_USER"))
     question = said(done, Disposition.ASKS)["db"]
     assert "without `LC_COLLATE`; look at what stays as it was: `PGSSLMODE`, `OWNER`." in question
-    assert "db" not in said(drafted(folder, project()), Disposition.ASKS)
+    assert "its own version" not in said(drafted(folder, project()), Disposition.ASKS)["db"]
 
 
 @pytest.mark.parametrize(

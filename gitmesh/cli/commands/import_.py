@@ -301,9 +301,15 @@ def _drop_answered(checkout: Checkout, module: str, node: str | None, ledger: Le
     standing = [each for each in checkout.mesh.assignments.values() if each.module == module]
     standing = [each for each in standing if node in (None, each.node)]
     for entry in ledger.of(Disposition.ASKS) if standing else ():
+        secret = (entry.command or "").partition("gitmesh hand MODULE@NODE.")[2]
         if all(_has_option(each, entry.command or "") for each in standing):
             del ledger.entries[entry]
             ledger.take(entry.at, entry.about, f"its assignment has the answer to `{entry.command}`")
+        elif secret and all(f"{each.id}.{secret}" in checkout.mesh.handed for each in standing):
+            del ledger.entries[entry]
+            ledger.ask(
+                entry.at, entry.about, "it was handed over: has its value changed since?", entry.command
+            )
 
 
 def _has_option(assignment: Assignment, command: str) -> bool:
