@@ -89,6 +89,7 @@ class ModuleDraft(Struct, frozen=True):
     tells_secret: str = ""
     folders: Mapping[str, str] = {}
     env_files: tuple[str, ...] = ()
+    project: str = ""
 
     @property
     def remembered(self) -> dict[str, Json]:
@@ -588,5 +589,6 @@ def _drafted(context: ImportContext, name: str) -> ModuleDraft:
         account=context.account.reworded(context.secrets.masked) if leak else context.account,
         tells_secret=leak,
         folders=context.folders,
+        project=to_module_name(context.project.name),
         env_files=tuple(name for name, is_there in context.project.env_files.items() if is_there),
     )

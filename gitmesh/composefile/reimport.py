@@ -63,7 +63,9 @@ def kept(draft: ModuleDraft, staying: Mapping[str, str] | None = None) -> bytes:
     files = dict(sorted({**(staying or {}), **files}.items()))
     folders = {FOLDERS: dict(draft.folders)} if draft.folders else {}
     sources = {_ENV_FILES: list(draft.env_files)} if draft.env_files else {}
-    return _HEAD + format_document({"drafted": draft.module, "beside": files, **folders, **sources})
+    return _HEAD + format_document(
+        {"project": draft.project, "drafted": draft.module, "beside": files, **folders, **sources}
+    )
 
 
 def previous_draft(blob: bytes) -> Json:
@@ -74,6 +76,12 @@ def previous_draft(blob: bytes) -> Json:
         return None
     known = folders.items() if isinstance(folders, dict) else ()
     return {**drafted, FOLDERS: {name: str(each) for name, each in known}}
+
+
+def previous_project(blob: bytes) -> str:
+    """The name of the project that `kept` remembers, as a module spells it; empty where there is none."""
+    name = _at(read(KEPT, blob)[0], ("project",))
+    return name if isinstance(name, str) else ""
 
 
 def why_unread(project: Project, blob: bytes) -> str:

@@ -94,3 +94,34 @@ def test_half_of_an_imported_project_is_not_taken_up(mesh):
 def test_a_slip_in_what_adopt_is_given_is_named(mesh):
     assert "it names no container" in adopted(mesh)
     assert "did you mean `wiki-db-1`" in adopted(mesh, SERVER, options=("--match", "db=wiki"))
+
+
+def test_a_draft_leaves_the_edge_its_port_and_is_told_of_a_route(mesh, monkeypatch):
+    image = {"docker.io/a/b:1": RemoteImage(f"sha256:{'0' * 64}")}
+    monkeypatch.setattr("gitmesh.cli.commands.node_adopt_draft._images", lambda *_: image)
+    gitmesh("move", "caddy@delphi", "athens", "--repo", mesh)
+    web = container("web", "a/b:1", [], [], {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "80"}]})
+    route = re.search("require `(.*)`", adopted(mesh, web, options=("--match", "wiki-web-1=blog")))[1]
+    file = mesh / "modules/blog/module.yaml"
+    file.write_text(file.read_text().replace("requires:\n", f"requires:\n  {route}\n"))
+    gitmesh("set", "blog@athens", "web.name", "blog.example.org", "--repo", mesh)
+    assert gitmesh("check", "--repo", mesh).exit_code == 0
+
+
+def test_an_edge_that_comes_later_is_not_the_first_to_give_way(mesh, monkeypatch):
+    image = {"docker.io/a/b:1": RemoteImage(f"sha256:{'0' * 64}")}
+    monkeypatch.setattr("gitmesh.cli.commands.node_adopt_draft._images", lambda *_: image)
+    web = container("web", "a/b:1", [], [], {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "80"}]})
+    adopted(mesh, web, options=("--match", "wiki-web-1=blog"))
+    said = gitmesh("move", "caddy@delphi", "athens", "--repo", mesh).output
+    assert re.search(r"gitmesh place (\S+)", said)[1] == "blog@athens"
+
+
+def test_an_import_takes_its_own_project_alone_whatever_the_module_is_called(mesh):
+    (mesh.parent / "wiki/compose.yaml").write_text("services: {web: {image: a/b:1, ports: ['80:80']}}")
+    gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki", "--node", "athens", "--name", "pages")
+    other = container("web", "a/b:1", [], [])
+    other["Config"]["Labels"]["com.docker.compose.project"] = "staging"
+    assert "was imported from another project, `wiki`" in adopted(mesh, other)
+    said = adopted(mesh, container("web", "a/b:1", [], []))
+    assert "pages@athens takes over" in said and "people will reach it as pages.example.org" in said

@@ -90,7 +90,7 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
         raise CommandError(f"nodes/{name}.yaml is refused itself", "gitmesh check")
     running = _running(source)
     matches = _matches(pairs, running)
-    before, (modules, drafted) = checkout, _new_modules(checkout, matches, running)
+    before, (modules, drafted) = checkout, _new_modules(checkout, name, matches, running)
     found: dict[str, Json] = {"drafted": drafted, "adoptions": [], "left_alone": [], "take_over": None}
     checkout = checkout.with_files(modules)
     if any(each not in checkout.mesh.modules for each in matches.values()):
@@ -183,7 +183,7 @@ def _matches(pairs: Iterable[str], running: Sequence[RunningContainer]) -> dict[
 
 
 def _new_modules(
-    checkout: Checkout, matches: Mapping[str, str], running: Sequence[RunningContainer]
+    checkout: Checkout, node: str, matches: Mapping[str, str], running: Sequence[RunningContainer]
 ) -> tuple[dict[str, bytes], list[Json]]:
     """The files of the modules that `matches` names and that are not there, and what there is to say of each.
     Raises CommandError."""
@@ -199,7 +199,7 @@ def _new_modules(
         if f"modules/{name}" in checkout.mesh.broken or is_near:
             known_module(checkout.mesh, name)
         files[f"modules/{name}/module.yaml"], said = draft_module_file(
-            with_logins(checkout), name, containers
+            with_logins(checkout), node, name, containers
         )
         drafted.append(said)
     return files, drafted
@@ -471,15 +471,14 @@ def _left_alone(
         {"text": "if it is one", "options": f"--match {it.name}={each}"}
         for each in left.modules or ("MODULE",)
     ]
-    if not left.modules:
-        ways.append({"text": "to draft a module of it", "options": draft_options(mesh, it, running)})
-        if files := it.labels.get("com.docker.compose.project.config_files"):
-            command = f"gitmesh import compose {shlex.join(files.split(','))}"
-            ways.append({"text": "or, with a route and the mesh's database", "command": command})
-        for id_, adoption in adopted.items() if it.project else ():
-            if any(one.project == it.project for one in adoption.there.values()):
-                undo = f"gitmesh unassign {id_.replace('@', ' ')}"
-                ways.append({"text": f"before that, since {id_} has a part of its project", "command": undo})
+    ways.append({"text": "to draft a module of it", "options": draft_options(mesh, it, running)})
+    if files := it.labels.get("com.docker.compose.project.config_files"):
+        command = f"gitmesh import compose {shlex.join(files.split(','))}"
+        ways.append({"text": "or, with a route and the mesh's database", "command": command})
+    for id_, adoption in adopted.items() if it.project else ():
+        if any(one.project == it.project for one in adoption.there.values()):
+            undo = f"gitmesh unassign {id_.replace('@', ' ')}"
+            ways.append({"text": f"before that, since {id_} has a part of its project", "command": undo})
     return {"name": it.name, "engine": it.engine, "why": left.why, "ways": ways}
 
 

@@ -12,6 +12,7 @@ from gitmesh.composefile.ledger import Disposition, plaintext_warning
 from gitmesh.composefile.leftovers import LOST_NAME
 from gitmesh.composefile.variables import SHELL_QUESTION
 from gitmesh.composefile.words import to_module_name
+from gitmesh.core.adopt.assignment import insisted_ports
 from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.images.registry import (
@@ -26,7 +27,9 @@ OWN = "our-"
 """Before the name that is proposed for a draft, where a module has that of its project."""
 
 
-def draft_module_file(mesh: Mesh, name: str, running: Sequence[RunningContainer]) -> tuple[bytes, Json]:
+def draft_module_file(
+    mesh: Mesh, node: str, name: str, running: Sequence[RunningContainer]
+) -> tuple[bytes, Json]:
     """The file of the module `name`, and what there is to say of it. Raises CommandError."""
     if to_module_name(name) != name:
         raise UsageError(f"`{name}` is no name of a module; `{to_module_name(name)}` is one")
@@ -35,6 +38,11 @@ def draft_module_file(mesh: Mesh, name: str, running: Sequence[RunningContainer]
     done = draft(project, name, mesh, images)
     if done.tells_secret:
         raise CommandError(f"a secret of what runs would stand in the module `{name}`; nothing was written")
+    insisted = insisted_ports(mesh, node, name)
+    for port in done.module["requires"].values():
+        if port.get("number") in insisted:
+            del port["number"]
+            port.pop("reach", None)
     said: dict[str, Json] = {
         "module": name,
         "containers": [each.name for each in running],

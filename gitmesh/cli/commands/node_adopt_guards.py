@@ -7,6 +7,7 @@ from itertools import product
 
 from gitmesh.cli.commands.node_adopt_server import contract_of, database_containers, is_client
 from gitmesh.cli.workspace.checkout import Checkout
+from gitmesh.composefile.reimport import KEPT, previous_project
 from gitmesh.composefile.words import to_module_name
 from gitmesh.core.adopt.assignment import Adoption
 from gitmesh.core.adopt.data_checks import databases
@@ -18,16 +19,22 @@ from gitmesh.core.model.mesh import Json, Mesh, Module
 def strangers(
     checkout: Checkout, node: str, adoption: Adoption, matched: Collection[str]
 ) -> list[UnrecognizedContainer]:
-    """Its containers, where they have no more than the image in common with a deployed assignment."""
+    """Its containers, where they have no more than the image in common with a deployed assignment, or
+    with an import."""
     own = checkout.mesh.modules[adoption.module].containers
-    is_known = any(
+    project = previous_project(checkout.files.get(f"modules/{adoption.module}/{KEPT}", b""))
+    projects = {to_module_name(each.project) for each in adoption.there.values() if each.project}
+    is_known = project in projects or any(
         each.name in matched or is_same(each, adoption.module, name, own[name].image)
         for name, each in adoption.there.items()
     )
-    if is_known or not _other_places(checkout, node, adoption):
-        return []
-    why = f"{adoption.module}@{node} has its image, and is deployed with other data or ports"
-    return [UnrecognizedContainer(each, why) for each in adoption.there.values()]
+    if not is_known and _other_places(checkout, node, adoption):
+        why = f"{adoption.module}@{node} has its image, and is deployed with other data or ports"
+        return [UnrecognizedContainer(each, why) for each in adoption.there.values()]
+    if not is_known and project and projects:
+        why = f"`{adoption.module}` has its image, and was imported from another project, `{project}`"
+        return [UnrecognizedContainer(each, why, (adoption.module,)) for each in adoption.there.values()]
+    return []
 
 
 def second_data(checkout: Checkout, node: str, adoption: Adoption) -> Iterator[str]:

@@ -4,7 +4,7 @@ identity (E6, G13, B14). Pure; whatever can't be kept is said, and no secret is.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -23,6 +23,7 @@ from gitmesh.core.adopt.takeover_plan import has_files
 from gitmesh.core.model.identity import make_identity
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import (
+    Assignment,
     Container,
     EnvFile,
     Json,
@@ -97,7 +98,7 @@ def adopt(
         if len(alike) > 1 and not is_called(running, name):
             adoption.notes.append(f"{running.name} is taken for `{name}`, though it is called otherwise")
         _directories(adoption, node, module, container, running, is_imported=is_imported)
-        _ports(adoption, module, container, running, _insisted(mesh, node, module))
+        _ports(adoption, module, container, running, insisted_ports(mesh, node.name, module.name))
     learnt = infer_values(mesh, module, there)
     adoption.values = _values(mesh, module, learnt)
     _identity(
@@ -111,6 +112,7 @@ def adopt(
     adoption.against += data_obstacles(mesh, node.name, module, there, supplied)
     adoption.notes += first_start_warnings(mesh, module, there)
     adoption.notes += _not_running(module, there, () if standing is None else standing.place)
+    adoption.notes += _new_names(module, standing, there.values()) if standing is not None else ()
     _secrets(adoption, mesh, module, node.name, is_imported=is_imported)
     return adoption
 
@@ -175,8 +177,11 @@ def _place(
 ) -> None:
     source = it.source
     if running.goes_with_volumes and it.is_anonymous:
+        keeper = f"{running.name}-volumes"
         adoption.against.append(
-            f"`{requirement.name}` is a volume that goes with {running.name} (`--rm`): copy {source} first"
+            f"`{requirement.name}` is a volume that goes with {running.name} (`--rm`): keep it by "
+            f"`{running.engine} create --name {keeper} --volumes-from {running.name} {running.image}`, stop "
+            f"{running.name}, start it anew with `--volumes-from {keeper}` for `--rm`, and run this again"
         )
         return
     if mount.sub:
@@ -219,12 +224,12 @@ def _other_literals(container: Container, running: RunningContainer) -> Iterator
 # --- ports ---------------------------------------------------------------------------------------------
 
 
-def _insisted(mesh: Mesh, node: Node, module: Module) -> dict[Json, str]:
+def insisted_ports(mesh: Mesh, node: str, module: str) -> dict[Json, str]:
     """The ports that the node's edge, or another service for everybody, can't do without, and whose."""
     return {
         port.asks["number"]: each.id
         for each in mesh.assignments.values()
-        if each.node == node.name and each.module != module.name and each.module in mesh.modules
+        if each.node == node and each.module != module and each.module in mesh.modules
         for port in mesh.modules[each.module].requires.values()
         if "number" in port.asks and port.asks.get("reach") == "public"
         if port.name not in each.place and (not port.optional or port.name in each.uses)
@@ -246,7 +251,14 @@ def _ports(
         if not found or (port := found[0][0].port) == asks.get("number"):
             continue
         if port in insisted:
-            adoption.notes.append(f"port {port} is that of {insisted[port]}, so its `{name}` gets another")
+            lost = f"port {port} is that of {insisted[port]}, so its `{name}` gets another"
+            if any(each.contract == "route" for each in module.requires.values()):
+                adoption.notes.append(lost)
+            else:
+                route = f"web: {{module: route, upstream: '${{{name}:address}}'}}"
+                adoption.first.append(
+                    f"{lost}; for people to reach it by a name, let its module require `{route}`"
+                )
         else:
             adoption.place[name] = port
 
@@ -263,6 +275,19 @@ def _values(mesh: Mesh, module: Module, learnt: InferredValues) -> dict[str, str
         if setting in value_schemas(mesh, module) and len(found) == 1 and not requirement.optional:
             values[setting] = next(iter(found))
     return values
+
+
+def _new_names(module: Module, standing: Assignment, there: Iterable[RunningContainer]) -> Iterator[str]:
+    """The public names of which what runs tells nothing. WordPress has its own in its database."""
+    told = " ".join(
+        text for each in there for text in (*each.env.values(), *each.labels.values(), *each.command)
+    )
+    for key in (f"{each.name}.name" for each in module.requires.values() if each.contract == "route"):
+        if (name := str(standing.values.get(key, ""))) not in told:
+            yield (
+                f"people will reach it as {name}; if it has had another name, its data may lead them there: "
+                f"gitmesh set {standing.id} {key} VALUE"
+            )
 
 
 def _identity(adoption: Adoption, mesh: Mesh, module: Module, node: Node, learnt: InferredValues) -> None:

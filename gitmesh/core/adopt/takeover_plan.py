@@ -116,4 +116,4 @@ def _environment(container: ContainerSpec, running: RunningContainer) -> Iterato
     known |= {each.removesuffix("FILE").rstrip("_") for each in known if each.endswith("_FILE")}
     gone = sorted(running.env.keys() - known - _OF_ANY_IMAGE)
     if gone:
-        yield f"the module does not set {', '.join(gone)}"
+        yield f"the module does not set {', '.join(gone)}; its image may"

@@ -132,8 +132,9 @@ def _held(each: PortRequest, number: int, other: PortRequest) -> Refusal:
     holder = f"{other.assignment.id}.{other.requirement.name}"
     answers = [place_fix(each.assignment, each.requirement, "place it at another port")]
     asks = each.requirement.asks
-    if asks.get("number") == number != other.requirement.asks.get("number") and asks.get("reach") == "public":
-        # The world knocks at this number, as at an edge's 80.
+    comes_first = bool(each.assignment.holds) or other.requirement.asks.get("number") != number
+    if comes_first and asks.get("number") == number and asks.get("reach") == "public":
+        # The world knocks at this number, as at an edge's 80. Of two that insist, a seat's holder wins.
         answers.insert(0, place_fix(other.assignment, other.requirement, f"place {holder} at another port"))
     return Refusal(
         Code.PORT_HELD,
