@@ -30,8 +30,8 @@ PORT = {(5432, "tcp"): (PublishedPort(address="", port=31004),)}
 COMPOSED = {"com.docker.compose.project": "store", "com.docker.compose.service": "db"}
 
 
-def found_beside(stranger, folder: Path, monkeypatch, declaration=DECLARATION):
-    monkeypatch.setattr(foreign_containers, "running_here", lambda: (stranger,))
+def found_beside(stranger, folder: Path, monkeypatch, declaration=DECLARATION, others=()):
+    monkeypatch.setattr(foreign_containers, "running_here", lambda: (stranger, *others))
     filled = fill(declaration, VALUES).assignments[ID]
     with RootDir(folder) as root, pytest.raises(ContainerError) as raised:
         foreign_containers.ForeignContainers(root, "ours").check(filled, "db")
@@ -67,3 +67,16 @@ def test_a_directory_of_another_container_is_not_missed_in_this_one(tmp_path, mo
 def test_other_software_at_its_port_is_a_failure(tmp_path, monkeypatch):
     (found,) = found_beside(replace(OTHER, ports=PORT), tmp_path, monkeypatch)
     assert found.condition.reason is Reason.PORT_TAKEN and found.error
+
+
+def test_one_command_takes_over_all_that_the_assignment_has_of_a_project(tmp_path, monkeypatch):
+    two = replace(STORE, containers={**STORE.containers, "copy": STORE.containers["db"]})
+    copy = {**COMPOSED, "com.docker.compose.service": "copy"}
+    others = [
+        replace(SAME, name="copy", id="2", labels=copy),
+        replace(SAME, name="theirs", id="3", labels={**copy, "com.docker.compose.project": "shop"}),
+        replace(SAME, name="extra", id="4", labels={**copy, "com.docker.compose.service": "extra"}),
+    ]
+    declared = replace(DECLARATION, assignments={ID: two})
+    (found,) = found_beside(replace(SAME, labels=COMPOSED), tmp_path, monkeypatch, declared, others)
+    assert found.condition.message.endswith("gitmesh pull --take-over old --take-over copy")

@@ -86,7 +86,8 @@ def test_a_stranger_is_taken_over_once_a_person_says_so(
     run = (engine, "run", "--detach", "--init", "--restart=always")
     id_ = bench.machine(*run, "--name=forge", *options, IMAGE, "sleep", "inf").strip()
     worker, other = (
-        bench.machine(*run, f"--name={name}", IMAGE, "sleep", "inf").strip() for name in ("worker", "other")
+        bench.machine(*run, f"--name={name}", "--volume=/spool", IMAGE, "sleep", "inf").strip()
+        for name in ("worker", "other")
     )
 
     declared = adopted(bench, tmp_path, engine)
@@ -104,7 +105,11 @@ def test_a_stranger_is_taken_over_once_a_person_says_so(
     assert bench.inside(FORGE, "forge", "cat", "/data/kept") == "a repository"
     assert data.stat().st_ino == before.st_ino, "its data was not moved"
     left = bench.machine(engine, "ps", "--all", "--quiet", "--no-trunc")
-    assert id_ not in left and worker not in left, "no boot brings them back"
+    assert id_ not in left, "no boot brings it back"
+    assert (worker in left) == (engine == "docker"), "it alone knows its anonymous volume"
+    if worker in left:
+        state = "--format={{.State.Running}} {{.HostConfig.RestartPolicy.Name}}"
+        assert bench.machine(engine, "inspect", state, worker).split() == ["false", "no"]
     assert other in running(bench, engine), "what nobody named is left alone"
     again = bench.apply(declared, Values())[FORGE]
     assert (again.changed, again.started, again.stopped) == ((), (), ())
