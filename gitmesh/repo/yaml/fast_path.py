@@ -60,6 +60,7 @@ _PASTED = rf"(?m)(?:^|[\[{{,:?-])[ \t]*[{_MARKS}]|[{_SPACES}]|[ \t][{_MARKS}][^ 
 """Where one of them may stand for YAML's own. In prose most don't, and the slow reader need not look."""
 
 
+@lru_cache(maxsize=1024)  # an editing command loads the mesh several times
 def is_safe_for_fast_reader(text: str) -> bool:
     """Whether both readers read this text alike, whatever they make of it, and ryaml in linear time."""
     return (
