@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.cli.begun import gitmesh
 from tests.cli.test_behind import said
 from tests.cli.test_earlier_names import deploy, run
 from tests.world import World
@@ -30,6 +31,21 @@ def test_a_place_is_held_until_its_data_has_left(world, place):
     assert [each["subject"] for each in said(world, "check")["refusals"]] == ["gitea@athens.data"]
     run(world, "place", "vaultwarden@athens", "data", "/srv/other")
     (refusal,) = said(world, "check")["refusals"]
-    assert refusal["message"] == "the data of vaultwarden@athens.data still lies in /srv/a/b"
+    assert refusal["message"].endswith("that the data of vaultwarden@athens.data has left /srv/a/b")
     run(world, "place", "gitea@athens", "data", "/srv/a/bc")
     assert said(world, "check")["result"] == "resolved"
+
+
+def test_who_gets_the_place_of_what_is_unassigned_is_told_whose_data_that_is(world):
+    run(world, "unassign", "vaultwarden", "athens")
+    run(world, "assign", "redis", "athens", "--place", "data=/srv/a/b")
+    plan = gitmesh("plan", "--repo", world.mesh).output
+    assert "was vaultwarden@athens.data" in plan and "only if nothing is there" not in plan
+
+
+def test_unassigning_frees_no_place_that_data_was_to_leave(world):
+    run(world, "place", "vaultwarden@athens", "data", "/srv/other")
+    deploy(world)
+    run(world, "unassign", "vaultwarden", "athens")
+    run(world, "assign", "redis", "athens", "--place", "data=/srv/a/b")
+    assert [each["code"] for each in said(world, "check")["refusals"]] == ["place-held"]

@@ -335,6 +335,9 @@ def _kept(
     renamed = _moved(before, after)
     names = {new_id: old_id for old_id, new_id in renamed.items()}
     taken_up = {(taken.assignment, taken.requirement) for taken in new.taken_up.values()}
+    for id_, name, step in _handed_on(before, after):
+        taken_up.add((id_, name))
+        yield step
     for id_, each in sorted(after.assignments.items()):
         earlier = before.of(names.get(id_, id_))
         for name, why_empty in _begins_empty(new.mesh, id_, earlier, each, renamed):
@@ -360,6 +363,22 @@ def _kept(
         for name, provider in sorted(each.leaving.items()):
             if earlier.leaving.get(name) != provider:
                 yield Step(Verb.LEAVE_PROVIDER, f"{id_}.{name}", (provider, "what it made stays there"))
+
+
+def _handed_on(before: Record, after: Record) -> Iterator[tuple[str, str, Step]]:
+    """The directories, by assignment and name, that were another identity's and become no orphan between."""
+    was = {
+        (node_of(id_), where): (each.as_, f"{id_}.{name}")
+        for id_, each in before.assignments.items()
+        for name, where in each.places.items()
+        if name not in each.moving
+    }
+    for id_, each in sorted(after.assignments.items()):
+        for name, where in sorted(each.places.items()):
+            identity, whose = was.get((node_of(id_), where), (each.as_, ""))
+            if identity != each.as_:
+                why = (f"was {whose}", f"by {id_}.{name}")
+                yield id_, name, Step(Verb.TAKE_UP_DATA, f"{where} on {node_of(id_)}", why)
 
 
 def _is_store(declared: Mapping[str, Declaration], id_: str, name: str) -> bool:

@@ -9,6 +9,7 @@ from gitmesh.core.definition.checker import place_fix, value_fix
 from gitmesh.core.model.declaration import TextWithHoles
 from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.hostname import canonical
+from gitmesh.core.model.identity import identity_of
 from gitmesh.core.model.mesh import Json, Mesh, ProviderKind
 from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace
@@ -102,8 +103,8 @@ def check_places(draft: ResolutionDraft) -> list[Refusal]:
         for inner, second in places[1:]:
             if not inner.startswith(outer):
                 outer, first = inner, second
-            elif _is_deployed(draft, second) and not _is_deployed(draft, first):
-                refusals.append(_overlap(second, first, "holds"))  # the one without data there gives way
+            elif _claim(draft, second) > _claim(draft, first):
+                refusals.append(_overlap(second, first, "holds"))
             else:
                 refusals.append(_overlap(first, second))
     return refusals
@@ -112,25 +113,34 @@ def check_places(draft: ResolutionDraft) -> list[Refusal]:
 def check_left_places(draft: ResolutionDraft) -> Iterator[Refusal]:
     """Refuse a new directory where another assignment's data still lies. Only from the formats of 0.2.0 on,
     since an audit resolves the deploys of 0.1.0 again."""
-    left = [
-        (id_, *each) for id_, entry in draft.next_record.assignments.items() for each in entry.moving.items()
-    ]
+    entries = {**draft.record.assignments, **draft.next_record.assignments}  # also what is unassigned now
+    left = [(id_, *each) for id_, entry in entries.items() for each in entry.moving.items()]
     by_node = _directories(draft) if left and can_read(draft.formats, V0_2) else {}
     for id_, name, origin in left:
         old = origin.location.rstrip("/") + "/"
         for place, new in by_node.get(origin.node, ()):
-            overlaps = place.startswith(old) or old.startswith(place)
-            if overlaps and new.consumer.id != id_ and not _is_deployed(draft, new):
+            is_another = identity_of(new.consumer, None) != entries[id_].as_ and new.consumer.id != id_
+            if (
+                (place.startswith(old) or old.startswith(place))
+                and is_another
+                and not _is_deployed(draft, new)
+            ):
                 yield Refusal(
                     Code.PLACE_HELD,
                     f"{new.consumer.id}.{new.requirement.name}",
-                    f"the data of {id_}.{name} still lies in {origin.location}",
+                    f"no deploy has heard yet that the data of {id_}.{name} has left {origin.location}",
                     new.consumer.at.child("place", new.requirement.name).of_value(),
                     answers=(
                         place_fix(new.consumer, new.requirement, "place it elsewhere"),
-                        Fix(f"or take this place later, once a deploy has seen {id_} at its new one"),
+                        _later(draft, id_),
                     ),
                 )
+
+
+def _later(draft: ResolutionDraft, holder: str) -> Fix:
+    if holder not in draft.mesh.assignments:
+        return Fix(f"or deploy first that {holder} is unassigned, and purge or take up what it leaves")
+    return Fix(f"or take this place later: once `gitmesh status` calls {holder} well, deploy and `git fetch`")
 
 
 def _directories(draft: ResolutionDraft) -> dict[str, list[tuple[str, Binding]]]:
@@ -141,6 +151,11 @@ def _directories(draft: ResolutionDraft) -> dict[str, list[tuple[str, Binding]]]
             location = str(binding.fields["location"]).rstrip("/") + "/"
             by_node.setdefault(binding.consumer.node, []).append((location, binding))
     return by_node
+
+
+def _claim(draft: ResolutionDraft, directory: Binding) -> tuple[bool, bool]:
+    """The lesser gives way: one without data there, and then one that a person has placed."""
+    return _is_deployed(draft, directory), directory.requirement.name not in directory.consumer.place
 
 
 def _is_deployed(draft: ResolutionDraft, directory: Binding) -> bool:
