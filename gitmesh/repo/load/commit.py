@@ -308,19 +308,20 @@ class _CommitLoader:
             overridden = f"modules/{name}/{OVERRIDE}" in self.files
             if fits and overridden:
                 value, fits = self._overridden(file, value, f"modules/{name}/{OVERRIDE}")
+            folder = file.removesuffix("/module.yaml")
+            own = self.paths.beside.get(f"modules/{name}", {}) if overridden else {}
+            beside = {**self.paths.beside.get(folder, {}), **own}
+            sources = (
+                artifact_refusal(f"modules/{name}/{path}" if path in own else f"{folder}/{path}", blob)
+                for path, blob in beside.items()
+            )
+            artifacts = [each for each in sources if each is not None]
+            self.refusals += [each for each in artifacts if each not in self.refusals]
             if fits and self._same("module", name, file, value):
-                folder = file.removesuffix("/module.yaml")
-                own = self.paths.beside.get(f"modules/{name}", {}) if overridden else {}
-                beside = {**self.paths.beside.get(folder, {}), **own}
                 module, refused = read_module(file, value, beside)
                 refused += check_module(module, contracts, seats, broken)
-                sources = (
-                    artifact_refusal(f"modules/{name}/{path}" if path in own else f"{folder}/{path}", blob)
-                    for path, blob in beside.items()
-                )
-                refused += [each for each in sources if each is not None]
                 self.refusals += refused
-                if not refused:
+                if not refused and not artifacts:
                     modules[name] = module
             if name not in modules:
                 self.broken.add(f"modules/{name}")

@@ -63,13 +63,20 @@ def artifact_refusal(file: str, blob: bytes) -> Refusal | None:
         mend = f"git lfs untrack {quoted} && git add --renormalize {quoted}"
         answer = Fix("keep the file in git itself", mend)
         return Refusal(Code.FILE_KIND, file, message, At(file), answers=(answer,))
-    if (b"<<<<<<<" in blob or b">>>>>>>" in blob) and (marker := _MARKERS.search(blob)):
+    if marker := _first_marker(file, blob):
         line = blob.count(b"\n", 0, marker.start()) + 1
         at = At(file, span=Span(line, 1, line, 8))
         message = "a merge was not finished here: its markers still stand in the file"
         ways = _conflict_fixes(file, blob)
         return Refusal(Code.FILE_CONFLICT, file, message, at, "not yours nor theirs", answers=ways)
     return None
+
+
+def _first_marker(file: str, blob: bytes) -> re.Match[bytes] | None:
+    if (b"<<<<<<<" in blob or b">>>>>>>" in blob) and (marker := _MARKERS.search(blob)):
+        return marker
+    # In any other file such a line may underline a heading.
+    return re.search(rb"(?m)^={7}\r?$", blob) if b"=======" in blob and file.endswith(".yaml") else None
 
 
 def _conflict_fixes(file: str, blob: bytes) -> tuple[Fix, ...]:
