@@ -41,6 +41,12 @@ def requirements_in_use(module: Json) -> set[str]:
     return found
 
 
+def unpublished_ports(module: Json) -> set[str]:
+    """The ports of services that were taken out. Whoever takes their place gets them, with their routes."""
+    published = {port for _, service in _services(module).values() for port in service.get("publish") or ()}
+    return {port for route in _ways(module) for port in _upstream(module, route)} - published
+
+
 def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: bool = True) -> ModuleDraft:
     """The draft with all that the import `before` had and the `current` module still has, bound as it was;
     its account lists that. Unless all of the files could be read (`is_whole`), a setting that seems gone

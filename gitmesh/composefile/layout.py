@@ -28,6 +28,8 @@ def format_document(document: dict[str, Json]) -> bytes:
 def put_laid_out(blob: bytes, keys: tuple[str, ...], value: Json) -> bytes:
     """As `put`, but a map is written as in a new module where the file's own layout allows that. Raises
     UneditableError."""
+    if len(keys) == 2 and not read("module.yaml", blob)[0].get(keys[0]):
+        return put_laid_out(blob, keys[:1], {keys[1]: value})  # an empty section has no layout
     plain = put(blob, keys, value)
     if not isinstance(value, dict) or (len(keys) == 2 and keys[0] == "requires"):
         return plain

@@ -13,6 +13,8 @@ from msgspec import Struct
 from gitmesh.composefile.quoting import quotable
 from gitmesh.composefile.value import UNSET, ComposeValue, blank_unset
 
+NO_HTTP = ("traefik.tcp.", "traefik.udp.")
+"""How the labels begin that tell nothing of a route."""
 _LABEL = re.compile(r"traefik\.|caddy(?:$|[._])|com\.github\.(?:nginx-proxy|jrcs)\.")
 _VARIABLE = re.compile(
     r"VIRTUAL_(?!ENV)\w+|NETWORK_ACCESS|HTTPS_METHOD|HSTS|SSL_POLICY|CERT_NAME|EXTERNAL_HTTPS?_PORT"
@@ -105,7 +107,7 @@ def upstream(part: ComposeValue) -> tuple[str, str]:
     """The scheme and the port at which a proxy reaches it; each is empty where nothing says it."""
     scheme = port = ""
     for _, name, value in proxy_settings(part):
-        if name.startswith(("traefik.tcp.", "traefik.udp.")):
+        if name.startswith(NO_HTTP):
             continue
         if name == "caddy.reverse_proxy" and (found := re.search(_UPSTREAMS, value.text)):
             scheme, port = scheme or found[1] or "", port or found[2] or ""

@@ -131,6 +131,7 @@ def _is_hidden(part: ComposeValue) -> bool:
         (name.lower().endswith(".entrypoints") and not _USUAL_ENTRANCE.search(value.text))
         or (name == "traefik.enable" and value.text == "false")
         for name, value in part.under("labels").items()
+        if not name.lower().startswith(proxy.NO_HTTP)
     )
 
 

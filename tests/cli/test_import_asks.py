@@ -52,3 +52,20 @@ def test_a_password_that_comes_after_the_data_has_to_be_set_by_hand(mesh):
     assert "pg_hba.conf" in said and "nothing gives it a password" in said
     said = imported(mesh, web, SERVER).output
     assert "a new password only while it has no data" in said and "nothing gives it a password" not in said
+
+
+def test_a_renamed_service_has_the_port_and_the_layout_of_the_old_one(mesh):
+    imported(mesh, "wbe: {image: a/b:1, ports: ['80:80']}")
+    file, compose = mesh / "modules/wiki/module.yaml", mesh.parent / "wiki/compose.yaml"
+    first = file.read_text()
+    file.write_text(first.partition("  wbe:")[0])
+    compose.write_text(compose.read_text().replace("wbe", "web"))
+    gitmesh("import", "compose", compose, "--yes", "--repo", mesh)
+    assert file.read_text() == first.replace("wbe", "web")
+
+
+def test_all_conflicts_of_a_module_are_said_at_once(mesh):
+    imported(mesh, APP)
+    for file in (mesh / "modules/wiki").iterdir():
+        file.write_text(f"=======\n{file.read_text()}")
+    assert gitmesh("check", "--repo", mesh).output.count("refused[file-conflict]") == 2

@@ -91,3 +91,7 @@ def test_a_service_that_gets_no_route_says_so(folder):
 def test_the_port_of_a_tcp_router_is_not_the_routes(folder):
     done = web(folder, RULE, "traefik.tcp.services.ssh.loadbalancer.server.port=22", PORT.format("a", 3000))
     assert done.module["requires"]["http"]["listens"] == 3000
+    assert (
+        "optional"
+        not in web(folder, RULE, "traefik.tcp.routers.ssh.entrypoints=ssh").module["requires"]["web"]
+    )

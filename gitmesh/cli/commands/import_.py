@@ -33,6 +33,7 @@ from gitmesh.composefile.carry_over import (
     note_names,
     requirements_in_use,
     service_images,
+    unpublished_ports,
     why_unseen,
 )
 from gitmesh.composefile.draft import ModuleDraft, draft
@@ -206,7 +207,8 @@ def _drafted(project: Project, module: str, checkout: Checkout, form: str) -> Mo
     before = previous_draft(checkout.files.get(f"modules/{module}/{KEPT}", b""))
     current = read("module.yaml", checkout.files.get(f"modules/{module}/module.yaml", b""))[0]
     current = current if isinstance(current, dict) else None
-    drafted = draft(project, module, checkout.mesh, images, why, before, requirements_in_use(current))
+    in_use = requirements_in_use(current) - unpublished_ports(current)
+    drafted = draft(project, module, checkout.mesh, images, why, before, in_use)
     if drafted.tells_secret:
         note = (
             f"the secret at {drafted.tells_secret} would stand in the module, so nothing was written: the "
@@ -394,7 +396,8 @@ def _assigned(
     if standing is None and others:
         # Most often it was moved, and the command comes from the shell's history.
         message = (
-            f"there is {others[0]} already: import without --node, and assign a second one if you want it"
+            f"there is {others[0]} already: import without --node; `gitmesh move` or `unassign` corrects a "
+            "wrong node, and `assign` adds a second one"
         )
         raise UsageError(message, f"gitmesh assign {module} {node}")
     if standing is None and module in draft.checkout.mesh.modules:
