@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh import fsops
+from gitmesh.core.adopt.inspect_output import MountPoint, RunningContainer
 from gitmesh.core.model.marker import FreshStart, Marker
 from gitmesh.core.model.record import Orphan
 from gitmesh.fsops import RootDir
@@ -173,3 +174,14 @@ def test_a_beginning_at_another_place_says_nothing_of_this_one(root: RootDir) ->
     orphan = Orphan("directory", id_, name, "athens", OLD, as_=spec.as_)
     purged = purge(root, replace(DECLARATION, purging={"o3": orphan}), AppliedState(), ())
     assert "no marker says" in purged.failed["o3"] and root.read(f"{OLD}/precious") == b"data"
+
+
+@pytest.mark.rule("G12")
+@pytest.mark.parametrize(("source", "stays"), [(OLD, True), (f"{OLD}/deep", True), ("/var/lib", False)])
+def test_what_somebodys_container_runs_on_is_not_purged_nor_once_that_stops(root, source, stays):
+    orphan = Orphan("directory", "old@athens", "data", "athens", OLD, as_="old_athens")
+    root.write(f"{OLD}/{MARKER}", marker_blob(Marker(DECLARATION.mesh, "old_athens", "data")))
+    blog = RunningContainer(name="blog", engine="docker", image="a/b", mounts={"/data": MountPoint(source)})
+    for running in ([blog], []):
+        purge(root, replace(DECLARATION, purging={"o3": orphan}), AppliedState(), (), running=running.copy)
+        assert (root.stat(f"{OLD}/precious") is not None) == stays

@@ -8,11 +8,12 @@ from __future__ import annotations
 import os
 import re
 import stat
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 
 from msgspec import Struct, field
 
+from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.marker import FreshStart
 from gitmesh.core.model.paths import is_at_or_below
@@ -30,6 +31,7 @@ from gitmesh.host.node.expectations import (
     marker_in,
 )
 from gitmesh.host.node.home import HOME
+from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import AppliedState
 
 _OWN = (f"/{HOME}", "/run/gitmesh", "/etc/gitmesh")
@@ -50,11 +52,13 @@ def purge(
     applied: AppliedState,
     before: tuple[str, ...],
     awaited: Callable[[str], bool] = lambda _: False,
+    running: Callable[[], Iterable[RunningContainer]] = tuple,
 ) -> PurgeResult:
     """Remove each directory that is to be purged, but for those that were `before`, whatever lies there now.
 
-    One that anything uses or is mounted in stays, and is named; so does one whose assignment is `awaited` at
-    another place, and one whose content may be somebody else's. A killed purge goes on with the next pull.
+    One that anything uses, any `running` container too, or is mounted in stays, and is named; so does one
+    whose assignment is `awaited` at another place, and one whose content may be somebody else's. A killed
+    purge goes on with the next pull.
     """
     purged = PurgeResult()
     for id_, orphan in sorted(declaration.purging.items()):
@@ -63,6 +67,7 @@ def purge(
         if id_ not in before:
             try:
                 _check(root, orphan.where, dict(_used(declaration, applied)))
+                _leave_to_containers(root, orphan, declaration, running())
                 if awaited(orphan.assignment) and holds_anything(root, orphan.where):
                     raise OSError(
                         f"it may be the only copy, and goes once {orphan.assignment} works at its new place: "
@@ -76,7 +81,7 @@ def purge(
                 forget(root, orphan.where, declaration)
                 if _remove(root, orphan.where):
                     purged.done.append(f"purged {id_}: {root.shown(orphan.where)}")
-            except (OSError, PathEscapeError) as error:
+            except (OSError, PathEscapeError, ContainerError) as error:
                 purged.failed[id_] = f"{root.shown(orphan.where)} is not purged: {error_reason(error)}"
                 continue
         purged.ids.append(id_)
@@ -132,6 +137,22 @@ def _check(root: RootDir, where: str, used: Mapping[str, str]) -> None:
             raise OSError(
                 f"its disk is not mounted at {point}: mount it, or take it out of /etc/fstab if it is gone"
             )
+
+
+def _leave_to_containers(
+    root: RootDir, orphan: Orphan, declaration: Declaration, running: Iterable[RunningContainer]
+) -> None:
+    """What was adopted may have gone back to compose. A folder above it is mounted to watch or back it up."""
+    for each in (each for each in running if not each.is_of_gitmesh):
+        # A mount may name it by a link.
+        if any(
+            _is_within(root, os.path.realpath(mount.source), orphan.where) for mount in each.mounts.values()
+        ):
+            # It is that one's now. With its marker it would be purged as soon as the container restarts.
+            if _is_its_own(root, orphan, declaration):
+                forget(root, orphan.where, declaration)
+                root.remove(f"{orphan.where}/{MARKER}")
+            raise OSError(f"{each.name} of {each.engine} runs on it: revert the commit of this purge")
 
 
 def _is_within(root: RootDir, inner: str, outer: str) -> bool:

@@ -23,6 +23,7 @@ from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_documents import last_answers
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.apply import ApplyStepResult
+from gitmesh.host.runtimes.foreign_containers import running_here
 from gitmesh.trust.documents import ApplyFailure, Confirm, purged_message
 from gitmesh.trust.keys import raw_seal
 from gitmesh.trust.seal import seal_issued
@@ -51,7 +52,7 @@ def provide(node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult) -> 
     granted = grant_accounts(node.root, bundle.declaration, succeeded)
     provision_result.failed += granted.failed
     notes.new += [*granted.did, *_news(provision_result.confirms, confirmed)]
-    _purge(node, bundle, applied.runs, notes)
+    _purge(node, bundle, applied, notes)
     return ProvideResult(provision_result, notes)
 
 
@@ -96,10 +97,11 @@ def _done(confirm: Confirm, last: Confirm | None) -> str:
     return f"{verb} the login"
 
 
-def _purge(node: LocalNode, bundle: OpenedBundle, runs: tuple[str, ...], notes: Notes) -> None:
+def _purge(node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult, notes: Notes) -> None:
     """Remove the orphaned directories that an operator named, and say what is gone, also at providers."""
-    awaited = Reports(node.cache, node.installed, bundle.verified, runs).awaited
-    purged = purge(node.root, bundle.declaration, node.state.applied(), node.state.purged(), awaited)
+    awaited = Reports(node.cache, node.installed, bundle.verified, applied.runs).awaited
+    running = running_here if applied.runtime.starts_containers else tuple
+    purged = purge(node.root, bundle.declaration, node.state.applied(), node.state.purged(), awaited, running)
     node.state.save_purged(purged.ids)
     notes.new += purged.done
     notes.failed += [ApplyFailure(id_, message) for id_, message in purged.failed.items()]
