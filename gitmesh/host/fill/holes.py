@@ -192,7 +192,8 @@ def _bring_over(declaration: Declaration, id_: str, name: str) -> str:
         else ""
     )
     return (
-        f"it is stopped, and its data is at {spec.moving[name]}: {how}; then, in the mesh's repository: "
+        f"it {'is stopped' if is_provider else 'has not started'}, and its data is at {spec.moving[name]}: "
+        f"{how}; then, in the mesh's repository: "
         f"{assign_command(id_, f'--moved {name}')}; {back}or, to begin with nothing: "
         f"{assign_command(id_, f'--fresh {name}')}"
     )

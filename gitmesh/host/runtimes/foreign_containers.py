@@ -104,16 +104,18 @@ class ForeignContainers:
         save_takeovers(self._root, {id_: engine for id_, engine in takeovers.items() if id_ not in ended})
 
     def _command(self, filled: FilledAssignment, first: RunningContainer) -> str:
-        """The take-over of `first`, and of the rest of its project whose place the assignment takes."""
+        """The take-over of `first`, all else in the assignment's way, and what it has of that project."""
         images = {repository(each.spec.image) for each in filled.containers.values()}
         project = (each for each in self._running if first.project and each.project == first.project)
         rest = (
             each
             for each in project
-            if each != first and repository(each.image) in images
+            if repository(each.image) in images
             if any(is_called(each, name) for name in filled.containers)
         )
-        return takeover_command([first, *rest])
+        in_the_way = (each for name in filled.containers for each, _ in self._in_the_way(filled, name))
+        named = {each.id for each in (first, *rest, *in_the_way)}
+        return takeover_command(each for each in self._running if each.id in named)
 
     def _in_the_way(self, filled: FilledAssignment, container: str) -> Iterator[tuple[RunningContainer, str]]:
         for each in self._running:
