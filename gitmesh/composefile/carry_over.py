@@ -26,6 +26,7 @@ _READ = re.compile(r"(?<!\$)\$\{([a-z0-9-]+):[a-z]")
 _FILE = re.compile(r"(?i)_+FILE$|^FILE_+")
 _PLACES = ("env", "env-file", "when", "mounts", "files", "publish")
 _PROGRAM = ("entrypoint", "command", "health")
+_TRUST = ". Then write `scram-sha-256` for `trust` in its pg_hba.conf, and restart it"
 
 
 class RenamedServiceError(Exception):
@@ -104,11 +105,12 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
         ledger.ask(entry.at, entry.about, "it is not taken over: the module keeps what it had there")
     for name, is_lost in lost.items():
         tell(f"requires.{name}", is_lost=is_lost)
+    was_open = "HOST_AUTH_METHOD" in str(before)
     for name in _late_passwords(module, before):
         why = (
             "a server reads a new password only while it has no data: else set it there by its own tools too"
         )
-        ledger.ask(at, f"requires.{name}", f"{why}; `gitmesh reveal` shows it")
+        ledger.ask(at, f"requires.{name}", f"{why}; `gitmesh reveal` shows it{_TRUST * was_open}")
     folders = {**before.get(FOLDERS, {}), **draft.folders}
     assignment = {
         key: {name: each for name, each in entries.items() if name.partition(".")[0] not in unread}

@@ -90,6 +90,7 @@ class ModuleDraft(Struct, frozen=True):
     folders: Mapping[str, str] = {}
     env_files: tuple[str, ...] = ()
     project: str = ""
+    """as compose writes it into the labels of containers"""
 
     @property
     def remembered(self) -> dict[str, Json]:
@@ -589,6 +590,6 @@ def _drafted(context: ImportContext, name: str) -> ModuleDraft:
         account=context.account.reworded(context.secrets.masked) if leak else context.account,
         tells_secret=leak,
         folders=context.folders,
-        project=to_module_name(context.project.name),
+        project=context.project.name,
         env_files=tuple(name for name, is_there in context.project.env_files.items() if is_there),
     )

@@ -79,7 +79,7 @@ def previous_draft(blob: bytes) -> Json:
 
 
 def previous_project(blob: bytes) -> str:
-    """The name of the project that `kept` remembers, as a module spells it; empty where there is none."""
+    """The name of the project that `kept` remembers; empty where there is none."""
     name = _at(read(KEPT, blob)[0], ("project",))
     return name if isinstance(name, str) else ""
 

@@ -126,7 +126,8 @@ def _doubt(name: str, value: Text) -> str:
     if name.endswith("HOST_AUTH_METHOD") and text == "trust":
         return (
             "it lets in without a password, and the node's other containers reach it: give it one. "
-            "With data that takes `ALTER ROLE … PASSWORD`, and `scram-sha-256` for `trust` in its pg_hba.conf"
+            "With data that takes `ALTER ROLE … PASSWORD`, `scram-sha-256` for `trust` in its "
+            "pg_hba.conf, and a restart"
         )
     return ""
 

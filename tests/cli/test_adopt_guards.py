@@ -125,3 +125,12 @@ def test_an_import_takes_its_own_project_alone_whatever_the_module_is_called(mes
     assert "was imported from another project, `wiki`" in adopted(mesh, other)
     said = adopted(mesh, container("web", "a/b:1", [], []))
     assert "pages@athens takes over" in said and "people will reach it as pages.example.org" in said
+
+
+def test_an_import_under_another_name_comes_before_the_module_of_that_name(mesh):
+    file = mesh.parent / "wiki/compose.yaml"
+    file.write_text("name: redis\nservices: {redis: {image: 'redis:7'}}")
+    gitmesh("import", "compose", "--repo", mesh, file, "--node", "athens", "--name", "queue")
+    server = container("redis", "redis:7", [], [])
+    server["Config"]["Labels"]["com.docker.compose.project"] = "redis"
+    assert "queue@athens takes over" in adopted(mesh, server)

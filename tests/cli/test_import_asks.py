@@ -52,6 +52,7 @@ def test_a_password_that_comes_after_the_data_has_to_be_set_by_hand(mesh):
     assert "pg_hba.conf" in said and "nothing gives it a password" in said
     said = imported(mesh, web, SERVER).output
     assert "a new password only while it has no data" in said and "nothing gives it a password" not in said
+    assert "pg_hba.conf, and restart it" in said
 
 
 def test_a_renamed_service_has_the_port_and_the_layout_of_the_old_one(mesh):

@@ -13,6 +13,7 @@ import click
 from gitmesh.cli.commands.node_adopt_draft import OWN, draft_module_file, draft_options
 from gitmesh.cli.commands.node_adopt_guards import (
     idle_servers,
+    imported_projects,
     mind_clients,
     missing_servers,
     second_data,
@@ -210,10 +211,10 @@ def _adoptions(
 ) -> tuple[list[Adoption], list[UnrecognizedContainer]]:
     """What is taken up, and the rest. A server that an import made a requirement of is neither: the mesh has
     its own, which must not be put on this one's directory."""
-    mesh = checkout.mesh
+    mesh, projects = checkout.mesh, imported_projects(checkout)
     imported = {
         module: there.values()
-        for module, there in recognize(mesh, running, matches).modules.items()
+        for module, there in recognize(mesh, running, matches, projects).modules.items()
         if _is_imported(checkout, module)
     }
     copied = {
@@ -226,12 +227,10 @@ def _adoptions(
         each for of, there in imported.items() for each in replaced_redis(mesh.modules[of], there, running)
     ]
     replaced = [*copied.values(), *(each for each in gone if each.name not in matches)]
-    stopped = [
-        each for name, each in mesh.modules.items() if _is_imported(checkout, name) and name not in imported
-    ]
+    stopped = [(mesh.modules[name], project) for name, project in projects.items() if name not in imported]
     idle = list(idle_servers(stopped, running, matches))
     replaced += (each.container for each in idle)
-    found = recognize(mesh, (each for each in running if each not in replaced), matches)
+    found = recognize(mesh, (each for each in running if each not in replaced), matches, projects)
     adoptions: list[Adoption] = []
     for name, there in found.modules.items():
         databases, is_imported = [each for of, each in copied if of == name], _is_imported(checkout, name)
@@ -328,6 +327,7 @@ def _draft(checkout: Checkout, node: str, adoption: Adoption) -> AssignmentDraft
         try:
             wanted["values", key] = parse_value(checkout.mesh, module, key, text)
         except UsageError:
+            del adoption.values[key]
             adoption.notes.append(f"`{key}` can't be what it is there: `gitmesh set` says it anew")
             continue
         if _is_default(checkout, adoption.module, key, wanted["values", key]):

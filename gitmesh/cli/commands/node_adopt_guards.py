@@ -8,12 +8,17 @@ from itertools import product
 from gitmesh.cli.commands.node_adopt_server import contract_of, database_containers, is_client
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.composefile.reimport import KEPT, previous_project
-from gitmesh.composefile.words import to_module_name
 from gitmesh.core.adopt.assignment import Adoption
 from gitmesh.core.adopt.data_checks import databases
 from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.adopt.recognize import UnrecognizedContainer, is_same
 from gitmesh.core.model.mesh import Json, Mesh, Module
+
+
+def imported_projects(checkout: Checkout) -> dict[str, str]:
+    """By imported module, the compose project that it was made of; empty where that is not remembered."""
+    kept = {name: checkout.files.get(f"modules/{name}/{KEPT}") for name in checkout.mesh.modules}
+    return {name: previous_project(blob) for name, blob in kept.items() if blob is not None}
 
 
 def strangers(
@@ -22,8 +27,8 @@ def strangers(
     """Its containers, where they have no more than the image in common with a deployed assignment, or
     with an import."""
     own = checkout.mesh.modules[adoption.module].containers
-    project = previous_project(checkout.files.get(f"modules/{adoption.module}/{KEPT}", b""))
-    projects = {to_module_name(each.project) for each in adoption.there.values() if each.project}
+    project = imported_projects(checkout).get(adoption.module)
+    projects = {each.project for each in adoption.there.values() if each.project}
     is_known = project in projects or any(
         each.name in matched or is_same(each, adoption.module, name, own[name].image)
         for name, each in adoption.there.items()
@@ -98,12 +103,12 @@ def missing_servers(
 
 
 def idle_servers(
-    stopped: Iterable[Module], running: Sequence[RunningContainer], matched: Collection[str]
+    stopped: Iterable[tuple[Module, str]], running: Sequence[RunningContainer], matched: Collection[str]
 ) -> Iterator[UnrecognizedContainer]:
-    """The old servers of imported modules that are `stopped`. They are to be copied, and not taken up."""
-    for module, server in product(stopped, running):
+    """The old servers of imported modules that are `stopped`, each beside its project."""
+    for (module, project), server in product(stopped, running):
         required = {each.contract for each in module.requires.values()}
-        is_its = to_module_name(server.project) == module.name and contract_of(server) in required
+        is_its = server.project == (project or module.name) and contract_of(server) in required
         if (
             is_its
             and server.name not in matched

@@ -27,17 +27,25 @@ class Recognition(Struct):
     rest: list[UnrecognizedContainer] = field(default_factory=list)
 
 
-def recognize(mesh: Mesh, running: Iterable[RunningContainer], matches: Mapping[str, str]) -> Recognition:
+def recognize(
+    mesh: Mesh,
+    running: Iterable[RunningContainer],
+    matches: Mapping[str, str],
+    projects: Mapping[str, str] = {},
+) -> Recognition:
     """Find the module of each container that no mesh started; `matches` is what a person says, by its
-    name."""
+    name, and `projects` has by module the compose project that it was made of."""
     found = Recognition()
     foreign = sorted((each for each in running if not each.is_of_gitmesh), key=lambda each: each.name)
+    known = {each.name: name for each in foreign if (name := _imported_as(mesh, each, projects))} | dict(
+        matches
+    )
     # Who is known by name comes first, so that no guess takes its place.
     for each in sorted(
         foreign,
-        key=lambda each: (each.name not in matches, not _is_imported(mesh, each), not _is_named(mesh, each)),
+        key=lambda each: (each.name not in matches, each.name not in known, not _is_named(mesh, each)),
     ):
-        modules = [mesh.modules[matches[each.name]]] if each.name in matches else _modules(mesh, each)
+        modules = [mesh.modules[known[each.name]]] if each.name in known else _modules(mesh, each)
         if len(modules) == 1:
             _take(found, modules[0], each, each.name in matches)
         else:
@@ -48,8 +56,6 @@ def recognize(mesh: Mesh, running: Iterable[RunningContainer], matches: Mapping[
 
 def _modules(mesh: Mesh, there: RunningContainer) -> list[Module]:
     """Those that run its image; of several those that mount the most where it has something mounted."""
-    if _is_imported(mesh, there):
-        return [mesh.modules[_as_name(there.project)]]
     fits = {
         name: max(_fit(each, there) for each in same)
         for name, module in mesh.modules.items()
@@ -76,11 +82,17 @@ def _is_named(mesh: Mesh, there: RunningContainer) -> bool:
     )
 
 
-def _is_imported(mesh: Mesh, there: RunningContainer) -> bool:
-    module = mesh.modules.get(_as_name(there.project))
-    return module is not None and any(
-        is_same(there, module.name, name, each.image) for name, each in module.containers.items()
+def _imported_as(mesh: Mesh, there: RunningContainer, projects: Mapping[str, str]) -> str:
+    """The module that was made of its project, or is called so, and has its service; else empty."""
+    own = _as_name(there.project)
+    made = sorted(
+        (name for name, each in projects.items() if each and each == there.project),
+        key=lambda name: name != own,
     )
+    for name in (each for each in (*made, own) if each in mesh.modules):
+        if any(is_called(there, each.name) for each in _same_image(mesh.modules[name], there)):
+            return name
+    return ""
 
 
 def _as_name(text: str) -> str:
