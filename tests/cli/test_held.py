@@ -49,3 +49,14 @@ def test_unassigning_frees_no_place_that_data_was_to_leave(world):
     run(world, "unassign", "vaultwarden", "athens")
     run(world, "assign", "redis", "athens", "--place", "data=/srv/a/b")
     assert [each["code"] for each in said(world, "check")["refusals"]] == ["place-held"]
+
+
+@pytest.mark.parametrize("moves", [True, False])
+def test_neither_place_of_an_unfinished_move_is_called_the_older_copy(world, moves):
+    if moves:
+        run(world, "place", "vaultwarden@athens", "data", "/srv/other")
+        deploy(world)
+    run(world, "unassign", "vaultwarden", "athens")
+    deploy(world)
+    listed = gitmesh("purge", "--repo", world.mesh).output
+    assert "older copy" not in listed and listed.count("may be the only copy") == 2 * moves

@@ -228,7 +228,22 @@ def purge_warning(record: Record, orphan: Orphan) -> str | None:
             return f"may be the only copy: no deploy has heard yet that {id_} works at its new place"
         if was_left_by(each, orphan) and each.begun.get(orphan.requirement):
             return f"may be the only copy: {id_} once began its `{orphan.requirement}` empty, by `fresh`"
+    if _left_while_moving(record, orphan):
+        return (
+            f"may be the only copy: {orphan.assignment} was unassigned during a move, so look at both places"
+        )
     return None
+
+
+def _left_while_moving(record: Record, orphan: Orphan) -> bool:
+    """Whether an unassigned application had a move of this data of whose end no deploy has heard."""
+    left, name = record.unassigned.get(orphan.as_), orphan.requirement
+    if left is None:
+        return False
+    if name in left.moving and name in left.places and left.ran_as:
+        last = DataOrigin(node_of(left.ran_as[-1]), left.places[name])
+        return left.moving[name] != last or name in left.unconfirmed
+    return name in left.leaving
 
 
 def _order(each: Orphan) -> Key:
