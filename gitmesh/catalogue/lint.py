@@ -14,6 +14,7 @@ from msgspec import Struct
 from gitmesh.catalogue.image_facts import image_warnings
 from gitmesh.catalogue.literals import MeshLiterals, literal_warnings, written_out
 from gitmesh.core.definition.commands import command_flaws
+from gitmesh.core.definition.containers import unpublished_upstreams
 from gitmesh.core.definition.image_changes import image_flaws
 from gitmesh.core.definition.provides import open_api_warnings
 from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
@@ -76,6 +77,7 @@ def lint(
             (refusals if flaw.sure else warnings).append(flaw.refusal)
         warnings += literal_warnings(module, MeshLiterals() if _is_vendored(module) else given)
         warnings += needed_yet_unused(module, consumed)
+        warnings += unpublished_upstreams(module)
         warnings += open_api_warnings(module)
         warnings += image_warnings(module)
     refusals = [relocate_refusal(each, mesh.dropped_in) for each in refusals]

@@ -78,6 +78,7 @@ def _warnings(mesh: Mesh, record: Record) -> list[Refusal]:
     """What looks wrong in the modules that run, and in where they run: no gate runs the lint."""
     from gitmesh.catalogue.literals import MeshLiterals, given_names, literal_warnings, written_out
     from gitmesh.core.definition.commands import command_flaws
+    from gitmesh.core.definition.containers import unpublished_upstreams
     from gitmesh.core.definition.image_changes import image_flaws
     from gitmesh.core.definition.provides import open_api_warnings
     from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
@@ -90,7 +91,11 @@ def _warnings(mesh: Mesh, record: Record) -> list[Refusal]:
     found += removed_node_warnings(mesh, record)
     for name in {each.module for each in mesh.assignments.values()}:
         module = mesh.modules[name]
-        found += [*open_api_warnings(module), *needed_yet_unused(module, consumed)]
+        found += [
+            *open_api_warnings(module),
+            *needed_yet_unused(module, consumed),
+            *unpublished_upstreams(module),
+        ]
         found += [each.refusal for each in (*image_flaws(module), *command_flaws(module)) if not each.sure]
         if module.at.file.startswith("modules/"):
             written = list(written_out(module, names, own))

@@ -8,7 +8,7 @@ from functools import partial
 from graphlib import CycleError, TopologicalSorter
 
 from gitmesh.core.contract.values import check_value
-from gitmesh.core.definition.checker import ModuleChecker, suggest
+from gitmesh.core.definition.checker import ModuleChecker, module_refusal, suggest
 from gitmesh.core.definition.files import check_files, mount_targets
 from gitmesh.core.definition.variables import (
     EnvironmentPart,
@@ -19,10 +19,10 @@ from gitmesh.core.definition.variables import (
 )
 from gitmesh.core.model import schedule
 from gitmesh.core.model.image_versions import tag_of, version_of
-from gitmesh.core.model.mesh import Container, EnvFile, Job, Json, Mount, ProviderKind, Requirement
+from gitmesh.core.model.mesh import Container, EnvFile, Job, Json, Module, Mount, ProviderKind, Requirement
 from gitmesh.core.model.paths import is_at_or_below
-from gitmesh.core.model.reference import Text
-from gitmesh.core.model.refusal import At, Code, Cost, Fix, Put, RelatedPlace, drop_fix, fill_fix
+from gitmesh.core.model.reference import Text, references
+from gitmesh.core.model.refusal import At, Code, Cost, Fix, Put, Refusal, RelatedPlace, drop_fix, fill_fix
 
 _PLACES = ("directory", "volume", "access", "device")
 _PATH = re.compile(r"""(?:^|[:,;=\s"'\[]|(?:file|unix)://|sqlite[a-z0-9+]*:///)(/(?!/)[^:,;=\s"'\]?#]+)""")
@@ -374,3 +374,21 @@ def _tells(tag: str, version: str) -> bool:
     """Whether a tag has the version among its numbers, or has no numbers that could contradict it."""
     found = _NUMBERS.findall(tag)
     return not found or any(f"{each}.".startswith(f"{version}.") for each in found)
+
+
+def unpublished_upstreams(module: Module) -> Iterator[Refusal]:
+    """The ports that a route leads to and no container publishes. That is a warning: on the machine's own
+    network a program may listen there itself."""
+    published = {name for each in module.runs for part in parts(each) for name in part.of.publish}
+    routes = [each.at.keys for each in module.requires.values() if each.contract == "route"]
+    led_to = {
+        ref.requirement
+        for each in module.texts
+        if each.at.keys[:2] in routes
+        for ref in references(each.text)
+    }
+    for port in (module.requires[name] for name in sorted(led_to & module.requires.keys() - published)):
+        if port.contract == "port" and "listens" in port.asks:
+            message = f"a route leads to `{port.name}`, and no container publishes it"
+            answer = f"say `publish: [{port.name}]` for the container that answers"
+            yield module_refusal(module, Code.CONTAINER_UNKNOWN, message, port.at, answer)
