@@ -59,8 +59,9 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
     def tell(about: str, *, is_lost: bool, now: str = "") -> None:
         how = "no longer have it" if is_lost else f"now say it otherwise{now}"
         do = "take it out of" if is_lost else "write it anew in"
+        again = ", and import again" if "${" in now else ""  # which requires what it reads
         ledger.ask(
-            at, about, f"the files {how}, and it stays in the module; if that is meant, {do} {at.file}"
+            at, about, f"the files {how}, and it stays in the module; if that is meant, {do} {at.file}{again}"
         )
 
     lost = _carry_requirements(module["requires"], before, current)

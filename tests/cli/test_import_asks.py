@@ -70,3 +70,23 @@ def test_all_conflicts_of_a_module_are_said_at_once(mesh):
     for file in (mesh / "modules/wiki").iterdir():
         file.write_text(f"=======\n{file.read_text()}")
     assert gitmesh("check", "--repo", mesh).output.count("refused[file-conflict]") == 2
+
+
+def test_a_service_that_is_renamed_in_both_places_keeps_all_that_it_has(mesh):
+    imported(
+        mesh, "wbe: {image: a/b:1, ports: ['80:80'], environment: [SECRET_KEY=tulip]}", "job: {image: a/b:1}"
+    )
+    file, compose = mesh / "modules/wiki/module.yaml", mesh.parent / "wiki/compose.yaml"
+    for each in (file, compose):
+        each.write_text(each.read_text().replace("wbe:", "web:").replace("job:", "worker:"))
+    renamed = file.read_text()
+    said = gitmesh("import", "compose", compose, "--yes", "--repo", mesh).output
+    assert file.read_text() == renamed and "no longer" not in said
+
+
+def test_a_route_to_a_port_that_nothing_publishes_is_warned_of(mesh):
+    imported(mesh, "web: {image: a/b:1, ports: ['80:80']}")
+    assert not gitmesh("check", "--repo", mesh).stderr
+    file = mesh / "modules/wiki/module.yaml"
+    file.write_text(file.read_text().replace("publish: [http]", ""))
+    assert "no container publishes it" in gitmesh("check", "--repo", mesh).stderr

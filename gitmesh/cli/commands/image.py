@@ -113,7 +113,7 @@ def _lines(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageLine]:
     for name in dict.fromkeys(modules or defined):
         if name not in defined:
             # People give an assignment, `gitea@athens`, or an image, `gitea/gitea:1.24`.
-            meant = re.split("[@:]", name)[0].rpartition("/")[2]
+            meant = re.split("[@:]", name)[0].removesuffix("module.yaml").rstrip("/").rpartition("/")[2]
             raise UsageError(f"no module is called `{name}`{did_you_mean(meant, list(defined))}")
         file, override = defined[name], f"modules/{name}/{OVERRIDE}"
         own = file.startswith("modules/")

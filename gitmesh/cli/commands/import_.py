@@ -6,7 +6,7 @@ import fnmatch
 import re
 import shlex
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NoReturn
 
@@ -47,8 +47,9 @@ from gitmesh.composefile.reimport import (
     previous_draft,
     reimport_files,
     why_unread,
+    with_renames,
 )
-from gitmesh.composefile.scene import image_of
+from gitmesh.composefile.scene import container_names, image_of
 from gitmesh.composefile.value import ComposeLine, ComposeProblem, ComposeSyntaxError, scalars
 from gitmesh.composefile.words import to_module_name
 from gitmesh.core.model.ids import module_of
@@ -110,9 +111,10 @@ def compose(
         if broken is not None and f"modules/{module}/module.yaml" in checkout.files:
             # A broken file turns its routes off.
             raise CommandError(f"{broken.at}: {broken.message}; modules/{module} stays as it is")
-        if why := why_unread(project, checkout.files.get(f"modules/{module}/{KEPT}", b"")):
+        there = _module_files(checkout, module, project)
+        if why := why_unread(project, there.get(KEPT, b"")):
             raise CommandError(f"{why}; modules/{module} stays as it is")
-        draft = _drafted(project, module, checkout, form)
+        draft = _drafted(project, module, checkout, there, form)
         for each in _unnamed(files):
             why = "it is not read, though a plain `docker compose up` reads it: if it counts, name the folder"
             draft.account.ask(ComposeLine(str(each), 1), "", why)
@@ -122,7 +124,7 @@ def compose(
             draft.account.ask(ComposeLine(str(project.stand_in), 1), "", f"{why}; {how}")
         if not draft.module["containers"] and "jobs" not in draft.module:
             _end_without_module(draft.account, form)
-        changes, differences = _changes(checkout, module, draft)
+        changes, differences = _changes(there, module, draft)
         if differences:
             changes |= _followed(checkout, module, changes)
         _drop_answered(checkout.with_files(changes) if differences else checkout, module, node, draft.account)
@@ -199,13 +201,27 @@ def _unnamed(files: Sequence[Path]) -> list[Path]:
     return rest if len(rest) < len(usual) else []
 
 
-def _drafted(project: Project, module: str, checkout: Checkout, form: str) -> ModuleDraft:
+def _module_files(checkout: Checkout, module: str, project: Project) -> dict[str, bytes]:
+    """By name in its folder, with the last import's services called as they are today."""
+    folder = f"modules/{module}/"
+    there = {
+        path.removeprefix(folder): blob for path, blob in checkout.files.items() if path.startswith(folder)
+    }
+    current = read("module.yaml", there.get("module.yaml", b""))[0]
+    if KEPT in there and isinstance(current, dict):
+        there[KEPT] = with_renames(there[KEPT], current, container_names(project.parts).values())
+    return there
+
+
+def _drafted(
+    project: Project, module: str, checkout: Checkout, there: Mapping[str, bytes], form: str
+) -> ModuleDraft:
     """The module. Ends the command where a secret would be written. Raises CommandError where two services
     would run on the data of one, or it would lose what a registry said."""
     names = [name for part in project.parts.values() if (name := image_of(part))]
     images, why = inspect_images(names, with_logins(checkout).registries)
-    before = previous_draft(checkout.files.get(f"modules/{module}/{KEPT}", b""))
-    current = read("module.yaml", checkout.files.get(f"modules/{module}/module.yaml", b""))[0]
+    before = previous_draft(there.get(KEPT, b""))
+    current = read("module.yaml", there.get("module.yaml", b""))[0]
     current = current if isinstance(current, dict) else None
     in_use = requirements_in_use(current) - unpublished_ports(current)
     drafted = draft(project, module, checkout.mesh, images, why, before, in_use)
@@ -270,13 +286,10 @@ def _ask_if_renamed(checkout: Checkout, module: str, drafted: ModuleDraft) -> No
 
 
 def _changes(
-    checkout: Checkout, module: str, draft: ModuleDraft
+    there: Mapping[str, bytes], module: str, draft: ModuleDraft
 ) -> tuple[dict[str, bytes | None], list[ComposeChange]]:
     """The module's files as they will be, and what that changes in one that was imported before."""
     folder = f"modules/{module}/"
-    there = {
-        path.removeprefix(folder): blob for path, blob in checkout.files.items() if path.startswith(folder)
-    }
     if not there:
         return {f"{folder}{path}": blob for path, blob in initial_files(draft).items()}, []
     if there.keys().isdisjoint((KEPT, "module.yaml", OVERRIDE)):

@@ -174,7 +174,7 @@ def _matches(pairs: Iterable[str], running: Sequence[RunningContainer]) -> dict[
     names, matches = [each.name for each in running], {}
     for each in pairs:
         container, equals, module = each.partition("=")
-        if not equals:
+        if not equals or (module in names and container not in names):
             raise UsageError("--match takes CONTAINER=MODULE")
         if container not in names:
             meant = next((one.name for one in running if one.part == container), container)
