@@ -183,5 +183,5 @@ def test_what_somebodys_container_runs_on_is_not_purged_nor_once_that_stops(root
     root.write(f"{OLD}/{MARKER}", marker_blob(Marker(DECLARATION.mesh, "old_athens", "data")))
     blog = RunningContainer(name="blog", engine="docker", image="a/b", mounts={"/data": MountPoint(source)})
     for running in ([blog], []):
-        purge(root, replace(DECLARATION, purging={"o3": orphan}), AppliedState(), (), running=running.copy)
+        purge(root, replace(DECLARATION, purging={"o3": orphan}), AppliedState(), (), containers=running.copy)
         assert (root.stat(f"{OLD}/precious") is not None) == stays

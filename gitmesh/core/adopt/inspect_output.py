@@ -91,13 +91,15 @@ class RunningContainer(PartialStruct, frozen=True):
         return "gitmesh.mesh" in self.labels
 
 
-def parse_inspect_output(output: Json) -> tuple[RunningContainer, ...]:
-    """The containers that run, of those that podman or docker told of. Raises `InspectOutputError`."""
+def parse_inspect_output(output: Json, *, stopped: bool = False) -> tuple[RunningContainer, ...]:
+    """The containers that podman or docker told of and that run, or the `stopped` too.
+
+    Raises `InspectOutputError`."""
     if not isinstance(output, list) or not all(isinstance(each, dict) for each in output):
         raise InspectOutputError("expected a list, as `podman inspect` and `docker inspect` print it")
     if any("Config" not in each or "State" not in each for each in output):
         raise InspectOutputError("expected containers, as `podman inspect` and `docker inspect` print them")
-    running = [each for each in output if _map(each["State"]).get("Running")]
+    running = [each for each in output if stopped or _map(each["State"]).get("Running")]
     links = [link for each in running for link in _links(each)]
     return tuple(_inspected(each, links) for each in running)
 

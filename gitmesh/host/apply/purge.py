@@ -52,11 +52,11 @@ def purge(
     applied: AppliedState,
     before: tuple[str, ...],
     awaited: Callable[[str], bool] = lambda _: False,
-    running: Callable[[], Iterable[RunningContainer]] = tuple,
+    containers: Callable[[], Iterable[RunningContainer]] = tuple,
 ) -> PurgeResult:
     """Remove each directory that is to be purged, but for those that were `before`, whatever lies there now.
 
-    One that anything uses, any `running` container too, or is mounted in stays, and is named; so does one
+    One that anything uses, any of the `containers` too, or is mounted in stays, and is named; so does one
     whose assignment is `awaited` at another place, and one whose content may be somebody else's. A killed
     purge goes on with the next pull.
     """
@@ -67,7 +67,8 @@ def purge(
         if id_ not in before:
             try:
                 _check(root, orphan.where, dict(_used(declaration, applied)))
-                _leave_to_containers(root, orphan, declaration, running())
+                if root.stat(orphan.where) is not None:
+                    _leave_to_containers(root, orphan, declaration, containers())
                 if awaited(orphan.assignment) and holds_anything(root, orphan.where):
                     raise OSError(
                         f"it may be the only copy, and goes once {orphan.assignment} works at its new place: "
@@ -140,19 +141,22 @@ def _check(root: RootDir, where: str, used: Mapping[str, str]) -> None:
 
 
 def _leave_to_containers(
-    root: RootDir, orphan: Orphan, declaration: Declaration, running: Iterable[RunningContainer]
+    root: RootDir, orphan: Orphan, declaration: Declaration, containers: Iterable[RunningContainer]
 ) -> None:
     """What was adopted may have gone back to compose. A folder above it is mounted to watch or back it up."""
-    for each in (each for each in running if not each.is_of_gitmesh):
+    for each in (each for each in containers if not each.is_of_gitmesh):
         # A mount may name it by a link.
         if any(
             _is_within(root, os.path.realpath(mount.source), orphan.where) for mount in each.mounts.values()
         ):
-            # It is that one's now. With its marker it would be purged as soon as the container restarts.
+            # It is that one's now. With its marker it would be purged at the next `compose down`.
             if _is_its_own(root, orphan, declaration):
                 forget(root, orphan.where, declaration)
                 root.remove(f"{orphan.where}/{MARKER}")
-            raise OSError(f"{each.name} of {each.engine} runs on it: revert the commit of this purge")
+            raise OSError(
+                f"{each.name} of {each.engine} mounts it: revert the commit of this purge; if nobody needs "
+                "it, remove it by hand"
+            )
 
 
 def _is_within(root: RootDir, inner: str, outer: str) -> bool:

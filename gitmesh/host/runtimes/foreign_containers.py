@@ -27,24 +27,21 @@ _DOCKER = Path("/run/docker.sock")
 """There where docker's daemon runs."""
 
 
-def running_here() -> tuple[RunningContainer, ...]:
-    """Every container that runs on this machine: podman's, of who runs this, and docker's.
+def running_here(*, stopped: bool = False) -> tuple[RunningContainer, ...]:
+    """The containers that run here, or the `stopped` too: podman's, of who runs this, and docker's.
 
     Raises `ContainerError` where one of them can't be asked.
     """
-    found = _of_podman()
-    return (*found, *_of_docker()) if _DOCKER.exists() else found
+    found: list[RunningContainer] = []
+    for ask in (podman, _docker) if _DOCKER.exists() else (podman,):
+        if ids := ask("ps", "--quiet", "--no-trunc", *(["--all"] if stopped else [])).split():
+            found += parse_inspect_output(json.loads(ask("container", "inspect", *ids)), stopped=stopped)
+    return tuple(found)
 
 
-def _of_podman() -> tuple[RunningContainer, ...]:
-    ids = podman("ps", "--quiet", "--no-trunc").split()
-    return parse_inspect_output(json.loads(podman("container", "inspect", *ids))) if ids else ()
-
-
-def _of_docker() -> tuple[RunningContainer, ...]:
+def _docker(*arguments: str) -> str:
     """Nothing where there is no docker but something that speaks like it."""
-    ids = run("docker", "ps", "--quiet", "--no-trunc").stdout.split()
-    return parse_inspect_output(json.loads(run("docker", "container", "inspect", *ids).stdout)) if ids else ()
+    return run("docker", *arguments).stdout
 
 
 class ForeignContainers:

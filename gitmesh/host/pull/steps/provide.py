@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -100,8 +101,10 @@ def _done(confirm: Confirm, last: Confirm | None) -> str:
 def _purge(node: LocalNode, bundle: OpenedBundle, applied: ApplyStepResult, notes: Notes) -> None:
     """Remove the orphaned directories that an operator named, and say what is gone, also at providers."""
     awaited = Reports(node.cache, node.installed, bundle.verified, applied.runs).awaited
-    running = running_here if applied.runtime.starts_containers else tuple
-    purged = purge(node.root, bundle.declaration, node.state.applied(), node.state.purged(), awaited, running)
+    containers = partial(running_here, stopped=True) if applied.runtime.starts_containers else tuple
+    purged = purge(
+        node.root, bundle.declaration, node.state.applied(), node.state.purged(), awaited, containers
+    )
     node.state.save_purged(purged.ids)
     notes.new += purged.done
     notes.failed += [ApplyFailure(id_, message) for id_, message in purged.failed.items()]
