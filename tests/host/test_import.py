@@ -10,7 +10,9 @@ from gitmesh.core.model.data_copy import _stop, import_command
 from gitmesh.core.model.mesh import SourceDatabase
 from tests.host.benches import consumer, credential
 from tests.host.declared import DATABASE
-from tests.host.test_bring import Two, as_administrator, ask_mariadb, ask_postgres, two_servers
+from tests.host.test_bring import SERVERS, Two, as_administrator, ask_mariadb, ask_postgres, two_servers
+from tests.lab.mesh import blocks
+from tests.real import PROJECT
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]
 
@@ -74,3 +76,29 @@ def test_a_container_that_is_gone_counts_as_stopped(runs, is_stopped):
     played = f'ssh() {{ eval "$2"; }}; docker() {{ [ $1 = ps ] && printf "%s\\n" {runs}; }}'
     done = subprocess.run(["sh", "-c", f"{played}; {_stop(source, ['web-1', 'job-1'])}"], capture_output=True)
     assert (done.returncode == 0) == is_stopped
+
+
+@pytest.mark.parametrize("kind", SERVERS)
+def test_the_dump_for_the_way_back_to_compose_names_no_login(kind):
+    page = (PROJECT / "docs/adopting.md").read_text().partition("## Back to compose")[2]
+    (command,) = (each for each in blocks(page) if f"hellas.{kind}" in each)
+    who, ask = consumer(), SERVERS[kind][-1]
+    given = credential(who)
+    made = [
+        "CREATE TABLE t (s text)",
+        "INSERT INTO t VALUES ('DEFINER=`kept`')",
+        "CREATE VIEW v AS SELECT s FROM t",
+    ]
+    if kind == "mariadb":
+        made += ["CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW SET @n = 1", "CREATE PROCEDURE p() DO 1"]
+    with two_servers(kind, who, given) as two:
+        for statement in made:
+            ask(two.new, given.login, given.secret, statement)
+        inside = (two.folder / "hellas.store.db.delphi").read_text()
+        (two.folder / f"hellas.{kind}.{kind}").write_text(
+            f"{inside}export MARIADB_ROOT_PASSWORD_FILE=password\n"
+        )
+        done = two.run(command.replace("forge_athens", who.as_))
+        lines = (two.folder / "forge.sql").read_text().splitlines()
+    assert (done.returncode, done.stderr) == (0, "") and any("DEFINER=`kept`" in each for each in lines)
+    assert not [each for each in lines if who.as_ in each and not each.startswith("--")]
