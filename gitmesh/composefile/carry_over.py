@@ -7,6 +7,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 from copy import deepcopy
+from itertools import product
 
 from msgspec.structs import replace
 
@@ -64,6 +65,7 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
             at, about, f"the files {how}, and it stays in the module; if that is meant, {do} {at.file}{again}"
         )
 
+    _refuse_two_names(draft.module, before, current)
     lost = _carry_requirements(module["requires"], before, current)
     ways = _ways(before)
     for name, (heading, service) in old.items():
@@ -399,6 +401,21 @@ def _refuse_twin(
                     f"`{other}` would get a new secret for {slot[1]}, while `{name}`, which the files no "
                     f"longer have, keeps `{kept[0]}`: {how}"
                 )
+
+
+def _refuse_two_names(drafted: Json, before: Json, current: Json) -> None:
+    """A service that a person has renamed in the module, and not alike in the files, would be added a second
+    time, or miss what the files say anew."""
+    new, old, standing = _services(drafted), _services(before), _services(current)
+    gone = {repository_of(old[name][1]) for name in old.keys() - standing.keys()}
+    news = sorted(name for name in new.keys() - standing.keys() if new[name] != old.get(name))
+    for own, other in product(sorted(standing.keys() - {*old, *new}), news):
+        image = repository_of(standing[own][1])
+        if image in gone and image == repository_of(new[other][1]):
+            raise RenamedServiceError(
+                f"`{own}` of module.yaml seems to be the files' `{other}`: call it `{other}` there too, "
+                "or, if it is another, take it out while you import"
+            )
 
 
 def _refuse_stranger(new: dict[str, str], before: dict[str, str], current: dict[str, str]) -> None:

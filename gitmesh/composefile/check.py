@@ -39,7 +39,9 @@ def validate_document(document: ComposeValue, problems: list[ComposeProblem]) ->
     where it is no compose file at all."""
     if not isinstance(document.content, dict):
         raise ComposeSyntaxError(
-            document.at, "this is no compose file", "it begins with a map, such as `services:`"
+            document.at,
+            "this is no compose file",
+            "one begins with a map, such as `services:`",
         )
     document = with_services_key(document)
     for keys, message, answer in _faults(document):

@@ -123,6 +123,8 @@ def _doubt(name: str, value: Text) -> str:
     text = with_placeholders(value)
     if not text and needs_value(name):
         return "it is empty; if it needs a value, give it one in your files, and import again"
+    if re.match(r"(?!-)[^\s=]+ [A-Z]+_[A-Z0-9_]+=", text):
+        return "its value goes on with what looks like another variable: is a `-` missing in the next line?"
     if name.endswith("HOST_AUTH_METHOD") and text == "trust":
         return (
             "it lets in without a password, and the node's other containers reach it: give it one. "

@@ -4,6 +4,8 @@ import re
 import shlex
 import subprocess
 
+import pytest
+
 from tests.cli import test_adopt_imported
 from tests.cli.begun import gitmesh
 from tests.cli.test_adopt_imported import imported
@@ -90,3 +92,25 @@ def test_a_route_to_a_port_that_nothing_publishes_is_warned_of(mesh):
     file = mesh / "modules/wiki/module.yaml"
     file.write_text(file.read_text().replace("publish: [http]", ""))
     assert "no container publishes it" in gitmesh("check", "--repo", mesh).stderr
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs", "right"), [("a_b", "a_b", "a-b"), ("app", "wiki", "wiki"), ("app", "web", "web")]
+)
+def test_a_service_with_two_names_is_not_imported_until_it_has_one(mesh, ours, theirs, right):
+    imported(mesh, "web: {image: a/b:1, ports: ['80:80'], environment: [SECRET_KEY=tulip]}")
+    file, compose = mesh / "modules/wiki/module.yaml", mesh.parent / "wiki/compose.yaml"
+    first = file.read_text()
+    compose.write_text(compose.read_text().replace("web:", f"{theirs}:").replace("b:1", "b:2"))
+    file.write_text(first.replace("  web:\n", f"  {ours}:\n"))
+    assert f"call it `{right}`" in gitmesh("import", "compose", compose, "--yes", "--repo", mesh).output
+    file.write_text(file.read_text().replace(f"  {ours}:\n", f"  {right}:\n"))
+    gitmesh("import", "compose", compose, "--yes", "--repo", mesh)
+    assert file.read_text() == first.replace("  web:\n", f"  {right}:\n").replace("b:1", "b:2")
+
+
+def test_a_variable_that_has_swallowed_the_next_line_is_asked_about(mesh):
+    assert (
+        "is a `-` missing"
+        in imported(mesh, "web: {image: a/b:1, environment: [WORKERS=8 LOG_LEVEL=info]}").output
+    )
