@@ -157,6 +157,10 @@ def _running(source: Path | None) -> tuple[RunningContainer, ...]:
             raise UsageError(
                 f"{source}: it names no container: did ssh get in, and does `docker ps` list any?"
             )
+        if b"\nservices:" in b"\n" + blob:
+            raise UsageError(
+                f"{source} is a compose file", f"gitmesh import compose {shlex.quote(str(source))}"
+            )
         return parse_inspect_output(json.loads(blob))
     except FileNotFoundError:
         raise UsageError(f"{source} is not there") from None
@@ -328,7 +332,9 @@ def _draft(checkout: Checkout, node: str, adoption: Adoption) -> AssignmentDraft
             wanted["values", key] = parse_value(checkout.mesh, module, key, text)
         except UsageError:
             del adoption.values[key]
-            adoption.notes.append(f"`{key}` can't be what it is there: `gitmesh set` says it anew")
+            adoption.notes.append(
+                f"what runs has no valid `{key}`, so the assignment's counts: `gitmesh set`"
+            )
             continue
         if _is_default(checkout, adoption.module, key, wanted["values", key]):
             del wanted["values", key]

@@ -305,6 +305,8 @@ def _schema(mesh: Mesh, module: Module, key: str) -> Schema:
         message = f"`{module.name}` takes no value `{key}`: that is a secret, which the vault makes"
         raise UsageError(message, f"gitmesh reveal {module.name}@NODE.{key}")
     hint = did_you_mean(key, list(settable)) or f"; there is {_list(settable) or 'none'}"
+    if key.isupper() and key.lower() not in settable:
+        hint += f"; its variables stand in {module.at.file}"
     raise UsageError(f"`{module.name}` takes no value `{key}`{hint}")
 
 

@@ -330,6 +330,8 @@ def _refusal(
         answers = (Fix(f"rename it to {right}", command),)
         if right in taken:  # `git mv` would put a folder into the other one
             answers = (Fix(f"{right} is there too: take over what it lacks, and remove this one"),)
+        elif re.search(r"(?i)[ ._](?:bak|backup|old|orig|copy)\b", path.rpartition("/")[2]):
+            answers = (Fix("if it is a spare copy, move it out of the repository"), *answers)
     elif fault.command and safe == path:
         answers = (Fix("make it a plain file", f"{fault.command} {shlex.quote(path)}"),)
     return Refusal(fault.code, safe, fault.message, At(safe), related=related, answers=answers)

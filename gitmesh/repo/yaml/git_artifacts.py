@@ -42,10 +42,12 @@ def unmerged_refusal(file: str) -> Refusal:
 
 
 def _removed_on_one_side(file: str) -> Refusal:
-    message = "a merge is not finished: one side has changed this file, and the other has removed or moved it"
+    message = (
+        "a merge is not finished: one side wrote this file, and the other removed or moved it or its folder"
+    )
     answers = (
-        Fix("let it go, and make the change again where it has moved to", f"git rm {shlex.quote(file)}"),
-        Fix("or keep it", f"git add {shlex.quote(file)}"),
+        Fix("keep it, if it belongs here", f"git add {shlex.quote(file)}"),
+        Fix("or let it go; if it has moved, make the change again there", f"git rm {shlex.quote(file)}"),
     )
     return Refusal(Code.FILE_CONFLICT, file, message, At(file), "one side alone", answers=answers)
 
