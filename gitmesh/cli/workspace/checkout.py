@@ -133,6 +133,10 @@ def _top(repo: Path | None, revision: str | None) -> Path:
             if other.name != "mesh.yaml":
                 mend = shlex.join(("mv", str(other), str(folder / "mesh.yaml")))
                 raise CommandError(f"{other} is read only as mesh.yaml", mend)
+        if (folder / "approval.json").is_file():
+            raise CommandError(
+                "this is the deploy branch, which only `gitmesh deploy` writes", "git switch main"
+            )
     above = " or above it" if repo is None else ""
     raise CommandError(f"no mesh.yaml in {folders[0].resolve()}{above}", f"{_typed()} --repo FOLDER")
 
