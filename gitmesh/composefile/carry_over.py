@@ -39,7 +39,7 @@ def requirements_in_use(module: Json) -> set[str]:
     """The requirements that a module's services, or its other requirements, read."""
     found = set(_READ.findall(str(section(module, "requires"))))
     for _, service in _services(module).values():
-        found |= {*_READ.findall(str(service)), *_mounted(service), *(service.get("publish") or ())}
+        found |= _used_by(service)
     return found
 
 
@@ -173,8 +173,19 @@ def service_images(module: Json) -> dict[str, str]:
     return {name: repository_of(each) for name, (_, each) in _services(module).items()}
 
 
-def note_edits(draft: ModuleDraft, written: Json) -> None:
-    """Correct the draft's account where a person's edit stands in the `written` module instead."""
+def note_edits(draft: ModuleDraft, current: Json, written: Json) -> None:
+    """Correct the draft's account where a person's edit stands in the `written` module instead, which was
+    `current` so far."""
+    drafted, used = (
+        {name for _, each in _services(of).values() for name in _used_by(each)}
+        for of in (draft.module, written)
+    )
+    for name in sorted(
+        (drafted - used) & (section(written, "requires").keys() - section(current, "requires"))
+    ):
+        at = ComposeLine(f"modules/{draft.module['module']}/module.yaml", 1)
+        why = "it is new, and your edit keeps it from its container: add it there, or take it out"
+        draft.account.ask(at, f"requires.{name}", why)
     for entry in _untrue(draft.account, draft.module, written):
         del draft.account.entries[entry]
         draft.account.take(entry.at, entry.about, "your edit of the module stands in its place")
@@ -407,15 +418,26 @@ def _refuse_two_names(drafted: Json, before: Json, current: Json) -> None:
     """A service that a person has renamed in the module, and not alike in the files, would be added a second
     time, or miss what the files say anew."""
     new, old, standing = _services(drafted), _services(before), _services(current)
-    gone = {repository_of(old[name][1]) for name in old.keys() - standing.keys()}
-    news = sorted(name for name in new.keys() - standing.keys() if new[name] != old.get(name))
-    for own, other in product(sorted(standing.keys() - {*old, *new}), news):
-        image = repository_of(standing[own][1])
-        if image in gone and image == repository_of(new[other][1]):
+    added = sorted(new.keys() - {*old, *standing})
+    for own, gone in product(sorted(standing.keys() - {*old, *new}), sorted(old.keys() - standing.keys())):
+        successor = max(added, key=lambda name: likeness(new[name][1], old[gone][1]), default=None)
+        other = gone if gone in new else successor
+        if other and new[other] != old.get(other) and likeness(standing[own][1], old[gone][1]):
+            unless = "" if other == gone else ", or, if it is another, take it out while you import"
             raise RenamedServiceError(
-                f"`{own}` of module.yaml seems to be the files' `{other}`: call it `{other}` there too, "
-                "or, if it is another, take it out while you import"
+                f"`{own}` of module.yaml seems to be what the import calls `{other}`: call it `{other}` "
+                f"there too{unless}"
             )
+
+
+def likeness(one: dict[str, Json], other: dict[str, Json]) -> int:
+    """How much two services say alike; 0 where they share neither their image nor a requirement."""
+    shared = len(_used_by(one) & _used_by(other) - {"mesh"}) + (repository_of(one) == repository_of(other))
+    return shared and shared + sum(other.get(key) == each for key, each in one.items())
+
+
+def _used_by(service: dict[str, Json]) -> set[str]:
+    return {*_READ.findall(str(service)), *_mounted(service), *(service.get("publish") or ())}
 
 
 def _refuse_stranger(new: dict[str, str], before: dict[str, str], current: dict[str, str]) -> None:

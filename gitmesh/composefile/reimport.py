@@ -13,8 +13,8 @@ from itertools import product
 
 from msgspec import Struct
 
-from gitmesh.composefile.carry_over import mounts_file
-from gitmesh.composefile.choices import FOLDERS, repository_of, section
+from gitmesh.composefile.carry_over import likeness, mounts_file
+from gitmesh.composefile.choices import FOLDERS, section
 from gitmesh.composefile.draft import ModuleDraft
 from gitmesh.composefile.layout import BLOCKS, format_document, put_laid_out
 from gitmesh.composefile.load import Project
@@ -89,19 +89,13 @@ def with_renames(blob: bytes, current: Json, services: Collection[str]) -> bytes
         had, has = section(whole["drafted"], heading), section(current, heading)
         names: dict[str, str] = {}
         pairs = product(had.keys() - {*has, *services}, has.keys() & {*services} - had.keys())
-        for alike, old, new in sorted(((_likeness(had[a], has[b]), a, b) for a, b in pairs), reverse=True):
+        for alike, old, new in sorted(((likeness(had[a], has[b]), a, b) for a, b in pairs), reverse=True):
             if alike and old not in names and new not in names.values():
                 names[old] = new
         if names:
             whole["drafted"][heading] = {names.get(name, name): each for name, each in had.items()}
             blob = _HEAD + format_document(whole)
     return blob
-
-
-def _likeness(one: Json, other: Json) -> int:
-    """How much two services say alike; 0 unless they have one image."""
-    is_kin = repository_of(one) == repository_of(other)
-    return 1 + sum(other.get(key) == each for key, each in one.items()) if is_kin else 0
 
 
 def previous_project(blob: bytes) -> str:

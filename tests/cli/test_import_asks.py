@@ -81,7 +81,8 @@ def test_a_service_that_is_renamed_in_both_places_keeps_all_that_it_has(mesh):
     file, compose = mesh / "modules/wiki/module.yaml", mesh.parent / "wiki/compose.yaml"
     for each in (file, compose):
         each.write_text(each.read_text().replace("wbe:", "web:").replace("job:", "worker:"))
-    renamed = file.read_text()
+    renamed = file.read_text().replace("docker.io/a/b", "ghcr.io/fork/c", 1)
+    file.write_text(renamed)
     said = gitmesh("import", "compose", compose, "--yes", "--repo", mesh).output
     assert file.read_text() == renamed and "no longer" not in said
 
@@ -101,12 +102,12 @@ def test_a_service_with_two_names_is_not_imported_until_it_has_one(mesh, ours, t
     imported(mesh, "web: {image: a/b:1, ports: ['80:80'], environment: [SECRET_KEY=tulip]}")
     file, compose = mesh / "modules/wiki/module.yaml", mesh.parent / "wiki/compose.yaml"
     first = file.read_text()
-    compose.write_text(compose.read_text().replace("web:", f"{theirs}:").replace("b:1", "b:2"))
+    compose.write_text(compose.read_text().replace("web:", f"{theirs}:").replace("a/b:1", "fork/b:2"))
     file.write_text(first.replace("  web:\n", f"  {ours}:\n"))
     assert f"call it `{right}`" in gitmesh("import", "compose", compose, "--yes", "--repo", mesh).output
     file.write_text(file.read_text().replace(f"  {ours}:\n", f"  {right}:\n"))
     gitmesh("import", "compose", compose, "--yes", "--repo", mesh)
-    assert file.read_text() == first.replace("  web:\n", f"  {right}:\n").replace("b:1", "b:2")
+    assert file.read_text() == first.replace("  web:\n", f"  {right}:\n").replace("a/b:1", "fork/b:2")
 
 
 def test_a_variable_that_has_swallowed_the_next_line_is_asked_about(mesh):
@@ -114,3 +115,19 @@ def test_a_variable_that_has_swallowed_the_next_line_is_asked_about(mesh):
         "is a `-` missing"
         in imported(mesh, "web: {image: a/b:1, environment: [WORKERS=8 LOG_LEVEL=info]}").output
     )
+
+
+def test_what_is_required_anew_and_reaches_no_container_is_asked_about(mesh):
+    imported(mesh, "web: {image: a/b:1, environment: [DOOR=open]}")
+    file = mesh / "modules/wiki/module.yaml"
+    file.write_text(file.read_text().replace("DOOR: open", "DOOR: shut"))
+    said = imported(mesh, "web: {image: a/b:1, environment: ['DOOR=${DOOR}']}").output
+    assert "requires.door: it is new, and your edit keeps it from its container" in said
+
+
+def test_a_conflict_in_the_file_of_variables_changes_no_module(mesh):
+    web, variables = "web: {image: a/b:1, env_file: .env}", mesh.parent / "wiki/.env"
+    variables.write_text("WORKERS=1\n")
+    imported(mesh, web)
+    variables.write_text("<<<<<<< HEAD\nWORKERS=2\n=======\nWORKERS=3\n>>>>>>> theirs\n")
+    assert "finish the merge; modules/wiki stays as it is" in imported(mesh, web).output

@@ -52,6 +52,7 @@ from gitmesh.composefile.reimport import (
 from gitmesh.composefile.scene import container_names, image_of
 from gitmesh.composefile.value import ComposeLine, ComposeProblem, ComposeSyntaxError, scalars
 from gitmesh.composefile.words import to_module_name
+from gitmesh.composefile.yaml import OPEN_MERGE
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Json
 from gitmesh.core.model.refusal import Code
@@ -107,7 +108,9 @@ def compose(
         module = to_module_name(name or project.name)
         if name is not None and name != module:
             raise UsageError(f"`{name}` is no name of a module", f"gitmesh import compose … --name {module}")
-        broken = next((each for each in project.problems if each.is_syntax), None)
+        broken = next(
+            (each for each in project.problems if each.is_syntax or each.message == OPEN_MERGE), None
+        )
         if broken is not None and f"modules/{module}/module.yaml" in checkout.files:
             # A broken file turns its routes off.
             raise CommandError(f"{broken.at}: {broken.message}; modules/{module} stays as it is")
@@ -307,7 +310,7 @@ def _changes(
         files, differences = reimport_files(draft, there)
     except UneditableError as wrong:
         raise CommandError(f"{folder}module.yaml: {wrong}", "gitmesh check") from None
-    note_edits(draft, read("module.yaml", files["module.yaml"] or b"")[0])
+    note_edits(draft, *(read("module.yaml", each["module.yaml"] or b"")[0] for each in (there, files)))
     return {f"{folder}{path}": blob for path, blob in files.items()}, differences
 
 
