@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping
 from msgspec import Struct
 
 from gitmesh.core.model.mesh import Json, Mesh
-from gitmesh.images import registry, tags
-from gitmesh.images.registry import RegistryError, full_image_name
+from gitmesh.images import registry, tags, unmounted_paths
+from gitmesh.images.registry import RegistryError, RemoteImage, full_image_name
 from gitmesh.repo.load.override import merge_patch
 from gitmesh.repo.yaml.edit import put
 
@@ -20,7 +20,7 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "armv6
 """As a node's file says them, which is as `uname -m` does, and as registries do. The others are alike."""
 
 
-class ImageLine(Struct, frozen=True):
+class ImageLine(Struct, frozen=True, kw_only=True):
     """The `image` of a container or job as it is written at `keys` in `file`, and its `upgrade`."""
 
     file: str
@@ -29,6 +29,7 @@ class ImageLine(Struct, frozen=True):
     upgrade: Mapping[str, Json]
     start: Mapping[str, Json] = {}
     """Its `user`, `entrypoint` and `command`, where it says them."""
+    mounted: tuple[str, ...] = ()
 
     @property
     def module(self) -> str:
@@ -60,7 +61,7 @@ class ImageUpdate(Struct, frozen=True):
     digest: str
     major: str | None = None
     stale: tuple[str, ...] = ()
-    """What the module repeats of the old image, and the new one says otherwise."""
+    """What the module took for granted of the old image, and the new one says otherwise."""
     warning: str = ""
     """That the image may not run on a node."""
 
@@ -99,7 +100,15 @@ def image_lines(file: str, document: Json, below: Json = None) -> Iterator[Image
             if isinstance(image := _map(each).get("image"), str):
                 part = whole[kind][name]
                 start = {key: part[key] for key in _START if key in part}
-                yield ImageLine(file, (kind, name), image, _map(part.get("upgrade")), start)
+                mounted = (*_map(part.get("mounts")), *_map(part.get("tmpfs")))
+                yield ImageLine(
+                    file=file,
+                    keys=(kind, name),
+                    image=image,
+                    upgrade=_map(part.get("upgrade")),
+                    start=start,
+                    mounted=mounted,
+                )
 
 
 def _map(value: Json) -> Mapping[str, Json]:
@@ -126,16 +135,32 @@ def update_image(line: ImageLine, mesh: Mesh, *, major: bool) -> ImageUpdate:
     return _update(line, tag, mesh, None if latest == tag else latest)
 
 
-def _stale(line: ImageLine, digest: str, mesh: Mesh) -> tuple[str, ...]:
-    """A sentence for each key that repeats the line's image, where that of `digest` says something else."""
-    if not line.start or line.digest in (None, digest):
+def _stale(line: ImageLine, new: RemoteImage, mesh: Mesh) -> tuple[str, ...]:
+    """A sentence for all that the module took from the line's image, and the `new` one says otherwise."""
+    if line.digest in (None, new.digest):
         return ()
-    name = f"{line.repository}:{line.tag}"
-    new = registry.inspect(f"{name}@{digest}", mesh.registries).config
     try:
-        old = registry.inspect(f"{name}@{line.digest}", mesh.registries).config
+        old = registry.inspect(f"{line.repository}:{line.tag}@{line.digest}", mesh.registries)
     except RegistryError:
         old = None  # registries drop what no tag names
+    return (*_repeated(line, old and old.config, new.config), *_assumed(line, old, new))
+
+
+def _assumed(line: ImageLine, old: RemoteImage | None, new: RemoteImage) -> Iterator[str]:
+    """Where it keeps data, as whom, and where it answers."""
+    if line.keys[0] != "containers":
+        return
+    had = () if old is None else old.config.get("Volumes") or ()
+    for path in unmounted_paths(sorted({*(new.config.get("Volumes") or ())} - {*had}), line.mounted):
+        yield f"the new image has a volume at {path}, and with no mount there each start loses what it holds"
+    if old is not None and "user" not in line.start and line.mounted and new.user != old.user:
+        yield f"the new image runs as `{new.user or 'root'}`, who may not write to its data without a `user`"
+    if old is not None and new.ports and (gone := sorted({*old.ports} - {*new.ports})):
+        yield f"the new image names the ports {sorted(new.ports)}, and a `listens` may still say {gone[0]}"
+
+
+def _repeated(line: ImageLine, old: Json, new: Json) -> list[str]:
+    """The keys that repeat the `old` configuration, which is None where it can't be read."""
     start = dict(line.start)
     match start.get("entrypoint"):
         case ["sh", "-ec", str(script), "sh", *wrapped] if script.endswith('exec "$@"'):
@@ -152,7 +177,7 @@ def _stale(line: ImageLine, digest: str, mesh: Mesh) -> tuple[str, ...]:
                 else "repeats the old image's"
             )
             found.append(f"its `{key}` {how}, and the new one says {json.dumps(wanted)}")
-    return tuple(found)
+    return found
 
 
 def _update(line: ImageLine, tag: str, mesh: Mesh, major: str | None = None) -> ImageUpdate:
@@ -172,5 +197,5 @@ def _update(line: ImageLine, tag: str, mesh: Mesh, major: str | None = None) -> 
     if unstated and len(seen.architectures) == 1:
         files = f"{', '.join(unstated)} {'does' if len(unstated) == 1 else 'do'} not say an architecture"
         warning = f"{alone}, and {files}: write `machine: {{arch: …}}`, as `uname -m` says it there"
-    stale = _stale(line, seen.digest, mesh)
+    stale = _stale(line, seen, mesh)
     return ImageUpdate(line=line, tag=tag, digest=seen.digest, major=major, stale=stale, warning=warning)

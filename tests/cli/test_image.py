@@ -172,3 +172,16 @@ def test_update_says_what_the_module_repeats_of_the_old_image(mesh, registry):
         edit(file, ["containers", "app", key], value)
     said = run("image", "update", "notes")
     assert "`user`" in said and '"1001"' in said and '["/new"]' in said and "`command`" not in said
+
+
+def test_update_names_a_new_volume_another_user_and_a_port_that_is_gone(mesh, registry):
+    old = registry.push("example/notes:2.4", Volumes={"/old": {}}, ExposedPorts={"80/tcp": {}})
+    volumes = {"/old": {}, "/data": {}, "/uploads": {}}
+    registry.push("example/notes:2.5", Volumes=volumes, User="app", ExposedPorts={"8080/tcp": {}})
+    file = notes(mesh, f":2.4@{old}")
+    edit(file, ["requires", "data"], {"host": "directory"})
+    edit(file, ["containers", "app", "mounts"], {"/data": "data"})
+    volume, user, port = (
+        each for each in run("image", "update", "notes").splitlines() if "the new image" in each
+    )
+    assert "/uploads" in volume and "`app`" in user and "may still say 80:" in port
