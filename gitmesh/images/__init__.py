@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Mapping
+from fnmatch import fnmatchcase
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -29,8 +30,8 @@ class ImageFacts(Struct, frozen=True):
     - `user`: whom it is started as, where that is not root; `owner`: whose its data is.
     - `content`: the folders in which it keeps what must not be lost; `content_since`: others, from a
       major version on.
-    - `takes_file`: the variables that may name a file with their value, `*` for all, which are then called as
-      `file_variable` has it.
+    - `takes_file`: the variables that may name a file with their value, with `*` for any text, which are then
+      called as `file_variable` has it.
     - `contract`: what others use it by; `login`: in which variables it has their `user`, `password` and
       `database`.
     - `stays`: why no provider stands in for it, though it is a server.
@@ -66,7 +67,7 @@ class ImageFacts(Struct, frozen=True):
 
     def file_for(self, variable: str) -> str | None:
         """The variable that names a file with the value of `variable`; None where it is not known to."""
-        if variable in self.takes_file or "*" in self.takes_file:
+        if any(fnmatchcase(variable, each) for each in self.takes_file):
             return self.file_variable.format(variable)
         return None
 

@@ -3,6 +3,6 @@ source: 'grafana/grafana: packaging/docker/run.sh, Dockerfile'
 port: 3000
 owner: '472:472'
 health: '/api/health'
-takes-file: ['*']
+takes-file: ['GF_*']
 file-variable: '{}__FILE'
 content: [/var/lib/grafana]

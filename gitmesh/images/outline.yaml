@@ -3,4 +3,4 @@ source: 'outline/outline: server/utils/environment.ts, Dockerfile'
 port: 3000
 health: '/_health'
 user: '1001:1001'
-takes-file: ['*']
+# Only late versions take a file for a variable.
