@@ -106,18 +106,20 @@ def draft(
     unseen: Mapping[str, str] = _NONE,
     before: Json = None,
     in_use: Collection[str] = (),
+    handed: Collection[str] = (),
 ) -> ModuleDraft:
     """The module `name` for what the project runs, in a mesh that has `mesh`'s contracts. `images` is what
     registries said, and `unseen` why they said nothing of others. Requirements keep the names that they had
-    in the module as it was drafted `before`, and no other gets one of those that are still `in_use`."""
+    in the module as it was drafted `before`, and no other gets one of those that are still `in_use`. The
+    secrets that are `handed` over by now keep their values."""
     if before is not None:
         project = replace(project, parts={part: project.parts[part] for part in _as_before(project, before)})
     naming = NameAllocator()
-    done = _draft(project, name, mesh, images, unseen, naming, before)
+    done = _draft(project, name, mesh, images, unseen, naming, before, handed)
     if before is None and not naming.numbered:
         return done
     naming = NameAllocator(choose_names(before or {}, done.remembered, naming, in_use))
-    return _draft(project, name, mesh, images, unseen, naming, before)
+    return _draft(project, name, mesh, images, unseen, naming, before, handed)
 
 
 def _as_before(project: Project, before: Json) -> list[str]:
@@ -143,6 +145,7 @@ def _draft(
     unseen: Mapping[str, str],
     naming: NameAllocator,
     before: Json,
+    handed: Collection[str],
 ) -> ModuleDraft:
     ledger = Ledger()
     project = replace(project, parts={part: with_secrets_named(each) for part, each in project.parts.items()})
@@ -159,6 +162,7 @@ def _draft(
         for name, was in section(before, "requires").items()
         if was.get("module") == "secret" and "source" not in was
     }
+    secrets.handed_since = handed
     secrets.doubts = find_suspected_secrets(project, plain)
     context = ImportContext(
         project=project,
@@ -564,7 +568,12 @@ def _drafted(context: ImportContext, name: str) -> ModuleDraft:
             command = f"--use {secret.name}" if secret.optional else None
             context.account.ask(secret.at, secret.variable, _why_unset(secret), command)
         else:
-            why = _why_made(secret, untold.get(secret.name))
+            is_handed = secret.name in context.secrets.handed_since
+            why = (
+                "the module says that you hand it over"
+                if is_handed
+                else _why_made(secret, untold.get(secret.name))
+            )
             context.account.ask(secret.at, secret.variable, why, f"gitmesh hand MODULE@NODE.{secret.name}")
     how = "it ran before" if context.project.runs else "its compose file ran it"
     module: dict[str, Json] = {

@@ -199,6 +199,8 @@ class Secrets:
     """The names of the project, its images and its variables, in lower case."""
     made_before: Collection[str] = ()
     """The requirements that the last import left to the vault."""
+    handed_since: Collection[str] = ()
+    """Those of which the module says by now that they are handed over, as after adopting."""
 
     def hand_over(self, secret: ComposeSecret, why: str, *, in_doubt: bool = False) -> None:
         """Let a secret keep its value, since a new one may not do. What the vault has made since the last

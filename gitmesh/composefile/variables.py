@@ -208,7 +208,8 @@ def _fits_env_file(context: ImportContext, name: str, text: Text) -> bool:
     handed = {
         each.name: each.value
         for each in secrets
-        if each.kind is SecretOrigin.HANDED and UNSET not in each.value
+        if each.kind is SecretOrigin.HANDED or each.name in context.secrets.handed_since
+        if UNSET not in each.value
     }
     pieces = (each if isinstance(each, str) else handed.get(each.requirement, "x") for each in text)
     try:

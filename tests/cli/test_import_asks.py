@@ -6,9 +6,11 @@ import subprocess
 
 import pytest
 
+from gitmesh.repo.yaml.document import read
 from tests.cli import test_adopt_imported
 from tests.cli.begun import gitmesh
-from tests.cli.test_adopt_imported import imported
+from tests.cli.test_adopt_draft import container
+from tests.cli.test_adopt_imported import adopted, imported
 
 mesh = test_adopt_imported.mesh
 APP = "web: {image: a/b:1, ports: ['80:80'], environment: {DATABASE_URL: 'postgres://wiki:tulip@db/wiki'}}"
@@ -131,3 +133,25 @@ def test_a_conflict_in_the_file_of_variables_changes_no_module(mesh):
     imported(mesh, web)
     variables.write_text("<<<<<<< HEAD\nWORKERS=2\n=======\nWORKERS=3\n>>>>>>> theirs\n")
     assert "finish the merge; modules/wiki stays as it is" in imported(mesh, web).output
+
+
+def test_an_adopted_key_that_no_env_file_can_hold_becomes_a_file_at_the_next_import(mesh):
+    imported(mesh, "web: {image: a/b:1, entrypoint: [serve], environment: [ENCRYPTION_KEY=tu$$lip]}")
+    adopted(mesh, container("web", "a/b:1", ["ENCRYPTION_KEY=tu$lip"], []))
+    said = gitmesh("import", "compose", mesh.parent / "wiki", "--yes", "--repo", mesh).output
+    module = read("module.yaml", (mesh / "modules/wiki/module.yaml").read_bytes())[0]
+    web = module["containers"]["web"]
+    assert (
+        web["env"] == {"ENCRYPTION_KEY_FILE": {"file": "${encryption-key:value}"}} and "env-file" not in web
+    )
+    assert "export ENCRYPTION_KEY" in web["entrypoint"][2] and "the vault makes its own" not in said
+    assert module["requires"]["encryption-key"]["source"] == "operator"
+
+
+@pytest.mark.parametrize(
+    ("image", "own"), [("wordpress", "WORDPRESS_AUTH_KEY"), ("grafana/grafana", "GF_SMTP_PASSWORD")]
+)
+def test_a_variable_that_an_image_does_not_know_stays_one(mesh, image, own):
+    imported(mesh, f"web: {{image: {image}, environment: [{own}=tulip, INFLUX_TOKEN=rose]}}")
+    web = read("module.yaml", (mesh / "modules/wiki/module.yaml").read_bytes())[0]["containers"]["web"]
+    assert list(web["env-file"]["env"]) == ["INFLUX_TOKEN"]

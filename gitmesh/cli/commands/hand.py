@@ -232,7 +232,7 @@ def _check_formats(checkout: Checkout, value: Secret, readers: Mapping[str, Reso
     for id_ in readers:
         wrong = why_unwritable(resolution, id_, value.reveal().decode("utf-8", "replace"))
         if wrong is not None:
-            how = "change the module, as importing again does once the compose files have this value"
+            how = "change the module, as importing again with --yes does where the files have this value"
             raise RefusedError(f"{id_}: {wrong}; {how}, or hand over another value")
 
 

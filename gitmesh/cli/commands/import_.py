@@ -36,6 +36,7 @@ from gitmesh.composefile.carry_over import (
     unpublished_ports,
     why_unseen,
 )
+from gitmesh.composefile.choices import section
 from gitmesh.composefile.draft import ModuleDraft, draft
 from gitmesh.composefile.ledger import Disposition, Ledger, LedgerEntry, plaintext_warning
 from gitmesh.composefile.load import Project, load, usual_files
@@ -227,7 +228,8 @@ def _drafted(
     current = read("module.yaml", there.get("module.yaml", b""))[0]
     current = current if isinstance(current, dict) else None
     in_use = requirements_in_use(current) - unpublished_ports(current)
-    drafted = draft(project, module, checkout.mesh, images, why, before, in_use)
+    handed = [name for name, each in section(current, "requires").items() if each.get("source") == "operator"]
+    drafted = draft(project, module, checkout.mesh, images, why, before, in_use, handed)
     if drafted.tells_secret:
         note = (
             f"the secret at {drafted.tells_secret} would stand in the module, so nothing was written: the "
