@@ -491,3 +491,13 @@ def test_a_tag_that_changes_without_its_digest_is_said_to_change_nothing(mesh: P
         "1.24.7; the SAME digest, and so the same image: gitmesh image pin gitea\n"
         in plan(mesh, "--base", "HEAD").output
     )
+
+
+@pytest.mark.parametrize("node", ["athens", "delphi"])
+def test_a_major_version_is_said_of_what_is_renamed_or_moved_with_it(mesh, node):
+    renamed = FILES[GITEA].replace("\n  gitea:", "\n  forge:").replace("1.24.6", "2.0.1")
+    make(mesh, {GITEA: renamed})
+    if node != "athens":
+        assert CliRunner().invoke(cli, ["move", "gitea@athens", node, "--repo", str(mesh)]).exit_code == 0
+    (line,) = (each for each in plan(mesh).output.splitlines() if "image of gitea.forge" in each)
+    assert "1.24.6" in line and "MAJOR" in line

@@ -8,8 +8,9 @@ from collections.abc import Collection, Iterator, Mapping
 from msgspec import Struct
 
 from gitmesh.core.model.file_formats import as_text
-from gitmesh.core.model.image_versions import major_of
-from gitmesh.core.model.mesh import Mesh, Schema
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.image_versions import major_of, repository
+from gitmesh.core.model.mesh import Container, Mesh, Module, Schema
 from gitmesh.core.model.rollout import first_nodes, next_rollout, nodes_by_module
 from gitmesh.core.plan.shared_files import changed_modules
 from gitmesh.core.resolve.assignment_schema import value_schemas
@@ -31,13 +32,39 @@ class ValueChange(Struct, frozen=True):
 
 
 def changed_values(old: Resolution, new: Resolution, assignments: Collection[str]) -> Iterator[ValueChange]:
-    """The values and the images that differ, of those of `assignments` that both sides have."""
-    both = sorted(old.mesh.assignments.keys() & new.mesh.assignments.keys() & set(assignments))
-    for id_ in both:
-        yield from _differing(dict(_values(old, id_)), dict(_values(new, id_)))
-    for module in sorted(nodes_by_module(both)):
-        yield from _images(old.mesh, new.mesh, module)
-        yield from _differing(dict(_switches(old.mesh, module)), dict(_switches(new.mesh, module)))
+    """The values and the images that differ, of those of `assignments` that both sides have: on whichever
+    node, and under whichever names."""
+    by_identity = {each.as_: id_ for id_, each in old.record.assignments.items()}
+    modules = set()
+    for id_ in sorted(new.mesh.assignments.keys() & set(assignments)):
+        was = id_ if id_ in old.mesh.assignments else by_identity.get(new.record.of(id_).as_, "")
+        if was in old.mesh.assignments:
+            modules.add((module_of(id_), module_of(was)))
+            before, after = (
+                {f"{id_}.{key}": text for key, text in _values(*each)} for each in ((old, was), (new, id_))
+            )
+            yield from _differing(before, after)
+    for module, was in sorted(modules):
+        pairs = [
+            (f"{module}.{b.name}", a, b)
+            for a, b in _successions(old.mesh.modules[was], new.mesh.modules[module])
+        ]
+        for subject, first, second in pairs:
+            yield from _images(subject, first, second)
+        for subject, first, second in pairs:
+            yield from _differing(dict(_switches(subject, first)), dict(_switches(subject, second)))
+
+
+def _successions(old: Module, new: Module) -> Iterator[tuple[Container, Container]]:
+    """Each container behind the one that it was: by its name, else by its image or by a mount."""
+    gone = [each for name, each in sorted(old.containers.items()) if name not in new.containers]
+    for name, container in sorted(new.containers.items()):
+        by_image = (each for each in gone if repository(each.image) == repository(container.image))
+        by_mount = (
+            each for each in gone if any(one in each.mounts.values() for one in container.mounts.values())
+        )
+        if was := old.containers.get(name) or next(by_image, None) or next(by_mount, None):
+            yield was, container
 
 
 def _differing(old: Mapping[str, str], new: Mapping[str, str]) -> Iterator[ValueChange]:
@@ -48,12 +75,11 @@ def _differing(old: Mapping[str, str], new: Mapping[str, str]) -> Iterator[Value
     )
 
 
-def _switches(mesh: Mesh, module: str) -> Iterator[tuple[str, str]]:
-    for name, container in mesh.modules[module].containers.items():
-        for variable, value in container.env.items():
-            match value:
-                case (str(text),) if _SWITCH.fullmatch(text):
-                    yield f"{variable} of {module}.{name}", text
+def _switches(subject: str, container: Container) -> Iterator[tuple[str, str]]:
+    for variable, value in container.env.items():
+        match value:
+            case (str(text),) if _SWITCH.fullmatch(text):
+                yield f"{variable} of {subject}", text
 
 
 def _values(resolution: Resolution, id_: str) -> Iterator[tuple[str, str]]:
@@ -61,7 +87,7 @@ def _values(resolution: Resolution, id_: str) -> Iterator[tuple[str, str]]:
     for key, schema in value_schemas(resolution.mesh, module).items():
         name, _, ask = key.partition(".")
         if (id_, name) in resolution.bindings and _may_be_shown(key, schema):
-            yield f"{id_}.{key}", as_text(resolution.reader.field(id_, name, ask or "value"))
+            yield key, as_text(resolution.reader.field(id_, name, ask or "value"))
 
 
 def _may_be_shown(key: str, schema: Schema) -> bool:
@@ -75,17 +101,13 @@ def _may_be_shown(key: str, schema: Schema) -> bool:
     )
 
 
-def _images(old: Mesh, new: Mesh, module: str) -> Iterator[ValueChange]:
-    before, after = old.modules[module].containers, new.modules[module].containers
-    for name in sorted(before.keys() & after.keys()):
-        old_image, new_image = (each[name].image.partition("@")[0] for each in (before, after))
-        if old_image != new_image:
-            majors = {major_of(old_image), major_of(new_image)} - {None}
-            digest = re.search("@sha256:[0-9a-f]{64}$", before[name].image)
-            same = digest is not None and after[name].image.endswith(digest[0])
-            yield ValueChange(
-                f"image of {module}.{name}", old_image, new_image, major=len(majors) > 1, same_digest=same
-            )
+def _images(subject: str, before: Container, after: Container) -> Iterator[ValueChange]:
+    old, new = (each.image.partition("@")[0] for each in (before, after))
+    if old != new:
+        majors = {major_of(old), major_of(new)} - {None}
+        digest = re.search("@sha256:[0-9a-f]{64}$", before.image)
+        same = digest is not None and after.image.endswith(digest[0])
+        yield ValueChange(f"image of {subject}", old, new, major=len(majors) > 1, same_digest=same)
 
 
 def held_by_rollout(old: Mesh, new: Mesh, assignments: Collection[str]) -> tuple[str, ...]:
