@@ -134,3 +134,10 @@ def test_an_import_under_another_name_comes_before_the_module_of_that_name(mesh)
     server = container("redis", "redis:7", [], [])
     server["Config"]["Labels"]["com.docker.compose.project"] = "redis"
     assert "queue@athens takes over" in adopted(mesh, server)
+
+
+def test_an_older_image_than_what_runs_is_said_at_once(mesh):
+    imported(mesh, "web: {image: a/b:1.2, environment: [SECRET_KEY=tulip]}")
+    assert "the module's 1.2 is OLDER" in adopted(
+        mesh, container("web", "a/b:1.10", ["SECRET_KEY=tulip"], [])
+    )

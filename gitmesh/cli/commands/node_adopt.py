@@ -169,7 +169,7 @@ def _running(source: Path | None) -> tuple[RunningContainer, ...]:
         why = (
             str(wrong)
             if isinstance(wrong, InspectOutputError)
-            else "it is no JSON; give it what `docker inspect $(docker ps -q)` prints, and no banner"
+            else "it is no JSON; give it all that `docker inspect $(docker ps -q)` prints, and no banner"
         )
         raise UsageError(f"{source}: {why}") from None
 

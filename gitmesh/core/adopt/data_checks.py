@@ -19,6 +19,7 @@ from gitmesh.core.model.image_versions import (
     can_read_data,
     collation_differs,
     compare,
+    major_of,
     tag_of,
     version_in,
     version_of,
@@ -89,10 +90,20 @@ def first_start_warnings(mesh: Mesh, module: Module, there: Mapping[str, Running
             old, new, _ = versions
             yield f"its data goes from version {old} to {new}, and there is no way back: save it before"
         image = module.containers[name].image
+        if versions is None and (news := _other_version(running.image, image)):
+            yield f"{running.name} runs {tag_of(running.image)}, and the module's {tag_of(image)} is {news}"
         if versions is not None and versions[2].manual and collation_differs(running.image, image):
             yield f"its image goes from {tag_of(running.image)} to {tag_of(image)}: {REBUILT}"
         if _has_snapshot_alone(module.containers[name], running) and _loads_it(module):
             yield "its snapshot is loaded first, and an append-only file is written from then on"
+
+
+def _other_version(old: str, new: str) -> str:
+    """What the tags alone tell of an image whose module says nothing of its data; empty if harmless."""
+    had, has = (version_of(each, Upgrade(3, manual=False)) for each in (old, new))
+    if had and has and compare(has, had) < 0:
+        return "OLDER, and may not read its data"
+    return "another MAJOR version" if len({major_of(old), major_of(new)} - {None}) > 1 else ""
 
 
 def databases(mesh: Mesh, module: Module) -> Iterator[str]:
