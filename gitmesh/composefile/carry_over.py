@@ -431,8 +431,9 @@ def _refuse_two_names(drafted: Json, before: Json, current: Json) -> None:
 
 
 def likeness(one: dict[str, Json], other: dict[str, Json]) -> int:
-    """How much two services say alike; 0 where they share neither their image nor a requirement."""
+    """How much two services say alike; 0 where they share no image, command or requirement."""
     shared = len(_used_by(one) & _used_by(other) - {"mesh"}) + (repository_of(one) == repository_of(other))
+    shared += "command" in one and one["command"] == other.get("command")
     return shared and shared + sum(other.get(key) == each for key, each in one.items())
 
 

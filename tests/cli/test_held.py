@@ -5,7 +5,7 @@ import pytest
 from tests.cli.begun import gitmesh
 from tests.cli.test_behind import said
 from tests.cli.test_earlier_names import deploy, run
-from tests.world import World
+from tests.world import World, git
 
 
 @pytest.fixture
@@ -60,3 +60,10 @@ def test_neither_place_of_an_unfinished_move_is_called_the_older_copy(world, mov
     deploy(world)
     listed = gitmesh("purge", "--repo", world.mesh).output
     assert "older copy" not in listed and listed.count("may be the only copy") == 2 * moves
+
+
+def test_before_a_deploy_is_heard_of_the_last_change_gives_way(world):
+    run(world, "place", "vaultwarden@athens", "data", "/srv/x")
+    git(world.mesh, "commit", "-qam", "first")
+    run(world, "place", "gitea@athens", "data", "/srv/x")
+    assert [each["subject"] for each in said(world, "check")["refusals"]] == ["gitea@athens.data"]

@@ -7,6 +7,7 @@ import re
 import shlex
 import sys
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
@@ -58,6 +59,8 @@ from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Json
 from gitmesh.core.model.refusal import Code
 from gitmesh.images.registry import inspect_images
+from gitmesh.repo.git.history import files_at
+from gitmesh.repo.git.run import RepoError
 from gitmesh.repo.load.override import OVERRIDE
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import UneditableError
@@ -260,6 +263,10 @@ def _drafted(
 
 
 def _has_run(checkout: Checkout, module: str) -> bool:
+    """Whether it may have: a clone does not hear of the deploy that follows its push."""
+    with suppress(RepoError):
+        if any(files_at(checkout.folder, [f"refs/remotes/origin/main:modules/{module}/{KEPT}"])):
+            return True
     record = checkout.record
     return module in map(
         module_of, (*record.assignments, *(each.assignment for each in record.orphans.values()))

@@ -22,16 +22,20 @@ from gitmesh.repo.git.tree import Tree, open_tree
 from gitmesh.repo.load.commit import load
 
 _NAME = re.compile(rb"(?m)^module:.*")
+_HELD = {Code.NAME_HELD, Code.PLACE_HELD}
+"""Where two claim one thing, and it matters who came first."""
 _TRIED = 8
 """So many changed files are taken back on trial: each costs a resolution of the mesh."""
 
 
 def with_history(checkout: Checkout, refusals: tuple[Refusal, ...]) -> tuple[Refusal, ...]:
     """The refusals of `checkout`, answered with what its last commits, the deployed one and main tell."""
-    name_held = any(each.code is Code.NAME_HELD for each in refusals)
-    earlier = _earlier(checkout) if name_held or any(each.missing for each in refusals) else []
-    if name_held and earlier:
-        resolution = resolve(checkout.mesh, checkout.record, load(earlier[-1].files)[0])
+    held = {each.code for each in refusals} & _HELD
+    earlier = _earlier(checkout) if held or any(each.missing for each in refusals) else []
+    if held and earlier:
+        # The record has the deployed places, but no names.
+        before = earlier[-1] if Code.NAME_HELD in held else earlier[0]
+        resolution = resolve(checkout.mesh, checkout.record, load(before.files)[0])
         refusals = sort_refusals([*checkout.refused, *resolution.refusals])
     answered = (_with_usual_name(_moving(each, checkout), checkout) for each in refusals)
     return tuple(_for_branch(_restoring(each, checkout.files, earlier), checkout) for each in answered)
@@ -160,8 +164,8 @@ def with_way_back(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refu
 
 
 def _identity(refusal: Refusal) -> tuple[Code, str]:
-    """Of two that claim a name, a trial may blame the other one: it does not ask git who came first."""
-    return refusal.code, "" if refusal.code is Code.NAME_HELD else refusal.subject
+    """Of two that claim one thing, a trial may blame the other one: it does not ask git who came first."""
+    return refusal.code, "" if refusal.code in _HELD else refusal.subject
 
 
 def _for_branch(refusal: Refusal, checkout: Checkout) -> Refusal:

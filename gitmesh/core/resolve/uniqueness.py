@@ -153,9 +153,12 @@ def _directories(draft: ResolutionDraft) -> dict[str, list[tuple[str, Binding]]]
     return by_node
 
 
-def _claim(draft: ResolutionDraft, directory: Binding) -> tuple[bool, bool]:
-    """The lesser gives way: one without data there, and then one that a person has placed."""
-    return _is_deployed(draft, directory), directory.requirement.name not in directory.consumer.place
+def _claim(draft: ResolutionDraft, directory: Binding) -> tuple[bool, bool, bool]:
+    """The lesser gives way: one without data there, then one that was changed, then one that is placed."""
+    name, place = directory.requirement.name, directory.consumer.place
+    was = None if draft.earlier is None else draft.earlier.assignments.get(directory.consumer.id)
+    is_unchanged = was is not None and was.place.get(name) == place.get(name)
+    return _is_deployed(draft, directory), is_unchanged, name not in place
 
 
 def _is_deployed(draft: ResolutionDraft, directory: Binding) -> bool:
