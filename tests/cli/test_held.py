@@ -62,8 +62,11 @@ def test_neither_place_of_an_unfinished_move_is_called_the_older_copy(world, mov
     assert "older copy" not in listed and listed.count("may be the only copy") == 2 * moves
 
 
-def test_before_a_deploy_is_heard_of_the_last_change_gives_way(world):
-    run(world, "place", "vaultwarden@athens", "data", "/srv/x")
+@pytest.mark.parametrize("claim", ["place data /srv/x", "place http 8099", "set web.name x.example.org"])
+def test_before_a_deploy_is_heard_of_what_main_has_comes_first(world, claim):
+    verb, name, value = claim.split()
+    run(world, verb, "vaultwarden@athens", name, value)
     git(world.mesh, "commit", "-qam", "first")
-    run(world, "place", "gitea@athens", "data", "/srv/x")
-    assert [each["subject"] for each in said(world, "check")["refusals"]] == ["gitea@athens.data"]
+    git(world.mesh, "update-ref", "refs/remotes/origin/main", "HEAD")
+    run(world, verb, "gitea@athens", name, value)
+    assert [each["subject"] for each in said(world, "check")["refusals"]] == [f"gitea@athens.{name}"]

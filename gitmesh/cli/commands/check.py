@@ -11,7 +11,7 @@ import click
 from gitmesh.cli.errors import CommandError, UsageError
 from gitmesh.cli.main import colourful
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace.git_hints import irreversible_refusals
+from gitmesh.cli.workspace.git_hints import ignored_by_git, irreversible_refusals
 from gitmesh.cli.workspace.options import make_format_option, repo_option
 from gitmesh.core.model.refusal import Refusal, relocate_refusal, sort_refusals
 
@@ -59,6 +59,8 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
         if form == "json" and checkout is own:  # a person knows git, and would lose work by pasting it
             refusals = with_way_back(checkout, refusals)
     warnings = checkout.warnings  # also of one that is refused: a file that is ignored may be the cause
+    if revision is None and not staged:
+        warnings += tuple(ignored_by_git(checkout))
     if form in ("sarif", "markdown"):
         warnings = ()
     elif not refusals:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import fnmatch
 import re
 import shlex
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
 
@@ -13,16 +13,18 @@ from msgspec.structs import replace
 
 from gitmesh.cli.workspace.behind_main import catch_up
 from gitmesh.cli.workspace.checkout import Checkout
-from gitmesh.core.model.refusal import Code, Cost, Drop, Fix, Put, Refusal, sort_refusals
+from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.refusal import At, Code, Cost, Drop, Fix, Put, Refusal, sort_refusals
 from gitmesh.core.resolve.public_names import default_names
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.git.log import untracked
+from gitmesh.repo.git.path_grammar import PathMeaning, Shape, classify_path
 from gitmesh.repo.git.run import RepoError
-from gitmesh.repo.git.tree import Tree, open_tree
+from gitmesh.repo.git.tree import Tree, ignored, open_tree
 from gitmesh.repo.load.commit import load
 
 _NAME = re.compile(rb"(?m)^module:.*")
-_HELD = {Code.NAME_HELD, Code.PLACE_HELD}
+_HELD = {Code.NAME_HELD, Code.PLACE_HELD, Code.PORT_HELD, Code.IDENTITY_HELD}
 """Where two claim one thing, and it matters who came first."""
 _TRIED = 8
 """So many changed files are taken back on trial: each costs a resolution of the mesh."""
@@ -33,12 +35,22 @@ def with_history(checkout: Checkout, refusals: tuple[Refusal, ...]) -> tuple[Ref
     held = {each.code for each in refusals} & _HELD
     earlier = _earlier(checkout) if held or any(each.missing for each in refusals) else []
     if held and earlier:
-        # The record has the deployed places, but no names.
-        before = earlier[-1] if Code.NAME_HELD in held else earlier[0]
-        resolution = resolve(checkout.mesh, checkout.record, load(before.files)[0])
+        resolution = resolve(checkout.mesh, checkout.record, _undisputed(checkout, earlier))
         refusals = sort_refusals([*checkout.refused, *resolution.refusals])
     answered = (_with_usual_name(_moving(each, checkout), checkout) for each in refusals)
     return tuple(_for_branch(_restoring(each, checkout.files, earlier), checkout) for each in answered)
+
+
+def _undisputed(checkout: Checkout, earlier: Sequence[Tree]) -> Mesh:
+    """Main, which may be deployed by now; where two claim one thing there too, an `earlier` mesh."""
+    trees = list(earlier)
+    with suppress(RepoError):
+        trees.insert(0, open_tree(checkout.folder, "refs/remotes/origin/main"))
+    for tree in trees:
+        mesh = load(tree.files)[0]
+        if _HELD.isdisjoint(each.code for each in resolve(mesh, checkout.record).refusals):
+            break
+    return mesh
 
 
 def _moving(refusal: Refusal, checkout: Checkout) -> Refusal:
@@ -198,3 +210,18 @@ def irreversible_refusals(checkout: Checkout, *, merged: bool) -> tuple[Refusal,
 
     tip = None if merged else checkout.commit or "HEAD"
     return find_reversals(checkout.folder, deployed, tip, checkout.mesh, checkout.files)
+
+
+def ignored_by_git(checkout: Checkout) -> Iterator[Refusal]:
+    """A warning for each file that counts as it lies there, and that `git add -A` passes over."""
+    named = {
+        f"{folder}/{name}"
+        for each in checkout.mesh.modules.values()
+        for folder in (each.at.file.rpartition("/")[0], f"modules/{each.name}")
+        for name in each.sources
+    }
+    for path in sorted(checkout.files.keys() & ignored(checkout.folder)):
+        if path in named or classify_path(path, Shape.FILE) is not PathMeaning.SOURCE:
+            add = Fix("if it holds no secret, add it", shlex.join(("git", "add", "-f", path)))
+            message = "git ignores this file, so no commit and no deploy would have it"
+            yield Refusal(Code.FILE_MISSING, path, message, At(path, shown=False), answers=(add,))

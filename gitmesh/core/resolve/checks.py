@@ -41,8 +41,10 @@ def check_identities(draft: ResolutionDraft) -> list[Refusal]:
     it, and not a copy of its file."""
     refusals = []
     owners: dict[str, tuple[Assignment, str]] = {}
+    earlier = () if draft.earlier is None else draft.earlier.assignments
     for each, requirements in sorted(
-        draft.demand.needed, key=lambda one: one[0].id not in draft.record.assignments
+        draft.demand.needed,
+        key=lambda one: (one[0].id not in draft.record.assignments, one[0].id not in earlier),
     ):
         names = {requirement_identity(each, requirement) for requirement in requirements}
         for identity in (own := identity_of(each, None), *sorted(names - {own})):

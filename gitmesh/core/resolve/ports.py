@@ -51,12 +51,13 @@ class PortRequest(Struct, frozen=True):
 
 
 def allocate_ports(
-    mesh: Mesh, record: Record, wanted: Iterable[PortRequest]
+    mesh: Mesh, record: Record, wanted: Iterable[PortRequest], earlier: Mesh | None = None
 ) -> tuple[dict[tuple[str, str], int], list[Refusal]]:
     """A port for each of `wanted`, which come by assignment id and then in their module's order.
 
     What the record holds comes first, then what is newly fixed, then the lowest free of the node's range:
     so no port moves while its assignment stands, whatever else is assigned, and be the range another since.
+    Of two that are newly fixed at one number, the one that was so `earlier` has it.
     """
     given: dict[tuple[str, str], int] = {}
     refusals: list[Refusal] = []
@@ -64,13 +65,14 @@ def allocate_ports(
     for each in wanted:
         by_node.setdefault(each.assignment.node, []).append(each)
     for name, mine in by_node.items():
-        _on_node(mesh.nodes[name], record, mine, given, refusals)
+        _on_node(mesh.nodes[name], record, earlier, mine, given, refusals)
     return given, refusals
 
 
 def _on_node(
     node: Node,
     record: Record,
+    earlier: Mesh | None,
     wanted: list[PortRequest],
     given: dict[tuple[str, str], int],
     refusals: list[Refusal],
@@ -87,9 +89,16 @@ def _on_node(
             new.append(each)
         elif isinstance(fixed, int):
             turns[kept != fixed].append((each, fixed))
+    turns[1].sort(key=lambda turn: not was_placed_so(earlier, turn[0].assignment, turn[0].requirement.name))
     for each, number in (*turns[0], *turns[1]):
         _take(each, number, taken, given, refusals)
     _give_new(node, new, {number for number, _ in taken}, given, refusals)
+
+
+def was_placed_so(earlier: Mesh | None, assignment: Assignment, name: str) -> bool:
+    """Whether the `earlier` mesh had the assignment, with the same place for this port or directory."""
+    was = None if earlier is None else earlier.assignments.get(assignment.id)
+    return was is not None and was.place.get(name) == assignment.place.get(name)
 
 
 def _give_new(

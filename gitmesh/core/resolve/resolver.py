@@ -99,7 +99,7 @@ class Resolution(Struct, frozen=True):
 
 def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resolution:
     """The resolution of `mesh`, given what must not move. The mesh as it was `earlier` only tells which
-    of two with one name is refused.
+    of two with one name, identity, port or place is refused.
 
     A stage refuses only what it can't give a value for, and goes on with the rest, so that one run names
     every mistake (B10). What is wrong with the values is for `CHECKS`.
@@ -111,7 +111,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
     demand = _demand(mesh, kept)
 
     holders, of_seats = assign_seats(mesh)
-    ports, of_ports = allocate_ports(mesh, kept, _port_requests(demand))
+    ports, of_ports = allocate_ports(mesh, kept, _port_requests(demand), earlier)
     local, of_local = _bind_locally(mesh, demand, ports, formats)
     provided, of_providers = _answer_by_modules(mesh, kept, demand, holders)
     bindings = local | provided

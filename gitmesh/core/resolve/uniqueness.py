@@ -15,6 +15,7 @@ from gitmesh.core.model.record import Record
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
+from gitmesh.core.resolve.ports import was_placed_so
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
@@ -155,10 +156,8 @@ def _directories(draft: ResolutionDraft) -> dict[str, list[tuple[str, Binding]]]
 
 def _claim(draft: ResolutionDraft, directory: Binding) -> tuple[bool, bool, bool]:
     """The lesser gives way: one without data there, then one that was changed, then one that is placed."""
-    name, place = directory.requirement.name, directory.consumer.place
-    was = None if draft.earlier is None else draft.earlier.assignments.get(directory.consumer.id)
-    is_unchanged = was is not None and was.place.get(name) == place.get(name)
-    return _is_deployed(draft, directory), is_unchanged, name not in place
+    name, owner = directory.requirement.name, directory.consumer
+    return _is_deployed(draft, directory), was_placed_so(draft.earlier, owner, name), name not in owner.place
 
 
 def _is_deployed(draft: ResolutionDraft, directory: Binding) -> bool:

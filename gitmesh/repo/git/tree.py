@@ -79,6 +79,14 @@ def would_commit(path: Path, file: str) -> bool:
     return bool(_git(path, "ls-files", "--cached", "--others", "--exclude-standard", "--", file).stdout)
 
 
+def ignored(path: Path) -> list[str]:
+    """The files in the mesh's folders that git does not know and is told to ignore."""
+    if not (path / ".git").exists():
+        return []
+    done = _git(path, "ls-files", "--others", "--ignored", "--exclude-standard", "-z", "--", *TOP_FOLDERS)
+    return os.fsdecode(done.stdout).split("\0")[:-1]
+
+
 def unmerged(path: Path, files: Container[str]) -> tuple[str, ...]:
     """Where an unfinished merge has left no markers: in `handed/` and `trust/`, where git merges nothing, and
     in those of `files` that one side lacks."""
