@@ -11,6 +11,7 @@ from tests.cli import test_adopt_imported
 from tests.cli.begun import gitmesh
 from tests.cli.test_adopt_draft import container
 from tests.cli.test_adopt_imported import adopted, imported
+from tests.world import git
 
 mesh = test_adopt_imported.mesh
 APP = "web: {image: a/b:1, ports: ['80:80'], environment: {DATABASE_URL: 'postgres://wiki:tulip@db/wiki'}}"
@@ -155,3 +156,26 @@ def test_a_variable_that_an_image_does_not_know_stays_one(mesh, image, own):
     imported(mesh, f"web: {{image: {image}, environment: [{own}=tulip, INFLUX_TOKEN=rose]}}")
     web = read("module.yaml", (mesh / "modules/wiki/module.yaml").read_bytes())[0]["containers"]["web"]
     assert list(web["env-file"]["env"]) == ["INFLUX_TOKEN"]
+
+
+@pytest.mark.parametrize("file", ["", "compose.yaml"])
+def test_two_projects_are_not_laid_over_each_other(mesh, file):
+    (mesh.parent / "shop").mkdir()
+    for name in ("shop", "wiki"):
+        (mesh.parent / name / "compose.yaml").write_text(f"services: {{web: {{image: a/{name}:1}}}}")
+    done = gitmesh(
+        "import", "compose", "--repo", mesh, mesh.parent / "shop" / file, mesh.parent / "wiki" / file
+    )
+    assert "import one at a time" in done.output and not (mesh / "modules/shop").exists()
+
+
+def test_a_file_of_the_module_that_git_ignores_is_named_until_it_is_added(mesh):
+    git(mesh, "init", "-q")
+    (mesh / ".gitignore").write_text("*.ini\n")
+    for file in (mesh.parent / "wiki/app.ini", mesh / "modules/gitea/spare.ini"):
+        file.write_text("workers = 2\n")
+    said = imported(mesh, "web: {image: a/b:1, volumes: ['./app.ini:/app.ini:ro']}").output
+    add = "git add -f modules/wiki/app.ini"
+    assert add in said and add in gitmesh("check", "--repo", mesh).stderr
+    git(mesh, *add.split()[1:])
+    assert not gitmesh("check", "--repo", mesh).stderr

@@ -23,7 +23,7 @@ from gitmesh.cli.workspace.assignment_draft import AssignmentDraft, known_node, 
 from gitmesh.cli.workspace.behind_main import open_to_edit
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.file_headings import add_assignment_headings
-from gitmesh.cli.workspace.git_hints import with_history
+from gitmesh.cli.workspace.git_hints import ignored_by_git, with_history
 from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.save_edits import exposed_inputs, next_step, write
 from gitmesh.composefile.carry_over import (
@@ -40,7 +40,7 @@ from gitmesh.composefile.carry_over import (
 from gitmesh.composefile.choices import section
 from gitmesh.composefile.draft import ModuleDraft, draft
 from gitmesh.composefile.ledger import Disposition, Ledger, LedgerEntry, plaintext_warning
-from gitmesh.composefile.load import Project, load, usual_files
+from gitmesh.composefile.load import USUAL, Project, load, usual_files
 from gitmesh.composefile.ports import NO_NUMBER
 from gitmesh.composefile.reimport import (
     KEPT,
@@ -145,6 +145,10 @@ def compose(
             write(
                 checkout, {path: blob for path, blob in changes.items() if checkout.files.get(path) != blob}
             )
+        for ignored in ignored_by_git(after):
+            draft.account.ask(
+                ComposeLine(ignored.subject, 1), "", ignored.message, ignored.answers[0].command
+            )
         nodes = [each.node for each in checkout.mesh.assignments.values() if each.module == module]
         shown = _ImportSummary(
             module=module,
@@ -167,6 +171,17 @@ def compose(
 
 
 def _project(files: Sequence[Path], profiles: Iterable[str], form: str) -> Project:
+    # compose would lay them over each other, too; but `*/compose.yaml` is meant as a list of projects.
+    folders = {
+        (each if each.is_dir() else each.parent).resolve()
+        for each in files
+        if each.is_dir() or each.name in USUAL
+    }
+    if len(folders) > 1:
+        raise UsageError(
+            "these look like several projects, and would become one module: import one at a time. If they "
+            "are one, list its files as COMPOSE_FILE in its `.env`, and name its folder"
+        )
     found: list[Path] = []
     for each in files:
         usual = usual_files(each) if each.is_dir() else (each,)
