@@ -9,14 +9,19 @@ import sys
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NoReturn
 
 import click
-from msgspec import Struct
 
+from gitmesh.cli.commands.import_output import (
+    ImportSummary,
+    end_unread,
+    end_unwritten,
+    end_without_module,
+    tell_person,
+    tell_program,
+)
 from gitmesh.cli.errors import CommandError, UsageError
 from gitmesh.cli.nodes.registry_logins import with_logins
-from gitmesh.cli.nodes.ssh_forward import with_route
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.workspace import completers
 from gitmesh.cli.workspace.assignment_draft import AssignmentDraft, known_node, name_routes, pin_all
@@ -25,7 +30,7 @@ from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.file_headings import add_assignment_headings
 from gitmesh.cli.workspace.git_hints import ignored_by_git, with_history
 from gitmesh.cli.workspace.options import format_option, repo_option
-from gitmesh.cli.workspace.save_edits import exposed_inputs, next_step, write
+from gitmesh.cli.workspace.save_edits import exposed_inputs, write
 from gitmesh.composefile.carry_over import (
     RenamedServiceError,
     carry_over,
@@ -39,7 +44,7 @@ from gitmesh.composefile.carry_over import (
 )
 from gitmesh.composefile.choices import section
 from gitmesh.composefile.draft import ModuleDraft, draft
-from gitmesh.composefile.ledger import Disposition, Ledger, LedgerEntry, plaintext_warning
+from gitmesh.composefile.ledger import Disposition, Ledger
 from gitmesh.composefile.load import USUAL, Project, load, usual_files
 from gitmesh.composefile.ports import NO_NUMBER
 from gitmesh.composefile.reimport import (
@@ -56,7 +61,7 @@ from gitmesh.composefile.value import ComposeLine, ComposeProblem, ComposeSyntax
 from gitmesh.composefile.words import to_module_name
 from gitmesh.composefile.yaml import OPEN_MERGE
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.mesh import Assignment, Json
+from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.refusal import Code
 from gitmesh.images.registry import inspect_images
 from gitmesh.repo.git.history import files_at
@@ -64,9 +69,6 @@ from gitmesh.repo.git.run import RepoError
 from gitmesh.repo.load.override import OVERRIDE
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import UneditableError
-from gitmesh.report import json as as_json
-from gitmesh.report.edit_result import edit_result_json
-from gitmesh.report.safe import safe
 
 _OF_THE_MESH = (Code.AMBIGUOUS_PROVIDER, Code.NO_PROVIDER, Code.NAME_HELD, Code.PORT_HELD, Code.PLACE_HELD)
 
@@ -130,7 +132,7 @@ def compose(
             how = "if they were empty where it ran, write `NAME=` for each into `.env`"
             draft.account.ask(ComposeLine(str(project.stand_in), 1), "", f"{why}; {how}")
         if not draft.module["containers"] and "jobs" not in draft.module:
-            _end_without_module(draft.account, form)
+            end_without_module(draft.account, form)
         changes, differences = _changes(there, module, draft)
         if differences:
             changes |= _followed(checkout, module, changes)
@@ -150,7 +152,7 @@ def compose(
                 ComposeLine(ignored.subject, 1), "", ignored.message, ignored.answers[0].command
             )
         nodes = [each.node for each in checkout.mesh.assignments.values() if each.module == module]
-        shown = _ImportSummary(
+        shown = ImportSummary(
             module=module,
             project=project.name,
             node=node or (nodes[0] if len(nodes) == 1 else None),
@@ -163,9 +165,9 @@ def compose(
             warnings=exposed_inputs(checkout, _inputs(project)),
         )
         if form == "json":
-            _tell_program(checkout, changes, shown)
+            tell_program(checkout, changes, shown)
         else:
-            _tell(checkout, changes, shown)
+            tell_person(checkout, changes, shown)
     if waits or draft.account.of(Disposition.LEFT):
         sys.exit(1)
 
@@ -199,10 +201,10 @@ def _project(files: Sequence[Path], profiles: Iterable[str], form: str) -> Proje
     try:
         project = load(found, profiles, files[0] if files[0].is_dir() else None)
     except ComposeSyntaxError as wrong:
-        _end_unread([wrong.problem], form)
+        end_unread([wrong.problem], form)
     if not project.parts and not project.asleep:
         none = ComposeProblem(ComposeLine(str(found[0]), 1), "it has no `services` that could be taken")
-        _end_unread([*project.problems, none], form)
+        end_unread([*project.problems, none], form)
     if not project.parts:
         raise CommandError(f"{found[0]}: no service of it is on", "gitmesh import compose … --profile NAME")
     return project
@@ -254,7 +256,7 @@ def _drafted(
             "files have it elsewhere too, such as in a name or a path. Take it out there, or give the secret "
             "another value while you import"
         )
-        _end_unwritten(drafted.account, module, note, form)
+        end_unwritten(drafted.account, module, note, form)
     if lacking := why_unseen(drafted.module, before, why):
         raise CommandError(f"{lacking}; modules/{module} stays as it is")
     numberless = [each for each in drafted.account.of(Disposition.LEFT) if each.message == NO_NUMBER]
@@ -464,156 +466,3 @@ def _as_if_pinned(changes: dict[str, bytes | None], module: str) -> dict[str, by
     path = f"modules/{module}/module.yaml"
     unpinned = re.compile(rb"(?m)^( +image: '?[\w./:-]+)('?)$")
     return changes | {path: unpinned.sub(rb"\1@sha256:" + b"0" * 64 + rb"\2", changes[path] or b"")}
-
-
-# --- what is said ----------------------------------------------------------------------------------------
-
-
-class _ImportSummary(Struct, frozen=True, kw_only=True):
-    """What a person or a program is told of an import. `waits`: for --yes, since the module is there."""
-
-    module: str
-    project: str
-    node: str | None
-    account: Ledger
-    differences: list[ComposeChange]
-    dry_run: bool
-    waits: bool
-    is_new: bool = False
-    repo: Path | None = None
-    warnings: Sequence[str] = ()
-
-    @property
-    def adopting(self) -> str:
-        """The next step for a project that has data."""
-        node = self.node or "NODE"
-        # A node waits for a running project only where it has the module's name.
-        is_known = self.project.lower().replace("_", "-") == self.module
-        unknown = "" if is_known else f", and a node would start it empty beside `{safe(self.project)}`"
-        adopt = f"ssh {node} 'docker inspect $(docker ps -q)' | gitmesh node adopt {node} --from -"
-        return (
-            f"its own directories are new{unknown}; to go on with the data of what runs, before you commit: "
-            f"{with_route(adopt, node, self.repo)}"
-        )
-
-    def command(self, entry: LedgerEntry) -> str | None:
-        """The whole command of an entry, which may know an option of `assign` alone."""
-        if entry.command is None or not entry.command.startswith("--"):
-            id_ = f"{self.module}@{self.node or 'NODE'}"
-            return entry.command and entry.command.replace("MODULE@NODE", id_)
-        return f"gitmesh assign {self.module} {self.node or 'NODE'} {entry.command}"
-
-
-def _end_unread(problems: Iterable[ComposeProblem], form: str) -> NoReturn:
-    ledger = Ledger()
-    ledger.leave_all(problems)
-    _end_without_module(ledger, form)
-
-
-def _end_without_module(ledger: Ledger, form: str) -> NoReturn:
-    """The lists where no service is left: an empty module would only stand in the way of the next try."""
-    left = Ledger(dict.fromkeys(ledger.of(Disposition.LEFT)))
-    _end_unwritten(left, "", "no service could be taken; nothing was written", form)
-
-
-def _end_unwritten(ledger: Ledger, module: str, note: str, form: str) -> NoReturn:
-    shown = _ImportSummary(
-        module=module, project="", node=None, account=ledger, differences=[], dry_run=False, waits=False
-    )
-    if form == "json":
-        click.echo(as_json.dump({**as_json.failed(note), "lists": _lists(shown)}))
-    else:
-        _tell_lists(shown)
-        click.echo(safe(note))
-    sys.exit(1)
-
-
-def _actions(checkout: Checkout, changes: dict[str, bytes | None]) -> list[tuple[str, str]]:
-    def action(path: str, blob: bytes | None) -> str:
-        before = checkout.files.get(path)
-        if before == blob:
-            return "unchanged"
-        return "removed" if blob is None else "added" if before is None else "changed"
-
-    return [(path, action(path, blob)) for path, blob in changes.items()]
-
-
-def _in_clear(shown: _ImportSummary, actions: Iterable[tuple[str, str]]) -> list[str]:
-    """The warnings for those of the module's files that were written, if any were."""
-    folder = f"modules/{shown.module}/"
-    written = (path for path, action in actions if action in ("added", "changed"))
-    names = [path.removeprefix(folder) for path in written if path.startswith(folder)]
-    return [plaintext_warning(shown.module, names), *shown.warnings] if names else []
-
-
-def _tell_lists(shown: _ImportSummary) -> None:
-    for outcome in Disposition:
-        entries = shown.account.of(outcome)
-        click.echo(f"{outcome.value}: {len(entries) or 'nothing'}")
-        for each in entries:
-            about = f"{each.about}: " if each.about else ""
-            click.echo(safe(f"  {each.at}  {about}{each.message}"))
-            if (command := shown.command(each)) is not None:
-                click.echo(safe(f"      {command}"))
-
-
-def _tell(checkout: Checkout, changes: dict[str, bytes | None], shown: _ImportSummary) -> None:
-    if shown.dry_run:
-        module = changes[f"modules/{shown.module}/module.yaml"]
-        click.echo((module or b"").decode())
-    _tell_lists(shown)
-    for change in shown.differences:
-        click.echo(safe(f"{change.where}: {change.outcome}"))
-    did = ("would write", "would remove") if shown.dry_run or shown.waits else ("wrote", "removed")
-    actions = [(path, action) for path, action in _actions(checkout, changes) if action != "unchanged"]
-    for path, action in actions:
-        click.echo(safe(f"{did[action == 'removed']} {path}"))
-    if shown.waits and not shown.dry_run:
-        click.echo(f"if modules/{shown.module} is another project's, give this one a --name")
-        click.echo("nothing was written; with --yes it is")
-    elif not actions:
-        click.echo(f"modules/{shown.module} says so already; nothing was written")
-    elif not shown.dry_run:
-        for note in _in_clear(shown, actions):
-            click.echo(safe(note))
-        click.echo(next_step(actions))
-        if shown.is_new:
-            click.echo(shown.adopting)
-
-
-def _tell_program(checkout: Checkout, changes: dict[str, bytes | None], shown: _ImportSummary) -> None:
-    """As every editing command, with the three lists."""
-    after = checkout.with_files(changes)
-    id_ = f"{shown.module}@{shown.node}"
-    refusals = [
-        each
-        for each in after.resolve()[1]
-        if each.at.file in changes or each.subject == id_ or each.subject.startswith(f"{id_}.")
-    ]
-    unwritten = shown.dry_run or shown.waits
-    actions = [(path, "unchanged") for path in changes] if unwritten else _actions(checkout, changes)
-    lists = _lists(shown)
-    differs = [{"where": each.where, "by_hand": each.by_hand} for each in shown.differences]
-    notes = _in_clear(shown, actions) + ([shown.adopting] if shown.is_new and not unwritten else [])
-    click.echo(
-        as_json.dump(
-            {**edit_result_json(actions, refusals, after.files, notes), "lists": lists, "differs": differs}
-        )
-    )
-
-
-def _lists(shown: _ImportSummary) -> dict[str, Json]:
-    return {
-        outcome.name.lower(): [_entry(shown, each) for each in shown.account.of(outcome)]
-        for outcome in Disposition
-    }
-
-
-def _entry(shown: _ImportSummary, entry: LedgerEntry) -> dict[str, Json]:
-    return {
-        "file": entry.at.file,
-        "line": entry.at.line,
-        "about": entry.about,
-        "said": entry.message,
-        "command": shown.command(entry),
-    }
