@@ -323,7 +323,7 @@ def command_without_secrets(
         raise UnsupportedValueError(
             "a secret among the arguments of its entrypoint: give it as a variable or a file"
         )
-    known = {each: _variable(context, each, into) for each in sorted(read, key=str)}
+    known = {each: _variable(context, part, each, into) for each in sorted(read, key=str)}
     is_script = not literal and into.get("entrypoint", [])[-1:] == ["-c"]
     if _is_script(value) or is_script:
         return [_by_variables(text, known, quoted=False) for text in texts]
@@ -410,10 +410,11 @@ def _by_variables(text: Text, known: Mapping[Ref, str], *, quoted: bool) -> Text
     return join_literals(pieces)
 
 
-def _variable(context: ImportContext, ref: Ref, into: dict[str, Json]) -> str:
+def _variable(context: ImportContext, part: str, ref: Ref, into: dict[str, Json]) -> str:
     """The variable that has the answer in this container; a new one where none has."""
     secret, plain = into.get("env-file", {}).get("env", {}), into.get("env", {})
-    for name, text in {**secret, **plain}.items():
+    exported = {name: plain.get(f"{name}_FILE", {}).get("file") for name in context.exported.get(part, ())}
+    for name, text in {**secret, **plain, **exported}.items():
         if text == str(ref):
             return str(name)
     name = re.sub(r"[^A-Z0-9]+", "_", f"{ref.requirement}_{ref.field}".upper()).removesuffix("_VALUE")
@@ -423,6 +424,10 @@ def _variable(context: ImportContext, ref: Ref, into: dict[str, Json]) -> str:
         name += "_"
     if not _is_secret(context, ref):
         into.setdefault("env", {})[name] = str(ref)
+        return name
+    if not _fits_env_file(context, name, (ref,)):
+        into.setdefault("env", {})[f"{name}_FILE"] = {"file": str(ref)}
+        context.exported.setdefault(part, {})[name] = context.project.parts[part].at
         return name
     reason = f"A command reads `{name}`, and whoever looks at the container sees that."
     _put_in_environment(into, name, str(ref), reason)

@@ -1,5 +1,6 @@
 """What an import leaves open is asked, and what answers it works."""
 
+import os
 import re
 import shlex
 import subprocess
@@ -179,3 +180,19 @@ def test_a_file_of_the_module_that_git_ignores_is_named_until_it_is_added(mesh):
     assert add in said and add in gitmesh("check", "--repo", mesh).stderr
     git(mesh, *add.split()[1:])
     assert not gitmesh("check", "--repo", mesh).stderr
+
+
+@pytest.mark.parametrize("variables", ["", ", environment: [PASSWORD=tu$$lip-7]"])
+def test_such_a_password_reaches_a_command_and_a_health_check(mesh, variables):
+    echo = "echo, --password, tu$$lip-7"
+    imported(
+        mesh, f"web: {{image: a/b:1, entrypoint: [{echo}], healthcheck: {{test: [CMD, {echo}]}}{variables}}}"
+    )
+    adopted(mesh, container("web", "a/b:1", ["PASSWORD=tu$lip-7"], []))
+    gitmesh("import", "compose", mesh.parent / "wiki", "--yes", "--repo", mesh)
+    web = read("module.yaml", (mesh / "modules/wiki/module.yaml").read_bytes())[0]["containers"]["web"]
+    assert "env-file" not in web and len(web["env"]) == 1
+    (mesh.parent / "value").write_text("tu$lip-7")
+    given = {**dict.fromkeys(web["env"], mesh.parent / "value"), "PATH": os.defpath}
+    for command in (web["entrypoint"], web["health"]["command"]):
+        assert subprocess.check_output(command, env=given, text=True) == "--password tu$lip-7\n"
