@@ -141,3 +141,13 @@ def test_an_older_image_than_what_runs_is_said_at_once(mesh):
     assert "the module's 1.2 is OLDER" in adopted(
         mesh, container("web", "a/b:1.10", ["SECRET_KEY=tulip"], [])
     )
+
+
+def test_a_project_is_not_cut_in_two_where_no_variable_names_its_server(mesh, monkeypatch):
+    image = {"docker.io/a/b:1": RemoteImage(f"sha256:{'0' * 64}")}
+    monkeypatch.setattr("gitmesh.cli.commands.node_adopt_draft._images", lambda *_: image)
+    web, alone = container("web", "a/b:1", [], []), ("--match", "wiki-web-1=wiki")
+    assert "would no longer reach wiki-db-1" in adopted(mesh, web, SERVER)
+    assert "add `--match wiki-db-1=wiki`" in adopted(mesh, web, SERVER, options=alone) and not written(mesh)
+    said = adopted(mesh, web, SERVER, options=(*alone, "--match", "wiki-db-1=postgres"))
+    assert "first: it will not reach wiki-db-1" in said

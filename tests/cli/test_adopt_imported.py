@@ -245,7 +245,12 @@ def test_a_redis_that_became_a_requirement_is_not_taken_up_as_the_meshs(mesh, ha
 
 def test_a_server_that_was_taken_up_alone_is_named_before_its_project_is_drafted(mesh):
     data = {**volume("db"), "Destination": "/var/lib/postgresql/data"}
-    said = adopted(mesh, container("web", "a/b:1", [], []), container("db", "postgres:17", [], [data]))
+    said = adopted(
+        mesh,
+        container("web", "a/b:1", [], []),
+        container("db", "postgres:17", [], [data]),
+        options=("--match", "wiki-db-1=postgres"),
+    )
     assert "gitmesh unassign postgres athens" in said
 
 

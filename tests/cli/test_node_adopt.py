@@ -201,6 +201,7 @@ def test_an_application_that_has_its_data_in_files_is_not_taken_up_with_an_empty
     assert "the module has its data in a `postgres-database`, and what runs tells of none" in done.output
     assert "gitea" not in written(mesh)
 
+    (mesh / "assignments/athens").mkdir(exist_ok=True)
     (mesh / "assignments/athens/gitea.yaml").write_text("as: gitea\n")
     done = adopt(mesh, source=source)
     assert "gitea@athens takes over forge-server-1" in done.output, "a person knows what it is called"

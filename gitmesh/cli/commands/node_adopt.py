@@ -14,8 +14,10 @@ from gitmesh.cli.commands.node_adopt_draft import OWN, draft_module_file, draft_
 from gitmesh.cli.commands.node_adopt_guards import (
     idle_servers,
     imported_projects,
+    lost_peers,
     mind_clients,
     missing_servers,
+    require_whole_draft,
     second_data,
     strangers,
 )
@@ -206,6 +208,7 @@ def _new_modules(
         files[f"modules/{name}/module.yaml"], said = draft_module_file(
             with_logins(checkout), node, name, containers
         )
+        require_whole_draft(name, containers, running, matches)
         drafted.append(said)
     return files, drafted
 
@@ -248,6 +251,7 @@ def _adoptions(
         if is_imported:
             adoption.against += _volumes_behind(mesh.modules[name], adoption, matches)
             adoption.against += missing_servers(mesh, node, adoption, running, matches)
+        adoption.first += lost_peers(mesh.modules[name], adoption, running)
         adoption.first += second_data(checkout, node, adoption)
         adoptions.append(adoption)
     return adoptions, [*idle, *found.rest]

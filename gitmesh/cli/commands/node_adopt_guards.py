@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import product
 
-from gitmesh.cli.commands.node_adopt_server import contract_of, database_containers, is_client
+from gitmesh.cli.commands.node_adopt_server import contract_of, database_containers, is_client, may_use
+from gitmesh.cli.errors import UsageError
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.composefile.reimport import KEPT, previous_project
 from gitmesh.core.adopt.assignment import Adoption
@@ -69,10 +70,11 @@ def mind_clients(
     not taken from under its application unless a person has `matched` it."""
     alone = [each.container for each in rest]
     staying = [*alone, *(one for each in adoptions if each.against for one in each.there.values())]
+    running = [*alone, *(one for each in adoptions for one in each.there.values())]
     for adoption in adoptions:
         there = adoption.there.values()
         for server, client in product(there, staying):
-            if client in there or not is_client(client, server):
+            if client in there or not may_use(client, server, running):
                 continue
             lost = f"{client.name} is not taken up, and would no longer reach {server.name} by its name"
             if contract_of(server) and client in alone and server.name not in matched:
@@ -82,6 +84,40 @@ def mind_clients(
                 )
             else:
                 adoption.first.append(f"{lost}: take it up too, or give it the node's address")
+
+
+def require_whole_draft(
+    name: str,
+    drafted: Sequence[RunningContainer],
+    running: Sequence[RunningContainer],
+    matched: Collection[str],
+) -> None:
+    """Raise UsageError where a draft would lack what it uses of its project, unless that is `matched`."""
+    lacking = [
+        peer.name
+        for peer in running
+        if peer.name not in matched
+        if any(
+            peer.project and peer.project == each.project and may_use(each, peer, running) for each in drafted
+        )
+    ]
+    if lacking:
+        options = " ".join(f"--match {each}={name}" for each in lacking)
+        raise UsageError(
+            f"`{name}` would no longer reach {', '.join(lacking)} of its project; nothing was written: add "
+            f"`{options}`, or, if it needs none of that, inspect the others alone"
+        )
+
+
+def lost_peers(module: Module, adoption: Adoption, running: Sequence[RunningContainer]) -> Iterator[str]:
+    """What its containers use beside them, where the module requires nothing in its place."""
+    there, required = adoption.there.values(), {each.contract for each in module.requires.values()}
+    for peer in running:
+        is_apart = peer not in there and not peer.is_of_gitmesh and contract_of(peer) not in required
+        # In another project the same word may be the name of one of its own.
+        is_shadowed = any(peer.name in (each.part, *each.aliases) for each in there)
+        if is_apart and not is_shadowed and any(may_use(each, peer, running) for each in there):
+            yield f"it will not reach {peer.name} by its name: if it needs that, give it another address"
 
 
 def missing_servers(

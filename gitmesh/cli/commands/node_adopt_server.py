@@ -66,6 +66,20 @@ def is_client(client: RunningContainer, server: RunningContainer) -> bool:
     return any(map(word.search, texts))
 
 
+def may_use(client: RunningContainer, server: RunningContainer, running: Iterable[RunningContainer]) -> bool:
+    """As `is_client`, or by what their project tells: many an application has its server's name in a file."""
+    if is_client(client, server):
+        return True
+    if not client.project or client.project != server.project:
+        return False
+    awaited = client.labels.get("com.docker.compose.depends_on", "").split(",")
+    if server.part in (each.partition(":")[0] for each in awaited):
+        return True
+    # A database that nothing names serves somebody all the same.
+    is_named = any(is_client(each, server) for each in running if each != server)
+    return contract_of(server) is not None and contract_of(client) is None and not is_named
+
+
 def _may_be_host(variable: str) -> bool:
     return says_host(variable) or (
         holds_host(variable) and not holds_user(variable) and not variable.endswith("_DB")
