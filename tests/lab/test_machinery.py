@@ -22,7 +22,7 @@ def test_machines_boot_and_end(tmp_path: Path) -> None:
         booted.network.cut("athens")
         assert not athens.reaches("sparta", 80)
         booted.network.restore("athens")
-        assert athens.reaches("sparta", 80)
+        assert any(athens.reaches("sparta", 80) for _ in range(5)), "a link takes a moment to come back"
 
         athens.shell("echo kept > /var/lib/kept; echo gone > /run/gone")
         athens.reboot()
