@@ -196,3 +196,17 @@ def test_such_a_password_reaches_a_command_and_a_health_check(mesh, variables):
     given = {**dict.fromkeys(web["env"], mesh.parent / "value"), "PATH": os.defpath}
     for command in (web["entrypoint"], web["health"]["command"]):
         assert subprocess.check_output(command, env=given, text=True) == "--password tu$lip-7\n"
+
+
+@pytest.mark.parametrize("line", ["SMTP_PASSWORD: tulip", "MAIL: 'smtp://ada:tulip@mail.example.net'"])
+def test_a_password_that_is_typed_into_a_module_is_warned_of_and_not_shown(mesh, line):
+    imported(mesh, "web: {image: a/b:1, environment: [WORKERS=two]}")
+    file = mesh / "modules/wiki/module.yaml"
+    file.write_text(file.read_text().replace("WORKERS: two", line))
+    done = gitmesh("check", "--repo", mesh)
+    assert done.exit_code == 0 and "seems to hold a password" in done.stderr and "tulip" not in done.output
+
+
+def test_a_place_that_is_written_as_a_mount_of_compose_is_warned_of(mesh):
+    imported(mesh, test_adopt_imported.WEB)
+    assert "folder alone" in gitmesh("place", "wiki@athens", "data", "/srv/wiki:/data", "--repo", mesh).output

@@ -1,18 +1,21 @@
-"""Passwords among an operator's values: they work, and stand in git for everybody to read (C10)."""
+"""Passwords in values and variables: they work, and stand in git for everybody to read (C10)."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from functools import cache
 
 from msgspec.structs import replace
 
-from gitmesh.composefile.words import is_secret
+from gitmesh.composefile.words import ends_as_secret, is_secret
+from gitmesh.core.definition.checker import module_refusal
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, sort_refusals
 from gitmesh.core.resolve.assignment_schema import is_handed
 
 AS_HANDED = "let its module require it as `{module: secret, source: operator}`"
+_LOGIN = re.compile(r"://[^:/@\s]*:[^$@/\s]+@")
 _NAME = re.compile(r"(?:[a-z]{1,15}(?:[0-9]{1,3})?(?:[.@-]|\Z))*")
 """A word, a host or a mailbox, as most values are: for these the import's patterns need not be loaded."""
 
@@ -29,7 +32,31 @@ def passwords_in_clear(mesh: Mesh) -> tuple[Refusal, ...]:
             if any(_is_password(*each) for each in _texts(key, value)):
                 place = replace(at.child(key), shown=False)
                 found.setdefault(place, _warning(module, node, key, place))
-    return sort_refusals([*found.values()])
+    return sort_refusals([*found.values(), *_in_modules(mesh)])
+
+
+def _in_modules(mesh: Mesh) -> Iterator[Refusal]:
+    """The variables of the mesh's own modules that are called as a secret is, and read none."""
+    for module in (each for each in mesh.modules.values() if each.at.file.startswith("modules/")):
+        for spot in (each for each in module.texts if each.at.keys[-2:-1] == ("env",)):
+            name = str(spot.at.keys[-1])
+            match spot.text:
+                case (str(text),) if name not in module.exceptions and _is_written_out(name, text):
+                    yield module_refusal(
+                        module,
+                        Code.SECRET_EXPOSED,
+                        f"`{name}` seems to hold a password, and stands in clear in {spot.at.file}",
+                        replace(spot.at, shown=False),
+                        f"if it does, take it out, {AS_HANDED}, and `gitmesh hand` it over",
+                        f"or list it: `exceptions: {{{name}: REASON}}`",
+                    )
+
+
+@cache  # many modules have the same variables
+def _is_written_out(name: str, text: str) -> bool:
+    if "://" in text:
+        return _LOGIN.search(text) is not None
+    return ends_as_secret(name) and is_secret(name, text) and not text.startswith("$")
 
 
 def _given(mesh: Mesh) -> Iterator[tuple[str, str | None, Mapping[str, Json], At]]:

@@ -82,7 +82,8 @@ def _warnings(after: Checkout, changes: Changes) -> Iterator[str]:
     """Of the files that are written: passwords among the values, and places that are the machine's."""
     for each in (*passwords_in_clear(after.mesh), *own_folder_warnings(after.mesh)):
         if each.at.file in changes:
-            yield f"warning: {each.message}; {each.answers[0].text}: {each.answers[0].command}"
+            answer = ": ".join(filter(None, (each.answers[0].text, each.answers[0].command)))
+            yield f"warning: {each.message}; {answer}"
 
 
 def exposed_inputs(checkout: Checkout, inputs: Iterable[Path]) -> list[str]:

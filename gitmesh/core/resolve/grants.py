@@ -173,6 +173,8 @@ def own_folder_warnings(mesh: Mesh) -> Iterator[Refusal]:
                 message = "this directory shares its place with gitmesh's own keys and state"
             elif is_system_folder(str(place)):
                 message = f"all of {place} would be this directory, and not a folder in it"
+            elif ":/" in str(place):
+                message = "a place is the machine's folder alone, without `:` and the path in the container"
             else:
                 continue
             at, answer = each.at.child("place", name), place_fix(each, requires[name], "place it elsewhere")
