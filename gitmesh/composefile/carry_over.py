@@ -24,7 +24,8 @@ Keys = tuple[str, ...]
 Slots = dict[tuple[str, str], dict[Keys, Json]]
 """By its kind and name, what a service says of a variable or a path: each value under its keys."""
 _READ = re.compile(r"(?<!\$)\$\{([a-z0-9-]+):[a-z]")
-_FILE = re.compile(r"(?i)_+FILE$|^FILE_+")
+_FILE = re.compile(r"(?i)_+(?:FILE)?$|^FILE_+")
+"""What sets the forms of one variable apart. `NAME_` is the one that a command reads beside `NAME_FILE`."""
 _PLACES = ("env", "env-file", "when", "mounts", "files", "publish")
 _PROGRAM = ("entrypoint", "command", "health")
 _TRUST = ". Then write `scram-sha-256` for `trust` in its pg_hba.conf, and restart it"

@@ -76,10 +76,15 @@ def ask_of_leftovers(context: ImportContext) -> None:
     """Ask about each change, with what stays and may concern it."""
     parts = context.project.parts
     settings = [each for part in filter(context.service, parts) for each in _settings(context, part)]
+    mounts = [
+        _Setting(each.part, f"the mount {each.target} of `{each.part}`", each.spelling)
+        for each in context.mounts
+        if context.service(each.part)
+    ]
 
     for pattern, change in _OF_DOCKER.items():
         named = re.compile(rf"(?i)(?<![0-9.])(?:{pattern})(?!\w)")
-        if found := [each for each in settings if named.search(each.text)]:
+        if found := [each for each in (*settings, *mounts) if named.search(each.text)]:
             context.account.ask(parts[found[0].part].at, "Docker", change + _staying(found))
     _ask_of_lost_names(context, settings)
     if context.project.runs:

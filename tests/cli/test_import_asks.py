@@ -210,3 +210,18 @@ def test_a_password_that_is_typed_into_a_module_is_warned_of_and_not_shown(mesh,
 def test_a_place_that_is_written_as_a_mount_of_compose_is_warned_of(mesh):
     imported(mesh, test_adopt_imported.WEB)
     assert "folder alone" in gitmesh("place", "wiki@athens", "data", "/srv/wiki:/data", "--repo", mesh).output
+
+
+def test_such_a_password_leaves_the_env_file_of_a_server_that_takes_a_file_too(mesh):
+    check = "healthcheck: {test: [CMD, mariadb-admin, ping, -ptu$$lip-7]}"
+    imported(mesh, f"db: {{image: 'mariadb:11', environment: [MARIADB_ROOT_PASSWORD=tu$$lip-7], {check}}}")
+    file = mesh / "modules/wiki/module.yaml"
+    assert "env-file" in file.read_text()
+    file.write_text(file.read_text().replace("module: secret", "module: secret, source: operator"))
+    said = gitmesh("import", "compose", mesh.parent / "wiki", "--yes", "--repo", mesh).output
+    assert "env-file" not in file.read_text() and "stays in the module" not in said
+
+
+def test_who_only_mounts_the_socket_of_docker_is_told_that_it_sees_nothing(mesh):
+    said = imported(mesh, "heal: {image: a/b:1, volumes: ['/var/run/docker.sock:/run/engine']}").output
+    assert re.search("knows none of the containers.*the mount /run/engine of `heal`", said)

@@ -54,7 +54,7 @@ def draft_module_file(
         "first": [
             f"{each.about}: {each.message}"
             for each in done.account.of(Disposition.ASKS)
-            if SHELL_QUESTION in each.message or LOST_NAME in each.message
+            if SHELL_QUESTION in each.message or LOST_NAME in each.message or each.about == "Docker"
         ],
         "left_out": [f"{each.about}: {each.message}" for each in done.account.of(Disposition.LEFT)],
     }
