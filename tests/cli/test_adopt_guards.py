@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import shutil
 
 import pytest
 
@@ -151,3 +152,19 @@ def test_a_project_is_not_cut_in_two_where_no_variable_names_its_server(mesh, mo
     assert "add `--match wiki-db-1=wiki`" in adopted(mesh, web, SERVER, options=alone) and not written(mesh)
     said = adopted(mesh, web, SERVER, options=(*alone, "--match", "wiki-db-1=postgres"))
     assert "first: it will not reach wiki-db-1" in said
+
+    for each in ("modules/wiki", "assignments/athens"):
+        shutil.rmtree(mesh / each)
+    assert "start wiki-db-1, add" in adopted(
+        mesh, web, {**SERVER, "State": {"Running": False}}, options=alone
+    )
+    web["Config"]["Labels"]["com.docker.compose.depends_on"] = "db:service_started:false"
+    assert "it depends on `db`, which the draft lacks" in adopted(mesh, web, options=alone)
+
+
+@pytest.mark.parametrize(("network", "stays"), [("wiki", True), ("bridge", False)])
+def test_a_network_of_their_own_joins_what_was_started_by_hand(mesh, network, stays):
+    both = [container("web", "a/b:1", [], []), container("db", "postgres:17", ["PG_MAJOR=17"], [DATA])]
+    for each in both:
+        each["Config"]["Labels"], each["NetworkSettings"] = {}, {"Networks": {network: {}}}
+    assert ("would no longer reach wiki-db-1" in adopted(mesh, *both)) == stays

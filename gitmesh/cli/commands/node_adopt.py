@@ -91,9 +91,10 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
     known_node(checkout.mesh, name)
     if name not in checkout.mesh.nodes:
         raise CommandError(f"nodes/{name}.yaml is refused itself", "gitmesh check")
-    running = _running(source)
+    inspected = _inspected(source)
+    running = [each for each in inspected if each.runs]
     matches = _matches(pairs, running)
-    before, (modules, drafted) = checkout, _new_modules(checkout, name, matches, running)
+    before, (modules, drafted) = checkout, _new_modules(checkout, name, matches, inspected)
     found: dict[str, Json] = {"drafted": drafted, "adoptions": [], "left_alone": [], "take_over": None}
     checkout = checkout.with_files(modules)
     if any(each not in checkout.mesh.modules for each in matches.values()):
@@ -144,13 +145,13 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
 # --- what runs -----------------------------------------------------------------------------------------
 
 
-def _running(source: Path | None) -> tuple[RunningContainer, ...]:
+def _inspected(source: Path | None) -> tuple[RunningContainer, ...]:
     if source is None:
         from gitmesh.host.node.programs import ContainerError
         from gitmesh.host.runtimes.foreign_containers import running_here
 
         try:
-            return running_here()
+            return running_here(stopped=True)
         except ContainerError as failed:
             raise CommandError(str(failed)) from None
     try:
@@ -163,7 +164,7 @@ def _running(source: Path | None) -> tuple[RunningContainer, ...]:
             raise UsageError(
                 f"{source} is a compose file", f"gitmesh import compose {shlex.quote(str(source))}"
             )
-        return parse_inspect_output(json.loads(blob))
+        return parse_inspect_output(json.loads(blob), stopped=True)
     except FileNotFoundError:
         raise UsageError(f"{source} is not there") from None
     except (ValueError, InspectOutputError) as wrong:
@@ -190,13 +191,13 @@ def _matches(pairs: Iterable[str], running: Sequence[RunningContainer]) -> dict[
 
 
 def _new_modules(
-    checkout: Checkout, node: str, matches: Mapping[str, str], running: Sequence[RunningContainer]
+    checkout: Checkout, node: str, matches: Mapping[str, str], inspected: Sequence[RunningContainer]
 ) -> tuple[dict[str, bytes], list[Json]]:
     """The files of the modules that `matches` names and that are not there, and what there is to say of each.
     Raises CommandError."""
     files, drafted = {}, []
     for name in sorted(set(matches.values()) - checkout.mesh.modules.keys()):
-        containers = [each for each in running if matches.get(each.name) == name]
+        containers = [each for each in inspected if each.runs and matches.get(each.name) == name]
         # Where the mesh has modules for all of them, a name near one is more likely misspelt than new.
         is_near = (
             did_you_mean(name, list(checkout.mesh.modules))
@@ -208,7 +209,7 @@ def _new_modules(
         files[f"modules/{name}/module.yaml"], said = draft_module_file(
             with_logins(checkout), node, name, containers
         )
-        require_whole_draft(name, containers, running, matches)
+        require_whole_draft(name, containers, inspected, matches)
         drafted.append(said)
     return files, drafted
 

@@ -58,6 +58,13 @@ def draft_module_file(
         ],
         "left_out": [f"{each.about}: {each.message}" for each in done.account.of(Disposition.LEFT)],
     }
+    said["first"] += [
+        f"it depends on `{each}`, which the draft lacks: unless it can do without, remove the draft and its "
+        "assignment, start that, and name it too"
+        for each in sorted(
+            {part for one in running for part in one.depends_on} - {one.part for one in running}
+        )
+    ]
     return format_document(done.module), said
 
 

@@ -89,23 +89,22 @@ def mind_clients(
 def require_whole_draft(
     name: str,
     drafted: Sequence[RunningContainer],
-    running: Sequence[RunningContainer],
+    inspected: Sequence[RunningContainer],
     matched: Collection[str],
 ) -> None:
     """Raise UsageError where a draft would lack what it uses of its project, unless that is `matched`."""
     lacking = [
-        peer.name
-        for peer in running
+        peer
+        for peer in inspected
         if peer.name not in matched
-        if any(
-            peer.project and peer.project == each.project and may_use(each, peer, running) for each in drafted
-        )
+        if any(each.belongs_with(peer) and may_use(each, peer, inspected) for each in drafted)
     ]
     if lacking:
-        options = " ".join(f"--match {each}={name}" for each in lacking)
+        start = "".join(f"start {each.name}, " for each in lacking if not each.runs)
+        options = " ".join(f"--match {each.name}={name}" for each in lacking)
         raise UsageError(
-            f"`{name}` would no longer reach {', '.join(lacking)} of its project; nothing was written: add "
-            f"`{options}`, or, if it needs none of that, inspect the others alone"
+            f"`{name}` would no longer reach {', '.join(each.name for each in lacking)}; nothing was "
+            f"written: {start}add `{options}`, or, if it needs none of that, inspect the others alone"
         )
 
 

@@ -70,10 +70,9 @@ def may_use(client: RunningContainer, server: RunningContainer, running: Iterabl
     """As `is_client`, or by what their project tells: many an application has its server's name in a file."""
     if is_client(client, server):
         return True
-    if not client.project or client.project != server.project:
+    if not client.belongs_with(server):
         return False
-    awaited = client.labels.get("com.docker.compose.depends_on", "").split(",")
-    if server.part in (each.partition(":")[0] for each in awaited):
+    if server.part in client.depends_on:
         return True
     # A database that nothing names serves somebody all the same.
     is_named = any(is_client(each, server) for each in running if each != server)

@@ -48,7 +48,7 @@ def _in_modules(mesh: Mesh) -> Iterator[Refusal]:
                         f"`{name}` seems to hold a password, and stands in clear in {spot.at.file}",
                         replace(spot.at, shown=False),
                         f"if it does, take it out, {AS_HANDED}, and `gitmesh hand` it over",
-                        f"or list it: `exceptions: {{{name}: REASON}}`",
+                        f"or list it at the module's top: `exceptions: {{{name}: REASON}}`",
                     )
 
 

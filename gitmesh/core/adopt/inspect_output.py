@@ -10,6 +10,7 @@ from msgspec import Struct, field
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.partial_struct import PartialStruct
 
+_ENGINES_OWN = {"bridge", "host", "none", "podman"}
 _ANONYMOUS = re.compile(r"[0-9a-f]{64}")
 _OF_USER = re.compile("/run/user/|/home/|.*/.local/share/")
 """Where an engine keeps a container's own files that does not run as root."""
@@ -71,6 +72,9 @@ class RunningContainer(PartialStruct, frozen=True):
     """both as the engine prints them"""
     aliases: tuple[str, ...] = ()
     """what else it is called in its networks, or by a link"""
+    networks: frozenset[str] = frozenset()
+    """those that somebody made, in which containers know each other by name"""
+    runs: bool = True
 
     @property
     def project(self) -> str:
@@ -81,6 +85,16 @@ class RunningContainer(PartialStruct, frozen=True):
     def part(self) -> str:
         """What it is called in its compose file; else its name."""
         return self._of_compose("service") or self.name
+
+    @property
+    def depends_on(self) -> list[str]:
+        """The services of its project that have to run beside it."""
+        entries = (each.split(":") for each in self._of_compose("depends_on").split(",") if each)
+        return [name for name, *how in entries if "service_completed_successfully" not in how]
+
+    def belongs_with(self, other: RunningContainer) -> bool:
+        """Whether both are of one project or, where they were started by hand, in one network."""
+        return self.project == other.project and bool(self.project or self.networks & other.networks)
 
     def _of_compose(self, key: str) -> str:
         return self.labels.get(f"com.docker.compose.{key}") or self.labels.get(f"io.podman.compose.{key}", "")
@@ -140,6 +154,8 @@ def _inspected(entry: Mapping[str, Json], links: Sequence[tuple[str, str]]) -> R
         goes_with_volumes=bool(host.get("AutoRemove")),
         config=config,
         host_config=host,
+        networks=frozenset(_map(_map(entry.get("NetworkSettings")).get("Networks"))) - _ENGINES_OWN,
+        runs=bool(_map(entry["State"]).get("Running")),
         aliases=tuple(filter(None, _texts(names))),
     )
 
