@@ -46,7 +46,7 @@ def requirements_in_use(module: Json) -> set[str]:
 
 def unpublished_ports(module: Json) -> set[str]:
     """The ports of services that were taken out. Whoever takes their place gets them, with their routes."""
-    published = {port for _, service in _services(module).values() for port in service.get("publish") or ()}
+    published = {port for _, service in _services(module).values() for port in _published(service)}
     return {port for route in _ways(module) for port in _upstream(module, route)} - published
 
 
@@ -244,7 +244,7 @@ def _upstream(module: Json, route: str) -> set[str]:
 def _led_to(module: Json, route: str) -> str:
     """The service that a route leads to; empty where there is none."""
     ports = _upstream(module, route)
-    found = (name for name, (_, each) in _services(module).items() if ports & {*(each.get("publish") or ())})
+    found = (name for name, (_, each) in _services(module).items() if ports & {*_published(each)})
     return next(found, "")
 
 
@@ -326,7 +326,7 @@ def _keeps(old: list[str], new: list[str]) -> bool:
 
 
 def _names(service: dict[str, Json], variable: str) -> list[bool]:
-    return [bool(re.search(rf"\b{re.escape(variable)}\b", str(service.get(key)))) for key in _PROGRAM]
+    return [bool(re.search(rf"\b{re.escape(variable)}_*\b", str(service.get(key)))) for key in _PROGRAM]
 
 
 def _services(module: Json) -> dict[str, tuple[str, dict[str, Json]]]:
@@ -358,6 +358,12 @@ def _bindings(entries: dict[Keys, Json]) -> list[str]:
         else:
             found += _READ.findall(str(value))
     return list(dict.fromkeys(found))
+
+
+def _published(service: dict[str, Json]) -> list[str]:
+    """A person may have written anything there."""
+    ports = service.get("publish")
+    return [str(each) for each in ports] if isinstance(ports, list) else []
 
 
 def _mounted(service: dict[str, Json]) -> list[str]:
@@ -439,7 +445,7 @@ def likeness(one: dict[str, Json], other: dict[str, Json]) -> int:
 
 
 def _used_by(service: dict[str, Json]) -> set[str]:
-    return {*_READ.findall(str(service)), *_mounted(service), *(service.get("publish") or ())}
+    return {*_READ.findall(str(service)), *_mounted(service), *_published(service)}
 
 
 def _refuse_stranger(new: dict[str, str], before: dict[str, str], current: dict[str, str]) -> None:
@@ -477,7 +483,7 @@ def _reached(module: Json, name: str) -> set[str]:
     """At which ports a service is reached, and which of them a route leads to."""
     routed = {port for each in _ways(module) for port in _upstream(module, each)}
     found = set()
-    for port in _services(module)[name][1].get("publish") or ():
+    for port in _published(_services(module)[name][1]):
         entry = _map(module, ("requires", port))
         number = f"{entry.get('listens')}/{entry.get('protocol', 'tcp')}"
         found |= {number, f"a route to {number}"} if port in routed else {number}

@@ -414,7 +414,10 @@ def _variable(context: ImportContext, part: str, ref: Ref, into: dict[str, Json]
     """The variable that has the answer in this container; a new one where none has."""
     secret, plain = into.get("env-file", {}).get("env", {}), into.get("env", {})
     exported = {name: plain.get(f"{name}_FILE", {}).get("file") for name in context.exported.get(part, ())}
-    for name, text in {**secret, **plain, **exported}.items():
+    seen = context.seen(context.project.parts[part])
+    # Without a known entrypoint no shell can come before it, and the command would read an empty password.
+    can_export = "entrypoint" in context.project.parts[part].map or bool(seen and seen.config)
+    for name, text in {**secret, **plain, **(exported if can_export else {})}.items():
         if text == str(ref):
             return str(name)
     name = re.sub(r"[^A-Z0-9]+", "_", f"{ref.requirement}_{ref.field}".upper()).removesuffix("_VALUE")
@@ -425,7 +428,9 @@ def _variable(context: ImportContext, part: str, ref: Ref, into: dict[str, Json]
     if not _is_secret(context, ref):
         into.setdefault("env", {})[name] = str(ref)
         return name
-    if not _fits_env_file(context, name, (ref,)):
+    # The vault may have such a value from the last import, whatever the files say now.
+    was_exported = f"export {name};" in str(section(context.before, "containers").get(context.names[part]))
+    if can_export and (was_exported or not _fits_env_file(context, name, (ref,))):
         into.setdefault("env", {})[f"{name}_FILE"] = {"file": str(ref)}
         context.exported.setdefault(part, {})[name] = context.project.parts[part].at
         return name

@@ -105,7 +105,7 @@ def is_secret(name: str, value: str) -> bool:
     is_pin = is_last and "PASS" in name.upper() and value.isdecimal() and len(value) >= 4
     if _VALUE.fullmatch(value) and not is_pin and not _PADDED.fullmatch(value):
         return False
-    if last_word(name) == "ZONE":  # nginx's `keys_zone`; before another word it may be that of a name server
+    if name == "keys_zone":  # of nginx's cache
         return False
     if last_word(name) in ("FROM", "SENDER") and _MAIL_ADDRESS.fullmatch(value):
         return False

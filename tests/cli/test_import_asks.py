@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from gitmesh.images.registry import RemoteImage
 from gitmesh.repo.yaml.document import read
 from tests.cli import test_adopt_imported
 from tests.cli.begun import gitmesh
@@ -212,14 +213,34 @@ def test_a_place_that_is_written_as_a_mount_of_compose_is_warned_of(mesh):
     assert "folder alone" in gitmesh("place", "wiki@athens", "data", "/srv/wiki:/data", "--repo", mesh).output
 
 
-def test_such_a_password_leaves_the_env_file_of_a_server_that_takes_a_file_too(mesh):
+def test_such_a_password_leaves_the_env_file_of_a_server_that_takes_a_file_too(mesh, monkeypatch):
     check = "healthcheck: {test: [CMD, mariadb-admin, ping, -ptu$$lip-7]}"
     imported(mesh, f"db: {{image: 'mariadb:11', environment: [MARIADB_ROOT_PASSWORD=tu$$lip-7], {check}}}")
     file = mesh / "modules/wiki/module.yaml"
     assert "env-file" in file.read_text()
     file.write_text(file.read_text().replace("module: secret", "module: secret, source: operator"))
+    gitmesh("import", "compose", mesh.parent / "wiki", "--yes", "--repo", mesh)
+    assert "env-file" in file.read_text(), "nothing could set the variable while its entrypoint is unknown"
+    image = RemoteImage(f"sha256:{'0' * 64}", config={"Entrypoint": ["start"]})
+    monkeypatch.setattr(
+        "gitmesh.cli.commands.import_.inspect_images", lambda names, _: (dict.fromkeys(names, image), {})
+    )
     said = gitmesh("import", "compose", mesh.parent / "wiki", "--yes", "--repo", mesh).output
     assert "env-file" not in file.read_text() and "stays in the module" not in said
+    whole, compose = file.read_text(), mesh.parent / "wiki/compose.yaml"
+    first = compose.read_text()
+    for placeholder in ("change-me-1", ""):
+        compose.write_text(first.replace("tu$$lip-7", placeholder))
+        gitmesh("import", "compose", compose, "--yes", "--repo", mesh)
+        assert file.read_text() == whole
+
+
+@pytest.mark.parametrize("slip", ["3000", "[{http: 1}]"])
+def test_a_slip_under_publish_ends_no_import(mesh, slip):
+    imported(mesh, APP)
+    file = mesh / "modules/wiki/module.yaml"
+    file.write_text(file.read_text().replace("[http]", slip))
+    assert "taken over:" in imported(mesh, APP).output
 
 
 def test_who_only_mounts_the_socket_of_docker_is_told_that_it_sees_nothing(mesh):

@@ -35,7 +35,14 @@ def test_what_was_kept_out_of_the_compose_file_is_kept_out_of_the_module(folder,
 
 
 @pytest.mark.parametrize(
-    "line", ["DOOR: GMCANARY-s3same", "SIM_PIN: 4711", "WLAN: GMCANARYs!x", "HEADER_VALUE: my-password123"]
+    "line",
+    [
+        "DOOR: GMCANARY-s3same",
+        "SIM_PIN: 4711",
+        "WLAN: GMCANARYs!x",
+        "HEADER_VALUE: my-password123",
+        "TSIG_SECRET_ZONE: sesame",
+    ],
 )
 def test_what_is_written_as_a_password_is_in_doubt_in_the_compose_file_too(folder, line):
     done = drafted(folder, project(f"environment: {{{line}}}"))
