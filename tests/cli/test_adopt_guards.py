@@ -74,6 +74,7 @@ def test_the_name_that_is_proposed_for_a_draft_is_no_slip(mesh, monkeypatch):
     [
         ("DB_TYPE=postgres PGUSER=postgres POSTGRES_DB=postgres URL=pg://postgres:x@db/postgres", False),
         ("DATABASE_HOST=postgres", True),
+        ("URLS=redis://r:1/0,pg://postgres/x", True),
         ("URL=pg://shop:x@postgres:5432/shop", True),
     ],
 )
@@ -159,7 +160,8 @@ def test_a_project_is_not_cut_in_two_where_no_variable_names_its_server(mesh, mo
         mesh, web, {**SERVER, "State": {"Running": False}}, options=alone
     )
     web["Config"]["Labels"]["com.docker.compose.depends_on"] = "db:service_started:false"
-    assert "it depends on `db`, which the draft lacks" in adopted(mesh, web, options=alone)
+    job = {**container("db", "a/job:1", [], []), "State": {"Running": False}}
+    assert "it depends on `db`, which the draft lacks" in adopted(mesh, web, job, options=alone)
 
 
 @pytest.mark.parametrize(("network", "stays"), [("wiki", True), ("bridge", False)])
@@ -167,4 +169,5 @@ def test_a_network_of_their_own_joins_what_was_started_by_hand(mesh, network, st
     both = [container("web", "a/b:1", [], []), container("db", "postgres:17", ["PG_MAJOR=17"], [DATA])]
     for each in both:
         each["Config"]["Labels"], each["NetworkSettings"] = {}, {"Networks": {network: {}}}
-    assert ("would no longer reach wiki-db-1" in adopted(mesh, *both)) == stays
+    said = adopted(mesh, *both)
+    assert ("would no longer reach wiki-db-1" in said) == ("--match wiki-db-1=wiki-web-1" in said) == stays

@@ -26,6 +26,7 @@ from gitmesh.cli.commands.node_adopt_server import (
     database_containers,
     replaced_redis,
     source_of,
+    unnamed_servers,
 )
 from gitmesh.cli.errors import CommandError, UsageError, did_you_mean
 from gitmesh.cli.nodes.registry_logins import with_logins
@@ -240,6 +241,7 @@ def _adoptions(
     replaced += (each.container for each in idle)
     found = recognize(mesh, (each for each in running if each not in replaced), matches, projects)
     adoptions: list[Adoption] = []
+    unnamed = unnamed_servers(running)
     for name, there in found.modules.items():
         databases, is_imported = [each for of, each in copied if of == name], _is_imported(checkout, name)
         adoption = adopt(
@@ -252,7 +254,7 @@ def _adoptions(
         if is_imported:
             adoption.against += _volumes_behind(mesh.modules[name], adoption, matches)
             adoption.against += missing_servers(mesh, node, adoption, running, matches)
-        adoption.first += lost_peers(mesh.modules[name], adoption, running)
+        adoption.first += lost_peers(mesh.modules[name], adoption, running, unnamed)
         adoption.first += second_data(checkout, node, adoption)
         adoptions.append(adoption)
     return adoptions, [*idle, *found.rest]

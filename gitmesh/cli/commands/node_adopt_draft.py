@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from gitmesh.cli.commands.node_adopt_server import contract_of
 from gitmesh.cli.errors import CommandError, UsageError
 from gitmesh.composefile.draft import draft
 from gitmesh.composefile.from_containers import project_of
@@ -80,8 +81,13 @@ def _images(mesh: Mesh, running: Sequence[RunningContainer]) -> Mapping[str, Rem
 
 
 def draft_options(mesh: Mesh, container: RunningContainer, running: Sequence[RunningContainer]) -> str:
-    """The options that draft a module of a container, with all others of its compose project."""
-    together = [each for each in running if each.project == container.project] if container.project else []
+    """The options that draft a module of a container, with all others of its compose project, or the
+    databases on its network."""
+    together = [
+        each
+        for each in running
+        if each.belongs_with(container) and (each.project or each == container or contract_of(each))
+    ]
     name = to_module_name(container.project or container.name)
     name = f"{OWN}{name}" if name in mesh.modules else name
     return " ".join(f"--match {each.name}={name}" for each in together or [container])

@@ -5,7 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import product
 
-from gitmesh.cli.commands.node_adopt_server import contract_of, database_containers, is_client, may_use
+from gitmesh.cli.commands.node_adopt_server import (
+    contract_of,
+    database_containers,
+    is_client,
+    may_use,
+    unnamed_servers,
+)
 from gitmesh.cli.errors import UsageError
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.composefile.reimport import KEPT, previous_project
@@ -70,11 +76,11 @@ def mind_clients(
     not taken from under its application unless a person has `matched` it."""
     alone = [each.container for each in rest]
     staying = [*alone, *(one for each in adoptions if each.against for one in each.there.values())]
-    running = [*alone, *(one for each in adoptions for one in each.there.values())]
+    unnamed = unnamed_servers([*alone, *(one for each in adoptions for one in each.there.values())])
     for adoption in adoptions:
         there = adoption.there.values()
         for server, client in product(there, staying):
-            if client in there or not may_use(client, server, running):
+            if client in there or not may_use(client, server, unnamed):
                 continue
             lost = f"{client.name} is not taken up, and would no longer reach {server.name} by its name"
             if contract_of(server) and client in alone and server.name not in matched:
@@ -93,11 +99,13 @@ def require_whole_draft(
     matched: Collection[str],
 ) -> None:
     """Raise UsageError where a draft would lack what it uses of its project, unless that is `matched`."""
+    unnamed, parts = unnamed_servers(inspected), {each.part for each in drafted}
     lacking = [
         peer
         for peer in inspected
-        if peer.name not in matched
-        if any(each.belongs_with(peer) and may_use(each, peer, inspected) for each in drafted)
+        # Of what has ended, a job and what `compose run` has left are not missed.
+        if peer.name not in matched and peer.part not in parts and (peer.runs or contract_of(peer))
+        if any(each.belongs_with(peer) and may_use(each, peer, unnamed) for each in drafted)
     ]
     if lacking:
         start = "".join(f"start {each.name}, " for each in lacking if not each.runs)
@@ -108,14 +116,16 @@ def require_whole_draft(
         )
 
 
-def lost_peers(module: Module, adoption: Adoption, running: Sequence[RunningContainer]) -> Iterator[str]:
+def lost_peers(
+    module: Module, adoption: Adoption, running: Sequence[RunningContainer], unnamed: Collection[str]
+) -> Iterator[str]:
     """What its containers use beside them, where the module requires nothing in its place."""
     there, required = adoption.there.values(), {each.contract for each in module.requires.values()}
     for peer in running:
         is_apart = peer not in there and not peer.is_of_gitmesh and contract_of(peer) not in required
         # In another project the same word may be the name of one of its own.
         is_shadowed = any(peer.name in (each.part, *each.aliases) for each in there)
-        if is_apart and not is_shadowed and any(may_use(each, peer, running) for each in there):
+        if is_apart and not is_shadowed and any(may_use(each, peer, unnamed) for each in there):
             yield f"it will not reach {peer.name} by its name: if it needs that, give it another address"
 
 

@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from gitmesh.composefile.redis import CONTRACT
-from gitmesh.composefile.words import holds_host, holds_user, says_host
+from gitmesh.composefile.words import LISTS, holds_host, holds_user, says_host
 from gitmesh.core.adopt.data_checks import databases
 from gitmesh.core.adopt.environment import infer_values
 from gitmesh.core.adopt.inspect_output import RunningContainer
@@ -16,7 +16,7 @@ from gitmesh.images import facts_of
 
 _ROOT = ("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD")
 _PASSWORD = ("MARIADB_PASSWORD", "MYSQL_PASSWORD")
-_ADDRESS = re.compile(r"://(?:[^/\s]*@)?([^/?\s]*)[^?;\s]*")
+_ADDRESS = re.compile(r"://(?:[^/\s]*@)?([^/?\s]*)[^?;,\s]*")
 """An address from its login to its path; the group is the host."""
 
 
@@ -58,7 +58,7 @@ def is_client(client: RunningContainer, server: RunningContainer) -> bool:
     texts = [*client.env.values(), *client.command[1:]]
     if client.project == server.project:
         names |= {server.part, *server.aliases}
-    else:
+    elif server.name in LISTS["stores"]:
         # Many a project calls its user, its database and that one's kind `postgres`, as others a container.
         values = (value for key, value in client.env.items() if value != server.name or _may_be_host(key))
         texts = [_ADDRESS.sub(r"://\1", each) for each in (*values, *client.command[1:])]
@@ -66,17 +66,22 @@ def is_client(client: RunningContainer, server: RunningContainer) -> bool:
     return any(map(word.search, texts))
 
 
-def may_use(client: RunningContainer, server: RunningContainer, running: Iterable[RunningContainer]) -> bool:
+def may_use(client: RunningContainer, server: RunningContainer, unnamed: Collection[str]) -> bool:
     """As `is_client`, or by what their project tells: many an application has its server's name in a file."""
     if is_client(client, server):
         return True
     if not client.belongs_with(server):
         return False
-    if server.part in client.depends_on:
-        return True
-    # A database that nothing names serves somebody all the same.
-    is_named = any(is_client(each, server) for each in running if each != server)
-    return contract_of(server) is not None and contract_of(client) is None and not is_named
+    return server.part in client.depends_on or (server.name in unnamed and contract_of(client) is None)
+
+
+def unnamed_servers(containers: Collection[RunningContainer]) -> set[str]:
+    """The databases that nothing names. They serve somebody all the same."""
+    return {
+        server.name
+        for server in filter(contract_of, containers)
+        if not any(is_client(each, server) for each in containers if each is not server)
+    }
 
 
 def _may_be_host(variable: str) -> bool:

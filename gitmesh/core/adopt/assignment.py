@@ -252,7 +252,9 @@ def _ports(
             continue
         if port in insisted:
             lost = f"port {port} is that of {insisted[port]}, so its `{name}` gets another"
-            if any(each.contract == "route" for each in module.requires.values()):
+            if "tcp" not in protocols:
+                adoption.first.append(f"{lost}; for others to reach it, say `reach: public` and a `number`")
+            elif any(each.contract == "route" for each in module.requires.values()):
                 adoption.notes.append(lost)
             else:
                 route = f"web: {{module: route, upstream: '${{{name}:address}}'}}"
