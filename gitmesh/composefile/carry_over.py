@@ -109,12 +109,12 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
         ledger.ask(entry.at, entry.about, "it is not taken over: the module keeps what it had there")
     for name, is_lost in lost.items():
         tell(f"requires.{name}", is_lost=is_lost)
-    was_open = "HOST_AUTH_METHOD" in str(before)
+    closing = _TRUST if "HOST_AUTH_METHOD" in str(before) else ""
     for name in _late_passwords(module, before):
         why = (
             "a server reads a new password only while it has no data: else set it there by its own tools too"
         )
-        ledger.ask(at, f"requires.{name}", f"{why}; `gitmesh reveal` shows it{_TRUST * was_open}")
+        ledger.ask(at, f"requires.{name}", f"{why}; `gitmesh reveal` shows it{closing}")
     folders = {**before.get(FOLDERS, {}), **draft.folders}
     assignment = {
         key: {name: each for name, each in entries.items() if name.partition(".")[0] not in unread}

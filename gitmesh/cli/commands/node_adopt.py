@@ -237,17 +237,17 @@ def _adoptions(
     ]
     replaced = [*copied.values(), *(each for each in gone if each.name not in matches)]
     stopped = [(mesh.modules[name], project) for name, project in projects.items() if name not in imported]
-    idle = list(idle_servers(stopped, running, matches))
+    unnamed = unnamed_servers(running)
+    idle = list(idle_servers(stopped, [each for each in running if each.name in unnamed], matches))
     replaced += (each.container for each in idle)
     found = recognize(mesh, (each for each in running if each not in replaced), matches, projects)
     adoptions: list[Adoption] = []
-    unnamed = unnamed_servers(running)
     for name, there in found.modules.items():
         databases, is_imported = [each for of, each in copied if of == name], _is_imported(checkout, name)
         adoption = adopt(
             mesh, mesh.nodes[node], mesh.modules[name], there, databases, is_imported=is_imported
         )
-        if others := strangers(checkout, node, adoption, matches):
+        if others := strangers(checkout, node, adoption, projects.get(name), matches):
             without = [each for each in running if each not in there.values()]
             adoptions, rest = _adoptions(checkout, node, without, matches)
             return adoptions, [*others, *rest]

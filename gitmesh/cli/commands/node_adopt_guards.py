@@ -8,7 +8,6 @@ from itertools import product
 from gitmesh.cli.commands.node_adopt_server import (
     contract_of,
     database_containers,
-    is_client,
     may_use,
     unnamed_servers,
 )
@@ -29,12 +28,11 @@ def imported_projects(checkout: Checkout) -> dict[str, str]:
 
 
 def strangers(
-    checkout: Checkout, node: str, adoption: Adoption, matched: Collection[str]
+    checkout: Checkout, node: str, adoption: Adoption, project: str | None, matched: Collection[str]
 ) -> list[UnrecognizedContainer]:
     """Its containers, where they have no more than the image in common with a deployed assignment, or
-    with an import."""
+    with the import of a `project`."""
     own = checkout.mesh.modules[adoption.module].containers
-    project = imported_projects(checkout).get(adoption.module)
     projects = {each.project for each in adoption.there.values() if each.project}
     is_known = project in projects or any(
         each.name in matched or is_same(each, adoption.module, name, own[name].image)
@@ -148,16 +146,12 @@ def missing_servers(
 
 
 def idle_servers(
-    stopped: Iterable[tuple[Module, str]], running: Sequence[RunningContainer], matched: Collection[str]
+    stopped: Iterable[tuple[Module, str]], unnamed: Sequence[RunningContainer], matched: Collection[str]
 ) -> Iterator[UnrecognizedContainer]:
     """The old servers of imported modules that are `stopped`, each beside its project."""
-    for (module, project), server in product(stopped, running):
+    for (module, project), server in product(stopped, unnamed):
         required = {each.contract for each in module.requires.values()}
         is_its = server.project == (project or module.name) and contract_of(server) in required
-        if (
-            is_its
-            and server.name not in matched
-            and not any(is_client(each, server) for each in running if each != server)
-        ):
+        if is_its and server.name not in matched:
             why = f"it served `{module.name}`, of which nothing else runs: start that, if it is stopped"
             yield UnrecognizedContainer(server, why)
