@@ -80,3 +80,9 @@ def test_one_command_takes_over_all_that_the_assignment_has_of_a_project(tmp_pat
     declared = replace(DECLARATION, assignments={ID: two})
     (found,) = found_beside(replace(SAME, labels=COMPOSED), tmp_path, monkeypatch, declared, others)
     assert found.condition.message.endswith("gitmesh pull --take-over old --take-over copy")
+
+
+def test_the_command_for_a_predecessor_ends_no_other_software(tmp_path, monkeypatch):
+    others = [replace(OTHER, name="theirs", id="2", ports=PORT)]
+    (found,) = found_beside(replace(SAME, mounts=DATA), tmp_path, monkeypatch, others=others)
+    assert found.condition.message.endswith("gitmesh pull --take-over old")

@@ -68,11 +68,9 @@ class ForeignContainers:
                     f"if that is done, or nothing is to be kept: {self._command(filled, each)}",
                     Reason.AWAITS_TAKE_OVER,
                 )
-        image = repository(filled.containers[container].spec.image)
         for each, resource in self._in_the_way(filled, container):
             if each.id not in load_takeovers(self._root):
-                # Other software that only has the same port is no predecessor: that is a clash.
-                is_clash = resource.startswith("port ") and repository(each.image) != image
+                is_clash = _is_clash(filled, container, each, resource)
                 raise ContainerError(
                     f"{each.name} of {each.engine}, which is not gitmesh's, has {resource}; if this is to "
                     f"take its place: {self._command(filled, each)}",
@@ -101,7 +99,7 @@ class ForeignContainers:
         save_takeovers(self._root, {id_: engine for id_, engine in takeovers.items() if id_ not in ended})
 
     def _command(self, filled: FilledAssignment, first: RunningContainer) -> str:
-        """The take-over of `first`, all else in the assignment's way, and what it has of that project."""
+        """The take-over of `first`, the assignment's other predecessors, and what it has of that project."""
         images = {repository(each.spec.image) for each in filled.containers.values()}
         project = (each for each in self._running if first.project and each.project == first.project)
         rest = (
@@ -110,7 +108,12 @@ class ForeignContainers:
             if repository(each.image) in images
             if any(is_called(each, name) for name in filled.containers)
         )
-        in_the_way = (each for name in filled.containers for each, _ in self._in_the_way(filled, name))
+        in_the_way = (
+            each
+            for name in filled.containers
+            for each, resource in self._in_the_way(filled, name)
+            if not _is_clash(filled, name, each, resource)
+        )
         named = {each.id for each in (first, *rest, *in_the_way)}
         return takeover_command(each for each in self._running if each.id in named)
 
@@ -153,6 +156,12 @@ def _remove(engine: str, id_: str) -> None:
         if is_needed and run(engine, "update", "--restart=no", id_).returncode == 0:
             return
     run(engine, "rm", id_)
+
+
+def _is_clash(filled: FilledAssignment, container: str, stranger: RunningContainer, resource: str) -> bool:
+    """Other software that only has the same port is no predecessor."""
+    image = filled.containers[container].spec.image
+    return resource.startswith("port ") and repository(stranger.image) != repository(image)
 
 
 def _would_be_left_behind(filled: FilledAssignment, container: str, stranger: RunningContainer) -> bool:
