@@ -64,7 +64,8 @@ def _changed(value: ValueChange) -> str:
     same = (
         f"; the SAME digest, and so the same image: gitmesh image pin {module}" if value.same_digest else ""
     )
-    return f"{value.subject}: {value.old} to {value.new}{major}{same}"
+    earlier = "; an EARLIER version, which may not read the later one's data" if value.downgrade else ""
+    return f"{value.subject}: {value.old} to {value.new}{major}{same}{earlier}"
 
 
 def _secret(secret: SecretPlan) -> str:
@@ -195,6 +196,7 @@ def _weighty(plan: MeshPlan) -> Iterator[str]:
         elif step.verb is Verb.PURGE_DATA:
             yield f"PURGED for good: {_short(step.subject)}"
     yield from (f"another MAJOR version: {_short(each.subject)}" for each in plan.values if each.major)
+    yield from (f"an EARLIER version: {_short(each.subject)}" for each in plan.values if each.downgrade)
 
 
 def _short(text: str) -> str:

@@ -396,6 +396,12 @@ def test_values_and_images_are_said_from_what_to_what(mesh: Path) -> None:
     ) in plan(mesh).output
 
 
+@pytest.mark.parametrize(("tag", "is_earlier"), [("1.9.0", True), ("1.24", False), ("1.100.0", False)])
+def test_an_earlier_version_is_called_so(mesh, tag, is_earlier):
+    make(mesh, {GITEA: FILES[GITEA].replace("1.24.6", tag)})
+    assert ("an EARLIER version" in plan(mesh).output) == is_earlier
+
+
 def test_a_name_that_only_the_provider_reads_is_said_too(mesh):
     commit(make(mesh, {GITEA: FILES[GITEA].replace("      URL: '${web:url}'\n", "")}))
     make(mesh, assignments__athens__gitea="values: {web.name: code.example.org}\n")

@@ -75,3 +75,9 @@ def repository(image: str) -> str:
     name = qualify_image(image.partition("@")[0])
     path, colon, tag = name.rpartition(":")
     return path if colon and "/" not in tag else name
+
+
+def is_downgrade(old: str, new: str) -> bool:
+    """Whether the tags tell that `new` is an earlier version of the same image."""
+    was, is_ = (_VERSION.match(tag_of(each)) for each in (old, new))
+    return bool(was and is_ and repository(old) == repository(new) and compare(is_[1], was[1]) < 0)

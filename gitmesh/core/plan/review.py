@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from gitmesh.core.model.file_formats import as_text
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.image_versions import major_of, repository
+from gitmesh.core.model.image_versions import is_downgrade, major_of, repository
 from gitmesh.core.model.mesh import Container, Mesh, Module, Schema
 from gitmesh.core.model.rollout import first_nodes, next_rollout, nodes_by_module
 from gitmesh.core.plan.shared_files import changed_modules
@@ -20,15 +20,17 @@ _SWITCH = re.compile("(?i)true|false|yes|no|on|off|[0-9]{1,5}")
 """Text that is no secret, whatever it is given for."""
 
 
-class ValueChange(Struct, frozen=True):
+class ValueChange(Struct, frozen=True, kw_only=True):
     """An operator's value, or a variable or the image of a container, before and after. `major`:
-    an image of another major version. `same_digest`: only its tag differs, which no node reads."""
+    an image of another major version. `same_digest`: only its tag differs, which no node reads.
+    `downgrade`: an earlier version of it, as after a revert."""
 
     subject: str
     old: str
     new: str
     major: bool = False
     same_digest: bool = False
+    downgrade: bool = False
 
 
 def changed_values(old: Resolution, new: Resolution, assignments: Collection[str]) -> Iterator[ValueChange]:
@@ -69,7 +71,7 @@ def _successions(old: Module, new: Module) -> Iterator[tuple[Container, Containe
 
 def _differing(old: Mapping[str, str], new: Mapping[str, str]) -> Iterator[ValueChange]:
     return (
-        ValueChange(key, old[key], new[key])
+        ValueChange(subject=key, old=old[key], new=new[key])
         for key in sorted(old.keys() & new.keys())
         if old[key] != new[key]
     )
@@ -107,7 +109,14 @@ def _images(subject: str, before: Container, after: Container) -> Iterator[Value
         majors = {major_of(old), major_of(new)} - {None}
         digest = re.search("@sha256:[0-9a-f]{64}$", before.image)
         same = digest is not None and after.image.endswith(digest[0])
-        yield ValueChange(f"image of {subject}", old, new, major=len(majors) > 1, same_digest=same)
+        yield ValueChange(
+            subject=f"image of {subject}",
+            old=old,
+            new=new,
+            major=len(majors) > 1,
+            same_digest=same,
+            downgrade=not same and is_downgrade(old, new),
+        )
 
 
 def held_by_rollout(old: Mesh, new: Mesh, assignments: Collection[str]) -> tuple[str, ...]:
