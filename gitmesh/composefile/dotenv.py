@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from msgspec.structs import replace
+
 from gitmesh.composefile.interpolate import InterpolationError, substitute
 from gitmesh.composefile.value import ComposeLine, ComposeProblem, ComposeSyntaxError, ComposeValue, Variables
 from gitmesh.composefile.yaml import CONFLICT, OPEN_MERGE
@@ -58,7 +60,8 @@ def read_variables(
                 bad.append(wrong.problem)
         line += text.count("\n", start, position)
     if bad:
-        problems += [*bad, *(_no_variable(found.pop(name).at) for name in _key_ends(found))]
+        bad += [_no_variable(found.pop(name).at) for name in _key_ends(found)]
+        problems += (replace(each, hides_value=True) for each in bad)
     return found
 
 

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from gitmesh.composefile.check import validate_document, with_services_key
 from gitmesh.composefile.dotenv import read_variables
@@ -140,7 +141,7 @@ def _variables(path: Path, known: Variables, problems: list[ComposeProblem]) -> 
     try:
         found = read_variables(_text(path), str(path), known, problems)
     except ComposeSyntaxError as wrong:
-        problems.append(wrong.problem)
+        problems.append(replace(wrong.problem, hides_value=True))
         return dict(known)
     return {**{name: value.text for name, value in found.items()}, **known}
 
@@ -308,7 +309,9 @@ def _with_environment(
             read = read_variables(_text(path), os.path.normpath(path), variables, problems, raw=raw)
             found |= {name: as_env_file_value(name, value) for name, value in read.items()}
         except ComposeSyntaxError as wrong:
-            problems.append(ComposeProblem(each.at, f"`env_file`: {wrong}", hides_settings=True))
+            problems.append(
+                ComposeProblem(each.at, f"`env_file`: {wrong}", hides_settings=True, hides_value=True)
+            )
     own = part.get("environment")
     declared = {} if own is None else pairs(own, Path(), problems).map
     found |= {

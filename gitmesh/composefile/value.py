@@ -28,13 +28,15 @@ class ComposeLine(Struct, frozen=True):
 
 class ComposeProblem(Struct, frozen=True):
     """Something that compose would not take either, and what would be right. `is_syntax`: it hides what the
-    lines around it say. `hides_settings`: labels or variables are unread, also those for a proxy."""
+    lines around it say. `hides_settings`: labels or variables are unread, also those for a proxy.
+    `hides_value`: a file of variables lacks one, so that a default would count in its place."""
 
     at: ComposeLine
     message: str
     answer: str = ""
     is_syntax: bool = False
     hides_settings: bool = False
+    hides_value: bool = False
 
 
 class ComposeSyntaxError(Exception):

@@ -174,6 +174,8 @@ def _put(context: ImportContext, part: str, name: str, text: Text, into: dict[st
         file = None
     if file is None and name.isidentifier() and not _fits_env_file(context, name, text):
         file = f"{name}_FILE"
+        if file in value.under("environment"):
+            raise UnwritableError(f"no `env-file` can hold it, and `{file}` is taken")
         context.exported.setdefault(part, {})[name] = (value.get("environment", name) or value).at
     optional = _optional(context, text)
     there = into if optional is None else into.setdefault("when", {}).setdefault(optional, {})

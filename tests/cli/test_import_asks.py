@@ -246,3 +246,17 @@ def test_a_slip_under_publish_ends_no_import(mesh, slip):
 def test_who_only_mounts_the_socket_of_docker_is_told_that_it_sees_nothing(mesh):
     said = imported(mesh, "heal: {image: a/b:1, volumes: ['/var/run/docker.sock:/run/engine']}").output
     assert re.search("knows none of the containers.*the mount /run/engine of `heal`", said)
+
+
+def test_an_unread_line_of_variables_lets_no_default_take_its_place(mesh):
+    web, env = "web: {image: a/b:1, environment: ['SIGNUPS=${SIGNUPS:-true}']}", mesh.parent / "wiki/.env"
+    env.write_text("SIGNUPS=false\n")
+    imported(mesh, web)
+    env.write_text('SIGNUPS="false\n')
+    assert ".env:1: a quote that is never closed; modules/wiki stays as it is" in imported(mesh, web).output
+
+
+def test_a_secret_takes_no_file_variable_that_is_set(mesh):
+    variables = "{SMTP_PASSWORD: 'tu$$lip\"42', SMTP_PASSWORD_FILE: /x}"
+    web = f"web: {{image: a/b:1, environment: {variables}, command: [run, --password, roses4242]}}"
+    assert "`SMTP_PASSWORD_FILE` is taken" in imported(mesh, web).output

@@ -59,7 +59,6 @@ from gitmesh.composefile.reimport import (
 from gitmesh.composefile.scene import container_names, image_of
 from gitmesh.composefile.value import ComposeLine, ComposeProblem, ComposeSyntaxError, scalars
 from gitmesh.composefile.words import to_module_name
-from gitmesh.composefile.yaml import OPEN_MERGE
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment
 from gitmesh.core.model.refusal import Code
@@ -114,11 +113,9 @@ def compose(
         module = to_module_name(name or project.name)
         if name is not None and name != module:
             raise UsageError(f"`{name}` is no name of a module", f"gitmesh import compose … --name {module}")
-        broken = next(
-            (each for each in project.problems if each.is_syntax or each.message == OPEN_MERGE), None
-        )
+        broken = next((each for each in project.problems if each.is_syntax or each.hides_value), None)
         if broken is not None and f"modules/{module}/module.yaml" in checkout.files:
-            # A broken file turns its routes off.
+            # A broken file turns its routes off, or its settings into their defaults.
             raise CommandError(f"{broken.at}: {broken.message}; modules/{module} stays as it is")
         there = _module_files(checkout, module, project)
         if why := why_unread(project, there.get(KEPT, b"")):
