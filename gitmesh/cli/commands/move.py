@@ -146,7 +146,11 @@ def _to_bring(after: Checkout, old: str, new: str, directories: list[str]) -> It
     away = [name for names in by_node.values() for name in names]
     if away:
         done = f"gitmesh assign {new.replace('@', ' ')}" + "".join(f" --moved {name}" for name in away)
-        yield f"then say so: {done}; until then it waits there"
+        if known:
+            yield f"then say so: {done}; until then it waits there"
+        else:
+            yield "and BEFORE you deploy: what was never deployed does not wait, and would begin empty;"
+            yield f"if it was deployed, which this clone does not know of, say after the copy: {done}"
     here = [name for name in directories if name not in away]
     if here:
         yield f"there already: {', '.join(here)}"
