@@ -17,7 +17,6 @@ from gitmesh.core.model.refusal import Refusal, relocate_refusal, sort_refusals
 
 if TYPE_CHECKING:
     from gitmesh.cli.workspace.checkout import Checkout
-    from gitmesh.core.model.mesh import Mesh
     from gitmesh.core.model.record import Record
     from gitmesh.core.resolve.resolver import Resolution
 
@@ -64,7 +63,7 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
     if form in ("sarif", "markdown"):
         warnings = ()
     elif not refusals:
-        warnings = sort_refusals([*warnings, *_warnings(checkout.mesh, checkout.record)])
+        warnings = sort_refusals([*warnings, *_warnings(resolution, checkout.record)])
     warnings += passwords_in_clear(checkout.mesh)
     if refusals:
         click.echo(_refused(checkout, refusals, warnings, form), nl=False)
@@ -76,7 +75,7 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
         sys.exit(3)
 
 
-def _warnings(mesh: Mesh, record: Record) -> list[Refusal]:
+def _warnings(resolution: Resolution, record: Record) -> list[Refusal]:
     """What looks wrong in the modules that run, and in where they run: no gate runs the lint."""
     from gitmesh.catalogue.literals import MeshLiterals, given_names, literal_warnings, written_out
     from gitmesh.core.definition.commands import command_flaws
@@ -84,13 +83,16 @@ def _warnings(mesh: Mesh, record: Record) -> list[Refusal]:
     from gitmesh.core.definition.image_changes import image_flaws
     from gitmesh.core.definition.provides import open_api_warnings
     from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
+    from gitmesh.core.resolve.checks import unread_handed_warnings
     from gitmesh.core.resolve.grants import name_server_warnings, own_folder_warnings, public_address_warnings
     from gitmesh.core.resolve.mass_removal import removed_node_warnings
 
+    mesh = resolution.mesh
     given, consumed = MeshLiterals.of(mesh), consumed_fields(mesh.modules.values())
     names, own = {mesh.name, *mesh.nodes}, given_names(mesh)
     found = [*public_address_warnings(mesh), *own_folder_warnings(mesh), *name_server_warnings(mesh)]
     found += removed_node_warnings(mesh, record)
+    found += unread_handed_warnings(mesh, resolution.secrets)
     for name in {each.module for each in mesh.assignments.values()}:
         module = mesh.modules[name]
         found += [

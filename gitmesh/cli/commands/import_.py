@@ -60,7 +60,7 @@ from gitmesh.composefile.scene import container_names, image_of
 from gitmesh.composefile.value import ComposeLine, ComposeProblem, ComposeSyntaxError, scalars
 from gitmesh.composefile.words import to_module_name
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.mesh import Assignment
+from gitmesh.core.model.mesh import Assignment, Json
 from gitmesh.core.model.refusal import Code
 from gitmesh.images.registry import inspect_images
 from gitmesh.repo.git.history import files_at
@@ -124,6 +124,9 @@ def compose(
         for each in _unnamed(files):
             why = "it is not read, though a plain `docker compose up` reads it: if it counts, name the folder"
             draft.account.ask(ComposeLine(str(each), 1), "", why)
+        if ".override." in files[0].name and files[1:]:
+            why = "it is named first, so the others count over it: if they are not to, name it last"
+            draft.account.ask(ComposeLine(str(files[0]), 1), "", why)
         if project.stand_in is not None:
             why = "it has variables that the compose files lack, so it is read as with `--env-file`"
             how = "if they were empty where it ran, write `NAME=` for each into `.env`"
@@ -245,7 +248,7 @@ def _drafted(
     current = read("module.yaml", there.get("module.yaml", b""))[0]
     current = current if isinstance(current, dict) else None
     in_use = requirements_in_use(current) - unpublished_ports(current)
-    handed = [name for name, each in section(current, "requires").items() if each.get("source") == "operator"]
+    handed = _handed(checkout, module, current)
     drafted = draft(project, module, checkout.mesh, images, why, before, in_use, handed)
     if drafted.tells_secret:
         note = (
@@ -265,6 +268,9 @@ def _drafted(
             f"whole, so modules/{module} stays as it is"
         )
     if before is None:
+        for name, each in drafted.module["requires"].items():
+            if name in handed and each.get("module") == "secret":
+                each["source"] = "operator"
         _ask_if_renamed(checkout, module, drafted)
         return drafted
     try:
@@ -274,6 +280,14 @@ def _drafted(
     if not project.problems and not _has_run(checkout, module):
         _offer_beginning(checkout, drafted, draft(project, module, checkout.mesh, images, why))
     return drafted
+
+
+def _handed(checkout: Checkout, module: str, current: Json) -> list[str]:
+    """The secrets that the `current` module takes from an operator. One that is begun anew goes on with
+    those that were handed over for it."""
+    if current is None:
+        return [each.rpartition(".")[2] for each in checkout.mesh.handed if each.startswith(f"{module}@")]
+    return [name for name, each in section(current, "requires").items() if each.get("source") == "operator"]
 
 
 def _has_run(checkout: Checkout, module: str) -> bool:
@@ -341,6 +355,10 @@ def _drop_answered(checkout: Checkout, module: str, node: str | None, ledger: Le
     """What the module's assignments say already is asked no more."""
     standing = [each for each in checkout.mesh.assignments.values() if each.module == module]
     standing = [each for each in standing if node in (None, each.node)]
+    path = f"modules/{module}/module.yaml"
+    handed = _handed(
+        checkout, module, read(path, checkout.files[path])[0] if path in checkout.files else None
+    )
     for entry in ledger.of(Disposition.ASKS) if standing else ():
         secret = (entry.command or "").partition("gitmesh hand MODULE@NODE.")[2]
         if all(_has_option(each, entry.command or "") for each in standing):
@@ -348,9 +366,10 @@ def _drop_answered(checkout: Checkout, module: str, node: str | None, ledger: Le
             ledger.take(entry.at, entry.about, f"its assignment has the answer to `{entry.command}`")
         elif secret and all(f"{each.id}.{secret}" in checkout.mesh.handed for each in standing):
             del ledger.entries[entry]
-            ledger.ask(
-                entry.at, entry.about, "it was handed over: has its value changed since?", entry.command
-            )
+            why = "it was handed over: has its value changed since?"
+            if secret not in handed:
+                why = f"what was handed over is not used: say `source: operator` for `{secret}` in the module"
+            ledger.ask(entry.at, entry.about, why, entry.command if secret in handed else None)
 
 
 def _has_option(assignment: Assignment, command: str) -> bool:

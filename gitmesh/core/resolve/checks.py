@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from graphlib import CycleError, TopologicalSorter
 
 from msgspec.structs import replace
@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from gitmesh.core.definition.checker import handed_value_fix
 from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.identity import identity_of, logins
+from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.refusal import Code, Fix, Refusal, RelatedPlace
 from gitmesh.core.resolve.bindings import (
@@ -102,6 +103,23 @@ def check_handed(draft: ResolutionDraft) -> list[Refusal]:
         if secret.handed is not None and secret.handed not in draft.mesh.handed:
             missing.setdefault(secret.handed, []).append(secret)
     return [_handed_missing(draft.mesh, name, readers) for name, readers in missing.items()]
+
+
+def unread_handed_warnings(mesh: Mesh, secrets: Mapping[str, ResolvedSecret]) -> Iterator[Refusal]:
+    """A value was handed over for a secret that the vault makes, as when a module was written anew."""
+    read = {each.handed for each in secrets.values()}
+    for id_ in sorted(mesh.handed.keys() & secrets.keys() - read):
+        if secrets[id_].own and secrets[id_].handed is None:
+            yield Refusal(
+                Code.HANDED_MISSING,
+                id_,
+                "what was handed over is not used: the vault makes this secret",
+                mesh.modules[module_of(id_)].requires[id_.rpartition(".")[2]].at,
+                answers=(
+                    Fix("if its data needs that value, say `source: operator` here"),
+                    Fix("else remove it", f"rm handed/{id_}.yaml"),
+                ),
+            )
 
 
 def _handed_missing(mesh: Mesh, name: str, readers: list[ResolvedSecret]) -> Refusal:
