@@ -43,7 +43,9 @@ def project_of(name: str, running: Sequence[tuple[RunningContainer, Mapping[str,
     project = Project(name, Path(), runs=True)
     for container, image in running:
         settings = {key: each for key, each in _keys(container, image).items() if each}
-        part = container.part if container.part not in project.parts else container.name
+        # Of replicas the first by name is the service, as it is when they are held against the module.
+        first = min(each.name for each, _ in running if each.part == container.part)
+        part = container.part if container.name == first else container.name
         project.parts[part] = long_form(
             _value(settings, ComposeLine(container.name, 1)), Path(), project.problems
         )

@@ -5,8 +5,12 @@ import shlex
 import shutil
 
 import pytest
+from click.testing import CliRunner
 
+from gitmesh.cli.main import cli
 from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.composefile.from_containers import project_of
+from gitmesh.core.adopt.inspect_output import parse_inspect_output
 from gitmesh.images.registry import RemoteImage
 from tests.cli import test_adopt_imported, test_import_asks
 from tests.cli.begun import gitmesh
@@ -171,3 +175,49 @@ def test_a_network_of_their_own_joins_what_was_started_by_hand(mesh, network, st
         each["Config"]["Labels"], each["NetworkSettings"] = {}, {"Networks": {network: {}}}
     said = adopted(mesh, *both)
     assert ("would no longer reach wiki-db-1" in said) == ("--match wiki-db-1=wiki-web-1" in said) == stays
+
+
+def test_a_move_before_the_first_deploy_promises_no_wait(world, mesh):
+    imported(mesh, WEB)
+    assert "would begin empty" in gitmesh("move", "wiki@athens", "sparta", "--repo", mesh).output
+    assert "it waits there" in gitmesh("move", "wiki@athens", "sparta", "--repo", world.mesh).output
+
+
+def test_what_compose_run_started_is_no_service(mesh):
+    shell = container("web", "a/b:1", [], [], command=["bash"]) | {"Name": "/wiki-web-run-1"}
+    shell["Config"]["Labels"]["com.docker.compose.oneoff"] = "True"
+    said = adopted(mesh, shell, container("web", "a/b:1", [], []))
+    assert "to draft a module of it: --match wiki-web-1=wiki\n" in said
+    assert "wiki-web-run-1 (docker): `compose run` started it" in said
+
+
+def test_of_replicas_the_first_is_the_service():
+    web = container("web", "a/b:1", [], [])
+    both = parse_inspect_output([web | {"Name": "/wiki-web-2"}, web])
+    assert list(project_of("wiki", [(each, {}) for each in both]).parts) == ["wiki-web-2", "web"]
+
+
+def test_a_refused_import_does_not_count_as_absent(mesh):
+    imported(mesh, WEB)
+    (mesh / "modules/wiki/module.yaml").write_text("module: wiki\ncontainers: 3\n")
+    assert "module `wiki` is refused itself" in adopted(mesh, container("web", "a/b:1", [], []))
+
+
+def test_a_key_that_was_handed_over_is_used_or_said_not_to_be(tmp_path, mesh):
+    (tmp_path / "wiki").mkdir()
+    world = World.begin(tmp_path)
+    web, file = (
+        "web: {image: a/b:1, environment: {SECRET_KEY: tulip4242}}",
+        world.mesh / "modules/wiki/module.yaml",
+    )
+    imported(world.mesh, web)
+    plain = file.read_text()
+    adopted(world.mesh, container("web", "a/b:1", ["SECRET_KEY=tulip4242"], []))
+    CliRunner().invoke(cli, ["hand", "wiki@athens.secret-key", "--repo", str(world.mesh)], input="tulip4242")
+    assert "is not used" not in gitmesh("check", "--repo", world.mesh).output
+    file.write_text(plain)
+    assert "handed over is not used" in gitmesh("check", "--repo", world.mesh).output
+    assert "handed over is not used" in imported(world.mesh, web).output
+    shutil.rmtree(file.parent)
+    imported(world.mesh, web)
+    assert "source: operator" in file.read_text()

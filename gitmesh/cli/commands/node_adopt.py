@@ -17,6 +17,7 @@ from gitmesh.cli.commands.node_adopt_guards import (
     lost_peers,
     mind_clients,
     missing_servers,
+    require_readable_imports,
     require_whole_draft,
     second_data,
     strangers,
@@ -92,9 +93,12 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
     known_node(checkout.mesh, name)
     if name not in checkout.mesh.nodes:
         raise CommandError(f"nodes/{name}.yaml is refused itself", "gitmesh check")
-    inspected = _inspected(source)
+    inspected = list(_inspected(source))
+    matches = _matches(pairs, [each for each in inspected if each.runs])
+    one_offs = [each for each in inspected if each.is_one_off and each.name not in matches]
+    inspected = [each for each in inspected if each not in one_offs]
     running = [each for each in inspected if each.runs]
-    matches = _matches(pairs, running)
+    require_readable_imports(checkout, running)
     before, (modules, drafted) = checkout, _new_modules(checkout, name, matches, inspected)
     found: dict[str, Json] = {"drafted": drafted, "adoptions": [], "left_alone": [], "take_over": None}
     checkout = checkout.with_files(modules)
@@ -129,6 +133,10 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
     by_id = dict(zip(drafts, adopted, strict=True))
     found["adoptions"] = [_described(name, each, declared, checkout.folder) for each in adoptions]
     found["left_alone"] = [_left_alone(checkout.mesh, each, running, by_id) for each in rest]
+    why = "`compose run` started it: end it before a take-over"
+    found["left_alone"] += (
+        {"name": each.name, "engine": each.engine, "why": why, "ways": []} for each in one_offs if each.runs
+    )
     found["take_over"] = _take_over(resolution.mesh, name, adopted, used)
     _tell(found, form)
     if not drafts:

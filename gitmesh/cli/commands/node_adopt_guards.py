@@ -12,6 +12,7 @@ from gitmesh.cli.commands.node_adopt_server import (
     unnamed_servers,
 )
 from gitmesh.cli.errors import UsageError
+from gitmesh.cli.workspace.assignment_draft import known_module
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.composefile.reimport import KEPT, previous_project
 from gitmesh.core.adopt.assignment import Adoption
@@ -25,6 +26,15 @@ def imported_projects(checkout: Checkout) -> dict[str, str]:
     """By imported module, the compose project that it was made of; empty where that is not remembered."""
     kept = {name: checkout.files.get(f"modules/{name}/{KEPT}") for name in checkout.mesh.modules}
     return {name: previous_project(blob) for name, blob in kept.items() if blob is not None}
+
+
+def require_readable_imports(checkout: Checkout, running: Iterable[RunningContainer]) -> None:
+    """Raise CommandError where the module of a project that runs is refused: it would count as not there."""
+    projects = {each.project for each in running} - {""}
+    for folder in sorted(each for each in checkout.mesh.broken if each.startswith("modules/")):
+        name = folder.removeprefix("modules/")
+        if projects & {name, previous_project(checkout.files.get(f"{folder}/{KEPT}", b""))}:
+            known_module(checkout.mesh, name)
 
 
 def strangers(
@@ -141,7 +151,7 @@ def missing_servers(
         if name not in found and not is_settled:
             yield (
                 f"the server of its `{name}` is not among what runs: start that, and run this again; "
-                f"or copy the database yourself: --match {there[0].name}={module.name}"
+                f"or, if it is elsewhere, copy the database yourself: --match {there[0].name}={module.name}"
             )
 
 

@@ -87,6 +87,11 @@ class RunningContainer(PartialStruct, frozen=True):
         return self._of_compose("service") or self.name
 
     @property
+    def is_one_off(self) -> bool:
+        """Whether `compose run` started it, under the name of a service that it is not."""
+        return self._of_compose("oneoff") == "True"
+
+    @property
     def depends_on(self) -> list[str]:
         """The services of its project that have to run beside it."""
         entries = (each.split(":") for each in self._of_compose("depends_on").split(",") if each)
