@@ -239,8 +239,8 @@ def _find_public(context: ImportContext) -> dict[str, PublicService]:
         if not (why or own) and is_store(parts[each.part]):
             why = "it is a store, which may ask for no login"
         public[each.part] = replace(each, name=own, private=why)
-    # Nothing may read the name of a route that is off, so variables keep the one that they have.
-    if not public[first.part].private:
+    # Nothing may read the name of a route that is off or left out, so variables keep the one that they have.
+    if not public[first.part].private and _IMAGE.fullmatch(image_of(parts[first.part])):
         context.routed = RouteTarget(ways, first.part, first.port, name or "")
         if name and "." in name and not first.name and all(each.host != name for each, _ in ways.plainly):
             how = "If not, give it the label `caddy: NAME` with its own, and import again with --yes"

@@ -140,10 +140,12 @@ def reimport_files(
         if has == new:
             continue
         by_hand = has != old or _is_taken_out(current, keys)
+        # A variable leaves `env` when it turns out to be a secret.
+        was = (
+            "plain text" if keys[2:3] == ("env",) and new is _ABSENT and "${" not in str(old) else _shown(old)
+        )
         changes.append(
-            ComposeChange(
-                ".".join(keys), by_hand=by_hand, removed=new is _ABSENT, old=_shown(old), new=_shown(new)
-            )
+            ComposeChange(".".join(keys), by_hand=by_hand, removed=new is _ABSENT, old=was, new=_shown(new))
         )
         if not by_hand:
             blob = drop(blob, keys) if new is _ABSENT else put_laid_out(blob, keys, new)

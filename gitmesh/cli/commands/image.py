@@ -96,7 +96,7 @@ def _run(repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *
         document = edit_result_json([(path, "changed") for path in changes], after.resolve()[1], after.files)
         click.echo(as_json.dump({**document, "images": list(_as_json(found))}))
     else:
-        _tell(found, writes=writes)
+        _tell(found, modules, writes=writes)
         if lookup is complete_image and not changes and not found.errors:
             click.echo("after editing a tag, name its module: gitmesh image pin MODULE")
         for path in changes:
@@ -164,7 +164,7 @@ def _changes(checkout: Checkout, found: _Lookups) -> dict[str, bytes]:
     return changes
 
 
-def _tell(found: _Lookups, *, writes: bool) -> None:
+def _tell(found: _Lookups, modules: Sequence[str], *, writes: bool) -> None:
     news = [each for each in found.updates if each.changes or each.major]
     for each in news:
         major = f"; with --major {each.major}" if each.major else ""
@@ -180,7 +180,7 @@ def _tell(found: _Lookups, *, writes: bool) -> None:
     if not news and not found.errors:
         click.echo("no image has to change")
     if not writes and any(each.changes for each in news):
-        click.echo("next: gitmesh image update")
+        click.echo(" ".join(("next: gitmesh image update", *modules)))
 
 
 def _name(line: ImageLine) -> str:
@@ -192,6 +192,8 @@ def _change(update: ImageUpdate) -> str:
         return f"{update.line.tag} -> {update.tag}"
     if update.line.digest not in (None, update.digest):
         return f"{update.tag} has another digest now"
+    if update.line.digest and update.changes:
+        return f"had no tag, and follows {update.tag} now: write its version there, if it is to keep to one"
     return f"{update.tag} {'gets its digest' if update.changes else 'is up to date'}"
 
 
