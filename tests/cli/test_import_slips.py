@@ -1,0 +1,101 @@
+"""A slip in any line of a public template's files harms nothing. The templates are in `../shared`.
+
+`GITMESH_SLIPS` says how many are tried; the name of each test has its seed.
+"""
+
+import os
+import random
+import re
+import shutil
+
+import pytest
+
+from gitmesh.cli.errors import CommandError
+from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.repo.yaml.document import read
+from tests.cli import test_adopt_imported
+from tests.cli.begun import gitmesh
+from tests.composefile.corpus import written
+from tests.real import shared, slow
+
+mesh = test_adopt_imported.mesh
+SLIPS = {
+    "deleted": lambda line: "",
+    "copied": lambda line: line * 2,
+    "indented": lambda line: f"  {line}",
+    "outdented": lambda line: line.removeprefix("  "),
+    "joined": lambda line: line.rstrip() + " ",
+    "without its dash": lambda line: line.replace("- ", "", 1),
+    "with a dash": lambda line: re.sub(r"^ *", r"\g<0>- ", line, count=1),
+    "a colon for =": lambda line: line.replace("=", ": ", 1),
+    "= for a colon": lambda line: line.replace(": ", "=", 1),
+    "no space": lambda line: line.replace(": ", ":", 1),
+    "spaces around =": lambda line: line.replace("=", " = ", 1),
+    "misspelt": lambda line: re.sub(r"(\w)(\w)(?=\w[:=])", r"\2\1", line, count=1),
+    "no value": lambda line: re.sub(r"([:=]).+", r"\1", line),
+    "a number": lambda line: re.sub(r"(: |=|- ).+", r"\g<1>1.10", line),
+    "an open quote": lambda line: re.sub(r"(: |=)", r'\1"', line, count=1),
+    "curly quotes": lambda line: re.sub(r'(: |=|- )"?(.+?)"?$', r"\1“\2”", line),
+    "an open brace": lambda line: line.replace("}", "", 1),
+}
+
+
+def make_slip(folder, chance):
+    """Change one line, and return the file with what it had."""
+    while True:
+        file = folder / chance.choice(["compose.yaml"] * 4 + [".env"])
+        text = file.read_text()
+        lines = text.splitlines(keepends=True) or [""]
+        at, slip = chance.randrange(len(lines)), chance.choice(sorted(SLIPS))
+        line = lines[at]
+        lines[at] = SLIPS[slip](line)
+        if line.partition("#")[0].strip() and lines[at] != line:
+            print(f"{file.parts[-3]}/{file.name}:{at + 1} {slip}: {lines[at] or line!r}")
+            file.write_text("".join(lines))
+            return file, text
+
+
+def leaves(value, keys=()):
+    if not isinstance(value, dict):
+        return {keys: value}
+    return {path: leaf for key, each in value.items() for path, leaf in leaves(each, (*keys, key)).items()}
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("GITMESH_SLIPS", "20"))))
+def test_a_slip_tells_no_secret_and_is_undone_by_its_mend(mesh, seed):
+    slow()
+    chance = random.Random(seed)
+    source = chance.choice(sorted(each for each in shared("templates").iterdir() if each.is_dir()))
+    template, folder = written(source, mesh.parent / "from" / source.name), mesh / "modules/app"
+    for each in ("gitea", "miniflux", "umami", "vaultwarden"):  # which would only cost time
+        shutil.rmtree(mesh / "modules" / each)
+
+    secrets, said = (
+        [each for each in template.secrets if len(each) > 7],
+        [],
+    )  # shorter ones are parts of names
+
+    def imported():
+        done = gitmesh("import", "compose", template.folder, "--name", "app", "--yes", "--repo", mesh)
+        if not isinstance(done.exception, SystemExit | CommandError | None):
+            raise done.exception
+        said[:] = re.findall(r"(\S+): the files .* stays in the module", done.output)
+        texts = [done.output, *(each.read_text() for each in folder.rglob("*") if each.is_file())]
+        lines = "\n".join(texts).splitlines()
+        assert not [line for line in lines if any(each in line for each in secrets)], "told"
+        assert "mend that in the module" in done.output or not open_mesh(mesh).refused
+        file = folder / "module.yaml"
+        return leaves(read(file.name, file.read_bytes())[0]) if file.exists() else {}
+
+    first = imported()
+    file, clean = make_slip(template.folder, chance)
+    slipped = file.read_text()
+    imported()
+    file.write_text(clean)
+    mended = imported()
+    other = {keys: (each, mended.get(keys)) for keys, each in first.items() if mended.get(keys) != each}
+    listed = {each.rpartition(".")[2] for each in said}
+    assert not {keys: each for keys, each in other.items() if listed.isdisjoint(keys)}, "lost"
+    shutil.rmtree(folder, ignore_errors=True)
+    file.write_text(slipped)
+    imported()
