@@ -185,3 +185,11 @@ def test_a_login_in_a_command_becomes_the_meshs_whole(folder, command, becomes):
 )
 def test_a_server_stays_where_a_command_has_another_login_or_database(folder, command):
     assert "db" in drafted(folder, project(keys=f"command: [sh, -c, '{command}']")).module["containers"]
+
+
+@pytest.mark.parametrize(("head", "is_required"), [("POSTGRES", True), ("APP_DB", False)])
+def test_a_servers_variable_in_a_shared_file_need_not_be_read(tmp_path, head, is_required):
+    login = "{0}_USER=tube\n{0}_PASSWORD=tulip4242\n"
+    env = f"{login.format('POSTGRES')}{login.format(head)}{head}_HOST=db\n{head}_PORT=5432\nPOSTGRES_DB=films"
+    text = "services: {app: {image: a/b:1, env_file: .env}, db: {image: 'postgres:17', env_file: .env}}"
+    assert ("database" in drafted(tmp_path, text, __env=env).module["requires"]) == is_required
