@@ -179,7 +179,7 @@ def _draft(
     for part, value in project.parts.items():
         if part not in context.servers:
             _put_container(context, part, value, context.public.get(part), once=part in once)
-    for part in context.exported:
+    for part in filter(context.service, project.parts):
         put_exports(context, part)
     for part in once:
         _make_job(context, part)

@@ -18,6 +18,7 @@ from gitmesh.composefile.readers import contents
 from gitmesh.composefile.redis import RedisServer
 from gitmesh.composefile.scene import ImportContext, is_store
 from gitmesh.composefile.servers import MYSQL, Server
+from gitmesh.composefile.variables import image_variables
 from gitmesh.composefile.words import (
     LISTS,
     any_of,
@@ -27,6 +28,7 @@ from gitmesh.composefile.words import (
     names_server,
     words,
 )
+from gitmesh.core.model.paths import is_at_or_below
 
 LOST_NAME = "an image or a stored setting may still say"
 _MOST = 6
@@ -81,12 +83,18 @@ def ask_of_leftovers(context: ImportContext) -> None:
         for each in context.mounts
         if context.service(each.part)
     ]
+    built_in = [
+        _Setting(part, f"`{name}` of the image of `{part}`", text, name)
+        for part in filter(context.service, parts)
+        for name, text in image_variables(context, part).items()
+    ]
 
     for pattern, change in _OF_DOCKER.items():
         named = re.compile(rf"(?i)(?<![0-9.])(?:{pattern})(?!\w)")
-        if found := [each for each in (*settings, *mounts) if named.search(each.text)]:
+        found = [each for each in (*settings, *mounts, *built_in) if named.search(each.text)]
+        if found := [each for each in found if not _is_set_at_start(context, each)]:
             context.account.ask(parts[found[0].part].at, "Docker", change + _staying(found))
-    _ask_of_lost_names(context, settings)
+    _ask_of_lost_names(context, [*settings, *built_in])
     if context.project.runs:
         return
     _ask_of_open_stores(context)
@@ -99,6 +107,10 @@ def ask_of_leftovers(context: ImportContext) -> None:
             context.account.ask(parts[part].at, f"{part}'s address", change + staying)
     for server in context.servers.values():
         _ask_of_server(context, server, _staying(filter(_of_server(server), settings)))
+
+
+def _is_set_at_start(context: ImportContext, setting: _Setting) -> bool:
+    return f"export {setting.variable};" in str(context.service(setting.part).get("entrypoint"))
 
 
 def _ask_of_lost_names(context: ImportContext, settings: Sequence[_Setting]) -> None:
@@ -124,7 +136,11 @@ def _settings(context: ImportContext, part: str) -> Iterator[_Setting]:
     yield _Setting(part, f"the health check of `{part}`", check)
     command = (*service.get("entrypoint", ()), *service.get("command", ()))
     yield _Setting(part, f"the command of `{part}`", "\n".join(command))
+    facts = context.facts(context.project.parts[part])
+    data = facts.content if facts is not None and facts.contract else ()
     for path, text in contents(context, part):
+        if any(is_at_or_below(path, each) for each in data):
+            continue  # a database's own files are no settings
         written = text if context.is_mounted(part, path) else "".join(map(str, context.reached((text,))))
         lines = enumerate(written.split("\n"), 1)
         yield from (_Setting(part, path, line, line=at) for at, line in lines if not _COMMENT.match(line))

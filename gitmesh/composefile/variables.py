@@ -41,6 +41,8 @@ _IN_SINGLE_QUOTES = re.compile(r"""(?s)(?>(?:(?<!\S)#[^\n]*|\\.|'[^']*'|"(?:\\.|
 """A script up to a place at which a shell reads no variable."""
 COPIED = "copied from the image; `gitmesh image update` says when a later one differs"
 _LONGEST = 200
+_DOCKERS_DNS = "127.0.0.11"
+_NAME_SERVER = 'sed -n "/^nameserver/{s/.* //p;q;}" /etc/resolv.conf'
 USER_IDS = (("PUID", "PGID"), ("USER_UID", "USER_GID"), ("USERMAP_UID", "USERMAP_GID"), ("UID", "GID"))
 """The variables by which images are told whom to become."""
 _THERE = ("/run/secrets", "/dev")
@@ -234,9 +236,25 @@ def _started_by(context: ImportContext, part: str) -> tuple[list[str], list[str]
     return entrypoint, container.get("command", command)
 
 
+def image_variables(context: ImportContext, part: str) -> dict[str, str]:
+    """Those that a service has from its image alone."""
+    value = context.project.parts[part]
+    seen = context.seen(value)
+    pairs = (each.partition("=") for each in (seen.config.get("Env") if seen else None) or ())
+    return {name: text for name, _, text in pairs if name not in value.under("environment")}
+
+
 def put_exports(context: ImportContext, part: str) -> None:
-    """Let a shell set the variables that no `env-file` can hold, before the entrypoint."""
-    names, start = context.exported[part], _started_by(context, part)
+    """Let a shell set variables before the entrypoint: those that no `env-file` can hold, and those with
+    Docker's name server, since podman's has another address in each network."""
+    names, start = context.exported.get(part, {}), _started_by(context, part)
+    into, line = context.containers[context.names[part]], context.project.parts[part].at
+    script = "".join(f'{each}=$(cat "${each}_FILE"); export {each}; unset {each}_FILE; ' for each in names)
+    for name, text in {**image_variables(context, part), **into.get("env", {})}.items():
+        if text == _DOCKERS_DNS and name.isidentifier() and start is not None:
+            script += f"{name}=$({_NAME_SERVER}); export {name}; "
+            why = "it has Docker's DNS server, and `sh` gives it the node's before the entrypoint"
+            context.account.ask(line, f"{part}.environment.{name}", f"{why}: {SHELL_QUESTION}")
     for name, at in names.items():
         about, why = f"{part}.environment.{name}", f"no `env-file` can hold it, so it is in `{name}_FILE`"
         if start is None:
@@ -244,13 +262,9 @@ def put_exports(context: ImportContext, part: str) -> None:
             context.account.leave(at, about, f"{why}; if the image does not read that, {how}")
         else:
             context.account.ask(at, about, f"{why}, which `sh` reads before the entrypoint: {SHELL_QUESTION}")
-    if start is not None:
-        script = "".join(
-            f'{each}=$(cat "${each}_FILE"); export {each}; unset {each}_FILE; ' for each in names
-        )
-        into = context.containers[context.names[part]]
+    if script and start is not None:
         if "entrypoint" not in into:
-            context.account.take(context.project.parts[part].at, f"{part}.entrypoint", COPIED)
+            context.account.take(line, f"{part}.entrypoint", COPIED)
         into["entrypoint"] = ["sh", "-ec", f'{script}exec "$@"', "sh", *start[0]]
         if start[1]:
             into["command"] = start[1]

@@ -1,9 +1,12 @@
 """What only Docker has is asked about, with its line."""
 
+import subprocess
+
 import pytest
 
 from gitmesh.composefile.ledger import Disposition
-from tests.composefile.drafts import drafted
+from gitmesh.images.registry import RemoteImage
+from tests.composefile.drafts import DIGEST, Everything, drafted, refused
 
 
 def asked(done):
@@ -42,3 +45,15 @@ def test_dockers_host_is_not_the_applications_address(tmp_path):
     url = "http://host.docker.internal:81"
     done = drafted(tmp_path, f"services: {{app: {{image: a/b:1, environment: {{BASE_URL: '{url}'}}}}}}")
     assert done.module["containers"]["app"]["env"]["BASE_URL"] == url
+
+
+def test_an_image_that_asks_dockers_name_server_gets_the_nodes(tmp_path, monkeypatch):
+    config = {"Env": ["RESOLVER=127.0.0.11", "API=172.17.0.1"], "Cmd": ["printenv", "RESOLVER"]}
+    monkeypatch.setattr(Everything, "get", lambda *_: RemoteImage(DIGEST, "", config=config))
+    done = drafted(tmp_path, "services: {app: {image: a/b:1}}")
+    assert asked(done) == ["", "`API` of the image of `app`"]
+    assert not refused(done, values={"web.name": "app.example.net"})
+    (tmp_path / "resolv.conf").write_text("search dns.podman\nnameserver 10.89.6.1\nnameserver 10.0.0.1\n")
+    app = done.module["containers"]["app"]
+    start = [each.replace("/etc", str(tmp_path)) for each in (*app["entrypoint"], *app["command"])]
+    assert subprocess.check_output(start) == b"10.89.6.1\n"
