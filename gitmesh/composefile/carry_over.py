@@ -101,8 +101,7 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
     for name in unread & module["requires"].keys():
         del module["requires"][name]
     for entry in list(ledger.entries):
-        named = {*re.findall(r"(?:NODE\.|--\w+ )([a-z0-9-]+)", entry.command or "")}
-        if named & unread:
+        if _asked_for(entry) & unread:
             del ledger.entries[entry]
     for entry in _untrue(ledger, draft.module, module):
         del ledger.entries[entry]
@@ -128,6 +127,11 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
         files={name: blob for name, blob in draft.files.items() if mounts_file(module, name)},
         folders={name: each for name, each in folders.items() if name in module["requires"]},
     )
+
+
+def _asked_for(entry: LedgerEntry) -> set[str]:
+    """The requirements that its command answers."""
+    return {*re.findall(r"(?:NODE\.|--\w+ )([a-z0-9-]+)", entry.command or "")}
 
 
 def _late_passwords(module: Json, before: Json) -> list[str]:
@@ -187,7 +191,9 @@ def note_edits(draft: ModuleDraft, current: Json, written: Json) -> None:
         at = ComposeLine(f"modules/{draft.module['module']}/module.yaml", 1)
         why = "it is new, and your edit keeps it from its container: add it there, or take it out"
         draft.account.ask(at, f"requires.{name}", why)
-    for entry in _untrue(draft.account, draft.module, written):
+    gone = section(draft.module, "requires").keys() - section(written, "requires").keys()
+    answered = [each for each in draft.account.of(Disposition.ASKS) if _asked_for(each) & gone]
+    for entry in (*_untrue(draft.account, draft.module, written), *answered):
         del draft.account.entries[entry]
         draft.account.take(entry.at, entry.about, "your edit of the module stands in its place")
 

@@ -86,3 +86,14 @@ def test_the_command_for_a_predecessor_ends_no_other_software(tmp_path, monkeypa
     others = [replace(OTHER, name="theirs", id="2", ports=PORT)]
     (found,) = found_beside(replace(SAME, mounts=DATA), tmp_path, monkeypatch, others=others)
     assert found.condition.message.endswith("gitmesh pull --take-over old")
+
+
+def test_what_all_containers_wait_for_is_said_once():
+    failed = {
+        "container a": "old has /data",
+        "container b": "old has /data",
+        "container c": "other has port 1",
+    }
+    outcome = ApplyResult(ID, "failed", failed=failed, reasons=dict.fromkeys(failed, Reason.AWAITS_TAKE_OVER))
+    found = apply_conditions(DECLARATION, ApplySummary((outcome,)))
+    assert [each.condition.message.split(": ")[1] for each in found] == ["container a", "container c"]

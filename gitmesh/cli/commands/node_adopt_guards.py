@@ -163,5 +163,8 @@ def idle_servers(
         required = {each.contract for each in module.requires.values()}
         is_its = server.project == (project or module.name) and contract_of(server) in required
         if is_its and server.name not in matched:
-            why = f"it served `{module.name}`, of which nothing else runs: start that, if it is stopped"
+            why = (
+                f"it served `{module.name}`, of which nothing else runs: stop it if the mesh has taken that "
+                "over, and its database is copied; else start that"
+            )
             yield UnrecognizedContainer(server, why)

@@ -18,6 +18,7 @@ _ROOT = ("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD")
 _PASSWORD = ("MARIADB_PASSWORD", "MYSQL_PASSWORD")
 _ADDRESS = re.compile(r"://(?:[^/\s]*@)?([^/?\s]*)[^?;,\s]*")
 """An address from its login to its path; the group is the host."""
+_PATH = re.compile(r"(?<![^\s=])/(?!/|dev/tcp/)\S+")
 
 
 def database_containers(
@@ -62,6 +63,7 @@ def is_client(client: RunningContainer, server: RunningContainer) -> bool:
         # Many a project calls its user, its database and that one's kind `postgres`, as others a container.
         values = (value for key, value in client.env.items() if value != server.name or _may_be_host(key))
         texts = [_ADDRESS.sub(r"://\1", each) for each in (*values, *client.command[1:])]
+        texts = [_PATH.sub("", each) for each in texts]
     word = re.compile(rf"(?<![\w.-])(?:{'|'.join(map(re.escape, names))})(?![\w.-]|://)")
     return any(map(word.search, texts))
 

@@ -52,8 +52,12 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
     for outcome in summary.outcomes:
         if len(outcome.failed) == len(outcome.unstarted):
             continue  # it lacks nothing, and the look at its containers tells of them
+        awaited = set()
         for what, why in outcome.failed.items():
             id_, reason = outcome.assignment, outcome.reasons.get(what, Reason.APPLY_FAILED)
+            if reason is Reason.AWAITS_TAKE_OVER and why in awaited:
+                continue  # all its containers wait for whoever has one of its directories
+            awaited.add(why)
             error = None if reason in UNDER_WAY else ApplyFailure(id_, f"{what}: {why}")
             yield PullFinding(Condition(id_, reason, f"{_verb(reason)}: {what}: {why}"), error)
     for each in summary.failing:
