@@ -7,6 +7,7 @@ import pytest
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.plan.mesh_plan import MeshPlan, SecretPlan, plan_mesh
+from gitmesh.core.plan.node_plan import RequestedVersion, renewal_step
 from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
 from gitmesh.report.plan import as_markdown, as_text
@@ -234,3 +235,30 @@ def test_nothing_is_said_to_stop_on_a_machine_that_takes_no_deploy(revoked: bool
     (left,) = plan.nodes["athens"]
     assert {each.verb for each in left.steps} == {Verb.CHANGE_NODE, Verb.KEEP_DIRECTORY}
     assert "sudo gitmesh leave" in as_text(plan, "")
+
+
+@pytest.mark.rule("G2")
+def test_a_move_hides_no_other_change():
+    module = BEGUN[MODULE].replace("    publish:", "    mounts: {/data: files}\n    publish:")
+    files = {
+        **REST,
+        MODULE: module.replace("/data:", "/other:"),
+        "assignments/delphi/gitea.yaml": f"as: gitea_athens\n{BEGUN[GITEA]}",
+        "rotations.yaml": "gitea@delphi.database: 1\n",
+    }
+    said = as_text(planned(resolved({**BEGUN, MODULE: module}), files)[0], "")
+    assert "rotate-secret gitea@delphi.database (was gitea@athens.database, generation 0 to 1)" in said
+    assert "move-secret gitea@delphi.key" in said and "`files` is no longer mounted at /data" in said
+
+
+@pytest.mark.rule("G2")
+def test_a_renamed_container_hides_no_other_mount():
+    module = BEGUN[MODULE].replace("    publish:", "    mounts: {/data: files}\n    publish:")
+    begun, renamed = resolved({**BEGUN, MODULE: module}), module.replace("  gitea:\n", "  web:\n")
+    for path in ("/data:", "/other:"):
+        said = as_text(planned(begun, {**BEGUN, MODULE: renamed.replace("/data:", path)})[0], "")
+        assert ("begin-empty web" in said) == (path == "/other:")
+
+
+def test_a_key_that_is_handed_no_more_stays():
+    assert renewal_step("a@b.key", RequestedVersion(handed="1"), RequestedVersion()) is None

@@ -8,13 +8,27 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh.core.compose.declarations import compose
-from gitmesh.core.model.declaration import AnswerHole, Declaration, ProvisionSpec, assignment_holes
+from gitmesh.core.model.declaration import (
+    AnswerHole,
+    AssignmentSpec,
+    Declaration,
+    ProvisionSpec,
+    assignment_holes,
+)
 from gitmesh.core.model.ids import assignment_of, node_of, renamed_id
 from gitmesh.core.model.marker import marker_of
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.plan_steps import Step, Verb, sort_steps
 from gitmesh.core.model.record import AssignmentRecord, Record
-from gitmesh.core.plan.node_plan import AssignmentPlan, RequestedVersion, host_changes, plan, renewal_step
+from gitmesh.core.plan.node_plan import (
+    AssignmentPlan,
+    RequestedVersion,
+    Versions,
+    host_changes,
+    looks_elsewhere,
+    plan,
+    renewal_step,
+)
 from gitmesh.core.plan.review import ValueChange, changed_values, held_by_rollout
 from gitmesh.core.plan.shared_files import SharedChange, shared_changes
 from gitmesh.core.resolve.bindings import generation_of
@@ -83,10 +97,20 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
         if node not in new.mesh.nodes or new.mesh.nodes[node].state == "revoked":
             planned[node] = tuple(_out_of_reach(node, planned[node]))
     stays = _same_secrets(old, new) | dict.fromkeys(_come_back(old, new), "kept with its data")
-    nodes = {
-        node: tuple(_with_moves(each, stays) for each in plans) for node, plans in planned.items() if plans
-    }
+    carried = {id_: _carried(id_, was, before, after) for id_, was in stays.items()}
     moved = _moved(old.record, new.record)
+    # No node's plan holds an assignment against what it was under another id.
+    had, has = _specs(before_all), _specs(new_nodes)
+    unseen = {
+        id_: tuple(looks_elsewhere(had[was], has[id_]))
+        for was, id_ in moved.items()
+        if was in had and id_ in has
+    }
+    nodes = {
+        node: tuple(_with_moves(each, stays, carried, unseen.get(each.assignment, ())) for each in plans)
+        for node, plans in planned.items()
+        if plans
+    }
     changed = {each.assignment for plans in nodes.values() for each in plans}
     # A value that only a provider reads, such as a public name, changes nothing at the consumer.
     steps = (step for plans in nodes.values() for each in plans for step in each.steps)
@@ -95,7 +119,7 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
         nodes=nodes,
         everywhere=host_changes(_hosts(before_all), _hosts(new_nodes)),
         secrets=(
-            *_secrets(old, new, nodes, before_all, new_nodes, stays),
+            *_secrets(old, new, nodes, before_all, new_nodes, stays, carried),
             *_new_logins(old, new, stays, renamed),
         ),
         kept=(
@@ -187,25 +211,41 @@ def _come_back(old: Resolution, new: Resolution) -> Iterator[str]:
         assignment, _, name = id_.partition(".")
         entry = new.record.of(assignment)
         had = old.record.unassigned.get(entry.as_) or old.record.assignments.get(assignment)
+        # What is handed over may be another value than the one that was kept.
+        if new.secrets[id_].handed is not None:
+            continue
         if had is not None and name in had.secrets and entry.begun.get(name) == had.begun.get(name):
             yield id_
 
 
-def _with_moves(planned: AssignmentPlan, stays: Mapping[str, str]) -> AssignmentPlan:
-    """The plan in which the vault makes nothing that it has, and drops nothing that only changed its id."""
+def _specs(declarations: Mapping[str, Declaration]) -> dict[str, AssignmentSpec]:
+    return {id_: spec for each in declarations.values() for id_, spec in each.assignments.items()}
+
+
+def _carried(id_: str, was: str, before: Versions, after: Versions) -> Step:
+    """What becomes of a secret that the vault has under another id: it may get a new value on its way."""
+    renewal = renewal_step(id_, before[was], after[id_]) if was in before and not after[id_].hashed else None
+    step = renewal or Step(Verb.MOVE_SECRET, id_)
+    return replace(step, why=(f"was {was}", *step.why))
+
+
+def _with_moves(
+    planned: AssignmentPlan, stays: Mapping[str, str], carried: Mapping[str, Step], more: tuple[Step, ...]
+) -> AssignmentPlan:
+    """The plan in which the vault makes nothing that it has, and drops nothing that only changed its id,
+    with `more` steps."""
     old_ids = {stays[each.subject] for each in planned.steps if each.subject in stays}
-    if not old_ids:
+    if not old_ids and not more:
         return planned
     stay = (
         each for each in planned.steps if each.verb is not Verb.DROP_SECRET or each.subject not in old_ids
     )
-    steps = (_moved_secret(each, stays) for each in stay)
+    steps = dict.fromkeys((*(_moved_secret(each, carried) for each in stay), *more))
     return replace(planned, steps=sort_steps(steps))
 
 
-def _moved_secret(step: Step, stays: Mapping[str, str]) -> Step:
-    makes = step.verb in (Verb.MAKE_SECRET, Verb.TAKE_SECRET) and step.subject in stays
-    return Step(Verb.MOVE_SECRET, step.subject, (f"was {stays[step.subject]}",)) if makes else step
+def _moved_secret(step: Step, carried: Mapping[str, Step]) -> Step:
+    return carried.get(step.subject, step) if step.verb in (Verb.MAKE_SECRET, Verb.TAKE_SECRET) else step
 
 
 def _hosts(declarations: Mapping[str, Declaration]) -> Mapping[str, str]:
@@ -220,12 +260,13 @@ def _secrets(
     old_nodes: Mapping[str, Declaration],
     new_nodes: Mapping[str, Declaration],
     stays: Mapping[str, str],
+    carried: Mapping[str, Step],
 ) -> Iterator[SecretPlan]:
     """Each secret that comes, goes or gets a new value, with who reads it."""
     before, after = _wanted(old, old_nodes), _wanted(new, new_nodes)
     ids = (before.keys() | after.keys()) - set(stays.values())
     asked = {id_: _secret_step(id_, before.get(id_), after.get(id_)) for id_ in ids}
-    steps = {id_: _moved_secret(step, stays) for id_, step in sorted(asked.items()) if step is not None}
+    steps = {id_: _moved_secret(step, carried) for id_, step in sorted(asked.items()) if step is not None}
     # What is dropped has the readers it had.
     readers = _readers(old_nodes, steps.keys() - after.keys()) | _readers(
         new_nodes, steps.keys() & after.keys()

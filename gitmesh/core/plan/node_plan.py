@@ -89,12 +89,14 @@ def plan(
     `before` and `after` are the versions that each side asks of its secrets.
     """
     before, after = before or {}, after or {}
-    # The vault brings no value back for a lower generation, so that no reader of it is made anew.
+    # The vault keeps its value for a lower generation, and where nothing is handed any more, so that no
+    # reader of it is made anew.
     after = dict(after)
     for id_, old_version in before.items():
         version = after.get(id_, RequestedVersion())
-        if version.generation < old_version.generation:
-            after[id_] = replace(version, generation=old_version.generation)
+        if version != old_version:
+            generation = max(version.generation, old_version.generation)
+            after[id_] = replace(version, generation=generation, handed=version.handed or old_version.handed)
     change = _Change(old, new, before, after, _renewed(old, new, before, after))
     had = {} if old is None else old.assignments
     has = {} if new is None else new.assignments
@@ -204,9 +206,8 @@ def renewal_step(id_: str, before: RequestedVersion, after: RequestedVersion) ->
         return Step(Verb.ROTATE_SECRET, id_, ("made anew", "what the old value encrypts can't be read"))
     if before.generation < after.generation:
         return Step(Verb.ROTATE_SECRET, id_, (f"generation {before.generation} to {after.generation}",))
-    if before.handed != after.handed:
-        # Where nothing is handed any more, the vault keeps the value that it has.
-        risk = ("its data may need the value that this replaces",) if after.fixed and after.handed else ()
+    if after.handed not in (None, before.handed):
+        risk = ("its data may need the value that this replaces",) if after.fixed else ()
         return Step(Verb.TAKE_SECRET, id_, ("handed over anew", *risk))
     if before.hashed != after.hashed:
         return Step(Verb.ROTATE_SECRET, id_, (f"{before.hashed} to {after.hashed}",))
@@ -272,7 +273,7 @@ def _steps(change: _Change, old: AssignmentSpec | None, new: AssignmentSpec | No
     yield from _ports(before, after)
     for name in sorted(before.containers.keys() | after.containers.keys()):
         yield from _container(change, name, before.containers.get(name), after.containers.get(name))
-    yield from _looks_elsewhere(before, after)
+    yield from looks_elsewhere(before, after)
     yield from _jobs(change, before, after)
     yield from _provisions(change, before, after)
     for name in sorted(before.checks.keys() & after.checks.keys()):
@@ -286,14 +287,18 @@ def _steps(change: _Change, old: AssignmentSpec | None, new: AssignmentSpec | No
             yield Step(Verb.CHANGE_ORDER, "start", why)
 
 
-def _looks_elsewhere(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
+def looks_elsewhere(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
     """Software that finds no data where it looks begins anew, and says nothing."""
-    for name in sorted(before.containers.keys() & after.containers.keys()):
-        old, new = _looks_in(before.containers[name]), _looks_in(after.containers[name])
+    pairs = [(name, name) for name in sorted(before.containers.keys() & after.containers.keys())]
+    gone, come = before.containers.keys() - after.containers, after.containers.keys() - before.containers
+    if len(gone) == len(come) == 1:
+        pairs.append((gone.pop(), come.pop()))  # it was renamed
+    for was, name in pairs:
+        old, new = _looks_in(before.containers[was]), _looks_in(after.containers[name])
         if None not in (old, new) and old != new:
             yield Step(Verb.BEGIN_EMPTY, name, (f"its data is {old}, and it would look {new}",))
         elif old is None:
-            had, has = _directory_mounts(before, name), _directory_mounts(after, name)
+            had, has = _directory_mounts(before, was), _directory_mounts(after, name)
             for path, (first, location) in sorted(had.items()):
                 now_first, now_location = has.get(path, (None, None))
                 if first != now_first and location != now_location:
