@@ -91,10 +91,10 @@ def _faults(document: ComposeValue) -> Iterator[tuple[Keys, str, str]]:
         unexpected = getattr(error.kind, "unexpected", None)
         for key in unexpected or ():
             near = get_close_matches(key, _known(path), 1, 0.7)
-            found[*path, key] = (
-                "compose knows no such key",
-                f"did you mean `{near[0]}`?" if near else "",
-            )
+            hint = f"did you mean `{near[0]}`?" if near else ""
+            if (below := document.get(*map(str, path), key)) is not None and "image" in below.map:
+                hint = "if it is a service, indent it as the others"
+            found[*path, key] = ("compose knows no such key", hint)
         if unexpected is None and path:
             for keys in _nearer(at_keys(document, path), path):
                 found[keys] = ("not of the form that compose takes here", _right_form(document, keys))

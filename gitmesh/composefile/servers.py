@@ -173,10 +173,14 @@ class Server:
             for name in found.keys() & own
             if variables[name].apart and not variables[name].variables and not stems.is_ours(name)
         }
-        if self._lacking(found, unread):
+        if self._lacking({name: found[name] for name in found.keys() - unread}):
             free = (name for name in wants if name not in variables or not stems.is_others(name))
             found |= {name: self._wanted(wants[name]) for name in free}
-        why = shared or self._second(variables, found, stems) or self._lacking(found, unread)
+        why = (
+            shared
+            or self._second(variables, found, stems)
+            or self._lacking({name: found[name] for name in found.keys() - unread})
+        )
         return found, why and f"can't follow: {why}"
 
     def _wanted(self, form: str) -> Text:
@@ -219,9 +223,8 @@ class Server:
             if name in fields and value and value not in self.logins[name]
         }
 
-    def _lacking(self, found: Mapping[str, Text], unread: Container[str] = ()) -> str:
-        texts = (text for name, text in found.items() if name not in unread)
-        read = {each for text in texts for each in fields_read(text, self.requirement)}
+    def _lacking(self, found: Mapping[str, Text]) -> str:
+        read = {each for text in found.values() for each in fields_read(text, self.requirement)}
         lacking = sorted({"host", "port", "user", "password", "database"} - read)
         return f"nothing says in which variable its {lacking[0]} would go" if lacking else ""
 

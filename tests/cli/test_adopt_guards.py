@@ -214,10 +214,10 @@ def test_a_key_that_was_handed_over_is_used_or_said_not_to_be(tmp_path, mesh):
     plain = file.read_text()
     adopted(world.mesh, container("web", "a/b:1", ["SECRET_KEY=tulip4242"], []))
     CliRunner().invoke(cli, ["hand", "wiki@athens.secret-key", "--repo", str(world.mesh)], input="tulip4242")
-    assert "is not used" not in gitmesh("check", "--repo", world.mesh).output
+    assert "is not read" not in gitmesh("check", "--repo", world.mesh).output
     file.write_text(plain)
-    assert "handed over is not used" in gitmesh("check", "--repo", world.mesh).output
-    assert "handed over is not used" in imported(world.mesh, web).output
+    assert "handed over is not read" in gitmesh("check", "--repo", world.mesh).output
+    assert "handed over is not read" in imported(world.mesh, web).output
     shutil.rmtree(file.parent)
     imported(world.mesh, web)
     assert "source: operator" in file.read_text()

@@ -75,7 +75,7 @@ def test_one_command_makes_a_module_that_resolves(mesh: Path, forge: Path) -> No
         "taken over", "asks you", "left out", "wrote modules/forge/module.yaml",
         "wrote modules/forge/imported.yaml", "wrote assignments/athens/forge.yaml",
         "values that were not recognised as secrets are written in clear", "next",
-        "its own directories are new; to go on with the data of what runs, before you commit",
+        "its directories without a `place` are new; to go on with the data of what runs, before you commit",
     ]  # fmt: skip
     assert f"  {forge}/compose.yaml:7  web.ports: its route reaches it" in lines
     module = (mesh / "modules/forge/module.yaml").read_text()

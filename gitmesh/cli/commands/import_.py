@@ -196,6 +196,7 @@ def _project(files: Sequence[Path], profiles: Iterable[str], form: str) -> Proje
         for file in usual:
             if not file.is_file():
                 named = "" if file == each else f"; COMPOSE_FILE in {each / '.env'} names it"
+                named += "; a node is named by --node" if each != files[0] and not each.suffix else ""
                 raise UsageError(f"{file} is not there{named}")
         found += usual
     try:
@@ -368,7 +369,7 @@ def _drop_answered(checkout: Checkout, module: str, node: str | None, ledger: Le
             del ledger.entries[entry]
             why = "it was handed over: has its value changed since?"
             if secret not in handed:
-                why = f"what was handed over is not used: say `source: operator` for `{secret}` in the module"
+                why = f"what was handed over is not read: say `source: operator` for `{secret}` in the module"
             ledger.ask(entry.at, entry.about, why, entry.command if secret in handed else None)
 
 

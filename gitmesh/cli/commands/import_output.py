@@ -47,7 +47,8 @@ class ImportSummary(Struct, frozen=True, kw_only=True):
         unknown = "" if is_known else f", and a node would start it empty beside `{safe(self.project)}`"
         adopt = f"ssh {node} 'docker inspect $(docker ps -q)' | gitmesh node adopt {node} --from -"
         return (
-            f"its own directories are new{unknown}; to go on with the data of what runs, before you commit: "
+            f"its directories without a `place` are new{unknown}; "
+            "to go on with the data of what runs, before you commit: "
             f"{with_route(adopt, node, self.repo)}"
         )
 

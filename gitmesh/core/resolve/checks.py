@@ -113,7 +113,7 @@ def unread_handed_warnings(mesh: Mesh, secrets: Mapping[str, ResolvedSecret]) ->
             yield Refusal(
                 Code.HANDED_MISSING,
                 id_,
-                "what was handed over is not used: the vault makes this secret",
+                "what was handed over is not read: the vault keeps the value that it has, or makes one",
                 mesh.modules[module_of(id_)].requires[id_.rpartition(".")[2]].at,
                 answers=(
                     Fix("if its data needs that value, say `source: operator` here"),
@@ -150,6 +150,7 @@ def _handed_missing(mesh: Mesh, name: str, readers: list[ResolvedSecret]) -> Ref
         f"no handed/{name}.yaml",
         related=(RelatedPlace(requirement.at, "required here"),),
         answers=(handed_value_fix(name, "hand it to the mesh's vault"),),
+        missing=(f"handed/{name}.yaml",),
     )
 
 
