@@ -169,6 +169,10 @@ def _fault(error: MarkedYAMLError, lines: list[str], file: str, before: int = 0)
     for number, line in enumerate(lines, before + 1):
         if CONFLICT.match(line):
             return ComposeLine(file, number), OPEN_MERGE
+        if line.lstrip(" ").startswith("\u00a0"):
+            return ComposeLine(
+                file, number
+            ), "a no-break space, as from a web page, where only spaces may stand"
     return ComposeLine(file, before + _line_of(error)), _error_message(error)
 
 

@@ -13,11 +13,10 @@ from gitmesh.cli.main import colourful
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.workspace.git_hints import ignored_by_git, irreversible_refusals
 from gitmesh.cli.workspace.options import make_format_option, repo_option
-from gitmesh.core.model.refusal import Refusal, relocate_refusal, sort_refusals
+from gitmesh.core.model.refusal import Refusal, sort_refusals
 
 if TYPE_CHECKING:
     from gitmesh.cli.workspace.checkout import Checkout
-    from gitmesh.core.model.record import Record
     from gitmesh.core.resolve.resolver import Resolution
 
 
@@ -41,6 +40,7 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
     """
     from gitmesh.cli.workspace.checkout import open_mesh
     from gitmesh.cli.workspace.clear_passwords import passwords_in_clear
+    from gitmesh.cli.workspace.mesh_warnings import mesh_warnings, tell_warnings
 
     if staged and revision is not None:
         raise UsageError(
@@ -63,58 +63,16 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
     if form in ("sarif", "markdown"):
         warnings = ()
     elif not refusals:
-        warnings = sort_refusals([*warnings, *_warnings(resolution, checkout.record)])
+        warnings = sort_refusals([*warnings, *mesh_warnings(checkout, resolution)])
     warnings += passwords_in_clear(checkout.mesh)
     if refusals:
         click.echo(_refused(checkout, refusals, warnings, form), nl=False)
     else:
         click.echo(_resolved(checkout, resolution, warnings, form), nl=False)
     if form != "json":
-        _tell_warnings(checkout, warnings)
+        tell_warnings(checkout, warnings)
     if refusals:
         sys.exit(3)
-
-
-def _warnings(resolution: Resolution, record: Record) -> list[Refusal]:
-    """What looks wrong in the modules that run, and in where they run: no gate runs the lint."""
-    from gitmesh.catalogue.literals import MeshLiterals, given_names, literal_warnings, written_out
-    from gitmesh.core.definition.commands import command_flaws
-    from gitmesh.core.definition.containers import unpublished_upstreams
-    from gitmesh.core.definition.image_changes import image_flaws
-    from gitmesh.core.definition.provides import open_api_warnings
-    from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
-    from gitmesh.core.resolve.checks import unread_handed_warnings
-    from gitmesh.core.resolve.grants import name_server_warnings, own_folder_warnings, public_address_warnings
-    from gitmesh.core.resolve.mass_removal import removed_node_warnings
-
-    mesh = resolution.mesh
-    given, consumed = MeshLiterals.of(mesh), consumed_fields(mesh.modules.values())
-    names, own = {mesh.name, *mesh.nodes}, given_names(mesh)
-    found = [*public_address_warnings(mesh), *own_folder_warnings(mesh), *name_server_warnings(mesh)]
-    found += removed_node_warnings(mesh, record)
-    found += unread_handed_warnings(mesh, resolution.secrets)
-    for name in {each.module for each in mesh.assignments.values()}:
-        module = mesh.modules[name]
-        found += [
-            *open_api_warnings(module),
-            *needed_yet_unused(module, consumed),
-            *unpublished_upstreams(module),
-        ]
-        found += [each.refusal for each in (*image_flaws(module), *command_flaws(module)) if not each.sure]
-        if module.at.file.startswith("modules/"):
-            written = list(written_out(module, names, own))
-            told = {each.at.of_value() for each in written}
-            found += [*written, *(each for each in literal_warnings(module, given) if each.at not in told)]
-    return [relocate_refusal(each, mesh.dropped_in) for each in found]
-
-
-def _tell_warnings(checkout: Checkout, warnings: tuple[Refusal, ...]) -> None:
-    if warnings:
-        from gitmesh.report.terminal import render_warnings
-
-        click.echo(
-            render_warnings(warnings, checkout.files, colour=colourful(sys.stderr)), nl=False, err=True
-        )
 
 
 def _merged(checkout: Checkout) -> Checkout:

@@ -16,7 +16,7 @@ from gitmesh.cli.errors import CommandError, UsageError
 from gitmesh.cli.main import colourful
 from gitmesh.cli.workspace.completers import revisions
 from gitmesh.cli.workspace.options import make_format_option, repo_option
-from gitmesh.core.model.refusal import CANNOT_RUN, Refusal
+from gitmesh.core.model.refusal import CANNOT_RUN, Refusal, sort_refusals
 
 if TYPE_CHECKING:
     from gitmesh.cli.workspace.checkout import Checkout
@@ -50,6 +50,7 @@ def plan(
     needs no key and no secret. Exit code 0: planned, 3: one of the two is refused, 1: one could not be read.
     """
     from gitmesh.cli.output.progress import progress_line
+    from gitmesh.cli.workspace.mesh_warnings import tell_warnings
     from gitmesh.repo.git.transport import RepoError
     from gitmesh.report import json as refusal_json
     from gitmesh.report import plan as faces
@@ -58,7 +59,7 @@ def plan(
         raise UsageError("BASE and HEAD are given twice", "gitmesh plan BASE HEAD")
     try:
         with progress_line() as say:
-            old, new, planned = _planned(repo, before or base, after or head, say)
+            old, new, planned, warnings = _planned(repo, before or base, after or head, say)
     except (RepoError, CommandError) as error:
         if form != "json":
             raise
@@ -79,15 +80,19 @@ def plan(
             click.echo(faces.as_tree(planned, old.where, shutil.get_terminal_size().columns), nl=False)
         case _:
             click.echo(faces.as_text(planned, old.where), nl=False)
+    if form != "json":
+        tell_warnings(new, warnings)
 
 
 def _planned(
     repo: Path | None, base: str | None, head: str | None, say: Callable[[str], None]
-) -> tuple[Checkout, Checkout, MeshPlan]:
-    """Both sides, and what lies between them. Raises `_UnresolvedCommitError`, CommandError and RepoError."""
+) -> tuple[Checkout, Checkout, MeshPlan, tuple[Refusal, ...]]:
+    """Both sides, what lies between them, and the warnings that are new. Raises `_UnresolvedCommitError`,
+    CommandError and RepoError."""
     from gitmesh.cli.workspace.behind_main import merge_with_deployed
     from gitmesh.cli.workspace.checkout import open_mesh
     from gitmesh.cli.workspace.git_hints import irreversible_refusals, with_history
+    from gitmesh.cli.workspace.mesh_warnings import mesh_warnings, replayed_handed
     from gitmesh.core.plan.mesh_plan import plan_mesh
     from gitmesh.repo.git.approved_commit import approved_commit, newest_main
 
@@ -118,7 +123,16 @@ def _planned(
     if refusals:
         raise _UnresolvedCommitError("head", new, with_history(new, refusals))
     say("comparing")
-    return old, new, plan_mesh(before, after)
+    warnings = mesh_warnings(new, after)
+    known = (
+        {(each.subject, each.message) for each in mesh_warnings(old, before)}
+        if warnings and not old.refused
+        else set()
+    )
+    if kept := {path: blob for path, blob in replayed_handed(new).items() if old.files.get(path) == blob}:
+        after = new.with_files(kept).resolve()[0]
+    news = sort_refusals([each for each in warnings if (each.subject, each.message) not in known])
+    return old, new, plan_mesh(before, after), news
 
 
 def _refused(refused: _UnresolvedCommitError, form: str) -> str:

@@ -272,8 +272,10 @@ def _secrets(
         new_nodes, steps.keys() & after.keys()
     )
     restarts = _restarts(nodes)
-    for id_, step in steps.items():
-        secret = new.secrets.get(id_) or old.secrets[id_]
+    for id_ in steps:
+        step, secret = steps[id_], new.secrets.get(id_) or old.secrets[id_]
+        if step.verb is Verb.DROP_SECRET and secret.handed and secret.assignment in new.mesh.assignments:
+            step = replace(step, why=("its data may need it", "if it is only renamed, say `was`"))
         begins = step.verb in (Verb.MAKE_SECRET, Verb.MOVE_SECRET)
         restarted = () if begins else tuple(restarts.get(id_, ()))
         yield SecretPlan(step, secret.applier, tuple(readers.get(id_, ())), restarted)

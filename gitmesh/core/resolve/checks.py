@@ -12,7 +12,8 @@ from gitmesh.core.model.format_versions import V0_2, can_read
 from gitmesh.core.model.identity import identity_of, logins
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Mesh
-from gitmesh.core.model.refusal import Code, Fix, Refusal, RelatedPlace
+from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace
+from gitmesh.core.resolve.assignment_schema import is_handed
 from gitmesh.core.resolve.bindings import (
     ResolvedSecret,
     layered_value,
@@ -106,20 +107,24 @@ def check_handed(draft: ResolutionDraft) -> list[Refusal]:
 
 
 def unread_handed_warnings(mesh: Mesh, secrets: Mapping[str, ResolvedSecret]) -> Iterator[Refusal]:
-    """A value was handed over for a secret that the vault makes, as when a module was written anew."""
-    read = {each.handed for each in secrets.values()}
-    for id_ in sorted(mesh.handed.keys() & secrets.keys() - read):
-        if secrets[id_].own and secrets[id_].handed is None:
-            yield Refusal(
-                Code.HANDED_MISSING,
-                id_,
-                "what was handed over is not read: the vault keeps the value that it has, or makes one",
-                mesh.modules[module_of(id_)].requires[id_.rpartition(".")[2]].at,
-                answers=(
-                    Fix("if its data needs that value, say `source: operator` here"),
-                    Fix("else remove it", f"rm handed/{id_}.yaml"),
-                ),
-            )
+    """A value was handed over for an assignment whose module has been written otherwise since."""
+    for id_ in sorted(mesh.handed.keys() - {each.handed for each in secrets.values()}):
+        assignment, _, name = id_.rpartition(".")
+        if assignment not in mesh.assignments:
+            continue
+        requirement = mesh.modules[module_of(id_)].requires.get(name)
+        if requirement is None:
+            why, at = f"its module has no `{name}`", At(f"handed/{id_}.yaml", shown=False)
+            how = f"if that was renamed, say `was: {name}` and `source: operator` for the new one"
+        elif not is_handed(requirement):
+            why, at = "the vault keeps the value that it has, or makes one", requirement.at
+            how = "if its data needs that value, say `source: operator` here"
+        else:
+            continue
+        answers = Fix(how), Fix("else remove it", f"rm handed/{id_}.yaml")
+        yield Refusal(
+            Code.HANDED_MISSING, id_, f"what was handed over is not read: {why}", at, answers=answers
+        )
 
 
 def _handed_missing(mesh: Mesh, name: str, readers: list[ResolvedSecret]) -> Refusal:
@@ -142,6 +147,15 @@ def _handed_missing(mesh: Mesh, name: str, readers: list[ResolvedSecret]) -> Ref
                 Fix("if the secret itself stands here, change it where it is used: git keeps it"),
             ),
         )
+    known = {
+        name for each in mesh.modules[assignment.module].requires.values() for name in (each.name, each.was)
+    }
+    own = (each.rpartition(".")[2] for each in sorted(mesh.handed) if each.startswith(f"{assignment.id}."))
+    renamed = (
+        Fix(f"if it is `{each}` under a new name, say `was: {each}` for it")
+        for each in own
+        if each not in known
+    )
     return Refusal(
         Code.HANDED_MISSING,
         first.id,
@@ -149,7 +163,7 @@ def _handed_missing(mesh: Mesh, name: str, readers: list[ResolvedSecret]) -> Ref
         assignment.at,
         f"no handed/{name}.yaml",
         related=(RelatedPlace(requirement.at, "required here"),),
-        answers=(handed_value_fix(name, "hand it to the mesh's vault"),),
+        answers=(*renamed, handed_value_fix(name, "hand it to the mesh's vault")),
         missing=(f"handed/{name}.yaml",),
     )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 import subprocess
@@ -46,6 +47,12 @@ def fork_point(repo: Path, commit: str) -> str | None:
     if is_ancestor(repo, commit, "MERGE_HEAD") or not is_ancestor(repo, commit, "refs/remotes/origin/main"):
         return None
     return _git(repo, "merge-base", "HEAD", commit).stdout.decode().strip() or None
+
+
+def ever_had(repo: Path, tip: str, content: bytes) -> bool:
+    """Whether a file had this content in `tip` or its history, as far as the repository has that."""
+    blob = hashlib.sha1(b"blob %d\0%b" % (len(content), content), usedforsecurity=False).hexdigest()
+    return bool(_git(repo, "log", "-1", "--format=%H", f"--find-object={blob}", tip, "--").stdout)
 
 
 def untracked(repo: Path, paths: Iterable[str]) -> list[str]:

@@ -1,0 +1,51 @@
+"""What check and plan say of a handed key is what the vault does with it."""
+
+import pytest
+from click.testing import CliRunner
+
+from gitmesh.cli.main import cli
+from tests.cli import test_adopt_imported
+from tests.cli.begun import gitmesh
+from tests.cli.test_adopt_imported import imported
+from tests.cli.test_earlier_names import deploy
+from tests.world import World, git
+
+mesh = test_adopt_imported.mesh
+
+
+def hand(world, value):
+    CliRunner().invoke(cli, ["hand", "wiki@athens.smtp-password", "--repo", str(world.mesh)], input=value)
+
+
+def said(world, command):
+    return gitmesh(command, "--repo", world.mesh).output
+
+
+@pytest.fixture
+def world(tmp_path, mesh):
+    (tmp_path / "wiki").mkdir()
+    world = World.begin(tmp_path)
+    imported(world.mesh, "web: {image: a/b:1, environment: {SMTP_PASSWORD: tulip4242}}")
+    hand(world, "tulip4242")
+    deploy(world)
+    return world
+
+
+def test_a_revert_is_not_said_to_bring_a_value_back(world):
+    hand(world, "roses4242")
+    assert "take-secret" in said(world, "plan") and "earlier deploy" not in said(world, "check")
+    deploy(world)
+    git(world.mesh, "revert", "--no-edit", "HEAD")
+    assert "take-secret" not in said(world, "plan")
+    assert all("takes none twice" in said(world, each) for each in ("check", "plan"))
+
+
+def test_a_renamed_key_is_asked_for_its_earlier_name(world):
+    file = world.mesh / "modules/wiki/module.yaml"
+    file.write_text(file.read_text().replace("smtp-password", "key"))
+    assert "say `was: smtp-password` for it" in said(world, "check")
+    file.write_text(file.read_text().replace(", source: operator", ""))
+    assert "its data may need it" in said(world, "plan")
+    assert all("its module has no `smtp-password`" in said(world, each) for each in ("check", "plan"))
+    deploy(world)
+    assert "its module has no" not in said(world, "plan"), "it is not new any more"
