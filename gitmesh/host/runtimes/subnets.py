@@ -12,8 +12,9 @@ from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
-from gitmesh.host.node.programs import ContainerError, podman
+from gitmesh.host.node.programs import ContainerError, podman, run
 from gitmesh.host.node.routes import ROUTES, routes_in
+from gitmesh.host.runtimes.same_address import forget_command
 
 _PODMANS = IPv4Network("10.89.0.0/16")
 _SPARE = tuple(map(IPv4Network, ("10.90.0.0/15", "10.92.0.0/14", "172.28.0.0/14", "192.168.192.0/18")))
@@ -41,6 +42,7 @@ def create_network(name: str, labels: Iterable[str], hosts: Collection[str]) -> 
     subnets = _subnets()
     if name not in dict(subnets):
         taken = [*(subnet for _, subnet in subnets), *routes_in(Path(ROUTES).read_text())]
+        run("sh", "-c", forget_command(name))
         podman("network", "create", f"--subnet={free(hosts, taken)}", *labels, name)
 
 

@@ -22,6 +22,7 @@ from gitmesh.host.runtimes.base import unit_of_job
 from gitmesh.host.runtimes.jobs_again import jobs_again_lines
 from gitmesh.host.runtimes.may_start import mounts_first, start_condition_lines
 from gitmesh.host.runtimes.options import VOLUME, Options, options_of
+from gitmesh.host.runtimes.same_address import LAST_ADDRESS, forget_command, same_address_lines
 from gitmesh.host.runtimes.unit_text import Lines, plain, setting, unit_text, word, words
 
 UNITS = "usr/local/lib/systemd/system"
@@ -129,6 +130,7 @@ class Unit(Struct, frozen=True):
     made: Options
     needs: tuple[Unit, ...] = ()
     """networks and volumes that are made before it"""
+    keeps_address: bool = False
 
     @property
     def is_network(self) -> bool:
@@ -214,6 +216,7 @@ def _container(
     looked_at = owner.looked_at(filled.id, places)
     stops = seconds(plainly.get("stop", {}).get("within", "10s"))
     remove = f"{PODMAN} rm --volumes --force --ignore {owner.unit(filled.id, name)}"
+    keeps_address = bool(networks) and len(filled.containers) > 1
     return Unit(
         kind=UnitKind.CONTAINER,
         name=owner.unit(filled.id, name),
@@ -235,6 +238,7 @@ def _container(
             *start_condition_lines(looked_at),
             # Not `Requires=`, which would stop what runs when such a job is run again.
             *(("ExecStartPre", f"{SYSTEMCTL} --quiet is-active {each}") for each in first),
+            *(same_address_lines(PODMAN, owner.unit(filled.id, name)) if keeps_address else ()),
             # By its name: Quadlet's own lines miss a container that was made before the machine had Quadlet.
             ("ExecStop", remove),
             ("ExecStopPost", f"-{remove}"),
@@ -247,6 +251,7 @@ def _container(
         # Whatever the machine's default: `logs` reads the journal, where no container can play podman.
         made=Options((*labels, ("log-driver", "journald"), *run.options), run.image, run.command),
         needs=needs,
+        keeps_address=keeps_address,
     )
 
 
@@ -353,6 +358,7 @@ def quadlet(unit: Unit) -> tuple[str, str]:
             lines.append((_KEYS[option], word(value)))
         else:
             lines.append(("PodmanArgs", word(f"--{option}={value}")))
+    lines += [("PodmanArgs", LAST_ADDRESS)] if unit.keeps_address else []
     spoilt = [each for each in dict.fromkeys(unit.made.command) if _SPOILT.fullmatch(each)]
     variables = {each: f"ARGUMENT_{number}" for number, each in enumerate(spoilt)}
     if unit.made.command:
@@ -388,6 +394,7 @@ def _run(unit: Unit) -> Iterator[tuple[str, str]]:
     yield "Delegate", "yes"
     yield "SyslogIdentifier", "%N"
     run = f"{PODMAN} run --name={unit.name} --replace --rm --cgroups=split"
+    run += f" {LAST_ADDRESS}" if unit.keeps_address else ""
     yield "ExecStart", f"{run} --sdnotify=conmon --detach {podman_words(unit.made)}"
 
 
@@ -401,7 +408,10 @@ def podman_words(options: Options) -> str:
 def _make(unit: Unit) -> Iterator[tuple[str, str]]:
     kind = unit.kind.name.lower()
     labels = " ".join(f"--{option}={value}" for option, value in unit.made.options)
-    there = f"{PODMAN} {kind} exists {unit.name} || {PODMAN} {kind} create {labels} {unit.name}"
+    create = f"{PODMAN} {kind} create {labels} {unit.name}"
+    if unit.is_network:
+        create = f"{{ {forget_command(unit.name)}; {create}; }}"
+    there = f"{PODMAN} {kind} exists {unit.name} || {create}"
     yield "Type", "oneshot"
     yield "SyslogIdentifier", "%N"
     yield "ExecStart", words(["/bin/sh", "-c", there])
