@@ -165,6 +165,7 @@ def _draft(
         names=names,
         hosts=hosts,
         domain=mesh.domain,
+        timezone=mesh.timezone,
         before=before,
     )
     context.says_owners = not can_read(mesh.gitmesh or FIRST, V0_2)

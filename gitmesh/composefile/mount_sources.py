@@ -407,7 +407,9 @@ def _ask_of_certificate(context: ImportContext, at: ComposeLine, about: str, tar
         )
     except (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
         return
-    if not is_authority:
+    # `openssl req -x509` calls a server's own an authority too; no other's key is mounted.
+    keys = (each for each in context.mounts if re.search(r"(?:\.key|key\.pem)$", each.target))
+    if not is_authority or any(keys):
         why = f"{target} is a copy that nothing renews, of a certificate that ends on"
         how = "require `{host: access, allow: read}` for it and for its key, and mount those instead"
         context.account.ask(

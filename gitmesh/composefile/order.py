@@ -51,7 +51,9 @@ def put_order(context: ImportContext, once: Collection[str]) -> None:
 
 def _needed(context: ImportContext, part: str, once: Collection[str]) -> list[str]:
     """The services that it waits for. compose started an errand beside those that it speaks to."""
-    needed = [each for each in context.project.parts[part].under("depends_on") if each in context.names]
+    value = context.project.parts[part]
+    linked = (each.partition(":")[0] for each in value.under("links"))
+    needed = [each for each in (*value.under("depends_on"), *linked) if each in context.names]
     if part in once and not is_awaited(context, part):
         used = (*named_by(context, part), *stores_beside(context, part))
         needed += [each for each in used if each not in once]

@@ -53,6 +53,7 @@ class ImportContext:
     says_owners: bool = False
     """Whether each directory has to say its owner, as for nodes that can't find it in the image."""
     domain: str | None = None
+    timezone: str = "UTC"
     before: Json = None
     """The module as the last import drafted it."""
     routed: RouteTarget | None = None

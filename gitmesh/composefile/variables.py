@@ -87,6 +87,10 @@ def put_variables(context: ImportContext, part: str, into: dict[str, Json]) -> N
         if text != join_literals([setting.text]):
             taken += f"; it {'is new:' if name in more else 'becomes'} {_abridged(format_text(text))}"
         context.account.take(setting.at, about, taken)
+        zone = setting.text.removeprefix("Etc/") if name == "TZ" and UNSET not in setting.text else ""
+        if zone not in ("", context.timezone):
+            why = f"it becomes the mesh's, {context.timezone}: for another, say `timezone` in mesh.yaml"
+            context.account.ask(setting.at, "TZ", why)
         if UNSET in setting.text and fields_read(text, "web"):
             why = "no file gives it a whole value, so it has the route's address: was it another one?"
             context.account.ask(setting.at, about, why)

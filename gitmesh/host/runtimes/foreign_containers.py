@@ -61,13 +61,7 @@ class ForeignContainers:
         service that it was made of."""
         for each in self._running:
             if _would_be_left_behind(filled, container, each) and each.id not in load_takeovers(self._root):
-                raise ContainerError(
-                    f"{each.name} of {each.engine} runs the same, and this may begin without its data; "
-                    "to go on with that, in the mesh's repository: "
-                    f"gitmesh node adopt {filled.id.partition('@')[2]}; "
-                    f"if that is done, or nothing is to be kept: {self._command(filled, each)}",
-                    Reason.AWAITS_TAKE_OVER,
-                )
+                raise ContainerError(self._why_held(filled, container, each), Reason.AWAITS_TAKE_OVER)
         for each, resource in self._in_the_way(filled, container):
             if each.id not in load_takeovers(self._root):
                 is_clash = _is_clash(filled, container, each, resource)
@@ -97,6 +91,17 @@ class ForeignContainers:
             _remove(takeovers[id_], id_)
         self._running[:] = [each for each in self._running if each.id not in ended]
         save_takeovers(self._root, {id_: engine for id_, engine in takeovers.items() if id_ not in ended})
+
+    def _why_held(self, filled: FilledAssignment, container: str, same: RunningContainer) -> str:
+        """Where what runs has all of the assignment's directories, it was adopted."""
+        ours, command = {each.location for each in filled.directories.values()}, self._command(filled, same)
+        if ours and ours <= {one for each in self._running for one in _held(filled, container, each)}:
+            return f"the project {same.project} of {same.engine} still runs; to take its place: {command}"
+        return (
+            f"{same.name} of {same.engine} runs the same, and this may begin without its data; to go on with "
+            f"that, in the mesh's repository: gitmesh node adopt {filled.id.partition('@')[2]}; "
+            f"if that is done, or nothing is to be kept: {command}"
+        )
 
     def _command(self, filled: FilledAssignment, first: RunningContainer) -> str:
         """The take-over of `first`, the assignment's other predecessors, and what it has of that project."""
