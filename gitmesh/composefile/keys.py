@@ -299,9 +299,8 @@ REFUSED: Mapping[str, str] = {
         ("cpu_count", "cpu_percent", "cpu_period", "cpu_quota", "cpu_rt_period", "cpu_rt_runtime", "cpuset"),
         "write `limits: {cpus: …}`",
     ),
-    **dict.fromkeys(
-        ("blkio_config", "pids_limit", "oom_kill_disable", "storage_opt"), "a module has no such limit"
-    ),
+    **dict.fromkeys(("blkio_config", "oom_kill_disable", "storage_opt"), "a module has no such limit"),
+    "pids_limit": "the node's containers.conf says it for all: 2048 unless that is changed",
     **dict.fromkeys(("post_start", "pre_stop"), "write a job `in` the container"),
     **dict.fromkeys(("cap_drop", "security_opt"), "a container has the engine's usual confinement"),
     **dict.fromkeys(("annotations", "label_file"), "a module's containers have no labels"),

@@ -46,6 +46,7 @@ _HOST = re.compile(
 """One that is no container's. A `bare` name may as well be a file's."""
 _USUAL = ("PASSWORD", "TZ", "PGDATA", "UID", "GID", "HOST", "URL")
 """How the variables of a server end that make no difference to its users."""
+_PINGS = re.compile(r"\b(?:ping[', ]+-\w*c|fping|arping|traceroute|nmap|tcpdump)")
 _INSTEAD = "require what it reaches there, or write an address of that machine"
 _OF_DOCKER = {
     r"127\.0\.0\.11": (
@@ -95,6 +96,7 @@ def ask_of_leftovers(context: ImportContext) -> None:
         if found := [each for each in found if not _is_set_at_start(context, each)]:
             context.account.ask(parts[found[0].part].at, "Docker", change + _staying(found))
     _ask_of_lost_names(context, [*settings, *built_in])
+    _ask_of_raw_sockets(context)
     if context.project.runs:
         return
     _ask_of_open_stores(context)
@@ -107,6 +109,19 @@ def ask_of_leftovers(context: ImportContext) -> None:
             context.account.ask(parts[part].at, f"{part}'s address", change + staying)
     for server in context.servers.values():
         _ask_of_server(context, server, _staying(filter(_of_server(server), settings)))
+
+
+def _ask_of_raw_sockets(context: ImportContext) -> None:
+    """Docker gives NET_RAW to every container. It lets one forge packets, so here it takes a grant."""
+    for part, value in context.project.parts.items():
+        service, facts = context.containers.get(context.names[part], {}), context.facts(value)
+        has = service.get("capabilities", ())
+        pings = _PINGS.search(str([service.get(key) for key in ("entrypoint", "command", "health")]))
+        may_need = pings or "NET_ADMIN" in has or "network" in service or (facts and facts.raw_sockets)
+        if service and may_need and "NET_RAW" not in has and "privileged" not in service:
+            why = f"`{part}` has no raw sockets on a node, which ping, DHCP and iptables may need"
+            how = "for those, list NET_RAW under its `capabilities` in the module, and grant `cap:NET_RAW`"
+            context.account.ask(value.at, "Docker", f"{why}: {how}")
 
 
 def _is_set_at_start(context: ImportContext, setting: _Setting) -> bool:

@@ -39,6 +39,7 @@ class ImageFacts(Struct, frozen=True):
     - `rereads_login`: it reads its database's login at each start, though it is installed into a volume.
     - `own_redis`: why the mesh's Redis would not do for it, though it takes a key prefix.
     - `extensions`: those of PostgreSQL that it needs.
+    - `raw_sockets`: it needs NET_RAW, which Docker gives to all, so that compose files don't say it.
     """
 
     images: tuple[str, ...]
@@ -58,6 +59,7 @@ class ImageFacts(Struct, frozen=True):
     rereads_login: bool = False
     own_redis: str | None = None
     extensions: tuple[str, ...] = ()
+    raw_sockets: bool = False
 
     def content_of(self, image: str) -> tuple[str, ...]:
         """The folders with content in `image`. A tag without a version is of the latest."""

@@ -57,3 +57,23 @@ def test_an_image_that_asks_dockers_name_server_gets_the_nodes(tmp_path, monkeyp
     app = done.module["containers"]["app"]
     start = [each.replace("/etc", str(tmp_path)) for each in (*app["entrypoint"], *app["command"])]
     assert subprocess.check_output(start) == b"10.89.6.1\n"
+
+
+@pytest.mark.parametrize(
+    ("service", "is_asked"),
+    [
+        ("image: louislam/uptime-kuma:1", True),
+        ("image: a/b:1, cap_add: [NET_ADMIN]", True),
+        ("image: a/b:1, cap_add: [NET_ADMIN, NET_RAW]", False),
+        ("image: a/b:1, healthcheck: {test: [CMD, ping, -c1, vpn]}", True),
+        ("image: a/b:1, healthcheck: {test: [CMD, mysqladmin, ping, -h, db]}", False),
+    ],
+)
+def test_raw_sockets_are_asked_about_where_they_may_be_missed(tmp_path, service, is_asked):
+    assert ("no raw sockets" in str(drafted(tmp_path, f"services: {{a: {{{service}}}}}").account)) == is_asked
+
+
+def test_a_link_is_an_order_and_another_time_zone_is_asked_about(tmp_path):
+    a = "a: {image: a/b:1, links: ['b:c'], environment: {TZ: Asia/Tokyo}}"
+    done = drafted(tmp_path, f"services: {{{a}, b: {{image: a/b:1}}}}")
+    assert done.module["containers"]["a"]["after"] == ["b"] and "say `timezone`" in str(done.account)

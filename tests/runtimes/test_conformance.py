@@ -137,6 +137,13 @@ def test_published_ports(applied: Step) -> None:
     assert not re.search(r" (0\.0\.0\.0|\*):3100[01] ", listens)
 
 
+def test_a_user_may_listen_at_port_80(applied: Step) -> None:
+    applied.bench.machine(
+        "podman", "exec", "--user=1000", "hellas.app.web", "httpd", "-p", "80", "-h", "/srv"
+    )
+    assert applied.inside("web", "cat", "/proc/sys/net/ipv4/ping_group_range").split() == ["0", "65534"]
+
+
 def test_names_in_the_assignments_network(applied: Step) -> None:
     for name in ("web", "old_broker", "peer"):
         applied.inside("asked", "nslookup", name)

@@ -17,6 +17,9 @@ from gitmesh.host.runtimes.base import env_file_path, file_path, folder_path, ho
 
 VOLUME = "volume:"
 """What the location of a volume begins with."""
+_AS_UNDER_DOCKER = ("net.ipv4.ip_unprivileged_port_start=0", "net.ipv4.ping_group_range=0 65534")
+"""In its own network any user may listen at port 80, and ping: images count on that. A node that is a
+container itself knows no higher group."""
 
 
 class Options(Struct, frozen=True):
@@ -67,6 +70,7 @@ def _identity(
             yield "network", network
         for name in dict.fromkeys((unit, hostname)):
             yield "network-alias", name
+        yield from (("sysctl", each) for each in _AS_UNDER_DOCKER)
     if container.spec.user is not None:
         yield "user", container.spec.user
 
