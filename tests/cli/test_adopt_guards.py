@@ -221,3 +221,10 @@ def test_a_key_that_was_handed_over_is_used_or_said_not_to_be(tmp_path, mesh):
     shutil.rmtree(file.parent)
     imported(world.mesh, web)
     assert "source: operator" in file.read_text()
+
+
+def test_a_stopped_container_is_named(mesh):
+    imported(mesh, WEB)
+    web = container("web", "a/b:1", [], []) | {"State": {"Running": False}}
+    assert "left alone: wiki-web-1 (docker): it is stopped" in adopted(mesh, web)
+    assert "wiki-web-1: it is stopped" in adopted(mesh, web, options=["--match", "wiki-web-1=wiki"])

@@ -57,6 +57,8 @@ from gitmesh.repo.yaml.edit import put
 from gitmesh.report import json as as_json
 from gitmesh.report.adopt_result import adopt_lines
 
+_STOPPED = "it is stopped; if it is a service that the mesh does not run yet, start it, and inspect again"
+
 
 @click.command(
     "adopt",
@@ -94,7 +96,7 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
     if name not in checkout.mesh.nodes:
         raise CommandError(f"nodes/{name}.yaml is refused itself", "gitmesh check")
     inspected = list(_inspected(source))
-    matches = _matches(pairs, [each for each in inspected if each.runs])
+    matches = _matches(pairs, inspected)
     one_offs = [each for each in inspected if each.is_one_off and each.name not in matches]
     inspected = [each for each in inspected if each not in one_offs]
     running = [each for each in inspected if each.runs]
@@ -133,10 +135,7 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
     by_id = dict(zip(drafts, adopted, strict=True))
     found["adoptions"] = [_described(name, each, declared, checkout.folder) for each in adoptions]
     found["left_alone"] = [_left_alone(checkout.mesh, each, running, by_id) for each in rest]
-    why = "`compose run` started it: end it before a take-over"
-    found["left_alone"] += (
-        {"name": each.name, "engine": each.engine, "why": why, "ways": []} for each in one_offs if each.runs
-    )
+    found["left_alone"] += _passed_over([*one_offs, *(each for each in inspected if not each.runs)])
     found["take_over"] = _take_over(resolution.mesh, name, adopted, used)
     _tell(found, form)
     if not drafts:
@@ -186,13 +185,16 @@ def _inspected(source: Path | None) -> tuple[RunningContainer, ...]:
         raise UsageError(f"{source}: {why}") from None
 
 
-def _matches(pairs: Iterable[str], running: Sequence[RunningContainer]) -> dict[str, str]:
+def _matches(pairs: Iterable[str], inspected: Sequence[RunningContainer]) -> dict[str, str]:
+    running = [each for each in inspected if each.runs]
     names, matches = [each.name for each in running], {}
     for each in pairs:
         container, equals, module = each.partition("=")
         if not equals or (module in names and container not in names):
             raise UsageError("--match takes CONTAINER=MODULE")
         if container not in names:
+            if any(one.name == container for one in inspected):
+                raise UsageError(f"{container}: {_STOPPED}")
             meant = next((one.name for one in running if one.part == container), container)
             raise UsageError(f"no container that runs is called `{container}`{did_you_mean(meant, names)}")
         matches[container] = module
@@ -501,6 +503,14 @@ def _left_alone(
             undo = f"gitmesh unassign {id_.replace('@', ' ')}"
             ways.append({"text": f"before that, since {id_} has a part of its project", "command": undo})
     return {"name": it.name, "engine": it.engine, "why": left.why, "ways": ways}
+
+
+def _passed_over(containers: Iterable[RunningContainer]) -> Iterator[Json]:
+    """What is stopped, and what `compose run` started."""
+    for each in containers:
+        if not each.is_of_gitmesh and (each.runs or not each.is_one_off):
+            why = "`compose run` started it: end it before a take-over" if each.runs else _STOPPED
+            yield {"name": each.name, "engine": each.engine, "why": why, "ways": []}
 
 
 def _take_over(mesh: Mesh, node: str, adopted: Iterable[Adoption], used: Collection[str]) -> str | None:
