@@ -49,3 +49,12 @@ def test_a_renamed_key_is_asked_for_its_earlier_name(world):
     assert all("its module has no `smtp-password`" in said(world, each) for each in ("check", "plan"))
     deploy(world)
     assert "its module has no" not in said(world, "plan"), "it is not new any more"
+
+
+def test_a_file_that_a_commit_left_out_is_named(world):
+    gitmesh("move", "wiki@athens", "sparta", "--repo", world.mesh)
+    git(world.mesh, "commit", "-qam", "Move")
+    for each in ("check", "plan"):
+        assert "assignments/sparta/wiki.yaml: this counts here and is not added" in said(world, each)
+    git(world.mesh, "add", "-A")
+    assert "not added" not in said(world, "check")

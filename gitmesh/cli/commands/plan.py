@@ -98,6 +98,9 @@ def _planned(
 
     say("reading head")
     new = open_mesh(repo, head)
+    if base and (".." in base or base in (f"origin/{new.mesh.branch}", *new.mesh.assignments)):
+        message = f"`{base}` is no commit of the mesh's files; without BASE it is what the nodes run"
+        raise CommandError(message, "gitmesh plan [BASE [HEAD]]")
     if base is None:
         say("fetching origin")
         new = new if new.refused else new.fetched(_NOT_FETCHED)

@@ -81,9 +81,18 @@ def would_commit(path: Path, file: str) -> bool:
 
 def ignored(path: Path) -> list[str]:
     """The files in the mesh's folders that git does not know and is told to ignore."""
+    return _others(path, "--ignored", "--", *TOP_FOLDERS)
+
+
+def unadded(path: Path) -> list[str]:
+    """The files that git does not know, and that `git add -A` would take."""
+    return _others(path)
+
+
+def _others(path: Path, *arguments: str) -> list[str]:
     if not (path / ".git").exists():
         return []
-    done = _git(path, "ls-files", "--others", "--ignored", "--exclude-standard", "-z", "--", *TOP_FOLDERS)
+    done = _git(path, "ls-files", "--others", "--exclude-standard", "-z", *arguments)
     return os.fsdecode(done.stdout).split("\0")[:-1]
 
 
