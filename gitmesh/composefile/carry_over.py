@@ -75,6 +75,9 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
         if name not in new:
             added = {each: new[each][1] for each in new if each not in standing}
             _refuse_twin(name, service, added, section(before, "requires"))
+            for other in (each for each in added if repository_of(added[each]) == repository_of(service)):
+                how = f"take this import back, call it `{other}` in {at.file}, and import again"
+                ledger.ask(at, other, f"it begins anew beside `{name}`; if it is that one, {how}")
             module.setdefault(heading, {})[name] = deepcopy(service)
             tell(f"{heading}.{name}", is_lost=True)
             continue

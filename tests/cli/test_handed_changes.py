@@ -1,5 +1,7 @@
 """What check and plan say of a handed key is what the vault does with it."""
 
+import shutil
+
 import pytest
 from click.testing import CliRunner
 
@@ -56,5 +58,19 @@ def test_a_file_that_a_commit_left_out_is_named(world):
     git(world.mesh, "commit", "-qam", "Move")
     for each in ("check", "plan"):
         assert "assignments/sparta/wiki.yaml: this counts here and is not added" in said(world, each)
-    git(world.mesh, "add", "-A")
+    (world.mesh / "modules/wiki/copy.env").write_text("")
+    assert "git add assignments/sparta/wiki.yaml\n" in said(world, "check")
+    git(world.mesh, "add", "assignments")
     assert "not added" not in said(world, "check")
+
+
+def test_a_moved_assignment_is_offered_its_key(world):
+    gitmesh("move", "wiki@athens", "sparta", "--repo", world.mesh)
+    gitmesh("set", "wiki@sparta", "smtp-password", "--unset", "--repo", world.mesh)
+    assert "gitmesh set wiki@sparta smtp-password wiki@athens.smtp-password" in said(world, "check")
+
+
+def test_each_answer_to_a_spare_copy_keeps_its_own_command(world):
+    shutil.copytree(world.mesh / "modules/wiki", world.mesh / "modules/wiki.bak")
+    answers = said(world, "check")
+    assert "out of the repository\n" in answers and "rename it to modules/wiki-bak: mv " in answers

@@ -112,6 +112,8 @@ def _lines(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageLine]:
     defined = {found[1]: path for path in checkout.files if (found := _DEFINITION.fullmatch(path))}
     for name in dict.fromkeys(modules or defined):
         if name not in defined:
+            if re.fullmatch(r"v?[0-9]+(?:\..*)?", name):
+                raise UsageError("a certain tag is written into its module", "gitmesh image pin MODULE")
             # People give an assignment, `gitea@athens`, or an image, `gitea/gitea:1.24`.
             meant = re.split("[@:]", name)[0].removesuffix("module.yaml").rstrip("/").rpartition("/")[2]
             raise UsageError(f"no module is called `{name}`{did_you_mean(meant, list(defined))}")

@@ -62,7 +62,7 @@ _STOPPED = "it is stopped; if it is a service that the mesh does not run yet, st
 
 @click.command(
     "adopt",
-    epilog="Example: gitmesh node adopt athens --from inspected.json",
+    epilog="Example: gitmesh node adopt athens --from running.json",
 )
 @click.argument("name", shell_complete=completers.nodes)
 @click.option(
@@ -191,7 +191,7 @@ def _matches(pairs: Iterable[str], inspected: Sequence[RunningContainer]) -> dic
     for each in pairs:
         container, equals, module = each.partition("=")
         if not equals or (module in names and container not in names):
-            raise UsageError("--match takes CONTAINER=MODULE")
+            raise UsageError("--match takes CONTAINER=MODULE, in that order")
         if container not in names:
             if any(one.name == container for one in inspected):
                 raise UsageError(f"{container}: {_STOPPED}")

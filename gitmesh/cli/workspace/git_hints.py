@@ -14,13 +14,14 @@ from msgspec.structs import replace
 from gitmesh.cli.workspace.behind_main import catch_up
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import At, Code, Cost, Drop, Fix, Put, Refusal, sort_refusals
 from gitmesh.core.resolve.public_names import default_names
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.repo.git.log import untracked
 from gitmesh.repo.git.path_grammar import PathMeaning, Shape, classify_path
 from gitmesh.repo.git.run import RepoError
-from gitmesh.repo.git.tree import Tree, ignored, open_tree
+from gitmesh.repo.git.tree import Tree, ignored, open_tree, unadded
 from gitmesh.repo.load.commit import load
 
 _NAME = re.compile(rb"(?m)^module:.*")
@@ -62,7 +63,9 @@ def _moving(refusal: Refusal, checkout: Checkout) -> Refusal:
         or not untracked(checkout.folder, [refusal.at.file])
     ):
         return refusal
-    return replace(refusal, answers=(replace(refusal.answers[0], command=command.removeprefix("git ")),))
+    plain = command.removeprefix("git ")
+    answers = (replace(each, command=plain) if each.command == command else each for each in refusal.answers)
+    return replace(refusal, answers=tuple(answers))
 
 
 def _with_usual_name(refusal: Refusal, checkout: Checkout) -> Refusal:
@@ -214,14 +217,33 @@ def irreversible_refusals(checkout: Checkout, *, merged: bool) -> tuple[Refusal,
 
 def ignored_by_git(checkout: Checkout) -> Iterator[Refusal]:
     """A warning for each file that counts as it lies there, and that `git add -A` passes over."""
+    for path in _read_among(checkout, ignored(checkout.folder)):
+        add = Fix("if it holds no secret, add it", shlex.join(("git", "add", "-f", path)))
+        message = "git ignores this file, so no commit and no deploy would have it"
+        yield Refusal(Code.FILE_MISSING, path, message, At(path, shown=False), answers=(add,))
+
+
+def not_added(checkout: Checkout) -> Iterator[Refusal]:
+    """A warning of the new files that count: of a move, `git commit -a` takes the removal alone. That harms
+    nothing before the first deploy."""
+    if checkout.commit is not None or checkout.record is EMPTY:
+        return
+    if (paths := _read_among(checkout, unadded(checkout.folder))) and checkout.deployed():
+        more = f", like {len(paths) - 1} more" if paths[1:] else ""
+        message = f"this counts here and is not added to git{more}: `git commit -a` leaves that out"
+        add = Fix("if there is no secret in clear, add it", shlex.join(("git", "add", *paths)))
+        yield Refusal(Code.FILE_MISSING, paths[0], message, At(paths[0], shown=False), answers=(add,))
+
+
+def _read_among(checkout: Checkout, paths: Iterable[str]) -> list[str]:
+    """Without what only lies beside a module, such as a copy of a `.env`."""
     named = {
         f"{folder}/{name}"
         for each in checkout.mesh.modules.values()
         for folder in (each.at.file.rpartition("/")[0], f"modules/{each.name}")
-        for name in each.sources
+        for name in (*each.sources, "imported.yaml")
     }
-    for path in sorted(checkout.files.keys() & ignored(checkout.folder)):
-        if path in named or classify_path(path, Shape.FILE) is not PathMeaning.SOURCE:
-            add = Fix("if it holds no secret, add it", shlex.join(("git", "add", "-f", path)))
-            message = "git ignores this file, so no commit and no deploy would have it"
-            yield Refusal(Code.FILE_MISSING, path, message, At(path, shown=False), answers=(add,))
+    there = sorted(checkout.files.keys() & paths)
+    return [
+        each for each in there if each in named or classify_path(each, Shape.FILE) is not PathMeaning.SOURCE
+    ]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
 from contextlib import suppress
 
 import click
@@ -11,12 +10,12 @@ import click
 from gitmesh.catalogue.literals import MeshLiterals, given_names, literal_warnings, written_out
 from gitmesh.cli.main import colourful
 from gitmesh.cli.workspace.checkout import Checkout
+from gitmesh.cli.workspace.git_hints import not_added
 from gitmesh.core.definition.commands import command_flaws
 from gitmesh.core.definition.containers import unpublished_upstreams
 from gitmesh.core.definition.image_changes import image_flaws
 from gitmesh.core.definition.provides import open_api_warnings
 from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
-from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, relocate_refusal
 from gitmesh.core.resolve.checks import unread_handed_warnings
 from gitmesh.core.resolve.grants import name_server_warnings, own_folder_warnings, public_address_warnings
@@ -25,7 +24,6 @@ from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.repo.git.history import files_at
 from gitmesh.repo.git.log import ever_had
 from gitmesh.repo.git.run import RepoError
-from gitmesh.repo.git.tree import unadded
 
 
 def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
@@ -37,7 +35,7 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
     found += removed_node_warnings(mesh, checkout.record)
     found += unread_handed_warnings(mesh, resolution.secrets)
     found += map(_replay_warning, replayed_handed(checkout))
-    found += _unadded_warnings(checkout)
+    found += not_added(checkout)
     for name in {each.module for each in mesh.assignments.values()}:
         module = mesh.modules[name]
         found += [
@@ -61,17 +59,6 @@ def tell_warnings(checkout: Checkout, warnings: tuple[Refusal, ...]) -> None:
         click.echo(
             render_warnings(warnings, checkout.files, colour=colourful(sys.stderr)), nl=False, err=True
         )
-
-
-def _unadded_warnings(checkout: Checkout) -> Iterator[Refusal]:
-    """Of a move, `git commit -a` takes the removal alone. That harms nothing before the first deploy."""
-    if checkout.commit is not None or checkout.record is EMPTY:
-        return
-    if (paths := sorted(checkout.files.keys() & unadded(checkout.folder))) and checkout.deployed():
-        more = f", like {len(paths) - 1} more" if paths[1:] else ""
-        message = f"this counts here and is not added to git{more}: `git commit -a` leaves that out"
-        add = Fix("add what is new", "git add -A")
-        yield Refusal(Code.FILE_MISSING, paths[0], message, At(paths[0], shown=False), answers=(add,))
 
 
 def replayed_handed(checkout: Checkout) -> dict[str, bytes]:

@@ -147,15 +147,6 @@ def _handed_missing(mesh: Mesh, name: str, readers: list[ResolvedSecret]) -> Ref
                 Fix("if the secret itself stands here, change it where it is used: git keeps it"),
             ),
         )
-    known = {
-        name for each in mesh.modules[assignment.module].requires.values() for name in (each.name, each.was)
-    }
-    own = (each.rpartition(".")[2] for each in sorted(mesh.handed) if each.startswith(f"{assignment.id}."))
-    renamed = (
-        Fix(f"if it is `{each}` under a new name, say `was: {each}` for it")
-        for each in own
-        if each not in known
-    )
     return Refusal(
         Code.HANDED_MISSING,
         first.id,
@@ -163,9 +154,25 @@ def _handed_missing(mesh: Mesh, name: str, readers: list[ResolvedSecret]) -> Ref
         assignment.at,
         f"no handed/{name}.yaml",
         related=(RelatedPlace(requirement.at, "required here"),),
-        answers=(*renamed, handed_value_fix(name, "hand it to the mesh's vault")),
+        answers=(
+            *_handed_before(mesh, assignment, requirement.name),
+            handed_value_fix(name, "hand it to the mesh's vault"),
+        ),
         missing=(f"handed/{name}.yaml",),
     )
+
+
+def _handed_before(mesh: Mesh, assignment: Assignment, name: str) -> Iterator[Fix]:
+    """The files that may be this secret's, from before a renaming or a move."""
+    known = {
+        one for each in mesh.modules[assignment.module].requires.values() for one in (each.name, each.was)
+    }
+    for file in sorted(mesh.handed):
+        id_, _, was = file.rpartition(".")
+        if id_ == assignment.id and was not in known:
+            yield Fix(f"if it is `{was}` under a new name, say `was: {was}` for it")
+        elif was == name and id_.startswith(f"{assignment.module}@") and id_ not in mesh.assignments:
+            yield Fix(f"if it was {id_}, go on with that one's", f"gitmesh set {assignment.id} {name} {file}")
 
 
 def check_removals(draft: ResolutionDraft) -> list[Refusal]:
