@@ -74,3 +74,9 @@ def test_each_answer_to_a_spare_copy_keeps_its_own_command(world):
     shutil.copytree(world.mesh / "modules/wiki", world.mesh / "modules/wiki.bak")
     answers = said(world, "check")
     assert "out of the repository\n" in answers and "rename it to modules/wiki-bak: mv " in answers
+
+
+def test_the_next_step_stages_nothing_that_only_lies_there(world):
+    (world.mesh / "key.txt").write_text("tulip4242")
+    moved = gitmesh("move", "wiki@athens", "sparta", "--repo", world.mesh).output
+    assert "next: git add -u && git add assignments/sparta/wiki.yaml, " in moved

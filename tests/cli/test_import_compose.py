@@ -102,6 +102,7 @@ def test_passwords_that_the_next_step_would_commit_are_named(mesh, forge):
     assert "warning" not in imported(mesh, forge, "--name", "outside").output
     inside = shutil.copytree(forge, mesh / "old")
     (inside / ".env").write_text("PASSWORD=tulip-and-rose\n")
+    (mesh / ".gitignore").write_text("")
     assert f"in clear in {inside}/compose.yaml, {inside}/.env: " in imported(mesh, inside).output
     (inside / ".gitignore").write_text("*\n")
     assert "warning" not in imported(mesh, inside, "--name", "ignored").output

@@ -456,9 +456,9 @@ def _assigned(
         # Most often it was moved, and the command comes from the shell's history.
         message = (
             f"there is {others[0]} already: import without --node; `gitmesh move` or `unassign` corrects a "
-            "wrong node, and `assign` adds a second one"
+            f"wrong node, and `gitmesh assign {module} {node}` adds a second one"
         )
-        raise UsageError(message, f"gitmesh assign {module} {node}")
+        raise UsageError(message)
     if standing is None and module in draft.checkout.mesh.modules:
         add_assignment_headings(draft, draft.checkout.mesh.modules[module])
     for key, values in drafted.assignment.items():

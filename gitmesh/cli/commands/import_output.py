@@ -135,7 +135,7 @@ def tell_person(checkout: Checkout, changes: dict[str, bytes | None], shown: Imp
     elif not shown.dry_run:
         for note in _in_clear(shown, actions):
             click.echo(safe(note))
-        click.echo(next_step(actions))
+        click.echo(next_step(checkout.with_files(changes), actions))
         if shown.is_new:
             click.echo(shown.adopting)
 

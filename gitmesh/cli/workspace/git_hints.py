@@ -8,6 +8,7 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -231,8 +232,21 @@ def not_added(checkout: Checkout) -> Iterator[Refusal]:
     if (paths := _read_among(checkout, unadded(checkout.folder))) and checkout.deployed():
         more = f", like {len(paths) - 1} more" if paths[1:] else ""
         message = f"this counts here and is not added to git{more}: `git commit -a` leaves that out"
-        add = Fix("if there is no secret in clear, add it", shlex.join(("git", "add", *paths)))
+        add = Fix("if there is no secret in clear, add it", _add(checkout, paths))
         yield Refusal(Code.FILE_MISSING, paths[0], message, At(paths[0], shown=False), answers=(add,))
+
+
+def add_command(checkout: Checkout) -> str:
+    """What stages an edit, and nothing that only lies about and may hold a secret. In a mesh that is just
+    begun everything is new."""
+    new = [] if checkout.record is EMPTY else unadded(checkout.folder)
+    read = _read_among(checkout, new)
+    return "git add -A" if len(read) == len(new) else f"git add -u && {_add(checkout, read)}"
+
+
+def _add(checkout: Checkout, paths: Iterable[str]) -> str:
+    is_below = checkout.folder.resolve() in Path.cwd().parents
+    return shlex.join(("git", "add", *(f":/{each}" if is_below else each for each in paths)))
 
 
 def _read_among(checkout: Checkout, paths: Iterable[str]) -> list[str]:

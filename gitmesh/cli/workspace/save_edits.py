@@ -18,7 +18,7 @@ from gitmesh.cli.output.progress import announce_lock_wait
 from gitmesh.cli.workspace.behind_main import changes_on_branch
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.clear_passwords import AS_HANDED, passwords_in_clear
-from gitmesh.cli.workspace.git_hints import with_history
+from gitmesh.cli.workspace.git_hints import add_command, with_history
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import EMPTY
@@ -75,7 +75,7 @@ def save_and_check(
     if rest:
         click.echo("\nstill to answer:\n")
         click.echo(render(rest, after.files, colour=colourful(sys.stdout)))
-    click.echo(next_step(actions))
+    click.echo(next_step(after, actions))
 
 
 def _warnings(after: Checkout, changes: Changes) -> Iterator[str]:
@@ -95,10 +95,11 @@ def exposed_inputs(checkout: Checkout, inputs: Iterable[Path]) -> list[str]:
     return [safe(f"warning: secrets may stand in clear in {', '.join(found)}: {how}")] if found else []
 
 
-def next_step(actions: Sequence[tuple[str, str]]) -> str:
+def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
     """The last line after an edit. `git diff` and `git commit -a` pass over a new file until it is added."""
-    added = any(action == "added" for _, action in actions)
-    return f"next: {'git add -A, git diff --staged' if added else 'git diff'}, gitmesh check"
+    if not any(action == "added" for _, action in actions):
+        return "next: git diff, gitmesh check"
+    return safe(f"next: {add_command(after)}, git diff --staged, gitmesh check")
 
 
 @contextmanager
