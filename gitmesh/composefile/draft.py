@@ -58,7 +58,7 @@ _OF_JOBS = (
 )  # fmt: skip
 """The keys that a job has as a container does."""
 _ORDER = (
-    *_OF_JOBS, "hostname", "tmpfs", "publish", "health", "limits", "shm", "stop", "network", "pid",
+    *_OF_JOBS, "hostname", "tmpfs", "publish", "health", "limits", "tty", "shm", "stop", "network", "pid",
     "capabilities", "privileged",
 )  # fmt: skip
 """How a container's keys are ordered: what runs, what it is told, what it has, who reaches it."""
@@ -351,6 +351,9 @@ def _take_setting(
     except UnsupportedValueError as why:
         context.account.leave(value.at, about, str(why))
     else:
+        if once and "tty" in written:
+            context.account.take(value.at, about, "nobody types into a job")
+            return
         if once and written.keys() - _OF_JOBS:
             context.account.leave(value.at, about, _NO_JOBS)
             return

@@ -69,6 +69,7 @@ def _keys(container: RunningContainer, image: Mapping[str, Json]) -> dict[str, J
             for name, value in sorted(container.env.items())
             if name not in _OF_ENGINE and f"{name}={value}" not in brought
         },
+        "tty": container.has_terminal,
         "healthcheck": _health(config.get("Healthcheck") or {}),
         "volumes": [
             {

@@ -225,9 +225,17 @@ def _tmpfs(_scene: ImportContext, _part: str, value: ComposeValue, into: Contain
         path, _, options = each.partition(":")
         found = re.search(r"size=([0-9]+[kmgKMG]?)", options)
         into.setdefault("tmpfs", {})[path] = size(found[1]) if found else "256m"
-    if any(re.search(r"[:,]exec\b", each) for each in value.map):
-        raise UnsupportedValueError("its `tmpfs` is there, but a module can't say `exec` of one")
+    if any(re.search(r"[:,](?:uid|gid|mode)=", each) for each in value.map):
+        raise UnsupportedValueError(
+            "its `tmpfs` is there, but is root's, with the mode of the image's folder or else 1777: where "
+            "that won't do, mount a directory with `owner` and `mode` in its place"
+        )
     return f"`tmpfs`, of the size {', '.join(map(str, into['tmpfs'].values()))}"
+
+
+def _tty(_context: ImportContext, _part: str, _value: ComposeValue, into: Container) -> str:
+    into["tty"] = True
+    return "`tty`"
 
 
 def is_usual(key: str, value: ComposeValue) -> bool:
@@ -254,6 +262,8 @@ TAKES: Mapping[str, KeyHandler] = {
     "network_mode": _network_mode,
     "pid": _pid,
     "tmpfs": _tmpfs,
+    "tty": _tty,
+    "stdin_open": _tty,
 }
 """What a container says in its own words."""
 
@@ -279,8 +289,6 @@ NEEDLESS: Mapping[str, str] = {
     "build": "the image is taken as it is",
     "develop": "it is for who writes the software",
     "attach": "it is for who watches it in a terminal",
-    "stdin_open": "nobody types into it",
-    "tty": "nobody types into it",
     "mem_reservation": "it is a wish, and no limit",
     "memswap_limit": "the limit of memory holds",
     "mem_swappiness": "it is the machine's to say",

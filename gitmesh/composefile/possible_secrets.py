@@ -20,6 +20,7 @@ _SETTING = re.compile(
     r"|[0-9a-f.]*[.:][0-9a-f.:]*(?:/[0-9]+)?"  # an IP address or a network
     r"|(?:[\w.+-]+@)?[a-z0-9*.-]*\.[a-z]{2,}(?::[0-9]+)?|[\w.-]+:[0-9]{2,5}"  # a mail address, a host
     r"|[a-z]{2}[-_](?:[a-z]{2}|[A-Z]{2})|[a-z_]+/(?:[a-z_]+/)*"  # a locale, a folder
+    r"|-X(?:m[sxn]|ss)[0-9]+[kmgKMG]"  # Java's memory
     rf"|{KEY_FILE}"
 )
 _SENDER = re.compile(r"(?:[^\W\d]|[ .'\"-])*<[\w.+-]+@[\w.-]+>")

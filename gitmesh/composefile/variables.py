@@ -131,6 +131,8 @@ def _doubt(name: str, value: Text) -> str:
         return "it is empty; if it needs a value, give it one in your files, and import again"
     if re.match(r"(?!-)[^\s=]+ [A-Z]+_[A-Z0-9_]+=", text):
         return "its value goes on with what looks like another variable: is a `-` missing in the next line?"
+    if re.fullmatch("[\u201c\u201e\u2018].*[\u201d\u201c\u2019]", text):
+        return "its curly quotes are a part of its value: are they meant?"
     if name.endswith("HOST_AUTH_METHOD") and text == "trust":
         return (
             "it lets in without a password, and the node's other containers reach it: give it one. "

@@ -24,7 +24,7 @@ def folder(tmp_path_factory):
         "logging: {driver: gelf}",
         "labels: {nightly.command: /backup.sh}",
         "deploy: {resources: {limits: {pids: 10}}}",
-        "tmpfs: ['/tmp:exec']",
+        "tmpfs: ['/run:uid=33']",
     ],
 )
 def test_what_is_not_written_is_not_taken_over(folder, keys):

@@ -77,3 +77,9 @@ def test_a_link_is_an_order_and_another_time_zone_is_asked_about(tmp_path):
     a = "a: {image: a/b:1, links: ['b:c'], environment: {TZ: Asia/Tokyo}}"
     done = drafted(tmp_path, f"services: {{{a}, b: {{image: a/b:1}}}}")
     assert done.module["containers"]["a"]["after"] == ["b"] and "say `timezone`" in str(done.account)
+
+
+@pytest.mark.parametrize("key", ["tty", "stdin_open"])
+def test_a_console_keeps_its_terminal(tmp_path, key):
+    done = drafted(tmp_path, f"services: {{a: {{image: a/b:1, {key}: true}}}}")
+    assert done.module["containers"]["a"]["tty"] and not refused(done, values={"web.name": "a.example.net"})

@@ -1,4 +1,4 @@
-"""A neighbour that asked for a container's name once goes on reaching it."""
+"""What images count on under Docker: an address that stays, a terminal, their own /etc/hosts."""
 
 import time
 
@@ -7,7 +7,7 @@ import pytest
 from gitmesh.core.model.declaration import AssignmentSpec
 from gitmesh.host.fill.holes import Values
 from tests.runtimes.benches import IMAGE, PodmanBench
-from tests.runtimes.everything import box, declaration
+from tests.runtimes.everything import box, declaration, text
 
 APP = "hellas.front.app"
 FORMAT = "--format={{.Id}} {{range .NetworkSettings.Networks}}{{.IPAddress}} {{.MacAddress}}{{end}}"
@@ -52,3 +52,13 @@ def test_it_keeps_its_address_unless_that_is_taken(request, runtime):
     bench.machine("podman", "network", "rm", "--force", "--time=0", "hellas.front")
     bench.machine("podman", "network", "create", "with-its-subnet")
     bench.machine("systemctl", "start", APP)
+
+
+@pytest.mark.real
+def test_a_console_runs_on_and_a_modules_own_hosts_count(request):
+    bench = PodmanBench(request, "podman")
+    files = {"/etc/hosts": text("10.1.1.1 theirs\n"), "/.dockerenv": text("")}
+    console = box(bench.image, command=("sh",), files=files, plain={"tty": True})
+    bench.apply(declaration({"front@athens": AssignmentSpec("front", {}, {"app": console})}), Values())
+    assert bench.inside("front@athens", "app", "busybox", "readlink", "/proc/1/fd/0") == "/dev/pts/0\n"
+    assert bench.inside("front@athens", "app", "cat", *files) == "10.1.1.1 theirs\n"

@@ -87,6 +87,11 @@ class RunningContainer(PartialStruct, frozen=True):
         return self._of_compose("service") or self.name
 
     @property
+    def has_terminal(self) -> bool:
+        """Or at least an input that stays open."""
+        return bool(self.config.get("Tty") or self.config.get("OpenStdin"))
+
+    @property
     def is_one_off(self) -> bool:
         """Whether `compose run` started it, under the name of a service that it is not."""
         return self._of_compose("oneoff") == "True"

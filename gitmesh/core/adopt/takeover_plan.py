@@ -36,6 +36,8 @@ def _program(container: ContainerSpec, running: RunningContainer) -> Iterator[st
     if container.user is not None and container.user != running.user:
         before = f"as {running.user}" if running.user else "as whom its image says"
         yield f"it runs as {container.user}, and did {before}: its data has to belong to that"
+    if running.has_terminal and not container.plain.get("tty"):
+        yield "it has no terminal, and had one: a console needs `tty: true` in the module"
     command = (*container.entrypoint, *container.command)
     if command and running.command[-len(command) :] != command:
         yield "its command is the module's, and was another"

@@ -1,5 +1,5 @@
 """What a module may say only to newer nodes: a directory without owner, a job's `after` or `image`, an edge
-at a socket; and a node on WireGuard (A13)."""
+at a socket, a `tty`; and a node on WireGuard (A13)."""
 
 from __future__ import annotations
 
@@ -32,6 +32,10 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
         for at in edge_apis(mesh.modules[module], "directory"):
             message = "the adapter `edge` is to work at a socket in a directory"
             yield release_needed(f"module {module}", message, at, mesh.gitmesh)
+        for name, container in mesh.modules[module].containers.items():
+            if container.plain.get("tty"):
+                at = container.at.child("tty")
+                yield release_needed(f"{module}.{name}", f"`{name}` has a terminal", at, mesh.gitmesh)
         for name, job in mesh.modules[module].jobs.items():
             if job.where == "like" and job.container is None:
                 message = f"the job `{name}` has an image of its own"

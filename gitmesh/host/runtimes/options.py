@@ -80,7 +80,8 @@ def _files(assignment: str, unit: str, container: FilledContainer) -> Iterator[t
     if container.env_file is not None:
         yield "env-file", f"/{env_file_path(assignment, unit)}"
     yield "no-hosts", "true"
-    yield _bind(f"/{hosts_path(assignment, unit)}", "/etc/hosts", read_only=True)
+    if has_mesh_hosts(container):
+        yield _bind(f"/{hosts_path(assignment, unit)}", "/etc/hosts", read_only=True)
     for folder in container.spec.folders:
         yield _bind(f"/{folder_path(assignment, unit, folder)}", folder, read_only=True)
     for path in single_files(container):
@@ -88,6 +89,11 @@ def _files(assignment: str, unit: str, container: FilledContainer) -> Iterator[t
         name, value = _bind(f"/{file_path(assignment, unit, container, path)}", path, read_only=True)
         # Debian mounts /run, where secrets lie, with `noexec`, and a bind mount would inherit that.
         yield name, f"{value},exec" if file.secret and file.mode & 0o111 else value
+
+
+def has_mesh_hosts(container: FilledContainer) -> bool:
+    """Whether its /etc/hosts is the node's to write: podman takes no two mounts at one path."""
+    return "/etc/hosts" not in (*container.files, *container.spec.mounts)
 
 
 def single_files(container: FilledContainer) -> list[str]:
@@ -137,6 +143,8 @@ def _plain(plain: Mapping[str, Json]) -> Iterator[tuple[str, str]]:
         yield "cpus", str(limits["cpus"])
     if "nofile" in limits:
         yield "ulimit", f"nofile={limits['nofile']}:{limits['nofile']}"
+    if plain.get("tty"):
+        yield from (("tty", "true"), ("interactive", "true"))
     if "shm" in plain:
         yield "shm-size", _size(plain["shm"])
     for path, size in sorted(plain.get("tmpfs", {}).items()):

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.runtimes.base import RuntimeFile, file_path, hosts_path, text_file, unit_of_job
 from gitmesh.host.runtimes.jobs import job_files
-from gitmesh.host.runtimes.options import single_files
+from gitmesh.host.runtimes.options import has_mesh_hosts, single_files
 from gitmesh.host.runtimes.units import (
     BOOTED,
     MeshOwner,
@@ -54,4 +54,4 @@ def _hosts(hosts: Mapping[str, str], alone: bool) -> str:
 def file_sources(assignment: str, unit: str, container: FilledContainer) -> dict[str, str]:
     """By the path in the container, where each file that is mounted alone is below the root."""
     files = {path: file_path(assignment, unit, container, path) for path in single_files(container)}
-    return {"/etc/hosts": hosts_path(assignment, unit), **files}
+    return {"/etc/hosts": hosts_path(assignment, unit), **files} if has_mesh_hosts(container) else files

@@ -40,6 +40,7 @@ _FORMATS = ("text", "from", "ini", "env", "properties", "yaml", "json", "toml")
 _OPTIONS = ("module", "host", "narrow", "takes", "optional", "as", "was", "seat", "max-age")
 _PLAIN = (
     "after",
+    "tty",
     "shm",
     "tmpfs",
     "stop",
@@ -52,7 +53,7 @@ _PLAIN = (
     "privileged",
     "within",
 )
-_NOT_OF_A_JOB = ("after", "reload", "rollback")
+_NOT_OF_A_JOB = ("after", "reload", "rollback", "tty")
 """What a job does not take over from the container that it is like."""
 _NUMBERS = {"major": 1, "minor": 2, "patch": 3}
 """How many numbers of a version each of them tells."""

@@ -22,6 +22,7 @@ COMPOSE: Mapping[str, str] = {
     "restart": "leave it out: a container that ends is started again",
     "secrets": "require it, `key: {module: secret}`, and read it as a file: `{file: '${key:value}'}`",
     "services": "write `containers`, and `module: NAME` above it",
+    "stdin_open": "write `tty: true`",
     "shm_size": "write `shm: 128m`",
     "stop_grace_period": "write `stop: {within: 120s}`",
     "stop_signal": "write `stop: {signal: SIGINT}`",
