@@ -6,14 +6,14 @@ node looks at what lies there in any case (`gitmesh.host.runtimes.data_versions`
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
 from gitmesh.core.model.database_images import POSTGRESQL, RABBITMQ, rabbitmq_folder, server_in
 from gitmesh.core.model.format_versions import FIRST, V0_2, can_read
 from gitmesh.core.model.image_versions import compare, repository, version_of
-from gitmesh.core.model.mesh import Assignment, Container, EnvFile
+from gitmesh.core.model.mesh import Assignment, Container, EnvFile, Module
 from gitmesh.core.model.paths import innermost
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import Code, Fix, Refusal
@@ -30,9 +30,10 @@ def with_folders(reader: FieldReader, before: Record, after: Record) -> tuple[Re
     if not can_read(after.formats or FIRST, V0_2):
         return after, []
     assignments, refused = dict(after.assignments), list[Refusal]()
+    servers = {name: _servers(module) for name, module in reader.mesh.modules.items()}
     for id_, entry in after.assignments.items():
         assignment = reader.mesh.assignments[id_]
-        found = _folders(reader, assignment, entry) if entry.places else {}
+        found = _folders(reader, id_, servers[assignment.module], entry)
         if found:
             folders = {entry.was.get(name, name): each for name, each in found.items() if each != _OUTSIDE}
             assignments[id_] = replace(entry, folders=folders)
@@ -40,16 +41,24 @@ def with_folders(reader: FieldReader, before: Record, after: Record) -> tuple[Re
     return replace(after, assignments=assignments), refused
 
 
-def _folders(reader: FieldReader, assignment: Assignment, entry: AssignmentRecord) -> dict[str, str]:
+def _servers(module: Module) -> list[Container]:
+    """The containers whose image is known to look for its data in one folder."""
+    databases = {name for name, each in with_upgrade(module).items() if server_in(each.image)}
+    return [
+        each
+        for each in module.containers.values()
+        if each.name in databases or repository(each.image) == RABBITMQ
+    ]
+
+
+def _folders(
+    reader: FieldReader, id_: str, servers: Iterable[Container], entry: AssignmentRecord
+) -> dict[str, str]:
     """By directory that one server alone writes to, the folder in it that it takes for its data."""
-    module = reader.mesh.modules[assignment.module]
-    servers = with_upgrade(module)
     found: dict[str, list[str]] = {}
-    for each in module.containers.values():
-        if each.name not in servers and repository(each.image) != RABBITMQ:
-            continue
+    for each in servers:
         try:
-            path = _looks_in(reader, assignment.id, each)
+            path = _looks_in(reader, id_, each)
         except UnreadableFieldError:
             continue  # which is refused by itself
         for name, folder in _in_mounts(each, path).items() if path else ():

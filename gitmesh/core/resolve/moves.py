@@ -30,7 +30,7 @@ def check_moves(
         for name in () if counts else each.awaited:
             feature = f"`{name}` waits for its data"
             yield release_needed(f"{id_}.{name}", feature, each.at.child("from", name), mesh.gitmesh)
-        if counts:
+        if counts and each.moved:
             yield from _both_words(mesh, record, each, fresh)
         if kept is None:
             continue

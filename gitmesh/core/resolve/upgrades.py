@@ -226,15 +226,17 @@ def with_versions(
         orphans, purging = without_versions(after.orphans), without_versions(after.purging)
         return replace(after, orphans=orphans, purging=purging), refused
     by_module = {name: read_by(module) for name, module in mesh.modules.items()}
+    by_hand = {name for name, module in mesh.modules.items() if _is_upgraded_by_hand(module)}
     assignments = dict(after.assignments)
     for id_, entry in after.assignments.items():
-        versions = by_module[mesh.assignments[id_].module]
+        assignment = mesh.assignments[id_]
+        versions = by_module[assignment.module]
         if versions and (entry.places or entry.resources):
             assignments[id_] = replace(
                 entry,
                 versions=versions,
                 earlier=_earlier(before.of(id_), entry, versions),
-                addresses=_addresses(mesh, mesh.assignments[id_], entry),
+                addresses=_addresses(mesh, assignment, entry) if assignment.module in by_hand else {},
             )
     for each in changes:
         entry = assignments[each.assignment.id]
@@ -249,11 +251,12 @@ def with_versions(
     return replace(after, assignments=assignments, orphans=orphans), refused
 
 
+def _is_upgraded_by_hand(module: Module) -> bool:
+    return any(each.upgrade and each.upgrade.manual for each in with_upgrade(module).values())
+
+
 def _addresses(mesh: Mesh, assignment: Assignment, entry: AssignmentRecord) -> dict[str, str]:
     """`AssignmentRecord.addresses`, noted before a wait since the commit that begins one may change them."""
-    containers = with_upgrade(mesh.modules[assignment.module]).values()
-    if not any(each.upgrade and each.upgrade.manual for each in containers):
-        return {}
     nodes = dict.fromkeys(entry.ports, assignment.node)
     nodes |= {name: node_of(each) for name, each in entry.providers.items() if name in entry.resources}
     return {name: mesh.nodes[node].address for name, node in nodes.items() if node in mesh.nodes}
