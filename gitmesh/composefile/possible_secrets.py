@@ -30,6 +30,8 @@ _PASSWORD = re.compile(r"(?=.*[a-z])(?=.*[A-Z].*[0-9]|.*[0-9].*[A-Z]|.*[!#&%])\w
 _SAYS_SO = re.compile(r"(?i)[\w-]*(?:passw(?:or)?d|secret)[_-]?[0-9]+")
 """As in an example that nobody has changed: `my-password123`."""
 _OPAQUE = re.compile(r"(?=.*[0-9].*[A-Za-z]|.*[A-Z].*[A-Z0-9]).{8,}")
+_NUMBERED = re.compile(r"[^\W\d_]{6,}[0-9]+!?")
+"""A long word and a number, as people make passwords up."""
 
 
 def suspected_secrets(name: str, value: str, plain: Collection[str], *, is_apart: bool) -> Iterator[str]:
@@ -49,11 +51,14 @@ def suspected_secrets(name: str, value: str, plain: Collection[str], *, is_apart
 
 def _ends_as_secret(name: str, value: str) -> bool:
     """The last word says what a variable holds, whatever stands before it. A `KEY` is as often a field's
-    name, so it takes one more sign."""
+    name and an `AUTH` a method's, so they take one more sign."""
     last, terms = last_word(name), words(name)
-    if last not in LISTS["secret"] or terms & {"PUBLIC", "PUB"} or is_secret(name, value):
+    if terms & {"PUBLIC", "PUB"} or is_secret(name, value):
         return False
-    return last not in ("KEY", "KEYS") or bool(terms & LISTS["keeps"] or _OPAQUE.fullmatch(value))
+    if last.endswith(("KEY", "KEYS", "AUTH")) and last not in LISTS["secret"] - {"KEY", "KEYS"}:
+        is_kept = last != "AUTH" and terms & LISTS["keeps"]
+        return bool(is_kept or _OPAQUE.fullmatch(value) or _NUMBERED.fullmatch(value))
+    return last in LISTS["secret"]
 
 
 def _is_setting(name: str, value: str, plain: Collection[str]) -> bool:

@@ -357,7 +357,7 @@ class Secrets:
         if found["value"].startswith("$"):
             return None
         secret = self.by_value.get(found["value"]) or self.add(name, found["value"], at, self.maker(found))
-        secret.is_login |= is_password(name)
+        secret.is_login |= is_password(name) or found.re is _LOGIN
         return (found["head"], *self.read(secret))
 
     def _member(self, found: re.Match[str], variable: str, at: ComposeLine) -> Text | None:

@@ -30,12 +30,28 @@ PUBLIC_KEY = (
 )
 """A certificate or a public key: all of it looks drawn, and none of it is secret."""
 _SPLIT = re.compile(r"[^A-Za-z0-9]+|(?<=[a-z0-9])(?=[A-Z])")
+_BEFORE_SECRET = frozenset(("PRIVATE", "PUBLIC", "PUB", "DB")).union(
+    *(LISTS[each] for each in ("secret", "others", "own", "api", "encrypts", "first", "keeps", "admits"))
+)
+"""The words that are written as one with a secret's, in front of it."""
 
 
 @lru_cache(maxsize=4096)
 def words(name: str) -> frozenset[str]:
-    """The words of a variable's name, in capitals: `DB_rootPassword` is DB, ROOT and PASSWORD."""
-    return frozenset(each.upper() for each in _SPLIT.split(name) if each)
+    """The words of a variable's name, in capitals: `DB_rootPassword` is DB, ROOT and PASSWORD. A secret's
+    word counts also where it is numbered or run together with others, as in `PASSWORD2` and `SIGNINGKEY`."""
+    whole = [each.upper() for each in _SPLIT.split(name) if each]
+    return frozenset(whole).union(*(_joined(each.rstrip("0123456789"), LISTS["secret"]) for each in whole))
+
+
+def _joined(word: str, endings: frozenset[str]) -> tuple[str, ...]:
+    """The known words that all of `word` is made of, the last one of `endings`; none where it is not."""
+    if word in endings:
+        return (word,)
+    for end in sorted((each for each in endings if word.endswith(each)), key=len, reverse=True):
+        if before := _joined(word.removesuffix(end), _BEFORE_SECRET):
+            return (*before, end)
+    return ()
 
 
 def any_of(texts: Iterable[str]) -> str:

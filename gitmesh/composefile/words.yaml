@@ -7,7 +7,8 @@ secret:
 
 # as does one with a word that ends so,
 secret-ends:
-  [PASSWORD, PASSWD, PASSWORT, SECRET, TOKEN, APIKEY, SECRETKEY, MASTERKEY, PASS, PSK, PASSWORDSALT, MASTERAUTH, PW]
+  [PASSWORD, PASSWD, PASSWORT, SECRET, TOKEN, APIKEY, SECRETKEY, MASTERKEY, PASS, PSK, PASSWORDSALT, MASTERAUTH, PW,
+   PWD, PASSPHRASE, PASSCODE]
 
 # unless one of these says what else it holds.
 plain:

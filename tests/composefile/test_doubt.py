@@ -404,3 +404,44 @@ def test_a_locale_a_folder_and_a_cache_of_nginx_are_settings(folder):
     assert [name for name, each in done.module["requires"].items() if each.get("module") == "secret"] == [
         "db-root"
     ]
+
+
+@pytest.mark.parametrize(
+    ("name", "asks"),
+    [
+        ("ND_PASSWORDENCRYPTIONKEY", {"takes": "never"}),
+        ("SIGNINGKEY", {}),
+        ("ADMINPWD", {"takes": "first-start"}),
+        ("DB_PASSWORD2", {"takes": "first-start"}),
+        ("PASSCODE", {}),
+        ("PRIVATEKEY", {"source": "operator"}),
+        ("LICENSEKEY", {"source": "operator"}),
+        ("AUTH_OPENID_CLIENTSECRET", {"source": "operator"}),
+        ("JELLYFINKEY", {"source": "operator"}),
+        ("HTTP_AUTH", {"source": "operator"}),
+    ],
+)
+def test_a_secrets_word_counts_where_it_is_numbered_or_run_together(folder, name, asks):
+    done = drafted(folder, project(f"environment: {{{name}: sunflower24}}"))
+    assert "sunflower24" not in repr(done)
+    secrets = [each for each in done.module["requires"].values() if each.get("module") == "secret"]
+    assert secrets == [{"module": "secret", **asks}]
+
+
+@pytest.mark.parametrize(
+    "line", ["PUBLICKEY: sunflower24", "HOTKEY: ctrl", "CACHE_VALKEY: valkey", "AUTH: oauth2"]
+)
+def test_a_word_that_only_ends_as_a_secrets_does_is_none(folder, line):
+    name, value = line.split(": ")
+    (container,) = drafted(folder, project(f"environment: {{{line}}}")).module["containers"].values()
+    assert container["env"][name] == value
+
+
+def test_a_numbered_password_in_a_mounted_file_is_a_secret(folder):
+    done = drafted(folder, project("volumes: ['./a.conf:/a.conf:ro']"), a__conf="password2 = sunflower24\n")
+    assert "sunflower24" not in repr(done)
+
+
+def test_a_login_in_one_variable_may_be_stored_at_the_first_start(folder):
+    done = drafted(folder, project("environment: {NEO4J_AUTH: neo4j/sunflower24}"))
+    assert {"module": "secret", "takes": "first-start"} in done.module["requires"].values()
