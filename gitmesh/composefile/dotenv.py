@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from gitmesh.composefile.interpolate import InterpolationError, substitute
+from gitmesh.composefile.interpolate import InterpolationError, substitute, without_stray_dollars
 from gitmesh.composefile.value import ComposeLine, ComposeProblem, ComposeSyntaxError, ComposeValue, Variables
 from gitmesh.composefile.yaml import CONFLICT, OPEN_MERGE
 
@@ -54,8 +54,9 @@ def read_variables(
             bad.append(ComposeProblem(at, "a quote that is never closed"))
         else:
             try:
-                is_literal = text.startswith("'", head.end())
-                found[head[1]] = ComposeValue(value if is_literal else _expanded(value, at, known, found), at)
+                if not text.startswith("'", head.end()):
+                    value = _expanded(value, at, known, found, problems)
+                found[head[1]] = ComposeValue(value, at)
             except ComposeSyntaxError as wrong:
                 bad.append(wrong.problem)
         line += text.count("\n", start, position)
@@ -108,15 +109,21 @@ def _escaped(found: re.Match[str]) -> str:
     return chr(int(found[2] or "0", 8) & 0xFF)
 
 
-def _expanded(text: str, at: ComposeLine, known: Variables, before: Mapping[str, ComposeValue]) -> str:
+def _expanded(
+    text: str,
+    at: ComposeLine,
+    known: Variables,
+    before: Mapping[str, ComposeValue],
+    problems: list[ComposeProblem],
+) -> str:
     if "$" not in text:
         return text
+    variables = {**{name: each.text for name, each in before.items()}, **known}
+    answer = "put the value in single quotes to have it as it is"
     try:
-        return substitute(text, {**{name: each.text for name, each in before.items()}, **known})
+        return substitute(without_stray_dollars(text, variables, at, answer, problems), variables)
     except InterpolationError:
-        raise ComposeSyntaxError(
-            at, "a `${` that compose can't read", "put the value in single quotes to have it as it is"
-        ) from None
+        raise ComposeSyntaxError(at, "a `${` that compose can't read", answer) from None
 
 
 def _raw(text: str, file: str) -> dict[str, ComposeValue]:

@@ -7,12 +7,23 @@ import re
 
 from msgspec.structs import replace
 
-from gitmesh.composefile.value import END, UNSET, ComposeProblem, ComposeValue, Variables, blank_unset
+from gitmesh.composefile.value import (
+    END,
+    UNSET,
+    ComposeLine,
+    ComposeProblem,
+    ComposeValue,
+    Variables,
+    blank_unset,
+)
+from gitmesh.composefile.words import is_secret
 
 _START = re.compile(r"\$(?:(\$)|([A-Za-z_][A-Za-z0-9_]*)|(\{))")
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _INSISTS = re.compile(r"\$\{\w+:?\?")
 _OPERATOR = re.compile(r":?[-?+]")
+_USUAL_NAME = re.compile(r"[A-Z]+|\w+_\w+")
+"""How people call variables. What else follows a `$` in a password is more of that password."""
 
 
 class InterpolationError(Exception):
@@ -23,28 +34,50 @@ def interpolate(value: ComposeValue, variables: Variables, problems: list[Compos
     """The value with its variables' values; a text that can't be read so is a problem, and left away."""
     match value.content:
         case dict():
-            entries = {key: _read(each, variables, problems) for key, each in value.map.items()}
+            entries = {key: _read(key, each, variables, problems) for key, each in value.map.items()}
             return value.of({key: each for key, each in entries.items() if each is not None})
         case list():
-            items = [_read(each, variables, problems) for each in value.items]
+            items = [_read(each.text.partition("=")[0], each, variables, problems) for each in value.items]
             return value.of([each for each in items if each is not None])
         case _:
             return value
 
 
-def _read(value: ComposeValue, variables: Variables, problems: list[ComposeProblem]) -> ComposeValue | None:
+def _read(
+    name: str, value: ComposeValue, variables: Variables, problems: list[ComposeProblem]
+) -> ComposeValue | None:
     if not isinstance(value.content, str) or "$" not in value.content:
         return interpolate(value, variables, problems)
     used: list[str] = []
+    text = value.content
+    if _NAME.fullmatch(name) and is_secret(name, text):
+        text = without_stray_dollars(text, variables, value.at, "write `$$` for it", problems)
     try:
-        text = substitute(value.content, variables, used)
+        text = substitute(text, variables, used)
     except InterpolationError:
         answer = "write `${NAME}`, or `$$` where a dollar is meant"
         problems.append(ComposeProblem(value.at, "a `${` that compose can't read", answer))
         return None
-    apart = tuple((name, variables[name]) for name in used if name in variables)
+    apart = tuple((each, variables[each]) for each in used if each in variables)
     insists = _INSISTS.search(value.content) is not None
     return replace(value, content=text, variables=tuple(used), apart=apart, insists=insists)
+
+
+def without_stray_dollars(
+    text: str, variables: Variables, at: ComposeLine, answer: str, problems: list[ComposeProblem]
+) -> str:
+    """A value that may be secret, without what compose drops of `pa$word1`. Kept as a variable that nobody
+    set, that part of the secret would be shown and written as a name."""
+
+    def kept(found: re.Match[str]) -> str:
+        name = found[2]
+        return "" if name and name not in variables and not _USUAL_NAME.fullmatch(name) else found[0]
+
+    rest = _START.sub(kept, text)
+    if rest != text:
+        message = "compose takes a `$` here for a variable that nobody set, and drops the word behind it"
+        problems.append(ComposeProblem(at, message, f"if it is meant as a dollar, {answer}"))
+    return rest
 
 
 def substitute(text: str, variables: Variables, used: list[str] | None = None) -> str:

@@ -96,3 +96,30 @@ def test_a_user_that_only_the_shell_knew_is_not_asked_for(folder):
 def test_a_password_for_mail_is_not_said_to_be_a_stores(folder):
     more = "environment: {SMTP_PASSWORD: GMCANARY1, REDIS_URL: 'redis://cache'}}, cache: {image: 'redis:7'"
     assert "cache" not in said(drafted(folder, APP % more), Disposition.ASKS)["SMTP_PASSWORD"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "env", "line"),
+    [
+        ("environment: {SMTP_PASSWORD: '${A}'}", "A=%s", ".env:1"),
+        ("env_file: .env", 'DOOR="%s"', ".env:1"),
+        ("environment: {SMTP_PASSWORD: '%s'}", "", "compose.yaml:1"),
+        ("environment: ['SMTP_PASSWORD=%s']", "", "compose.yaml:1"),
+    ],
+)
+@pytest.mark.parametrize("password", ["$unflower24", "Tulip7$Unflower24!"])
+def test_what_follows_a_dollar_in_a_password_is_no_name(folder, keys, env, line, password):
+    done = drafted(folder, (APP % keys).replace("%s", password), __env=env.replace("%s", password))
+    assert "nflower" not in repr(done)
+    (left,) = done.account.of(Disposition.LEFT)
+    assert str(left.at).endswith(line) and "if it is meant as a dollar" in left.message
+    # As under compose, what stands around the dollar is the password.
+    required = [each for each in done.module["requires"].values() if each.get("module") == "secret"]
+    assert required == ([] if password.startswith("$") else [{"module": "secret", "source": "operator"}])
+
+
+@pytest.mark.parametrize("value", ["$DOOR", "$the_door", "${door}"])
+def test_a_variable_in_a_password_is_one_still(folder, value):
+    done = drafted(folder, APP % f"environment: {{SMTP_PASSWORD: '{value}'}}")
+    assert not done.account.of(Disposition.LEFT)
+    assert said(done, Disposition.ASKS)["SMTP_PASSWORD"].startswith("nobody gave it a value")
