@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from gitmesh.composefile.choices import was_directory
 from gitmesh.composefile.file_secrets import without_secrets
+from gitmesh.composefile.forms import NEAR
 from gitmesh.composefile.keys import size, user_in
 from gitmesh.composefile.ledger import UnsupportedValueError
 from gitmesh.composefile.mounts import MountSource, text_of
@@ -245,7 +246,28 @@ def _requirement(context: ImportContext, part: str, mount: ServiceMount) -> str:
         # Only the shell that ran compose knew where that is.
         text = f"what is in its folder stays there: bring it along, or let `{name}` be there{becomes}"
         context.account.ask(at, mount.about, text, f"--place {name}=PATH")
+    if source.kind in ("directory", "volume") and _is_outside(context, mount):
+        how = f"make `{name}` `{{host: access, allow: write}}` in all modules but one, and place it there"
+        why = f"{mount.target} is this module's alone from now on; if other projects have the same, {how}"
+        context.account.ask(at, f"{mount.about}.{name}", why)
     return name
+
+
+def _is_outside(context: ImportContext, mount: ServiceMount) -> bool:
+    """Whether other projects can name what is mounted: a volume with a name of its own, a folder beside the
+    project's."""
+    if context.project.runs:
+        return False
+    if volume := context.project.sections.get("volumes", {}).get(mount.spelling):
+        external = volume.get("external")
+        return "name" in volume.map or (external is not None and external.text != "false")
+    folder = context.project.folder.resolve()
+    is_near = (near := mount.value.get(NEAR)) is not None and near.content is True
+    return (
+        is_near
+        and not is_project_folder(context.project, mount)
+        and not Path(mount.same).is_relative_to(folder)
+    )
 
 
 def _overlapping(context: ImportContext, mount: ServiceMount) -> str:

@@ -132,3 +132,19 @@ configs: {{c: {{file: etc/a.conf}}}}
     assert done.module["requires"]["kv-password"]["source"] == "operator" and "GMCANARY" not in repr(done)
     assert not any(each.about.startswith("web.") for each in done.account.of(Disposition.LEFT))
     assert all("handed-missing" in each for each in refused(done, values={"web.name": "a.example.net"}))
+
+
+@pytest.mark.parametrize(
+    ("source", "volume", "is_asked"),
+    [
+        ("media", "{external: true}", True),
+        ("media", "{name: media}", True),
+        ("../media", "{}", True),
+        ("media", "{external: false}", False),
+        ("./media", "{}", False),
+    ],
+)
+def test_of_what_other_projects_can_mount_too_one_is_asked(folder, source, volume, is_asked):
+    text = f"services: {{web: {{image: a/web:1, volumes: ['{source}:/in']}}}}\nvolumes: {{media: {volume}}}\n"
+    asked = said(drafted(folder, text), Disposition.ASKS).values()
+    assert any("`media` `{host: access, allow: write}`" in each for each in asked) is is_asked

@@ -168,11 +168,17 @@ def _is_deployed(draft: ResolutionDraft, directory: Binding) -> bool:
 
 def _overlap(first: Binding, second: Binding, how: str = "lies in") -> Refusal:
     name, other = second.requirement.name, first.requirement.name
+    answers = [place_fix(second.consumer, second.requirement, "place it elsewhere")]
+    if name in second.consumer.place and second.consumer.id != first.consumer.id:
+        access = f"`{name}: {{host: access, allow: write}}`"
+        answers.append(
+            Fix(f"or, if both are to have these files, write {access} in {second.requirement.at.file}")
+        )
     return Refusal(
         Code.PLACE_HELD,
         f"{second.consumer.id}.{name}",
         f"its directory {how} the one of {first.consumer.id}.{other}, or is the same",
         second.consumer.at.child("place", name).of_value(),
         related=(RelatedPlace(first.consumer.at.child("place", other), "the other directory"),),
-        answers=(place_fix(second.consumer, second.requirement, "place it elsewhere"),),
+        answers=tuple(answers),
     )
