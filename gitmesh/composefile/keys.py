@@ -223,6 +223,10 @@ def _pid(context: ImportContext, part: str, value: ComposeValue, into: Container
 def _tmpfs(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
     for each in value.map:
         path, _, options = each.partition(":")
+        if not path.startswith("/"):
+            raise UnsupportedValueError(
+                "one of them is no path: in `[…]` a comma ends an entry, so quote each"
+            )
         found = re.search(r"size=([0-9]+[kmgKMG]?)", options)
         into.setdefault("tmpfs", {})[path] = size(found[1]) if found else "256m"
     if any(re.search(r"[:,](?:uid|gid|mode)=", each) for each in value.map):

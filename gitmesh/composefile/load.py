@@ -82,11 +82,16 @@ def load(files: Sequence[Path], profiles: Iterable[str] = (), within: Path | Non
     return project if stand_in is None else _load(files, profiles, within, stand_in)
 
 
+def lacking_variables(project: Project) -> set[str]:
+    """Those that the compose files read as `${NAME}`, and that have no value."""
+    found = (each for part in project.parts.values() for each in unset_variables(part))
+    return {name for name, value in found if name in value.variables}
+
+
 def _stand_in(project: Project) -> Path | None:
     """The `env_file` that has most of the variables which the compose files lack. Such a project is run with
     `--env-file`; read without, its services would get different secrets for one password."""
-    parts = project.parts.values()
-    lacking = {name for part in parts for name, value in unset_variables(part) if name in value.variables}
+    parts, lacking = project.parts.values(), lacking_variables(project)
     paths = [Path(each.map["path"].text) for part in parts for each in part.under("env_file").values()]
     has = {path: len(lacking & _variables(path, {}, []).keys()) for path in paths} if lacking else {}
     return max(has, key=has.__getitem__) if any(has.values()) else None

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 
-from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.core.model.mesh import Json, Mesh, Node
 from gitmesh.images import registry, tags, unmounted_paths
 from gitmesh.images.registry import RegistryError, RemoteImage, full_image_name
 from gitmesh.repo.load.override import merge_patch
@@ -180,22 +180,29 @@ def _repeated(line: ImageLine, old: Json, new: Json) -> list[str]:
     return found
 
 
+def why_unfit(image: str, seen: RemoteImage, node: Node) -> str:
+    """Why an image can't run on a node; empty where it can, or where one of them tells no architecture."""
+    arch = node.machine.get("arch")
+    if arch is None or not seen.architectures or _ARCHITECTURES.get(arch, arch) in seen.architectures:
+        return ""
+    return f"{image} is built for {', '.join(seen.architectures)} alone, and {node.name} is {arch}"
+
+
 def _update(line: ImageLine, tag: str, mesh: Mesh, major: str | None = None) -> ImageUpdate:
     """To the image for all architectures, among which is that of each node that runs the module."""
     image = f"{line.repository}:{tag}"
     seen = registry.inspect(image, mesh.registries)
-    alone = f"{image} is built for {', '.join(seen.architectures)} alone"
     runs = {each.node for each in mesh.assignments.values() if each.module == line.module}
     unstated = []
     for name in sorted(runs & mesh.nodes.keys()):
-        arch = mesh.nodes[name].machine.get("arch")
-        if arch is None:
+        if why := why_unfit(image, seen, mesh.nodes[name]):
+            raise RegistryError(why)
+        if "arch" not in mesh.nodes[name].machine:
             unstated.append(f"nodes/{name}.yaml")
-        elif _ARCHITECTURES.get(arch, arch) not in seen.architectures:
-            raise RegistryError(f"{alone}, and {name} is {arch}")
     warning = ""
     if unstated and len(seen.architectures) == 1:
         files = f"{', '.join(unstated)} {'does' if len(unstated) == 1 else 'do'} not say an architecture"
+        alone = f"{image} is built for {seen.architectures[0]} alone"
         warning = f"{alone}, and {files}: write `machine: {{arch: …}}`, as `uname -m` says it there"
     stale = _stale(line, seen, mesh)
     return ImageUpdate(line=line, tag=tag, digest=seen.digest, major=major, stale=stale, warning=warning)

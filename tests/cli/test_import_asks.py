@@ -9,6 +9,7 @@ import pytest
 
 from gitmesh.images.registry import RemoteImage
 from gitmesh.repo.yaml.document import read
+from gitmesh.repo.yaml.edit import put
 from tests.cli import test_adopt_imported
 from tests.cli.begun import gitmesh
 from tests.cli.test_adopt_draft import container
@@ -260,3 +261,46 @@ def test_a_secret_takes_no_file_variable_that_is_set(mesh):
     variables = "{SMTP_PASSWORD: 'tu$$lip\"42', SMTP_PASSWORD_FILE: /x}"
     web = f"web: {{image: a/b:1, environment: {variables}, command: [run, --password, roses4242]}}"
     assert "`SMTP_PASSWORD_FILE` is taken" in imported(mesh, web).output
+
+
+def test_two_modules_on_one_folder_are_told_how_to_share_it(mesh):
+    imported(mesh, "web: {image: a/b:1, volumes: ['data:/data']}")
+    gitmesh("place", "wiki@athens", "data", "/srv/media", "--repo", mesh)
+    other = mesh / "modules/zoo/module.yaml"
+    other.parent.mkdir()
+    text = (mesh / "modules/wiki/module.yaml").read_text()
+    other.write_text(text.replace("module: wiki", "module: zoo"))
+    (mesh / "assignments/athens/zoo.yaml").write_text(
+        "values: {web.name: zoo.example.org}\nplace: {data: /srv/media}\n"
+    )
+    line, file = re.search(r"write `(.*)` in (\S+)", gitmesh("check", "--repo", mesh).output).groups()
+    (mesh / file).write_text(re.sub(r"data: +\{host: directory\}", line, (mesh / file).read_text()))
+    grant = re.search(r"gitmesh (assign .*)", gitmesh("check", "--repo", mesh).output)[1]
+    gitmesh(*shlex.split(grant), "--repo", mesh)
+    assert gitmesh("check", "--repo", mesh).exit_code == 0
+
+
+@pytest.mark.parametrize(("arch", "status"), [("aarch64", 1), ("x86_64", 0)])
+def test_an_image_that_its_node_cannot_run_is_left_out(mesh, monkeypatch, arch, status):
+    seen = RemoteImage(f"sha256:{'0' * 64}", architectures=("amd64",))
+    monkeypatch.setattr(
+        "gitmesh.cli.commands.import_.inspect_images", lambda names, _: (dict.fromkeys(names, seen), {})
+    )
+    node = mesh / "nodes/athens.yaml"
+    node.write_bytes(put(node.read_bytes(), ["machine", "arch"], arch))
+    done = imported(mesh, APP, SERVER)
+    assert done.exit_code == status
+    assert re.findall(r"(\w+)\.image: .* amd64 alone, and athens is aarch64", done.output) == ["web"] * status
+
+
+def test_a_missing_file_of_variables_is_named(mesh):
+    web = "web: {image: a/b:1, environment: {COLOUR: '${COLOUR}'}}"
+    assert "wiki/.env:1  it is not there" in imported(mesh, web).output
+    (mesh.parent / "wiki/.env").write_text("")
+    assert "it is not there" not in imported(mesh, web).output
+
+
+def test_options_of_a_tmpfs_that_yaml_cut_off_are_left_out(mesh):
+    done = imported(mesh, "web: {image: a/b:1, tmpfs: [/tmp:size=64m,exec]}")
+    assert done.exit_code == 1 and "so quote each" in done.output
+    assert gitmesh("check", "--repo", mesh).exit_code == 0

@@ -45,7 +45,7 @@ from gitmesh.composefile.carry_over import (
 from gitmesh.composefile.choices import section
 from gitmesh.composefile.draft import ModuleDraft, draft
 from gitmesh.composefile.ledger import Disposition, Ledger
-from gitmesh.composefile.load import USUAL, Project, load, usual_files
+from gitmesh.composefile.load import USUAL, Project, lacking_variables, load, usual_files
 from gitmesh.composefile.ports import NO_NUMBER
 from gitmesh.composefile.reimport import (
     KEPT,
@@ -60,9 +60,10 @@ from gitmesh.composefile.scene import container_names, image_of
 from gitmesh.composefile.value import ComposeLine, ComposeProblem, ComposeSyntaxError, scalars
 from gitmesh.composefile.words import to_module_name
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.mesh import Assignment, Json
+from gitmesh.core.model.mesh import Assignment, Json, Node
 from gitmesh.core.model.refusal import Code
-from gitmesh.images.registry import inspect_images
+from gitmesh.images.registry import Images, inspect_images
+from gitmesh.images.update import why_unfit
 from gitmesh.repo.git.history import files_at
 from gitmesh.repo.git.run import RepoError
 from gitmesh.repo.load.override import OVERRIDE
@@ -120,17 +121,8 @@ def compose(
         there = _module_files(checkout, module, project)
         if why := why_unread(project, there.get(KEPT, b"")):
             raise CommandError(f"{why}; modules/{module} stays as it is")
-        draft = _drafted(project, module, checkout, there, form)
-        for each in _unnamed(files):
-            why = "it is not read, though a plain `docker compose up` reads it: if it counts, name the folder"
-            draft.account.ask(ComposeLine(str(each), 1), "", why)
-        if ".override." in files[0].name and files[1:]:
-            why = "it is named first, so the others count over it: if they are not to, name it last"
-            draft.account.ask(ComposeLine(str(files[0]), 1), "", why)
-        if project.stand_in is not None:
-            why = "it has variables that the compose files lack, so it is read as with `--env-file`"
-            how = "if they were empty where it ran, write `NAME=` for each into `.env`"
-            draft.account.ask(ComposeLine(str(project.stand_in), 1), "", f"{why}; {how}")
+        draft = _drafted(project, module, node, checkout, there, form)
+        _ask_of_files(files, project, draft.account)
         if not draft.module["containers"] and "jobs" not in draft.module:
             end_without_module(draft.account, form)
         changes, differences = _changes(there, module, draft)
@@ -218,6 +210,24 @@ def _inputs(project: Project) -> list[Path]:
     return found + [project.folder / each for each in (*project.env_files, *(e.text for e in secrets if e))]
 
 
+def _ask_of_files(files: Sequence[Path], project: Project, ledger: Ledger) -> None:
+    """Where compose may have read other files than those that were read here."""
+    for each in _unnamed(files):
+        why = "it is not read, though a plain `docker compose up` reads it: if it counts, name the folder"
+        ledger.ask(ComposeLine(str(each), 1), "", why)
+    if ".override." in files[0].name and files[1:]:
+        why = "it is named first, so the others count over it: if they are not to, name it last"
+        ledger.ask(ComposeLine(str(files[0]), 1), "", why)
+    if project.stand_in is not None:
+        why = "it has variables that the compose files lack, so it is read as with `--env-file`"
+        how = "if they were empty where it ran, write `NAME=` for each into `.env`"
+        ledger.ask(ComposeLine(str(project.stand_in), 1), "", f"{why}; {how}")
+    elif not project.env_files[".env"] and lacking_variables(project):
+        why = "it is not there, and the compose files read variables that have no value"
+        how = "if another file has them, as with `--env-file`, copy it here and import again"
+        ledger.ask(ComposeLine(str(project.folder / ".env"), 1), "", f"{why}: {how}")
+
+
 def _unnamed(files: Sequence[Path]) -> list[Path]:
     """The files that compose would read with the first one, and that were not named."""
     usual = [] if files[0].is_dir() else [each for each in usual_files(files[0].parent) if each.is_file()]
@@ -239,7 +249,7 @@ def _module_files(checkout: Checkout, module: str, project: Project) -> dict[str
 
 
 def _drafted(
-    project: Project, module: str, checkout: Checkout, there: Mapping[str, bytes], form: str
+    project: Project, module: str, node: str | None, checkout: Checkout, there: Mapping[str, bytes], form: str
 ) -> ModuleDraft:
     """The module. Ends the command where a secret would be written. Raises CommandError where two services
     would run on the data of one, or it would lose what a registry said."""
@@ -268,6 +278,10 @@ def _drafted(
             f"{unread[0]}; its route would leave port {port} while the files can't be read "
             f"whole, so modules/{module} stays as it is"
         )
+    nodes = {node, *(each.node for each in checkout.mesh.assignments.values() if each.module == module)}
+    _leave_unfit(
+        project, drafted, images, [each for each in checkout.mesh.nodes.values() if each.name in nodes]
+    )
     if before is None:
         for name, each in drafted.module["requires"].items():
             if name in handed and each.get("module") == "secret":
@@ -281,6 +295,21 @@ def _drafted(
     if not project.problems and not _has_run(checkout, module):
         _offer_beginning(checkout, drafted, draft(project, module, checkout.mesh, images, why))
     return drafted
+
+
+def _leave_unfit(project: Project, drafted: ModuleDraft, images: Images, nodes: Sequence[Node]) -> None:
+    """A server that became a requirement runs in the mesh's image, and not in its own."""
+    runs = {
+        str(each.get("image")).partition("@")[0]
+        for key in ("containers", "jobs")
+        for each in section(drafted.module, key).values()
+    }
+    for part, value in project.parts.items():
+        image = image_of(value)
+        for node in nodes if image in images and image.partition("@")[0] in runs else ():
+            if why := why_unfit(image, images[image], node):
+                how = "name another image, or run it on another node"
+                drafted.account.leave(value.map["image"].at, f"{part}.image", f"{why}: {how}")
 
 
 def _handed(checkout: Checkout, module: str, current: Json) -> list[str]:
