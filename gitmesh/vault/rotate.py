@@ -111,8 +111,12 @@ class RotationDriver(Struct, frozen=True):
         is changed in place is never given up: it may be in force already.
         """
         spec, before = self.orders.secrets[secret], self.states.get(secret)
-        if before is None or before.next is None or before.current is None:
+        if before is None or before.current is None:
             return ""
+        if before.next is None:
+            # Its last phases would end at the next provider, where nobody has set this value.
+            moves = before.by not in (None, spec.applier) and spec.rotation != "never"
+            return f"{spec.applier} serves it now" if moves else ""
         if before.next_by != spec.applier:
             return f"{spec.applier} serves it now"
         refused = before.phase is Phase.ENSURE and any((before.waits_on or {}).values())
@@ -167,8 +171,10 @@ class RotationDriver(Struct, frozen=True):
         if before.phase in (Phase.MOVE, Phase.BACK, Phase.RETIRE):
             # Readers may have this login already: what begins anew now gets the next one.
             found = replace(found, begun=before.begun)
-        if state.current is not None and state.next is not None:
-            # Until readers have left it, the value before works where it did.
+        stays = state.current == before.stands.current and spec.rotation != "never" and before.by is not None
+        if state.current is not None and (state.next is not None or stays):
+            # Until readers have left it, the value before works where it did. Nodes take `by` for proof that
+            # their consumer has worked with that provider, and so has its data there.
             found = replace(found, by=before.by)
         if state.phase is before.phase and state.next == before.stands.next:
             return replace(found, since=before.since, tries=before.tries)

@@ -425,11 +425,9 @@ class StoreUpdate:
         """Where a rotation is due, let the backend issue the next value: it hears of it by its number
         alone."""
         state = self.made.stands[secret]
-        if (
-            state.current is None
-            or state.phase is not Phase.CURRENT
-            or not self._rotation_driver.due(secret, last)
-        ):
+        is_due = state.phase is Phase.CURRENT and self._rotation_driver.due(secret, last)
+        moves = state.next is None and self._rotation_driver.again(secret)
+        if state.current is None or not (is_due or moves):
             return
         self.numbers.newest[secret] = version = self.numbers.fresh(secret)
         self.made.stands[secret] = begin(state.current, version, self._rotation_driver.parties(secret))

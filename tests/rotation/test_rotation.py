@@ -231,6 +231,27 @@ def test_another_provider_serves_the_consumer_before_the_first_one_lets_go(rotat
     ]
 
 
+@pytest.mark.rule("D9", "G8")
+@pytest.mark.parametrize("phase", [Phase.ENSURE, Phase.MOVE, Phase.RETIRE])
+def test_a_pin_during_a_rotation_waits_for_the_copy_as_any_other(rotated: Rotated, phase: Phase) -> None:
+    world = rotated.world
+    world.write("assignments/delphi/postgres.yaml", "")
+    rotated.ask(1)
+    for node in ("delphi", "sparta", "delphi", "athens", "delphi"):
+        if rotated.phase() is not phase:
+            rotated.pull(node)
+    assert rotated.phase() is phase
+    world.edit("assignments/athens/gitea.yaml", ["pins", "database"], "postgres@delphi")
+    world.commit_push("gitea uses the other server")
+    rotated.deploy()
+    for node in (*NODES, *NODES):
+        world.pull(node, world.pass_time(60))
+    (said,) = world.pull("athens").failed
+    assert "its data is at postgres@sparta" in said.message and "pg_dump" in said.message
+    state = rotated.state()
+    assert state.by == "postgres@sparta" or state.version > 2, "no value counts where it was never set"
+
+
 @pytest.mark.rule("D9", "G10")
 def test_a_consumer_that_goes_back_to_its_provider_waits_for_the_vault(rotated: Rotated) -> None:
     """The next server is beside it and never comes up; what works at the first one is sealed to it anew."""
