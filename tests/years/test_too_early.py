@@ -271,3 +271,24 @@ def test_a_rename_of_the_new_servers_node_changes_nothing_until_it_is_told(lived
         (notes,) = (each for each in lived.software if each.id == "notes@athens")
         with notes.at(lived.world).session():  # by the name that it was started with
             pass
+
+
+@pytest.mark.parametrize("too_late", [False, True])
+def test_a_move_in_two_commits_is_warned_of_and_has_a_way_to_its_data(lived: Year, too_late: bool) -> None:
+    house, file = lived.house, lived.world.mesh / "assignments/delphi/tasks.yaml"
+    assign = ("assign", "tasks", "delphi", "--pin", "database=postgres@delphi")
+    says(lived, "unassign tasks sparta", *house.nodes)
+    for said in (house.run(*assign), house.run("check")):
+        assert "tasks@delphi begins empty, with new keys, and tasks@sparta has left data" in said
+        assert "`as: tasks_sparta` in assignments/delphi/tasks.yaml" in said
+    if too_late:
+        house.merge("it begins empty")
+        assert "begins empty" not in house.run("check")
+        file.write_text(f"as: tasks_sparta\n{file.read_text()}")
+        assert "unassign it, deploy, and assign it with `as: tasks_sparta`" in house.run("check", expect=(3,))
+        git(lived.world.mesh, "checkout", ".")
+        says(lived, "unassign tasks delphi", *house.nodes)
+        house.run(*assign)
+    file.write_text(f"as: tasks_sparta\n{file.read_text()}")
+    lived.done(days=1)
+    assert lived.software[1].id == "tasks@delphi", "and `done` found its rows, its files and its first key"

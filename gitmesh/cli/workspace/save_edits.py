@@ -24,6 +24,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.grants import own_folder_warnings
+from gitmesh.core.resolve.undeclared_moves import left_data_warnings
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.repo.git.log import unignored
 from gitmesh.repo.git.tree import open_tree
@@ -79,8 +80,14 @@ def save_and_check(
 
 
 def _warnings(after: Checkout, changes: Changes) -> Iterator[str]:
-    """Of the files that are written: passwords among the values, and places that are the machine's."""
-    for each in (*passwords_in_clear(after.mesh), *own_folder_warnings(after.mesh)):
+    """Of the files that are written: passwords among the values, places that are the machine's, and a
+    beginning beside data that was left."""
+    mesh = after.mesh
+    for each in (
+        *passwords_in_clear(mesh),
+        *own_folder_warnings(mesh),
+        *left_data_warnings(mesh, after.record),
+    ):
         if each.at.file in changes:
             answer = ": ".join(filter(None, (each.answers[0].text, each.answers[0].command)))
             yield f"warning: {each.message}; {answer}"

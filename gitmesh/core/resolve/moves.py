@@ -38,7 +38,7 @@ def check_moves(
             yield from _all_moved(mesh, each, kept, fresh)
         if _kept_of(kept) == _kept_of(fresh):
             continue
-        yield from _changed(mesh, each, kept, fresh)
+        yield from _changed(mesh, record, each, kept, fresh)
         for name in previous_providers(mesh, kept, fresh) if counts else ():
             two = possible_data_holders(kept, name)
             if two and fresh.providers[name] not in two and not each.begins_anew(name):
@@ -59,11 +59,11 @@ def _kept_of(each: AssignmentRecord) -> tuple[object, ...]:
 
 
 def _changed(
-    mesh: Mesh, each: Assignment, before: AssignmentRecord, after: AssignmentRecord
+    mesh: Mesh, record: Record, each: Assignment, before: AssignmentRecord, after: AssignmentRecord
 ) -> Iterator[Refusal]:
     if before.as_ != after.as_:
         if before.places or before.resources:
-            yield _identity(each, before.as_, after.as_)
+            yield _identity(each, before.as_, after.as_, record)
         return
     if any(map(each.has_moved, repeated_moves(mesh, before, after))):
         yield _leftover(each, "moved", "its data moves", "say it again once the data is there")
@@ -215,8 +215,11 @@ def _emptied(mesh: Mesh, old: str, new: str, consumers: Sequence[tuple[Assignmen
     )
 
 
-def _identity(each: Assignment, old: str, new: str) -> Refusal:
+def _identity(each: Assignment, old: str, new: str, record: Record) -> Refusal:
     keep = f"keep it: `as: {old}` in {each.at.file}"
+    then = "begin anew: unassign it, and assign it again with `fresh: true`"
+    if new in record.unassigned:
+        then = f"go on with what `{new}` has left: unassign it, deploy, and assign it with `as: {new}`"
     return Refusal(
         Code.IDENTITY_CHANGED,
         each.id,
@@ -225,7 +228,7 @@ def _identity(each: Assignment, old: str, new: str) -> Refusal:
         answers=(
             Fix(keep, edits=() if each.spread else (Put(each.at.child("as"), old),)),
             Fix(
-                "begin anew: unassign it, and assign it again with `fresh: true` in a commit after that one",
+                f"{then} in a commit after that one",
                 cost=Cost.LOSES_DATA,
             ),
         ),

@@ -12,11 +12,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.model.identity import identity_of
-from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.record import AssignmentRecord, Record
 from gitmesh.core.model.refusal import Code, Cost, Fix, Put, Refusal, RelatedPlace
 from gitmesh.core.resolve.next_record import with_content
+from gitmesh.core.resolve.successors import apply_node_renames
 
 
 class SuspectedMove(Struct, frozen=True):
@@ -61,6 +62,28 @@ def suspected_node_renames(mesh: Mesh, record: Record, names: Mapping[str, str])
                 node, SuspectedMove(old, (successor,), f"node {node}", True, tuple(record.of(old).places))
             )
     return list(found.values())
+
+
+def left_data_warnings(mesh: Mesh, record: Record) -> Iterator[Refusal]:
+    """A warning for each assignment that begins empty while an earlier one of its module has left data:
+    a move in two commits. It is no refusal, since that data may have been kept for years."""
+    record = apply_node_renames(mesh, record)
+    in_use = {each.as_ for each in record.assignments.values()}
+    in_use |= {identity_of(each, None) for each in mesh.assignments.values()}
+    left = {each.as_: each.assignment for each in record.orphans.values() if each.as_ in record.unassigned}
+    for each in mesh.assignments.values() if left else ():
+        if not _begins(each, record) or identity_of(each, None) in left:
+            continue
+        for as_, gone in sorted(left.items()):
+            if module_of(gone) == each.module and as_ not in in_use:
+                same = f"if it is the same one, say `as: {as_}` in {each.at.file}"
+                yield Refusal(
+                    Code.MOVE_UNSAID,
+                    each.id,
+                    f"{each.id} begins empty, with new keys, and {gone} has left data",
+                    each.at,
+                    answers=(Fix(same, edits=(Put(each.at.child("as"), as_),), cost=Cost.NEEDS_DATA_MOVED),),
+                )
 
 
 def _begins(each: Assignment, record: Record) -> bool:
