@@ -5,7 +5,7 @@ import pytest
 from gitmesh.cli.workspace.checkout import open_mesh
 from tests.cli.begun import gitmesh
 from tests.world import git
-from tests.years.year import REQUIRES, Definition, begin
+from tests.years.beginning import REQUIRES, Definition, begin
 
 pytestmark = pytest.mark.rule("G8")
 

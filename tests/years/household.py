@@ -266,12 +266,9 @@ class Household:
     # --- what machines do by themselves ----------------------------------------------------------------
 
     def wake(self) -> None:
-        """Start what runs on the machines of a copied mesh, and say where its origin is now."""
-        for key in ("origin", "mailbox"):
-            self.world.edit("mesh.yaml", [key], self.world.origin)
+        """Start what ran on the machines of a mesh that was put aside."""
         for node in self.nodes:
             self._play(node, set())
-        self.merge("where origin is")
 
     def live(self, days: int) -> None:
         """Let days pass: the controller's timer renews, and the nodes pull."""

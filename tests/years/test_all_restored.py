@@ -17,11 +17,10 @@ from gitmesh.trust.documents import Report
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from tests.house import sections
 from tests.world import DAY, git
+from tests.years.beginning import Definition
 from tests.years.household import Stuck
 from tests.years.played import Application
-from tests.years.test_year import lived as lived
-from tests.years.test_year import year as year
-from tests.years.year import Definition, Year
+from tests.years.year import Year
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("S49")]
 SECTION = "The vault went back with the git host"

@@ -11,8 +11,6 @@ import pytest
 from tests.years.household import Stuck
 from tests.years.test_older_copy import FILES, MOVE, PIN, PLACE, USUAL, at
 from tests.years.test_too_early import says, why
-from tests.years.test_year import lived as lived
-from tests.years.test_year import year as year
 from tests.years.year import Year
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]

@@ -11,6 +11,7 @@ import pytest
 from tests.deploy.operators import ADA, BOB, appoint, approve
 from tests.house import sections
 from tests.world import git
+from tests.years.beginning import Definition
 from tests.years.test_all_restored import (
     SECTION,
     back_up,
@@ -24,9 +25,7 @@ from tests.years.test_all_restored import (
     secrets,
     status,
 )
-from tests.years.test_year import lived as lived
-from tests.years.test_year import year as year
-from tests.years.year import Definition, Year
+from tests.years.year import Year
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("S49")]
 

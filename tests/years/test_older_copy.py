@@ -17,8 +17,6 @@ from gitmesh.host.pull.glance import glance
 from gitmesh.host.runtimes import may_start
 from tests.world import DAY, git
 from tests.years.test_too_early import merged, says, why
-from tests.years.test_year import lived as lived
-from tests.years.test_year import year as year
 from tests.years.year import Year, copy
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]

@@ -9,8 +9,6 @@ import pytest
 from tests.world import git
 from tests.years.test_older_copy import USUAL, at
 from tests.years.test_too_early import merged, says, why
-from tests.years.test_year import lived as lived
-from tests.years.test_year import year as year
 from tests.years.year import Year, copy
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("G8", "D5")]

@@ -11,8 +11,6 @@ from gitmesh.cli.keys.first_keys import ROOT_KEY
 from gitmesh.cli.output.pull_output import as_text
 from gitmesh.host.pull.pull_result import PullResult
 from tests.world import World, git
-from tests.years.test_year import lived as lived
-from tests.years.test_year import year as year
 from tests.years.year import Year, copy
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]

@@ -11,8 +11,6 @@ import pytest
 from gitmesh.cli.keys.first_keys import ROOT_KEY
 from tests.world import git
 from tests.years.test_all_restored import secrets, status
-from tests.years.test_year import lived as lived
-from tests.years.test_year import year as year
 from tests.years.year import Year
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]

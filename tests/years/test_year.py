@@ -7,12 +7,9 @@ and the name of its test has its seed.
 
 from __future__ import annotations
 
-import os
-import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -20,17 +17,14 @@ from hypothesis import HealthCheck, Phase, seed, settings
 from hypothesis.internal.conjecture import engine
 from hypothesis.stateful import run_state_machine_as_test
 
-from gitmesh.cli.commands.demo_postgres import find_postgres
 from gitmesh.core.model.marker import ContentVerdict, classify_content
 from gitmesh.deploy import publish
-from tests.real import require
 from tests.world import git
-from tests.years.household import Household, Stuck
-from tests.years.played import Addresses, Lost
+from tests.years.household import Stuck
+from tests.years.played import Lost
 from tests.years.played_git import played_git
-from tests.years.year import ACTS, Year, begin
+from tests.years.year import ACTS, YEARS, Year
 
-YEARS = int(os.environ.get("GITMESH_YEARS", "0"))
 SEED = 3
 """Of the thirty days, which are the same each time."""
 REAL_GIT = 10
@@ -41,37 +35,6 @@ APART = 73
 """Days between two looks at a mesh that is left alone."""
 FILES = 8000
 """More than a repository of gitmesh's own has before it is packed anew."""
-
-
-@pytest.fixture(scope="module")
-def year() -> Iterator[type[Year]]:
-    """The years of a mesh that was begun once."""
-    require(find_postgres(), "no PostgreSQL server is installed here (Debian: postgresql)")
-    with tempfile.TemporaryDirectory(prefix="gitmesh-begun-") as name, Addresses().played() as addresses:
-        folder = Path(name)
-        folder.chmod(0o755)
-        (folder / "world").mkdir()
-        house = Household(begin(folder / "world"), addresses, folder / "model")
-        try:
-            with played_git():
-                house.settle()
-            assert {each["state"] for each in house.states().values()} == {"applied"}
-        finally:
-            house.end()
-        yield type("Year", (Year,), {"begun": house})
-
-
-@pytest.fixture
-def lived(year: type[Year]) -> Iterator[Year]:
-    """That mesh on its first day, for a test that says itself what happens. Only where years pass are its
-    fetches and pushes git's own."""
-    with nullcontext() if YEARS else played_git():
-        made = year()
-        try:
-            made.begin(words=1)
-            yield made
-        finally:
-            made.teardown()
 
 
 def _live(year: type[Year], number: int, *phases: Phase) -> None:
@@ -118,7 +81,6 @@ def test_three_years_need_no_hand(year: type[Year]) -> None:
     """With git's own fetches and pushes, since what they leave behind is what would grow."""
     lived = year()
     try:
-        lived.begin(words=1)
         for _ in range(3 * 365 // APART):
             lived.house.live(APART)
             lived.house.run("status")  # which ends with 1 where somebody has to do something

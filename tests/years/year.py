@@ -5,14 +5,11 @@ from __future__ import annotations
 import dataclasses
 import json
 import os
-import pwd
-import re
 import shutil
 import subprocess
-import tempfile
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -21,138 +18,17 @@ from hypothesis import assume, note
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
-from gitmesh.core.model.record import Record, from_json
+from gitmesh.core.model.record import from_json
 from gitmesh.host.adapters.base import RejectedError
 from gitmesh.repo.git.last_record import last_record
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust.secret import Secret
-from tests.host.settled import copy_of
 from tests.world import DAY, World, git
+from tests.years.beginning import REQUIRES, Definition, Software, applications
 from tests.years.household import VAULT, Household, States, otherwise
-from tests.years.played import Addresses, Application
+from tests.years.played import Addresses
 
-ASSIGNMENTS = {
-    "delphi/gitmesh-vault": "holds: [mesh-vault]\n",
-    "delphi/postgres": "",
-    "sparta/postgres": "",
-    "athens/notes": "pins: {database: postgres@sparta}\n",
-    "sparta/tasks": "pins: {database: postgres@delphi}\n",
-}
-REQUIRES = {
-    "database": "module: postgres-database",
-    "key": "module: secret, takes: never",
-    "files": "host: directory, owner: '0:0', mode: '0750'",
-}
-"""What an application requires, by the first names."""
-
-
-def begin(folder: Path) -> World:
-    """Two servers and two applications, committed and not deployed."""
-    world = World.begin(folder)
-    shutil.rmtree(world.mesh / "assignments")
-    for each in (world.mesh / "modules").iterdir():
-        if each.name not in ("postgres", "gitmesh-vault"):
-            shutil.rmtree(each)
-    if os.geteuid() == 0:
-        owner, file = pwd.getpwnam("postgres"), world.mesh / "modules/postgres/module.yaml"
-        file.write_text(file.read_text().replace("999:999", f"{owner.pw_uid}:{owner.pw_gid}"))
-    for name, text in ASSIGNMENTS.items():
-        world.write(f"assignments/{name}.yaml", text)
-    for module in ("notes", "tasks"):
-        Definition(module).write(world)
-    # As `git init --shared` has it, and protected branches: what stands there is only ever added to.
-    git(world.bare, "config", "receive.denyNonFastForwards", "true")
-    world.commit_push("what runs")
-    return world
-
-
-# --- the applications ----------------------------------------------------------------------------------
-
-
-@dataclass(frozen=True)
-class Definition:
-    """The module of an application. `names` are what its requirements are called, by their first names, and
-    `was` what those are said to have been that are renamed just now."""
-
-    module: str
-    version: int = 1
-    names: Mapping[str, str] = field(default_factory=lambda: {name: name for name in REQUIRES})
-    was: Mapping[str, str] = field(default_factory=dict)
-
-    @classmethod
-    def of(cls, world: World, module: str) -> Definition:
-        """As the clone has it."""
-        text = (world.mesh / f"modules/{module}/module.yaml").read_text()
-        names = {
-            first: _found(rf"^  ([a-z-]+): \{{{re.escape(said)}", text) for first, said in REQUIRES.items()
-        }
-        return cls(module, int(_found(r"app:1\.(\d+)@", text)), names)
-
-    def write(self, world: World) -> None:
-        """Write it into the clone."""
-        was = {name: f", was: {before}" for name, before in self.was.items()}
-        requires = "".join(
-            f"  {name}: {{{REQUIRES[first]}{was.get(first, '')}}}\n" for first, name in self.names.items()
-        )
-        database, key, files = self.names.values()
-        text = f"""\
-module: {self.module}
-requires:
-{requires}containers:
-  app:
-    image: docker.io/library/app:1.{self.version}@sha256:{"0" * 64}
-    env:
-      APP__DB__HOST: '${{{database}:host}}:${{{database}:port}}'
-      APP__DB__NAME: '${{{database}:database}}'
-      APP__DB__USER: '${{{database}:user}}'
-      APP__DB__PASSWD__FILE: {{file: '${{{database}:password}}'}}
-      APP__KEY__FILE: {{file: '${{{key}:value}}'}}
-    mounts:
-      /app: {files}
-"""
-        world.write(f"modules/{self.module}/module.yaml", text)
-
-
-def _found(pattern: str, text: str) -> str:
-    found = re.search(pattern, text, re.MULTILINE)
-    assert found is not None, f"no {pattern} in {text}"
-    return found[1]
-
-
-@dataclass
-class Software:
-    """An application through all its life, under the identity that it has for ever: what it kept, and the key
-    that its files need. `id`, `server` and `database` say where it was last, and what it calls its database.
-    """
-
-    identity: str
-    id: str
-    server: str
-    database: str = "database"
-    runs: bool = True
-    words: set[str] = field(default_factory=set)
-    key: Secret | None = None
-    retired: list[tuple[str, Secret]] = field(default_factory=list)
-    """logins and passwords that may work no more"""
-    logins: dict[str, list[tuple[str, Secret]]] = field(default_factory=dict)
-    """by the first name of each machine, those that it had there"""
-
-    def at(self, world: World) -> Application:
-        """It as it runs."""
-        root = world.root(self.id.partition("@")[2])
-        return Application(root, self.id, "app", "APP__DB__", "APP__KEY__FILE", "/app")
-
-    def look(self, record: Record) -> None:
-        """Find out where it is now."""
-        here = [(id_, kept) for id_, kept in record.assignments.items() if kept.as_ == self.identity]
-        self.runs = bool(here)
-        for id_, kept in here:
-            (self.database,) = kept.resources
-            self.id, self.server = id_, kept.providers[self.database]
-        if not here:
-            # Its machine may be called otherwise while it is away.
-            left = {int(id_[1:]): each for id_, each in record.orphans.items() if each.as_ == self.identity}
-            self.id = left[max(left)].assignment
+YEARS = int(os.environ.get("GITMESH_YEARS", "0"))
 
 
 @dataclass(frozen=True)
@@ -199,8 +75,8 @@ def act(**given: st.SearchStrategy[Any]) -> Callable[[Callable[..., None]], Call
 class Year(RuleBasedStateMachine):
     """The acts, typed as an operator would type them; `holds` is what must be so after each."""
 
-    begun: Household
-    """the mesh that each year begins with a copy of"""
+    begun: World
+    """as `first_day` has left it"""
     each_once = False
     """whether no act comes again before all others were there"""
     left = 200
@@ -211,21 +87,29 @@ class Year(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.stack = ExitStack()
-        folder = Path(self.stack.enter_context(tempfile.TemporaryDirectory(prefix="gitmesh-year-")))
-        folder.chmod(0o755)
+        folder = self.begun.folder.with_name("lived")
+        folder.mkdir(mode=0o755)
+        self.stack.callback(shutil.rmtree, folder)
+        copy(self.begun.folder, folder / "world")
+        self.world = World(folder / "world", self.begun.now)
         addresses = self.stack.enter_context(Addresses().played())
-        self.world = copy_of(self.begun.world, folder / "world")
-        self.house = Household(self.world, addresses, self.begun.model)
+        self.house = Household(self.world, addresses, folder.with_name("model"))
         self.stack.callback(self.house.end)
-        self.software = [
-            Software("notes_athens", "notes@athens", "postgres@sparta"),
-            Software("tasks_sparta", "tasks@sparta", "postgres@delphi"),
-        ]
-        self.word = 0
+        self.software, self.word = applications(), 1
         self.acts: list[str] = []
         """the commits that people made"""
         self.had: set[str] = set()
         self.saved: dict[str, Saved] = {}
+        with self.stack:
+            self._wake()
+            self.stack = self.stack.pop_all()
+
+    def _wake(self) -> None:
+        self.house.wake()
+        for each in self.software:
+            application = each.at(self.world)
+            each.key, each.words = application.secrets()[application.key], {"1"}
+        self.holds()
 
     def teardown(self) -> None:
         """Stop and remove everything."""
@@ -233,10 +117,11 @@ class Year(RuleBasedStateMachine):
 
     @initialize(words=st.integers(0, 9))
     def begins(self, words: int) -> None:
-        """Each application keeps so many things. Of none nothing could be lost."""
+        """Each application has so many things."""
         # Whatever the seed, hypothesis tries the simplest year first, one act over and over: reject it.
         assume(words)
-        self.begin(words)
+        for _ in range(words - 1):
+            self.keep()
         # Other tests give data up on purpose.
         self.house.doubt = self.applied_is_whole
 
@@ -258,17 +143,6 @@ class Year(RuleBasedStateMachine):
         self.left -= 1
         if not self.left:
             self.ends()
-
-    def begin(self, words: int) -> None:
-        """The same, for a test that says itself what happens."""
-        self.house.wake()
-        for each in self.software:
-            application = each.at(self.world)
-            each.key = application.secrets()[application.key]
-        for _ in range(words):
-            self.keep()
-        self.house.live(1)
-        self.holds()
 
     # --- what people do --------------------------------------------------------------------------------
 
@@ -546,7 +420,7 @@ class Year(RuleBasedStateMachine):
 
     def ends(self) -> None:
         """The days that are left pass without an act."""
-        self.house.live(max(0, self.days - (self.world.now - self.begun.world.now) // DAY))
+        self.house.live(max(0, self.days - (self.world.now - self.begun.now) // DAY))
         self.holds()
         self.stays_small()
 
