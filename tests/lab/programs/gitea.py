@@ -7,6 +7,7 @@ and reads that at its start, as Gitea does.
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -56,4 +57,6 @@ class Page(BaseHTTPRequestHandler):
 if __name__ == "__main__":
     if len(sys.argv) > 1:  # the module's job before the first start, which needs the database alone
         sys.exit(ask("select 1").returncode)
+    # The first process of a container is deaf to it otherwise, and each stop would take ten seconds.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     ThreadingHTTPServer(("", 3000), Page).serve_forever()
