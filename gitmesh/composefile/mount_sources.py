@@ -247,7 +247,8 @@ def _requirement(context: ImportContext, part: str, mount: ServiceMount) -> str:
         text = f"what is in its folder stays there: bring it along, or let `{name}` be there{becomes}"
         context.account.ask(at, mount.about, text, f"--place {name}=PATH")
     if source.kind in ("directory", "volume") and _is_outside(context, mount):
-        how = f"make `{name}` `{{host: access, allow: write}}` in all modules but one, and place it there"
+        access = f"`{{host: access, allow: {'read' if mount.read_only else 'write'}}}`"
+        how = f"keep one module's directory, make `{name}` {access} in the others, and place it there"
         why = f"{mount.target} is this module's alone from now on; if other projects have the same, {how}"
         context.account.ask(at, f"{mount.about}.{name}", why)
     return name

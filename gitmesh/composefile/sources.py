@@ -87,7 +87,7 @@ def _own(part: str, value: ComposeValue, *, runs: bool) -> Iterator[ServiceMount
             found = source_of(
                 kind, spelling, target, near=near is not None and near.content is True, read_only=ro
             )
-            if kind == "bind" and spelling and UNSET not in spelling and not spelling.startswith("~"):
+            if kind == "bind" and spelling and _is_known(spelling):
                 same = os.path.realpath(spelling)
         yield ServiceMount(
             part=part,
@@ -133,7 +133,14 @@ def _around(project: Project, mount: ServiceMount, mounts: Sequence[ServiceMount
     inner = (each.same.removeprefix(mount.same) for each in mounts if mount.holds(each))
     is_around = any(words(each) & LISTS["shared"] for each in inner)
     is_persons = mount.source.kind == "directory" and is_outside and is_around
-    return MountSource("access", mount.same) if is_persons and not is_project_folder(project, mount) else None
+    if not is_persons or is_project_folder(project, mount):
+        return None
+    return MountSource("access", mount.same if _is_known(mount.same) else "")
+
+
+def _is_known(path: str) -> bool:
+    """Whether a path says where it is without the shell that ran compose."""
+    return UNSET not in path and not path.startswith("~")
 
 
 def _beside(mount: ServiceMount, written: Sequence[ServiceMount]) -> MountSource:

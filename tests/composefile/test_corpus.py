@@ -20,6 +20,7 @@ from gitmesh.composefile.load import Project, load
 from gitmesh.composefile.mounts import CLOCK
 from gitmesh.composefile.reimport import initial_files
 from gitmesh.composefile.scene import container_names
+from gitmesh.composefile.value import UNSET
 from gitmesh.composefile.words import to_module_name
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import Code, Refusal
@@ -97,7 +98,7 @@ def untrue(done: ModuleDraft) -> list[str]:
     """The entries that name an answer, a setting or a state of the route that the module does not have."""
     written, requires = str(done.module), done.module["requires"]
     services = {**done.module["containers"], **done.module.get("jobs", {})}
-    found = []
+    found = ["it has the mark of an unset variable"] * (ascii(UNSET)[1:-1] in ascii(done))
     for each in done.account.of(Disposition.TAKEN):
         part, _, key = each.about.rpartition(".")
         service, named = services.get(to_module_name(part), {}), re.match(r"`([a-z0-9-]+)[`:]", each.message)
