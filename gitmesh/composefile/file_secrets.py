@@ -16,7 +16,7 @@ from gitmesh.composefile.scene import ImportContext
 from gitmesh.composefile.sensitive import ComposeSecret, Secrets
 from gitmesh.composefile.texts import format_text, join_literals, replace_matches
 from gitmesh.composefile.value import ComposeValue
-from gitmesh.composefile.words import drawn_words, is_secret
+from gitmesh.composefile.words import drawn_words, is_reference, is_secret
 from gitmesh.core.model.reference import Ref, Text
 
 _KEY = re.compile(
@@ -95,7 +95,8 @@ def _finds(context: ImportContext, whole: ComposeValue) -> Iterator[tuple[int, i
     def keyed(found: re.Match[str]) -> Text | None:
         value = found["value"]
         is_attribute = found["name"] == "key" and found["head"].endswith(("='", '="'))
-        if is_attribute or not is_secret(found["name"], value) or value.startswith(("$", "<", "/", "{")):
+        is_elsewhere = value.startswith(("<", "/", "{")) or is_reference(value)
+        if is_attribute or is_elsewhere or not is_secret(found["name"], value):
             return None
         return (found["head"], *copy.read(copy.add(found["name"], value, whole.at)))
 

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import re
+from itertools import pairwise
 
 from msgspec.structs import replace
 
@@ -16,14 +17,16 @@ from gitmesh.composefile.value import (
     Variables,
     blank_unset,
 )
-from gitmesh.composefile.words import is_secret
+from gitmesh.composefile.words import is_secret, is_variable_name
 
 _START = re.compile(r"\$(?:(\$)|([A-Za-z_][A-Za-z0-9_]*)|(\{))")
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _INSISTS = re.compile(r"\$\{\w+:?\?")
 _OPERATOR = re.compile(r":?[-?+]")
-_USUAL_NAME = re.compile(r"[A-Z]+|\w+_\w+")
-"""How people call variables. What else follows a `$` in a password is more of that password."""
+_BEFORE_DOLLAR = re.compile(
+    r"://[^:/@\s]*:(?=[^\s/@]*\$\S*@)|(?<![\w.-])(?=[\w.-]+=|--)([\w.-]+)[= ](?=\S*\$)"
+)
+"""What stands before a word with a `$`: the user of an address, or the name of a setting or an option."""
 
 
 class InterpolationError(Exception):
@@ -34,23 +37,31 @@ def interpolate(value: ComposeValue, variables: Variables, problems: list[Compos
     """The value with its variables' values; a text that can't be read so is a problem, and left away."""
     match value.content:
         case dict():
-            entries = {key: _read(key, each, variables, problems) for key, each in value.map.items()}
+            entries = {
+                key: _read(f"{key}={each.text}", each, variables, problems) for key, each in value.map.items()
+            }
             return value.of({key: each for key, each in entries.items() if each is not None})
         case list():
-            items = [_read(each.text.partition("=")[0], each, variables, problems) for each in value.items]
+            pairs = pairwise((value, *value.items))
+            items = [_read(_option(before) + each.text, each, variables, problems) for before, each in pairs]
             return value.of([each for each in items if each is not None])
         case _:
             return value
 
 
+def _option(word: ComposeValue) -> str:
+    return f"{word.text} " if re.fullmatch(r"--[\w-]+", word.text) else ""
+
+
 def _read(
-    name: str, value: ComposeValue, variables: Variables, problems: list[ComposeProblem]
+    said: str, value: ComposeValue, variables: Variables, problems: list[ComposeProblem]
 ) -> ComposeValue | None:
+    """`said` is its text behind its key, or behind the option before it."""
     if not isinstance(value.content, str) or "$" not in value.content:
         return interpolate(value, variables, problems)
     used: list[str] = []
     text = value.content
-    if _NAME.fullmatch(name) and is_secret(name, text):
+    if any(not name or is_secret(name, "$") for name in _BEFORE_DOLLAR.findall(said)):
         text = without_stray_dollars(text, variables, value.at, "write `$$` for it", problems)
     try:
         text = substitute(text, variables, used)
@@ -71,7 +82,7 @@ def without_stray_dollars(
 
     def kept(found: re.Match[str]) -> str:
         name = found[2]
-        return "" if name and name not in variables and not _USUAL_NAME.fullmatch(name) else found[0]
+        return "" if name and name not in variables and not is_variable_name(name) else found[0]
 
     rest = _START.sub(kept, text)
     if rest != text:

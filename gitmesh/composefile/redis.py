@@ -11,7 +11,7 @@ from gitmesh.composefile.servers import Server
 from gitmesh.composefile.stems import Stems, stem
 from gitmesh.composefile.texts import fields_read, join_literals, replace_matches
 from gitmesh.composefile.value import ComposeValue, blank_unset, commands
-from gitmesh.composefile.words import HOSTS, last_word, words
+from gitmesh.composefile.words import HOSTS, is_reference, last_word, words
 from gitmesh.core.model.reference import Text
 from gitmesh.images import ImageFacts
 
@@ -156,7 +156,7 @@ def redis(
     fields: Iterable[str],
 ) -> RedisServer:
     """The server that the service `name` is; `fields` are the contract's."""
-    passwords = {each for each in _PASSWORD.findall(_command(part)) if not each.startswith("$")}
+    passwords = {each for each in _PASSWORD.findall(_command(part)) if not is_reference(each)}
     variables = part.under("environment")
     passwords |= {each.text for key, each in variables.items() if _FIELDS.get(last_word(key)) == "password"}
     logins = {"user": frozenset[str](), "database": frozenset[str](), "password": frozenset(passwords - {""})}

@@ -34,6 +34,7 @@ from gitmesh.composefile.words import (
     drawn_words,
     is_others_key,
     is_password,
+    is_reference,
     is_scrambled,
     is_secret,
     is_usual,
@@ -75,7 +76,7 @@ _OUTSIDE = re.compile(r"@(?!127\.)(?P<host>[\w-]+(?:\.[\w-]+)+)")
 _CALLED = r"[\w-]*(?:password|passwd|requirepass|secret|token|PASSWORD|PWD|SECRET|TOKEN)"
 _OPTION = re.compile(
     rf"(?P<head>(?:^|(?<=[\s\"']))(?:-p|-a\s+|-pw\s+|(?:--?|(?=[A-Z]))(?P<name>{_CALLED})[= ])[\"']?)"
-    r"(?P<value>(?![-$]|:'|=>?\s)[^\s\"'|;&)]+)"
+    r"(?P<value>(?!-|:'|=>?\s)[^\s\"'|;&)]+)"
 )
 """What follows an option, or a variable before a command, that is called as a secret is."""
 _MEMBER = re.compile(
@@ -354,7 +355,7 @@ class Secrets:
         return replace_matches(text, pattern, lambda _: self.read(self.by_value[known]))
 
     def _behind(self, found: re.Match[str], name: str, at: ComposeLine) -> Text | None:
-        if found["value"].startswith("$"):
+        if is_reference(found["value"], found.string):
             return None
         secret = self.by_value.get(found["value"]) or self.add(name, found["value"], at, self.maker(found))
         secret.is_login |= is_password(name) or found.re is _LOGIN
@@ -371,13 +372,18 @@ class Secrets:
         return (found["head"], *self.read(secret))
 
     def _issued(self, name: str, at: ComposeLine, found: re.Match[str]) -> Text | None:
-        if UNSET in found["value"] or (found["head"] and "$" in found["value"]):
+        refers = any(is_reference(each, found.string) for each in re.findall(r"\$[^$]*", found["value"]))
+        if UNSET in found["value"] or (found["head"] and refers):
             return None
         return (found["head"], *self.read(self.add(name, found["value"], at, SecretOrigin.HANDED)))
 
     def _setting(self, variable: str, at: ComposeLine, found: re.Match[str]) -> Text | None:
         name, value = found["name"], found["value"]
-        if UNSET in value or not embedded_secrets.is_setting_secret(name, value):
+        if (
+            UNSET in value
+            or is_reference(value, found.string)
+            or not embedded_secrets.is_setting_secret(name, value)
+        ):
             return None
         if variable or looks_generated(value):
             return self._member(found, variable, at)
@@ -474,7 +480,7 @@ def collect_secrets(project: Project, plain: Collection[str], naming: NameAlloca
             elif "://" not in value.text and (is_secret(variable, value.text) or looks_generated(value.text)):
                 found.add(variable, value.text, value.at)
             for inner in _ADDRESS.finditer(value.text):
-                if not inner["value"].startswith("$"):
+                if not is_reference(inner["value"]):
                     found.add(_own_variable(inner["value"]) or variable, inner["value"], value.at)
         for value in (*part.under("environment").values(), *commands(part, "healthcheck")):
             for each in value.variables:

@@ -17,6 +17,7 @@ from gitmesh.composefile.texts import answers_in, fields_read, format_text, join
 from gitmesh.composefile.value import END, MARKED, UNSET, ComposeValue
 from gitmesh.composefile.words import (
     SecretOrigin,
+    is_reference,
     is_secret,
     looks_generated,
     may_hold_login,
@@ -372,7 +373,7 @@ def _is_script(command: ComposeValue) -> bool:
 def _words(context: ImportContext, part: str, command: ComposeValue) -> list[Text]:
     short = {PASSWORD_OPTIONS.get(each.text.rpartition("/")[2]) for each in command.items[:1]}
     for before, each in pairwise(command.items):
-        if before.text in short and not each.text.startswith("$"):
+        if before.text in short and not is_reference(each.text):
             context.secrets.add("password", each.text, each.at, SecretOrigin.HANDED)
             break
     return [
@@ -387,7 +388,7 @@ def _of_place(context: ImportContext, words: Sequence[ComposeValue]) -> Text | N
     """The last of a command's first `words` where the program takes a password at that place."""
     line, last = " ".join(each.text for each in words), words[-1]
     for found in (found for pattern in ARGUMENTS for found in pattern.finditer(line)):
-        if line[found.start("value") :] == last.text and not last.text.startswith("$"):
+        if line[found.start("value") :] == last.text and not is_reference(last.text):
             secret = context.secrets.by_value.get(last.text) or context.secrets.add(
                 "password", last.text, last.at
             )
@@ -398,7 +399,8 @@ def _of_place(context: ImportContext, words: Sequence[ComposeValue]) -> Text | N
 def _of_option(context: ImportContext, before: ComposeValue, value: ComposeValue) -> Text | None:
     """The word where it is the secret of the option before it: `--requirepass x`, `-a x`."""
     option, text = before.text, value.text
-    named = option.startswith("--") and "=" not in option and is_secret(option, text) and text[:1] not in "-$"
+    is_value = not text.startswith("-") and not is_reference(text)
+    named = option.startswith("--") and "=" not in option and is_secret(option, text) and is_value
     if before is value or not (
         named or (option in ("-a", "-p", "-P", "-pw") and text in context.secrets.by_value)
     ):

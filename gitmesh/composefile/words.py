@@ -136,6 +136,21 @@ def is_secret(name: str, value: str) -> bool:
     return named and (not terms & _PLAIN or bool(terms & _SURE and not terms & _ABOUT))
 
 
+def is_variable_name(word: str) -> bool:
+    """Whether a word behind a `$` is called as people call variables. Any other is more of a password."""
+    return re.fullmatch(r"[A-Z]+|\w+_\w+", word) is not None
+
+
+def is_reference(value: str, script: str = "") -> bool:
+    """Whether what stands in a password's place begins with something that a shell or the program fills in,
+    and not with a `$` of the password's own. The `script` that it stands in may set any name."""
+    found = re.match(r"\$(?:[{(\"'@*]|\w{0,3}$|(\w+))", value)
+    if found is None or found[1] is None:
+        return found is not None
+    is_set = re.search(rf"(?<![\w$]){found[1]}(?:=| = )|\b(?:for|read|read -r) {found[1]}\b", script)
+    return is_variable_name(found[1]) or ends_as_secret(found[1]) or is_set is not None
+
+
 def ends_as_secret(name: str) -> bool:
     """Whether a name says that it holds a secret, and not only something about one, as `PASSWORD_SENDER`."""
     return last_word(name).endswith((*_SECRET, *_ENDS, *_KEEPS))

@@ -3,7 +3,7 @@
 # A variable with one of these in its name holds a secret,
 secret:
   [PASSWORD, PASSWD, PASS, PWD, PASSPHRASE, SECRET, SECRETS, TOKEN, KEY, KEYS, APIKEY, SALT, PEPPER,
-   CREDENTIAL, CREDENTIALS, PASSKEY, AUTHKEY, DSN, MNEMONIC, PASSWORDS, APIKEYS]
+   CREDENTIAL, CREDENTIALS, CREDS, PASSKEY, AUTHKEY, DSN, MNEMONIC, PASSWORDS, APIKEYS]
 
 # as does one with a word that ends so,
 secret-ends:

@@ -5,6 +5,7 @@ import pytest
 from gitmesh.composefile.draft import draft
 from gitmesh.composefile.ledger import Disposition
 from gitmesh.composefile.load import load
+from gitmesh.composefile.value import UNSET
 from tests.composefile.drafts import Everything, drafted, refused, said, template
 from tests.composefile.test_draft import folder
 
@@ -123,3 +124,43 @@ def test_a_variable_in_a_password_is_one_still(folder, value):
     done = drafted(folder, APP % f"environment: {{SMTP_PASSWORD: '{value}'}}")
     assert not done.account.of(Disposition.LEFT)
     assert said(done, Disposition.ASKS)["SMTP_PASSWORD"].startswith("nobody gave it a value")
+
+
+@pytest.mark.parametrize("dollar", ["$$", "$"], ids=["escaped", "dropped by compose"])
+@pytest.mark.parametrize(
+    "keys",
+    [
+        "environment: {MAILER_DSN: 'smtp://me:%s@mail.example.net'}",
+        "environment: {CONN: 'Server=x.example.net;Uid=a;Pwd=%s;'}",
+        "command: [serve, '--password=%s']",
+        "command: [serve, --password, '%s']",
+        "command: 'redis-server --requirepass %s'",
+    ],
+)
+def test_a_password_that_begins_with_a_dollar_is_neither_written_nor_shown(folder, keys, dollar):
+    assert "nflower" not in repr(drafted(folder, APP % (keys % f"{dollar}unflower24")))
+
+
+@pytest.mark.parametrize("line", ["password: $unflower24", "url: rtsp://admin:$unflower24@cam.lan/1"])
+def test_nor_is_one_in_a_mounted_file(folder, line):
+    assert "nflower" not in repr(drafted(folder, APP % "volumes: ['./c.yml:/c.yml:ro']", c__yml=f"{line}\n"))
+
+
+@pytest.mark.parametrize(
+    "word", ["$$DOOR", "$$the_door", "$$password", "$${door}", "$$1", "$$drawn", "$$(cat /door)"]
+)
+def test_what_a_shell_fills_in_is_no_password(folder, word):
+    done = drafted(folder, APP % f"command: [sh, -c, 'drawn=$$RANDOM; serve --password={word}']")
+    assert all(each.get("module") != "secret" for each in done.module["requires"].values())
+
+
+@pytest.mark.parametrize("outer", ["/home/${USER}/data", "${DATA}", "~/data"])
+def test_a_folder_that_only_the_shell_knew_is_asked_for_also_around_another(folder, outer):
+    text = f"""\
+services:
+  app: {{image: a/b:1, volumes: ['{outer}:/data']}}
+  get: {{image: a/c:1, volumes: ['{outer}/torrents:/data/torrents']}}
+"""
+    done = drafted(folder, text)
+    assert "place" not in done.assignment and repr(UNSET)[1:-1] not in repr(done)
+    assert "--place data=PATH" in [each.command for each in done.account.of(Disposition.ASKS)]

@@ -368,9 +368,9 @@ def _changes(
         )
     if KEPT not in there or "module.yaml" not in there:
         raise UsageError(
-            f"there is a module `{module}` that was not imported, or has lost its {KEPT}, which git brings "
-            "back. If it is adopt's draft of this project, and not deployed, remove it and its "
-            "assignment first; another project needs another name",
+            f"there is a module `{module}` that was not imported, such as one that came with the mesh; or it "
+            f"has lost its {KEPT}, which git brings back. If it is adopt's draft of this project, and not "
+            "deployed, remove it and its assignment first; another project needs another name",
             "gitmesh import compose … --name NAME",
         )
     try:

@@ -8,7 +8,7 @@ from functools import cache
 
 from msgspec.structs import replace
 
-from gitmesh.composefile.words import ends_as_secret, is_secret
+from gitmesh.composefile.words import ends_as_secret, is_reference, is_secret
 from gitmesh.core.definition.checker import module_refusal
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, sort_refusals
@@ -56,7 +56,7 @@ def _in_modules(mesh: Mesh) -> Iterator[Refusal]:
 def _is_written_out(name: str, text: str) -> bool:
     if "://" in text:
         return _LOGIN.search(text) is not None
-    return ends_as_secret(name) and is_secret(name, text) and not text.startswith("$")
+    return ends_as_secret(name) and is_secret(name, text) and not is_reference(text)
 
 
 def _given(mesh: Mesh) -> Iterator[tuple[str, str | None, Mapping[str, Json], At]]:
