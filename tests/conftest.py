@@ -59,11 +59,11 @@ def pytest_configure() -> None:
     sys.addaudithook(WATCH.heard)
 
 
+BOOTING = ("tests/lab/", "tests/runtimes/")
+"""Where tests boot machines, and wait for their timers and restarts half of the time."""
 SLOW = (
-    "lab",
     "years",
     "test_trust_doc.py",
-    "runtimes",
     "rotation",
     "oracle",
     "deploy",
@@ -73,14 +73,23 @@ SLOW = (
     "host",
     "vault",
 )
-"""Below `tests`, where files are that take long: begun last, one would keep a processor waiting for another.
-Of what is left no file took more than 40 seconds."""
+"""Below `tests`, where other files are that take long: begun last, one would keep a processor waiting for
+another. Of what is left no file took more than 40 seconds."""
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Where the tests are shared out, the slow files come first, in the order of `SLOW`."""
+    """Where the tests are shared out, the slow files come first, in the order of `SLOW`. Between each two
+    stands one that boots a machine, so that the processors have work while that waits."""
     if hasattr(config, "workerinput"):
-        items.sort(key=lambda item: _rank(item.nodeid.removeprefix("tests/")))
+        files = dict.fromkeys(_file(item) for item in items)
+        booting = [each for each in files if each.startswith(BOOTING)]
+        others = sorted((each for each in files if each not in booting), key=_rank)
+        places = {
+            each: (number, kind)
+            for kind, part in enumerate((booting, others))
+            for number, each in enumerate(part)
+        }
+        items.sort(key=lambda item: places[_file(item)])
 
 
 def pytest_collection_finish() -> None:
@@ -89,8 +98,12 @@ def pytest_collection_finish() -> None:
     gc.set_threshold(20_000)
 
 
-def _rank(place: str) -> int:
-    return next((rank for rank, slow in enumerate(SLOW) if place.startswith(slow)), len(SLOW))
+def _file(item: pytest.Item) -> str:
+    return item.nodeid.partition("::")[0]
+
+
+def _rank(file: str) -> int:
+    return next((rank for rank, slow in enumerate(SLOW) if file.startswith(f"tests/{slow}")), len(SLOW))
 
 
 # --- the canary (tests/canary.py) ----------------------------------------------------------------------

@@ -152,7 +152,7 @@ QUICKLY = ["--numprocesses=auto", *BY_FILE, "-rfE", "-m", "not real"]
 @pytest.mark.parametrize(
     ("arguments", "passed", "installs"),
     [
-        ([], ["--numprocesses=5", *BY_FILE], True),
+        ([], ["--numprocesses=6", *BY_FILE], True),
         (["tests/core"], ["tests/core"], True),
         (["--quick"], QUICKLY, False),
         (["tests/core", "--quick"], [*QUICKLY, "tests/core"], False),

@@ -29,7 +29,11 @@ PUBLIC = (PublishSpec("0.0.0.0", 8080, 8080, "tcp", "public"),)
 
 @pytest.fixture(scope="module")
 def machine(request: pytest.FixtureRequest) -> Machine:
-    return Machine(PodmanBench(request, "podman"), {}, 1000)
+    bench = PodmanBench(request, "podman")
+    # A job that ignores SIGTERM is killed after this time, and not after 90 seconds.
+    bench.booted.write("etc/systemd/system.conf.d/tests.conf", "[Manager]\nDefaultTimeoutStopSec=10\n")
+    bench.machine("systemctl", "daemon-reload")
+    return Machine(bench, {}, 1000)
 
 
 def declared(machine: Machine, jobs=None, hosts=HOSTS, **more) -> Declaration:
