@@ -162,6 +162,13 @@ def test_directories_stay_where_they_are_when_their_module_is_renamed(mesh: Path
     assert "data: /var/lib/mesh/postgres/data" in (mesh / "assignments/sparta/pg.yaml").read_text()
 
 
+def test_moved_with_the_wrong_node_adds_no_second_assignment(mesh: Path) -> None:
+    done = gitmesh("assign", "gitea", "sparta", "--moved", "database")
+    assert done.exit_code == 2 and not (mesh / MOVED).exists()
+    assert gitmesh(*done.output.rpartition("gitmesh ")[2].split()).exit_code == 0
+    assert read(GITEA, (mesh / GITEA).read_bytes())[0]["moved"] == ["database"]
+
+
 @pytest.mark.rule("G8")
 def test_an_assignment_says_that_its_data_moved_or_begins_anew(mesh: Path) -> None:
     source = "from: {database: {node: athens, engine: docker, container: db, database: a, user: a}}\n"

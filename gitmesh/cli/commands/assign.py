@@ -125,6 +125,8 @@ def draft_assignment(
     # Headings touch a whole file, and would let what an option changes conflict with every other branch.
     if is_new or draft.spread or wishes == Wishes():
         add_assignment_headings(draft, module)
+    if is_new and wishes.moved:
+        _check_not_elsewhere(checkout, module.name, node, wishes.moved)
     if is_new and not wishes.fresh:
         _go_on(draft, module, node, wishes.uses)
     for use in wishes.uses:
@@ -189,6 +191,17 @@ def _check_names_stay(checkout: Checkout, module: Module, id_: str, values: Sequ
                 "was written. Assign a second one to another node, or rename this one",
                 shlex.join(("gitmesh", "set", id_, key, text)),
             )
+
+
+def _check_not_elsewhere(checkout: Checkout, module: str, node: str, moved: Sequence[str]) -> None:
+    """Refuse `--moved` for a node that has no such assignment while another has: it would add a second one."""
+    others = [each for each in checkout.mesh.assignments.values() if each.module == module]
+    if others and not orphans_of(checkout.record.orphans, f"{module}@{node}"):
+        raise UsageError(
+            f"there is no {module}@{node} whose data could have moved; nothing was written. `gitmesh move` "
+            f"brings one there, and `assign` without --moved adds another. If you meant {others[0].id}",
+            shlex.join(("gitmesh", "assign", module, others[0].node, *(f"--moved={each}" for each in moved))),
+        )
 
 
 def _go_on(draft: AssignmentDraft, module: Module, node: str, uses: Collection[str]) -> None:
