@@ -272,10 +272,13 @@ def _secrets(
         new_nodes, steps.keys() & after.keys()
     )
     restarts = _restarts(nodes)
+    left = {each.assignment for each in new.record.orphans.values()} - new.mesh.assignments.keys()
     for id_ in steps:
         step, secret = steps[id_], new.secrets.get(id_) or old.secrets[id_]
         if step.verb is Verb.DROP_SECRET and secret.handed and secret.assignment in new.mesh.assignments:
             step = replace(step, why=("its data may need it", "if it is only renamed, say `was`"))
+        elif step.verb is Verb.DROP_SECRET and secret.own and secret.assignment in left:
+            step = replace(step, why=("the vault keeps it with the data",))
         begins = step.verb in (Verb.MAKE_SECRET, Verb.MOVE_SECRET)
         restarted = () if begins else tuple(restarts.get(id_, ()))
         yield SecretPlan(step, secret.applier, tuple(readers.get(id_, ())), restarted)
