@@ -194,7 +194,7 @@ def _check_names_stay(checkout: Checkout, module: Module, id_: str, values: Sequ
 
 
 def _check_not_elsewhere(checkout: Checkout, module: str, node: str, moved: Sequence[str]) -> None:
-    """Refuse `--moved` for a node that has no such assignment while another has: it would add a second one."""
+    """Refuse `--moved` for a node that has no such assignment while another has: it would add one."""
     others = [each for each in checkout.mesh.assignments.values() if each.module == module]
     if others and not orphans_of(checkout.record.orphans, f"{module}@{node}"):
         raise UsageError(
