@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 
-from gitmesh.composefile.words import is_reference, is_secret
+from gitmesh.composefile.words import is_secret
 
 _NAME = r"(?<![\w.-])(?<!\$\{)-{0,2}(?P<name>[A-Za-z_][\w.-]*)"
 _QUOTED = r"""(?P<value>(?:\\.|(?!(?P=quote))[^\\\n])+)(?=(?P=quote))"""
@@ -142,6 +142,6 @@ def cannot_be_drawn(value: str) -> bool:
 
 
 def is_setting_secret(name: str, value: str) -> bool:
-    """Whether a setting has a secret itself, and no variable, placeholder or address in its stead."""
-    is_elsewhere = value.startswith(("<", "{", "%", "`")) or is_reference(value) or "://" in value
+    """Whether a setting has a secret itself, and no placeholder or address in its stead."""
+    is_elsewhere = value.startswith(("<", "{", "%", "`")) or "://" in value
     return name.lower() not in ("key", "keys") and not is_elsewhere and is_secret(name, value)

@@ -198,6 +198,8 @@ class Secrets:
     """The values that may be secret, each with its variable and place."""
     called: str = ""
     """The names of the project, its images and its variables, in lower case."""
+    variables: Collection[str] = ()
+    """Those that its containers have."""
     made_before: Collection[str] = ()
     """The requirements that the last import left to the vault."""
     handed_since: Collection[str] = ()
@@ -242,6 +244,10 @@ class Secrets:
         """What stands for the secret, which is a requirement from now on."""
         self.used.add(secret.name)
         return secret.text
+
+    def refers(self, value: str, text: str) -> bool:
+        """Whether a variable stands in a password's place of `text`."""
+        return is_reference(value, text, self.variables)
 
     def maker(self, login: re.Match[str]) -> SecretOrigin | None:
         """Nothing tells a new password to a host outside the project."""
@@ -355,7 +361,7 @@ class Secrets:
         return replace_matches(text, pattern, lambda _: self.read(self.by_value[known]))
 
     def _behind(self, found: re.Match[str], name: str, at: ComposeLine) -> Text | None:
-        if is_reference(found["value"], found.string):
+        if self.refers(found["value"], found.string):
             return None
         secret = self.by_value.get(found["value"]) or self.add(name, found["value"], at, self.maker(found))
         secret.is_login |= is_password(name) or found.re is _LOGIN
@@ -372,7 +378,7 @@ class Secrets:
         return (found["head"], *self.read(secret))
 
     def _issued(self, name: str, at: ComposeLine, found: re.Match[str]) -> Text | None:
-        refers = any(is_reference(each, found.string) for each in re.findall(r"\$[^$]*", found["value"]))
+        refers = any(self.refers(each, found.string) for each in re.findall(r"\$[^$]*", found["value"]))
         if UNSET in found["value"] or (found["head"] and refers):
             return None
         return (found["head"], *self.read(self.add(name, found["value"], at, SecretOrigin.HANDED)))
@@ -381,7 +387,7 @@ class Secrets:
         name, value = found["name"], found["value"]
         if (
             UNSET in value
-            or is_reference(value, found.string)
+            or self.refers(value, found.string)
             or not embedded_secrets.is_setting_secret(name, value)
         ):
             return None
@@ -394,7 +400,12 @@ class Secrets:
         name, value = found["name"], found["value"]
 
         def handed(text: str) -> Text | None:
-            if UNSET in text or not embedded_secrets.is_setting_secret(re.sub("(?<!s)s$", "", name), text):
+            single = re.sub("(?<!s)s$", "", name)
+            if (
+                UNSET in text
+                or self.refers(text, found.string)
+                or not embedded_secrets.is_setting_secret(single, text)
+            ):
                 return None
             if text not in self.by_value:
                 # A list may as well hold the names of secrets.
@@ -470,6 +481,7 @@ def collect_secrets(project: Project, plain: Collection[str], naming: NameAlloca
     """The secrets that variables are named for, or that look drawn."""
     parts, variables = project.parts, project.variables
     found = Secrets(plain, naming, in_use=project.runs, called=" ".join(_names(project)).lower())
+    found.variables = {name for part in parts.values() for name in part.under("environment")}
     reused = set() if project.runs else reused_by_others(project)
     for part in parts.values():
         for variable, value in part.under("environment").items():
@@ -480,7 +492,7 @@ def collect_secrets(project: Project, plain: Collection[str], naming: NameAlloca
             elif "://" not in value.text and (is_secret(variable, value.text) or looks_generated(value.text)):
                 found.add(variable, value.text, value.at)
             for inner in _ADDRESS.finditer(value.text):
-                if not is_reference(inner["value"]):
+                if not found.refers(inner["value"], value.text):
                     found.add(_own_variable(inner["value"]) or variable, inner["value"], value.at)
         for value in (*part.under("environment").values(), *commands(part, "healthcheck")):
             for each in value.variables:

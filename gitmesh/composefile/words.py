@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from enum import StrEnum
 from functools import lru_cache
 from itertools import pairwise
@@ -141,14 +141,18 @@ def is_variable_name(word: str) -> bool:
     return re.fullmatch(r"[A-Z]+|\w+_\w+", word) is not None
 
 
-def is_reference(value: str, script: str = "") -> bool:
+def is_reference(value: str, script: str = "", variables: Container[str] | None = None) -> bool:
     """Whether what stands in a password's place begins with something that a shell or the program fills in,
-    and not with a `$` of the password's own. The `script` that it stands in may set any name."""
+    and not with a `$` of the password's own. The `script` that it stands in may set any name. Where the
+    `variables` that there are to read are not known, the spelling of a name has to tell."""
     found = re.match(r"\$(?:[{(\"'@*]|\w{0,3}$|(\w+))", value)
     if found is None or found[1] is None:
         return found is not None
-    is_set = re.search(rf"(?<![\w$]){found[1]}(?:=| = )|\b(?:for|read|read -r) {found[1]}\b", script)
-    return is_variable_name(found[1]) or ends_as_secret(found[1]) or is_set is not None
+    name = found[1]
+    is_set = re.search(rf"(?<![\w$]){name}(?:=| = )|\b(?:for|read|read -r) {name}\b", script) is not None
+    return (
+        is_set or ends_as_secret(name) or (is_variable_name(name) if variables is None else name in variables)
+    )
 
 
 def ends_as_secret(name: str) -> bool:
