@@ -26,6 +26,7 @@ from gitmesh.composefile.public import PublicService, http_entry_points, is_web,
 from gitmesh.composefile.scene import ImportContext, container_names, host_names, image_of, is_store
 from gitmesh.composefile.secret_requirements import put_secrets
 from gitmesh.composefile.sensitive import collect_secrets, find_suspected_secrets
+from gitmesh.composefile.unset import as_written, drop_unset_settings, without_unset_paths
 from gitmesh.composefile.untold import outside_logins
 from gitmesh.composefile.value import ComposeValue, unset_variables
 from gitmesh.composefile.variables import (
@@ -140,7 +141,8 @@ def _draft(
     handed: Collection[str],
 ) -> ModuleDraft:
     ledger = Ledger()
-    project = replace(project, parts={part: with_secrets_named(each) for part, each in project.parts.items()})
+    parts = {part: without_unset_paths(part, each, ledger) for part, each in project.parts.items()}
+    project = replace(project, parts={part: with_secrets_named(each) for part, each in parts.items()})
     names = container_names(project.parts)
     hosts = host_names(project.parts, names)
     plain = {*hosts, *names.values(), *_plain(project)}
@@ -317,6 +319,7 @@ def _put_container(
     if not context.project.runs:
         _ask_of_unmounted_data(context, part, value, into)
     _put_reader(context, part, into)
+    drop_unset_settings(part, value, into, context.account)
     context.containers[context.names[part]] = {key: into[key] for key in sorted(into, key=_ORDER.index)}
 
 
@@ -520,11 +523,12 @@ def _drafted(context: ImportContext, name: str) -> ModuleDraft:
         repr((assignment, context.account)).encode(),
     ]
     leak = context.secrets.written_in(b"\n".join(everything))
+    account = context.account.reworded(context.secrets.masked) if leak else context.account
     return ModuleDraft(
         module=module,
         files=context.files,
         assignment=assignment,
-        account=context.account.reworded(context.secrets.masked) if leak else context.account,
+        account=account.reworded(as_written),
         tells_secret=leak,
         folders=context.folders,
         project=context.project.name,

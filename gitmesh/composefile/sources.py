@@ -107,7 +107,7 @@ def _own(part: str, value: ComposeValue, *, runs: bool) -> Iterator[ServiceMount
             value=device,
             target=target.partition(":")[0],
             spelling=path,
-            source=MountSource("device", path),
+            source=MountSource("device", path if _is_known(path) else ""),
             same=path,
         )
 

@@ -146,11 +146,12 @@ def test_nor_is_one_in_a_mounted_file(folder, line):
     assert "nflower" not in repr(drafted(folder, APP % "volumes: ['./c.yml:/c.yml:ro']", c__yml=f"{line}\n"))
 
 
-@pytest.mark.parametrize(
-    "word", ["$$DOOR", "$$the_door", "$$password", "$${door}", "$$1", "$$drawn", "$$(cat /door)"]
-)
+@pytest.mark.parametrize("word", ["$$DOOR", "$$password", "$${door}", "$$1", "$$drawn", "$$(cat /door)"])
 def test_what_a_shell_fills_in_is_no_password(folder, word):
-    done = drafted(folder, APP % f"command: [sh, -c, 'drawn=$$RANDOM; serve --password={word}']")
+    done = drafted(
+        folder,
+        APP % f"environment: {{DOOR: ''}}, command: [sh, -c, 'drawn=$$RANDOM; serve --password={word}']",
+    )
     assert all(each.get("module") != "secret" for each in done.module["requires"].values())
 
 
@@ -164,3 +165,59 @@ services:
     done = drafted(folder, text)
     assert "place" not in done.assignment and repr(UNSET)[1:-1] not in repr(done)
     assert "--place data=PATH" in [each.command for each in done.account.of(Disposition.ASKS)]
+
+
+@pytest.mark.parametrize("password", ["$$Sunflower_2024!", "$$SUNFLOWER"])
+def test_a_word_that_no_container_has_as_a_variable_is_the_password(folder, password):
+    done = drafted(folder, APP % f"environment: {{URL: 'smtp://me:{password}@mail.example.net'}}")
+    assert "sunflower" not in repr(done).lower()
+
+
+RICH = """\
+services:
+  app:
+    image: a/b:1«»
+    container_name: app«»
+    hostname: app«»
+    user: '1000«»'
+    entrypoint: ['/start«»']
+    command: ['serve«»']
+    environment: {DATA_DIR: '/data«»', BASE_URL: 'https://app«».example.org'}
+    ports: ['8080«»:80«»', '22:22/tcp«»']
+    volumes: ['./work«»:/work«»', '/mnt/books«»:/books«»:ro', 'data«»:/data«»', './a.conf:/etc/a«».conf:ro']
+    tmpfs: ['/scratch«»:size=1m«»']
+    devices: ['/dev/dri«»:/dev/dri«»']
+    configs: [{source: one, target: '/etc/one«»'}]
+    secrets: [{source: key, target: 'key«»'}]
+    cap_add: ['NET_ADMIN«»']
+    stop_signal: SIGINT«»
+    stop_grace_period: 5s«»
+    mem_limit: 1g«»
+    shm_size: 1g«»
+    labels: {caddy: 'app«».example.org'}
+    healthcheck: {test: 'curl -f http://localhost/up«»', interval: '5s«»'}
+  job:
+    image: a/b:1
+    restart: 'no'
+    command: ['migrate«»']
+    volumes: ['data:/data«»']
+volumes: {data: {name: 'data«»'}}
+configs: {one: {content: 'a = b«»'}}
+secrets: {key: {file: './key«»'}}
+"""
+
+
+@pytest.mark.parametrize("place", range(RICH.count("«»")))
+def test_the_mark_of_a_variable_without_a_value_is_neither_written_nor_shown(folder, place):
+    *before, after = RICH.split("«»", place + 1)
+    text = ("".join(before) + "${GONE}" + after).replace("«»", "")
+    done = drafted(folder, text, a__conf="a\n", key="k")
+    assert ascii(UNSET)[1:-1] not in ascii(done)
+
+
+def test_a_mount_at_a_path_that_is_not_whole_is_left_out(folder):
+    done = drafted(folder, APP % "volumes: ['./work:/home/${USER}/work', './data:/data']")
+    assert said(done, Disposition.LEFT)["app.volumes"].startswith("`USER` has no value")
+    assert (
+        done.module["containers"]["app"]["mounts"] == {"/data": "data"} and refused(done, values=NAME) == []
+    )

@@ -1,0 +1,45 @@
+"""Variables without a value where no answer can stand for them, as in a container's path. Pure.
+
+Compose puts nothing there, which nobody means; the shell that ran it had a value.
+"""
+
+from __future__ import annotations
+
+import json
+
+from gitmesh.composefile.ledger import Ledger
+from gitmesh.composefile.value import MARKED, ComposeValue
+from gitmesh.core.model.mesh import Json
+
+_BY_PATH = ("volumes", "devices", "tmpfs", "configs", "secrets")
+"""The keys of a service whose entries are known by their path in the container."""
+
+
+def without_unset_paths(part: str, service: ComposeValue, ledger: Ledger) -> ComposeValue:
+    """A service without what it mounts at such a path, so that nothing is required for that."""
+    kept = dict(service.map)
+    for key in (each for each in _BY_PATH if each in kept):
+        for path, entry in kept[key].map.items():
+            if found := MARKED.search(path):
+                ledger.leave(entry.at, f"{part}.{key}", _why(found[1], "its path in the container"))
+        kept[key] = kept[key].of(
+            {path: each for path, each in kept[key].map.items() if not MARKED.search(path)}
+        )
+    return service.of(kept)
+
+
+def drop_unset_settings(part: str, service: ComposeValue, container: dict[str, Json], ledger: Ledger) -> None:
+    """Take each key out of a drafted container that such a variable has got into all the same."""
+    for key, setting in list(container.items()):
+        if found := MARKED.search(json.dumps(setting, ensure_ascii=False)):
+            del container[key]
+            ledger.leave(service.at, part, _why(found[1], f"the container's `{key}`"))
+
+
+def as_written(text: str) -> str:
+    """A text for people, with such variables as the compose file has them."""
+    return MARKED.sub(r"${\1}", text)
+
+
+def _why(variable: str, what: str) -> str:
+    return f"`{variable}` has no value, and is part of {what}: put it into `.env`, and import again"
