@@ -290,3 +290,21 @@ def test_a_move_in_two_commits_is_warned_of_and_has_a_way_to_its_data(lived: Yea
     file.write_text(f"as: tasks_sparta\n{file.read_text()}")
     lived.done(days=1)
     assert lived.software[1].id == "tasks@delphi", "and `done` found its rows, its files and its first key"
+
+
+def test_no_copy_is_offered_to_the_server_that_it_has_worked_with_since(lived: Year) -> None:
+    """The way back is begun and given up before the vault or a deploy has heard that it works there."""
+    house, there = lived.house, "pin notes@athens database postgres@delphi"
+    says(lived, there, *house.nodes)
+    assert house.do(why(lived, "notes@athens").partition("gitmesh assign")[0])
+    says(lived, "assign notes athens --moved database", "athens")
+    lived.keep()
+    says(lived, "pin notes@athens database postgres@sparta", *house.nodes)
+    says(lived, there, "athens")
+    for node in ("delphi", "athens") * 3:
+        house.pull(node)
+        assert "bring it over" not in why(lived, "notes@athens")
+    house.settle()
+    house.live(2)
+    lived.holds()
+    assert not list(lived.world.root("athens").glob("var/lib/gitmesh/arrived/*"))

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 
 from msgspec.structs import replace
 
@@ -30,7 +31,7 @@ from gitmesh.host.fill.holes import (
 )
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.result import FilledDeclaration, UnconfirmedStop, assign_command
-from gitmesh.host.node.expectations import is_stamped_here
+from gitmesh.host.node.expectations import ARRIVED, is_stamped_here
 from gitmesh.host.node.outbox import last_confirms, load_outbox
 from gitmesh.host.providers.login_checks import MissingStampError, NoCheckError, authenticate
 from gitmesh.host.providers.provision import LONGEST, ProvisionResult, confirms_value
@@ -106,7 +107,8 @@ def hold_until_copied(
     vault, filler = bundle.verified.trusted.root.roles.vault.seal, Filler(declaration, values)
     for id_, why in filled.resting.items():
         confirmed = last_confirms(load_outbox(root), node_of(id_), vault)
-        resting[id_] = {**why, **_moved_before(declaration, values, confirmed, id_)}
+        resting[id_] = dict(why) | _copied_before(root, declaration, id_, why)
+        resting[id_] |= _moved_before(declaration, values, confirmed, id_)
     for id_, each in filled.assignments.items():
         for name in sorted(each.spec.bring.keys() & each.spec.checks.keys()):
             check = each.spec.checks[name]
@@ -139,8 +141,31 @@ def hold_until_copied(
                     continue  # it was let in, which is all that there is to see
                 message = f"it is stopped until it can see that {by} has its data: {wrong}"
                 resting.setdefault(id_, {})[name] = message
+            else:
+                with suppress(OSError):  # on a full disk it starts all the same
+                    root.update(f"{ARRIVED}/{id_}.{name}", _stamp(each.spec, name))
+    moves = {f"{id_}.{name}" for id_, spec in declaration.assignments.items() for name in spec.bring}
+    for ended in set(root.entries(ARRIVED)) - moves:
+        root.remove(f"{ARRIVED}/{ended}")
     ready = {id_: each for id_, each in filled.assignments.items() if id_ not in resting}
     return replace(filled, assignments=ready, resting={**filled.resting, **resting})
+
+
+def _stamp(spec: AssignmentSpec, name: str) -> bytes:
+    return spec.stamps[name].stamp.encode() if name in spec.stamps else b""
+
+
+def _copied_before(root: RootDir, declaration: Declaration, id_: str, names: Iterable[str]) -> dict[str, str]:
+    """By requirement that has worked with this move's copy and only lacks a login there, as after a pin back
+    that was given up, what is said in the place of a copy: that would replace today's data."""
+    spec, found = declaration.assignments[id_], {}
+    for name in (spec.stamps.keys() - spec.moving.keys()).intersection(names):
+        if root.read_if_there(f"{ARRIVED}/{id_}.{name}") == _stamp(spec, name):
+            found[name] = (
+                f"it is stopped until it has a login at {declaration.secrets[f'{id_}.{name}'].by}, where it "
+                "has worked since its data was copied: copy nothing; it starts by itself"
+            )
+    return found
 
 
 def _moved_before(
