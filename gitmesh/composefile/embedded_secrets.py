@@ -91,6 +91,7 @@ ISSUED = tuple(
         # NocoDB and InfluxDB call a login's parts so.
         ("password", r"(?P<head>[?&;]u=[^\s&;]+(?:[&;][^\s&;]+)*?[&;]p=)(?P<value>[^\s&;\"']+)"),
         ("password", r"(?P<head>[?&;]p=)(?P<value>[^\s&;\"']+)(?=\S*[&;]u=)"),
+        ("token", r"(?P<head>[?&]auth=)(?P<value>(?=[^\s&\"']*[0-9])[^\s&\"']{8,})"),
         ("claim", r"(?P<head>^)(?P<value>claim-[\w-]{10,}$)"),
         ("token", r"(?P<head>\bhttps?://)(?P<value>[\w-]{16,})(?=@)"),
         ("token", r"(?P<head>Authorization[\"':= ]+(?:Bearer|Basic|Token) )(?P<value>[\w.+/=~-]+)"),
@@ -115,7 +116,9 @@ ARGUMENTS = tuple(
 LOGINS = ARGUMENTS + tuple(
     re.compile(each)
     for each in (
-        rf"(?i)(?P<head>\bIDENTIFIED (?:WITH \w+ )?BY {_QUOTE}){_QUOTED}",
+        rf"(?i)(?P<head>\bIDENTIFIED\s+(?:WITH\s+\w+\s+)?BY\s+{_QUOTE}){_QUOTED}",
+        rf"(?i)(?P<head>\b(?:CREATE|ALTER)\s+(?:USER|ROLE)\s[^;]{{0,200}}?\sPASSWORD\s+(?P<quote>')){_QUOTED}",
+        rf"(?P<head>\b(?:PDO|mysqli|mysqli_connect)\([^,()]+,[^,()]+,\s*{_QUOTE}){_QUOTED}",
         r"(?m)(?P<head>^user \S+ (?:\S+ )*?>)(?P<value>\S+)",  # Redis
         r"(?m)(?P<head>^[ \t]*stats auth [\w.-]+:)(?P<value>\S+)",  # HAProxy
         r"(?m)(?P<head>^user=(?P<user>[A-Za-z][\w.-]*):)(?P<value>(?!(?P=user)\s*$)\S+)",  # coturn
