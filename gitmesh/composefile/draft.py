@@ -18,7 +18,7 @@ from gitmesh.composefile.leftovers import ask_of_leftovers
 from gitmesh.composefile.load import Project
 from gitmesh.composefile.mount_sources import put_mounts, reader_of
 from gitmesh.composefile.names import NameAllocator, choose_names
-from gitmesh.composefile.once import find_once, is_passing
+from gitmesh.composefile.once import find_once, is_awaited, is_passing
 from gitmesh.composefile.options import OF_PARTS, OF_SECTIONS, KnownOptions, unknown_options
 from gitmesh.composefile.order import name_jobs, put_order
 from gitmesh.composefile.ports import note_dropped_names, port_numbers, put_ports
@@ -439,7 +439,13 @@ def _make_job(context: ImportContext, part: str) -> None:
     context.jobs[context.names[part]] = {"at": "init"} | {
         key: container[key] for key in _OF_JOBS if key in container
     }
-    context.account.take(value.at, part, "a job that runs before the containers")
+    context.account.take(value.at, part, "a job that runs before the containers, at each of their starts")
+    if not is_awaited(context, part):
+        why = "a node runs it at each start, also after a boot, and starts no container while it fails"
+        how = (
+            "if it may run only once, as a seed or what makes a first user, take it out of `jobs` once it has"
+        )
+        context.account.ask(value.at, f"{part}.restart", f"{why}: {how}, or now if your data has had it")
     if "tmpfs" in container:
         context.account.leave(value.at, f"{part}.tmpfs", _NO_JOBS)
     for key in sorted(value.map.keys() & {"ports", "healthcheck"}):

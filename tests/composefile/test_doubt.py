@@ -445,3 +445,30 @@ def test_a_numbered_password_in_a_mounted_file_is_a_secret(folder):
 def test_a_login_in_one_variable_may_be_stored_at_the_first_start(folder):
     done = drafted(folder, project("environment: {NEO4J_AUTH: neo4j/sunflower24}"))
     assert {"module": "secret", "takes": "first-start"} in done.module["requires"].values()
+
+
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        ("a.sql", "create user grafana with password 'sunflower24';"),
+        ("a.sql", "Alter Role grafana\n  login encrypted Password\n  'sunflower24';"),
+        ("a.sql", "create user 'g'@'%'\n  identified  by 'sunflower24';"),
+        ("a.php", "<?php $db = new PDO('pgsql:host=x', 'shop', 'sunflower24');"),
+        ("a.yml", "url: https://push.example.net/send?auth=sunflower24&to=me"),
+    ],
+)
+def test_a_password_in_code_is_found_however_that_is_spelt(folder, file, text):
+    done = drafted(folder, project(f"volumes: ['./{file}:/{file}:ro']"), **{file.replace(".", "__"): text})
+    assert "sunflower24" not in repr(done)
+
+
+@pytest.mark.parametrize(
+    ("waits", "is_asked"), [("{}", True), ("{seed: {condition: service_completed_successfully}}", False)]
+)
+def test_of_a_job_that_nobody_waited_for_one_is_asked_whether_it_may_run_again(folder, waits, is_asked):
+    text = (
+        f"services: {{app: {{image: a/b:1, depends_on: {waits}}}, seed: {{image: a/b:1, command: [seed]}}}}"
+    )
+    done = drafted(folder, text)
+    assert "at each of their starts" in said(done, Disposition.TAKEN)["seed"]
+    assert ("only once" in said(done, Disposition.ASKS).get("seed.restart", "")) is is_asked
