@@ -19,6 +19,7 @@ _PORT = re.compile(
 _RANGE = re.compile(r"([0-9]+)-([0-9]+)")
 _MODE = re.compile(r"(?:ro|rw|nocopy|z|Z|r?private|r?shared|r?slave|cached|delegated|consistent)")
 _VARIABLE = re.compile(r"[A-Za-z_][\w.-]*=")
+_CURLY = re.compile("^[\u2018-\u201f]|[\u2018-\u201f]$")
 _NO_PAIRS = frozenset((
     "volumes", "env_file", "cap_add", "cap_drop", "ports", "expose", "tmpfs", "devices", "dns", "dns_search",
     "depends_on", "networks", "links", "external_links", "group_add", "profiles", "configs", "secrets",
@@ -38,7 +39,7 @@ def long_form(part: ComposeValue, base: Path, problems: Problems) -> ComposeValu
     entries = {}
     for key, value in part.map.items():
         form = _FORMS.get(key)
-        value = _without_variables(key, value, problems) if key in _NO_PAIRS else value
+        value = _without_slips(key, value, problems) if key in _NO_PAIRS else value
         if value.tag == "reset" or form is None:
             entries[key] = value
         elif value.content is not None:
@@ -46,13 +47,18 @@ def long_form(part: ComposeValue, base: Path, problems: Problems) -> ComposeValu
     return part.of(entries)
 
 
-def _without_variables(key: str, value: ComposeValue, problems: Problems) -> ComposeValue:
-    """A list without the `NAME=value` items that slipped into it, whose values may be secret."""
+def _without_slips(key: str, value: ComposeValue, problems: Problems) -> ComposeValue:
+    """A list without the `NAME=value` items that slipped into it, whose values may be secret, and without
+    those in curly quotes, which would be a part of a path or a name."""
     rest = []
     for each in value.items:
         if found := _VARIABLE.match(each.text):
             message = f"`{found[0]}…` under `{key}` looks like a variable"
             problems.append(ComposeProblem(each.at, message, "put it under `environment`"))
+        elif _CURLY.search(each.text):
+            problems.append(
+                ComposeProblem(each.at, f"one of `{key}` is in curly quotes", "write straight ones")
+            )
         else:
             rest.append(each)
     return value if len(rest) == len(value.items) else value.of(rest)
@@ -156,11 +162,6 @@ def _ports(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue
 def _port(value: ComposeValue, problems: Problems) -> Iterator[ComposeValue]:
     """`[[IP:]PUBLISHED:]TARGET[/PROTOCOL]`; a range is a port each."""
     text = value.text
-    if re.search("[\u2018-\u201f]", text):
-        problems.append(
-            ComposeProblem(value.at, "a port in curly quotes", 'write straight ones, as in `"80:80"`')
-        )
-        return
     found = _PORT.fullmatch(text)
     if found is None:
         problems.append(ComposeProblem(value.at, "no port", "write `8080:80`"))
