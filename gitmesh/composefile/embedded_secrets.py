@@ -118,6 +118,8 @@ LOGINS = ARGUMENTS + tuple(
     for each in (
         rf"(?i)(?P<head>\bIDENTIFIED\s+(?:WITH\s+\w+\s+)?BY\s+{_QUOTE}){_QUOTED}",
         rf"(?i)(?P<head>\b(?:CREATE|ALTER)\s+(?:USER|ROLE)\s[^;]{{0,200}}?\sPASSWORD\s+(?P<quote>')){_QUOTED}",
+        rf"(?i)(?P<head>\bSET\s+PASSWORD\s+(?:FOR\s+\S+\s*)?=\s*{_QUOTE}){_QUOTED}",
+        rf"(?i)(?P<head>\b(?:PASSWORD|crypt)\s*\(\s*(?P<quote>')){_QUOTED}",
         rf"(?P<head>\b(?:PDO|mysqli|mysqli_connect)\([^,()]+,[^,()]+,\s*{_QUOTE}){_QUOTED}",
         r"(?m)(?P<head>^user \S+ (?:\S+ )*?>)(?P<value>\S+)",  # Redis
         r"(?m)(?P<head>^[ \t]*stats auth [\w.-]+:)(?P<value>\S+)",  # HAProxy
@@ -139,6 +141,12 @@ LOGINS = ARGUMENTS + tuple(
 password, a program's option, a server's own list of users."""
 
 
+SQL_WORD = re.compile(
+    r"(?i)(?:for|null|expire|history|reuse|text|bytea|blob|(?:n?var)?char(?:\([0-9]+\)?)?|password\(.*)[,;]?"
+)
+"""What follows `PASSWORD` in SQL and is none, also where that stands in a script or a command."""
+
+
 def cannot_be_drawn(value: str) -> bool:
     """Whether a secret has a form that its reader checks, and that no draw of the vault has."""
     return any(each.fullmatch(value) for each in (STRUCTURED, *(pattern for _, pattern in ISSUED)))
@@ -146,5 +154,5 @@ def cannot_be_drawn(value: str) -> bool:
 
 def is_setting_secret(name: str, value: str) -> bool:
     """Whether a setting has a secret itself, and no placeholder or address in its stead."""
-    is_elsewhere = value.startswith(("<", "{", "%", "`")) or "://" in value
+    is_elsewhere = value.startswith(("<", "{", "%", "`")) or "://" in value or SQL_WORD.fullmatch(value)
     return name.lower() not in ("key", "keys") and not is_elsewhere and is_secret(name, value)

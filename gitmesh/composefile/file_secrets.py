@@ -16,7 +16,7 @@ from gitmesh.composefile.scene import ImportContext
 from gitmesh.composefile.sensitive import ComposeSecret, Secrets
 from gitmesh.composefile.texts import format_text, join_literals, replace_matches
 from gitmesh.composefile.value import ComposeValue
-from gitmesh.composefile.words import drawn_words, is_reference, is_secret
+from gitmesh.composefile.words import drawn_words, ends_as_secret, is_reference, is_secret
 from gitmesh.core.model.reference import Ref, Text
 
 _KEY = re.compile(
@@ -27,6 +27,7 @@ _KEY = re.compile(
 """`password: x`, `"secret" = "x"` or `token=x`, in whatever format a file has."""
 _ASSIGNED = re.compile(r"(?m)^[ \t]*\$+\w+(?= += )")
 """The name of a variable as PHP sets it: no value, however odd it reads."""
+_INSERT = re.compile(r"(?i)\bINSERT\s+INTO\s+\S+\s*\((?P<columns>[^()]*)\)\s*VALUES\s*\([^;]*")
 _MOST_LINES = 12
 
 
@@ -51,7 +52,7 @@ def without_secrets(
             continue
         end = found if secrets.is_sure(text[start:found]) else literal_end(text, start, found, syntax)
         if end is None:
-            if not only_refers(text, start):
+            if not only_refers(text, start, syntax):
                 doubted.add(text.count("\n", 0, start) + 1)
             continue
         pieces += [text[position:start], *_answer(context, whole, start, end, secret, syntax)]
@@ -59,6 +60,7 @@ def without_secrets(
     hidden = secrets.without_sure(join_literals([*pieces, text[position:]]), whole.at)
     drawn = set(drawn_words(_ASSIGNED.sub("", format_text(hidden))))
     doubted |= {number for number, line in enumerate(text.split("\n"), 1) if drawn & {*drawn_words(line)}}
+    doubted |= _inserted_passwords(text, hidden) if syntax is Syntax.SQL else set()
     if doubted:
         lines = ", ".join(map(str, sorted(doubted)[:_MOST_LINES])) + (" …" * (len(doubted) > _MOST_LINES))
         why = (
@@ -67,6 +69,17 @@ def without_secrets(
         )
         context.account.ask(whole.at, about, why)
     return hidden
+
+
+def _inserted_passwords(text: str, hidden: Text) -> set[int]:
+    """The lines at which rows are given for a column that is called as a secret is, and nothing of
+    them has become an answer."""
+    clear = "".join(each for each in hidden if isinstance(each, str))
+    return {
+        text.count("\n", 0, found.start()) + 1
+        for found in _INSERT.finditer(text)
+        if any(map(ends_as_secret, re.findall(r"\w+", found["columns"]))) and found[0] in clear
+    }
 
 
 def _answer(

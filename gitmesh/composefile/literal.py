@@ -14,9 +14,10 @@ from gitmesh.composefile.words import is_secret
 
 
 class Syntax(Enum):
-    """How a file writes a text. In `CODE` one stands in quotes, and a bare word is a name."""
+    """How a file writes a text. In `CODE` and `SQL` one stands in quotes, and a bare word is a name."""
 
     CODE = auto()
+    SQL = auto()
     SHELL = auto()
     YAML = auto()
     INI = auto()
@@ -25,6 +26,7 @@ class Syntax(Enum):
 
 _SUFFIXES = {
     Syntax.CODE: "py js mjs cjs ts php rb lua pl go exs groovy java json toml hcl tf alloy vcl nix html",
+    Syntax.SQL: "sql psql pgsql",
     Syntax.SHELL: "sh bash zsh envsh env",
     Syntax.YAML: "yaml yml",
     Syntax.INI: "ini cnf properties",
@@ -64,12 +66,15 @@ def _around(text: str, start: int, end: int) -> tuple[str, str]:
 def is_comment(text: str, start: int, syntax: Syntax) -> bool:
     """Whether the whole line is one."""
     before = _around(text, start, start)[0].lstrip()
-    return bool(re.match(r"#(?!!|define)", before)) or (syntax is Syntax.INI and before.startswith(";"))
+    own = {Syntax.INI: ";", Syntax.SQL: "--"}.get(syntax)
+    return bool(re.match(r"#(?!!|define)", before)) or (own is not None and before.startswith(own))
 
 
-def only_refers(text: str, start: int) -> bool:
+def only_refers(text: str, start: int, syntax: Syntax) -> bool:
     """Whether what begins there says where a secret is, and has no room for one."""
     before, rest = _around(text, start, start)
+    if syntax is Syntax.SQL and not _is_open(before, "'") and not _is_open(before, '"'):
+        return True
     if re.search(r"\$\{\w+:$", before):
         return re.match(r"[-=]?\}|[?+]|[-=]\$\{?\w+\}", rest) is not None
     return _REFERS.fullmatch(rest) is not None
@@ -126,7 +131,7 @@ def _is_bare(before: str, value: str, after: str, syntax: Syntax) -> bool:
     begins_line = _SETTING.fullmatch(before) is not None
     if before.endswith("[") and BYTES.fullmatch(value):
         return True
-    if (syntax is Syntax.CODE and not in_text) or _is_expanded(before, value, syntax):
+    if (syntax in (Syntax.CODE, Syntax.SQL) and not in_text) or _is_expanded(before, value, syntax):
         return False
     if before.endswith(">") and after.startswith("</"):
         return True

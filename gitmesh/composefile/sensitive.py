@@ -422,7 +422,8 @@ class Secrets:
     def _option(self, found: re.Match[str], at: ComposeLine) -> Text | None:
         """What follows `-p` may be a port: it is a secret where it is known as one."""
         known = found["value"] in self.by_value
-        return self._behind(found, found["name"] or "password", at) if known or found["name"] else None
+        is_named = found["name"] and not embedded_secrets.SQL_WORD.fullmatch(found["value"])
+        return self._behind(found, found["name"] or "password", at) if known or is_named else None
 
     def _without_drawn(self, text: Text, word: re.Pattern[str], variable: str, at: ComposeLine) -> Text:
         """What looks drawn is a secret whose maker nobody knows, so that it is handed over as it is."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from gitmesh.composefile.layout import format_document
@@ -453,13 +455,48 @@ def test_a_login_in_one_variable_may_be_stored_at_the_first_start(folder):
         ("a.sql", "create user grafana with password 'sunflower24';"),
         ("a.sql", "Alter Role grafana\n  login encrypted Password\n  'sunflower24';"),
         ("a.sql", "create user 'g'@'%'\n  identified  by 'sunflower24';"),
+        ("a.sql", "SET PASSWORD FOR 'g'@'%' = PASSWORD('sunflower24');"),
+        ("a.sql", "set password for g = 'sunflower24';"),
+        ("a.sql", "ALTER USER g IDENTIFIED VIA ed25519 USING PASSWORD('sunflower24');"),
+        ("a.sh", "mysql <<EOF\nSET PASSWORD FOR g = PASSWORD('sunflower24');\nEOF\n"),
         ("a.php", "<?php $db = new PDO('pgsql:host=x', 'shop', 'sunflower24');"),
         ("a.yml", "url: https://push.example.net/send?auth=sunflower24&to=me"),
     ],
 )
 def test_a_password_in_code_is_found_however_that_is_spelt(folder, file, text):
     done = drafted(folder, project(f"volumes: ['./{file}:/{file}:ro']"), **{file.replace(".", "__"): text})
+    (container,) = done.module["containers"].values()
+    assert re.sub(r"\$\{[a-z-]+:value\}", "sunflower24", container["files"][f"/{file}"]["text"]) == text
     assert "sunflower24" not in repr(done)
+
+
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        ("a.sql", "CREATE TABLE users (\n  password text,\n  token uuid,\n  passwd citext,\n  name text\n);"),
+        ("a.sql", "ALTER USER g PASSWORD EXPIRE;\nALTER ROLE h PASSWORD NULL;"),
+        ("a.sql", "SELECT 1 FROM users\nWHERE\npassword = p_password\n;"),
+        ("a.sh", "psql <<EOF\nCREATE TABLE users (\n  password varchar(60),\n  name text\n);\nEOF\n"),
+    ],
+)
+def test_words_of_sql_are_no_passwords(folder, file, text):
+    done = drafted(folder, project(f"volumes: ['./{file}:/{file}:ro']"), **{file.replace(".", "__"): text})
+    assert done.files == {file: text.encode()} and "may have a secret" not in repr(done)
+
+
+def test_the_line_of_a_password_in_a_row_is_named(folder):
+    text = "-- CREATE USER g PASSWORD 'sunflower24';\nINSERT INTO u (name, password) VALUES ('a', 'daisy');"
+    done = drafted(folder, project("volumes: ['./a.sql:/a.sql:ro']"), a__sql=text)
+    assert "line 2 of /a.sql may have a secret" in repr(done) and "sunflower24" not in repr(done)
+    assert all(each.get("module") != "secret" for each in done.module["requires"].values())
+
+
+@pytest.mark.parametrize("key", ["volumes: [“./data:/data”]", "tmpfs: [“/run”]", "cap_add: [“NET_ADMIN”]"])
+def test_an_entry_in_curly_quotes_is_left_out(folder, key):
+    done = drafted(folder, project(key))
+    assert "write straight ones" in said(done, Disposition.LEFT)[""] and ascii(done.module) == repr(
+        done.module
+    )
 
 
 @pytest.mark.parametrize(
