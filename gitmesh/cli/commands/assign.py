@@ -125,7 +125,7 @@ def draft_assignment(
     # Headings touch a whole file, and would let what an option changes conflict with every other branch.
     if is_new or draft.spread or wishes == Wishes():
         add_assignment_headings(draft, module)
-    if is_new and wishes.moved:
+    if wishes.moved and f"{module.name}@{node}" not in checkout.mesh.assignments:
         _check_not_elsewhere(checkout, module.name, node, wishes.moved)
     if is_new and not wishes.fresh:
         _go_on(draft, module, node, wishes.uses)
