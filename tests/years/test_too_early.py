@@ -308,3 +308,26 @@ def test_no_copy_is_offered_to_the_server_that_it_has_worked_with_since(lived: Y
     house.live(2)
     lived.holds()
     assert not list(lived.world.root("athens").glob("var/lib/gitmesh/arrived/*"))
+
+
+@pytest.mark.parametrize("ways_back", [1, 2])
+def test_a_way_back_that_no_deploy_can_tell_from_a_revert_starts_on_no_older_copy(
+    lived: Year, ways_back: int
+) -> None:
+    """It works at each server in turn, and is pinned to the other before a deploy has heard of that."""
+    house = lived.house
+    says(lived, "pin notes@athens database postgres@delphi", *house.nodes)
+    assert house.do(why(lived, "notes@athens").partition("gitmesh assign")[0])
+    says(lived, "assign notes athens --moved database", "athens")
+    for server in ("postgres@sparta", "postgres@delphi")[:ways_back]:
+        lived.keep()
+        says(lived, f"pin notes@athens database {server}", *house.nodes)
+        says(lived, "assign notes athens --moved database", *house.nodes)
+        said = why(lived, "notes@athens")
+        assert not runs(lived) and f"after {server}, and nothing shows" in said
+        assert house.do(said)
+        house.type(re.findall(r"is meant: (if .*?; fi); ", said)[0])
+        house.pull("athens")
+        assert lived.software[0].at(lived.world).kept() == lived.software[0].words
+    house.settle()
+    lived.holds()

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Collection, Mapping
 
 from msgspec.structs import replace
 
@@ -31,8 +30,9 @@ from gitmesh.host.fill.holes import (
 )
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.fill.result import FilledDeclaration, UnconfirmedStop, assign_command
-from gitmesh.host.node.expectations import ARRIVED, is_stamped_here
+from gitmesh.host.node.expectations import is_stamped_here
 from gitmesh.host.node.outbox import last_confirms, load_outbox
+from gitmesh.host.providers.arrivals import copied_before, forget_ended_moves, note_arrival, why_outdated
 from gitmesh.host.providers.login_checks import MissingStampError, NoCheckError, authenticate
 from gitmesh.host.providers.provision import LONGEST, ProvisionResult, confirms_value
 from gitmesh.trust.documents import Confirm
@@ -107,7 +107,7 @@ def hold_until_copied(
     vault, filler = bundle.verified.trusted.root.roles.vault.seal, Filler(declaration, values)
     for id_, why in filled.resting.items():
         confirmed = last_confirms(load_outbox(root), node_of(id_), vault)
-        resting[id_] = dict(why) | _copied_before(root, declaration, id_, why)
+        resting[id_] = dict(why) | copied_before(root, declaration, id_, why)
         resting[id_] |= _moved_before(declaration, values, confirmed, id_)
     for id_, each in filled.assignments.items():
         for name in sorted(each.spec.bring.keys() & each.spec.checks.keys()):
@@ -116,8 +116,8 @@ def hold_until_copied(
             last = last_confirms(load_outbox(root), node_of(id_), vault).get(check.secret)
             if value is None or (last is not None and last.authenticated and confirms_value(last, value)):
                 continue
-            if writes := unstopped(each.spec.ran_as):
-                resting.setdefault(id_, {})[name] = str(writes)
+            if against := unstopped(each.spec.ran_as) or why_outdated(root, declaration, id_, name):
+                resting.setdefault(id_, {})[name] = str(against)
                 continue
             stamp = each.spec.stamps[name].stamp if name in each.spec.stamps else None
             if stamp is not None and is_stamped_here(root, f"{id_}.{name}", stamp):
@@ -142,30 +142,10 @@ def hold_until_copied(
                 message = f"it is stopped until it can see that {by} has its data: {wrong}"
                 resting.setdefault(id_, {})[name] = message
             else:
-                with suppress(OSError):  # on a full disk it starts all the same
-                    root.update(f"{ARRIVED}/{id_}.{name}", _stamp(each.spec, name))
-    moves = {f"{id_}.{name}" for id_, spec in declaration.assignments.items() for name in spec.bring}
-    for ended in set(root.entries(ARRIVED)) - moves:
-        root.remove(f"{ARRIVED}/{ended}")
+                note_arrival(root, declaration, id_, name)
+    forget_ended_moves(root, declaration)
     ready = {id_: each for id_, each in filled.assignments.items() if id_ not in resting}
     return replace(filled, assignments=ready, resting={**filled.resting, **resting})
-
-
-def _stamp(spec: AssignmentSpec, name: str) -> bytes:
-    return spec.stamps[name].stamp.encode() if name in spec.stamps else b""
-
-
-def _copied_before(root: RootDir, declaration: Declaration, id_: str, names: Iterable[str]) -> dict[str, str]:
-    """By requirement that has worked with this move's copy and only lacks a login there, as after a pin back
-    that was given up, what is said in the place of a copy: that would replace today's data."""
-    spec, found = declaration.assignments[id_], {}
-    for name in (spec.stamps.keys() - spec.moving.keys()).intersection(names):
-        if root.read_if_there(f"{ARRIVED}/{id_}.{name}") == _stamp(spec, name):
-            found[name] = (
-                f"it is stopped until it has a login at {declaration.secrets[f'{id_}.{name}'].by}, where it "
-                "has worked since its data was copied: copy nothing; it starts by itself"
-            )
-    return found
 
 
 def _moved_before(
