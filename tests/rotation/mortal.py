@@ -217,7 +217,7 @@ class Mortal:
             self.chance.choice((self.pull, self.pull, self.dies))(node)
             if self.is_settled() and all(self.version(secret) > before[secret] for secret in asked):
                 return
-        raise AssertionError(f"generation {generation} does not end: {self.states()}")
+        raise AssertionError(f"generation {generation} does not end: {self._why()}")
 
     def settles(self) -> None:
         """Pulls without a fault, until every secret is at rest and the application runs."""
@@ -226,7 +226,11 @@ class Mortal:
                 self.pull(node)
             if self.is_settled():
                 return
-        raise AssertionError(f"the mesh does not come to rest: {self.states()}")
+        raise AssertionError(f"the mesh does not come to rest: {self._why()}")
+
+    def _why(self) -> str:
+        said = {node: self.world.pull(node).conditions for node in NODES if node not in self.off}
+        return f"the vault has {self.states()}, and the nodes say {said}"
 
     # --- how it stands ---------------------------------------------------------------------------------
 
