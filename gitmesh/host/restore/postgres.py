@@ -157,7 +157,9 @@ def _put_in_place(restore: Restore) -> str | None:
 
 
 def _drop(server: DatabaseServer, database: str) -> None:
-    _ask(server, "postgres", _END_SESSIONS.format(database), f'DROP DATABASE IF EXISTS "{database}"')
+    """The psql of a load that was stopped runs on in the container, and may only now connect. `FORCE` ends
+    sessions under the lock that keeps new ones out."""
+    _ask(server, "postgres", f'DROP DATABASE IF EXISTS "{database}" WITH (FORCE)')
 
 
 def _ask(server: DatabaseServer, database: str, *statements: str) -> list[str]:
