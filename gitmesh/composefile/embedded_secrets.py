@@ -113,13 +113,22 @@ ARGUMENTS = tuple(
     )
 )
 """A password that a program takes by its place among the arguments."""
+_OF_ROLE = r"\b(?:CREATE|ALTER)\s+(?:USER|ROLE)\s[^;]{0,200}?\sPASSWORD"
+_PSQL_VARIABLE = r"\\set[ \t]+\w*(?:pass|pw|secret)\w*[ \t]+"
+SQL_LOGIN = re.compile(
+    rf"(?i)(?:\bIDENTIFIED\s+(?:(?:WITH|VIA)\s+\w+\s+)?(?:BY|AS|USING)\s+|{_OF_ROLE}\s+|{_PSQL_VARIABLE}"
+    r"|\bSET\s+PASSWORD\s+(?:FOR\s+\S+\s*)?=\s*)(?:PASSWORD\s*\(?\s*)?(?P<value>[^\s;]+)"
+)
+"""Where SQL takes a password, with whatever stands there."""
 LOGINS = ARGUMENTS + tuple(
     re.compile(each)
     for each in (
         rf"(?i)(?P<head>\bIDENTIFIED\s+(?:WITH\s+\w+\s+)?BY\s+{_QUOTE}){_QUOTED}",
-        rf"(?i)(?P<head>\b(?:CREATE|ALTER)\s+(?:USER|ROLE)\s[^;]{{0,200}}?\sPASSWORD\s+(?P<quote>')){_QUOTED}",
+        rf"(?i)(?P<head>{_OF_ROLE}\s+E?(?P<quote>'|\$\w*\$)){_QUOTED}",
         rf"(?i)(?P<head>\bSET\s+PASSWORD\s+(?:FOR\s+\S+\s*)?=\s*{_QUOTE}){_QUOTED}",
         rf"(?i)(?P<head>\b(?:PASSWORD|crypt)\s*\(\s*(?P<quote>')){_QUOTED}",
+        rf"""(?i)(?P<head>(?:=|\bUSING)\s*PASSWORD\s*\(\s*(?P<quote>")){_QUOTED}""",
+        rf"(?i)(?P<head>{_PSQL_VARIABLE}(?P<quote>')){_QUOTED}",
         rf"(?P<head>\b(?:PDO|mysqli|mysqli_connect)\([^,()]+,[^,()]+,\s*{_QUOTE}){_QUOTED}",
         r"(?m)(?P<head>^user \S+ (?:\S+ )*?>)(?P<value>\S+)",  # Redis
         r"(?m)(?P<head>^[ \t]*stats auth [\w.-]+:)(?P<value>\S+)",  # HAProxy

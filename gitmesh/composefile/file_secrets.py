@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from copy import deepcopy
 from dataclasses import fields
 
+from gitmesh.composefile.embedded_secrets import SQL_LOGIN, SQL_WORD
 from gitmesh.composefile.literal import Syntax, is_comment, literal_end, only_refers, syntax_of
 from gitmesh.composefile.scene import ImportContext
 from gitmesh.composefile.sensitive import ComposeSecret, Secrets
@@ -28,6 +29,8 @@ _KEY = re.compile(
 _ASSIGNED = re.compile(r"(?m)^[ \t]*\$+\w+(?= += )")
 """The name of a variable as PHP sets it: no value, however odd it reads."""
 _INSERT = re.compile(r"(?i)\bINSERT\s+INTO\s+\S+\s*\((?P<columns>[^()]*)\)\s*VALUES\s*\([^;]*")
+_FILLED_IN = re.compile(r"""[\\"']*(?:\$(?!\w*\$)|[:%?@`{<]|$)""")
+"""What begins a variable of a shell, of psql or of a template; or is an empty text."""
 _MOST_LINES = 12
 
 
@@ -60,7 +63,7 @@ def without_secrets(
     hidden = secrets.without_sure(join_literals([*pieces, text[position:]]), whole.at)
     drawn = set(drawn_words(_ASSIGNED.sub("", format_text(hidden))))
     doubted |= {number for number, line in enumerate(text.split("\n"), 1) if drawn & {*drawn_words(line)}}
-    doubted |= _inserted_passwords(text, hidden) if syntax is Syntax.SQL else set()
+    doubted |= _passwords_of_sql(text, hidden, syntax)
     if doubted:
         lines = ", ".join(map(str, sorted(doubted)[:_MOST_LINES])) + (" …" * (len(doubted) > _MOST_LINES))
         why = (
@@ -71,15 +74,21 @@ def without_secrets(
     return hidden
 
 
-def _inserted_passwords(text: str, hidden: Text) -> set[int]:
-    """The lines at which rows are given for a column that is called as a secret is, and nothing of
-    them has become an answer."""
+def _passwords_of_sql(text: str, hidden: Text, syntax: Syntax) -> set[int]:
+    """The lines at which SQL sets a password, however that is quoted, or gives rows for a column that is
+    called as a secret is, and nothing of it has become an answer."""
     clear = "".join(each for each in hidden if isinstance(each, str))
-    return {
-        text.count("\n", 0, found.start()) + 1
-        for found in _INSERT.finditer(text)
-        if any(map(ends_as_secret, re.findall(r"\w+", found["columns"]))) and found[0] in clear
-    }
+    logins = (
+        each
+        for each in SQL_LOGIN.finditer(text)
+        if not (SQL_WORD.fullmatch(each["value"]) or _FILLED_IN.match(each["value"]))
+    )
+    rows = (
+        each
+        for each in _INSERT.finditer(text if syntax is Syntax.SQL else "")
+        if any(map(ends_as_secret, re.findall(r"\w+", each["columns"])))
+    )
+    return {text.count("\n", 0, each.start()) + 1 for each in (*logins, *rows) if each[0] in clear}
 
 
 def _answer(

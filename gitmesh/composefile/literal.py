@@ -94,7 +94,9 @@ def literal_end(text: str, start: int, end: int, syntax: Syntax) -> int | None:
         return None
     if re.match(r"\s*(?:\"{3}|'{3})", text[end:]) and text[:start].rstrip().endswith(('"""', "'''")):
         return end
-    if before.endswith(("'", '"')):
+    if syntax is Syntax.SQL and (tag := re.search(r"\$\w*\$$", before)):  # PostgreSQL's dollar quotes
+        is_whole = after.startswith(tag[0])
+    elif before.endswith(("'", '"')):
         is_whole = _is_quoted(before, value, after, syntax)
     else:
         is_whole = _is_bare(before, value, after, syntax)

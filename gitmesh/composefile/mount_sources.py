@@ -18,7 +18,7 @@ from gitmesh.composefile.file_secrets import without_secrets
 from gitmesh.composefile.forms import NEAR
 from gitmesh.composefile.keys import size, user_in
 from gitmesh.composefile.ledger import UnsupportedValueError
-from gitmesh.composefile.mounts import MountSource, text_of
+from gitmesh.composefile.mounts import LARGEST, MountSource, text_of
 from gitmesh.composefile.quoting import quotable
 from gitmesh.composefile.scene import ImportContext, image_of, is_store
 from gitmesh.composefile.sources import ServiceMount, is_project_folder
@@ -386,8 +386,9 @@ def put_file(
     that is a private key is handed over."""
     about, text, files = f"{part}.volumes", text_of(path), into.setdefault("files", {})
     if text is None:
+        why = "is too large:" if path.stat().st_size > LARGEST else "is no text in UTF-8: save it so, or else"
         how = "move it into a folder, mount that folder instead, and import again"
-        context.account.leave(at, about, f"{path} is too large, or no text: {how}")
+        context.account.leave(at, about, f"{path} {why} {how}")
         return
     _ask_of_certificate(context, at, about, target, text)
     if _PRIVATE.search(text) or _is_secret_file(context.project.parts[part], target, text):
