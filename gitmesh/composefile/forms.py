@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from gitmesh.composefile.value import UNSET, ComposeProblem, ComposeValue, blank_unset, scalar_text
+from gitmesh.composefile.value import UNSET, ComposeProblem, ComposeValue, blank_unset, scalar_text, scalars
 
 Problems = list[ComposeProblem]
 _PORT = re.compile(
@@ -20,6 +20,9 @@ _RANGE = re.compile(r"([0-9]+)-([0-9]+)")
 _MODE = re.compile(r"(?:ro|rw|nocopy|z|Z|r?private|r?shared|r?slave|cached|delegated|consistent)")
 _VARIABLE = re.compile(r"[A-Za-z_][\w.-]*=")
 _CURLY = re.compile("^[\u2018-\u201f]|[\u2018-\u201f]$")
+_RUN_ON = re.compile(r"[,;#]|\s(?:[.~]?/|r[ow]$)|\s$")
+"""In the path of a mount, what was meant to end it. A blank alone is none: `/media/TV Shows`."""
+_COMMANDS = frozenset(("command", "entrypoint", "healthcheck"))
 _NO_PAIRS = frozenset((
     "volumes", "env_file", "cap_add", "cap_drop", "ports", "expose", "tmpfs", "devices", "dns", "dns_search",
     "depends_on", "networks", "links", "external_links", "group_add", "profiles", "configs", "secrets",
@@ -44,24 +47,30 @@ def long_form(part: ComposeValue, base: Path, problems: Problems) -> ComposeValu
             entries[key] = value
         elif value.content is not None:
             entries[key] = form(value, base, problems)
+        if key in _COMMANDS and key in entries and _has_curly_quotes(entries[key], f"`{key}`", problems):
+            del entries[key]
     return part.of(entries)
 
 
 def _without_slips(key: str, value: ComposeValue, problems: Problems) -> ComposeValue:
     """A list without the `NAME=value` items that slipped into it, whose values may be secret, and without
-    those in curly quotes, which would be a part of a path or a name."""
+    those in curly quotes."""
     rest = []
     for each in value.items:
         if found := _VARIABLE.match(each.text):
             message = f"`{found[0]}…` under `{key}` looks like a variable"
             problems.append(ComposeProblem(each.at, message, "put it under `environment`"))
-        elif _CURLY.search(each.text):
-            problems.append(
-                ComposeProblem(each.at, f"one of `{key}` is in curly quotes", "write straight ones")
-            )
-        else:
+        elif not _has_curly_quotes(each, f"one of `{key}`", problems):
             rest.append(each)
     return value if len(rest) == len(value.items) else value.of(rest)
+
+
+def _has_curly_quotes(value: ComposeValue, what: str, problems: Problems) -> bool:
+    """Whether any of its texts begins or ends with one, which would be a part of a path, a name or a word."""
+    found = next((each for each in scalars(value) if _CURLY.search(each.text)), None)
+    if found is not None:
+        problems.append(ComposeProblem(found.at, f"{what} has curly quotes", "write straight ones"))
+    return found is not None
 
 
 # --- lists and maps --------------------------------------------------------------------------------------
@@ -225,6 +234,10 @@ def _volume(value: ComposeValue, problems: Problems) -> ComposeValue | None:
     if source and not target.startswith(("/", UNSET)):
         why = "the path in the container comes second, and begins with `/`"
         problems.append(ComposeProblem(value.at, why, "write `name:/path` or `./folder:/path`"))
+        return None
+    if _RUN_ON.search(target) or any(re.search(r"[/\s;#]|read-?only", each) for each in mode):
+        why = "more than a path follows the `:`, so what the service writes would not be kept here"
+        problems.append(ComposeProblem(value.at, why, "write `- ./folder:/path`, or with `:ro`, a line each"))
         return None
     # No volume has a `/` in its name, so `data/files` lacks only its `./`.
     is_path = source.startswith((UNSET, ".", "~")) or "/" in source

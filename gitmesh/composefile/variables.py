@@ -95,7 +95,8 @@ def put_variables(context: ImportContext, part: str, into: dict[str, Json]) -> N
         if UNSET in setting.text and fields_read(text, "web"):
             why = "no file gives it a whole value, so it has the route's address: was it another one?"
             context.account.ask(setting.at, about, why)
-        if not context.project.runs and (doubt := _doubt(name, text)):
+        # Of `TZ` the module has the mesh's, and nothing of what went on behind it.
+        if not context.project.runs and (doubt := _doubt(name, (zone,) if zone else text)):
             context.account.ask(setting.at, about, doubt)
 
 
@@ -130,7 +131,7 @@ def _doubt(name: str, value: Text) -> str:
     text = with_placeholders(value)
     if not text and needs_value(name):
         return "it is empty; if it needs a value, give it one in your files, and import again"
-    if re.match(r"(?!-)[^\s=]+ [A-Z]+_[A-Z0-9_]+=", text):
+    if re.match(r"(?!-)[^\s=]+ [A-Z][A-Z0-9_]{2,}=", text):
         return "its value goes on with what looks like another variable: is a `-` missing in the next line?"
     if re.fullmatch("[\u201c\u201e\u2018].*[\u201d\u201c\u2019]", text):
         return "its curly quotes are a part of its value: are they meant?"

@@ -27,6 +27,7 @@ _SECTION = re.compile(r"(services|volumes|networks|configs|secrets|include|name|
 _PART = re.compile(r"""( +)["']?([\w.-]+)["']?:\s*(?:$|[#&*{])""")
 _KEY = re.compile(r"([ \t]+)([a-z_]+|x-[\w.-]*|<<):(?:\s|$)")
 _IMAGE = re.compile(r""" +image: +(["']?)\w[\w./:@-]*\w\1(?:\s+#.*)?\s*""")
+_NEXT_ITEM = re.compile(r"\n\s*[-\u2013\u2014\u2022][ \t]")
 CONFLICT = re.compile(r"<{7} |={7}\s*$|>{7} ")
 OPEN_MERGE = "git has left two versions here: finish the merge"
 
@@ -173,6 +174,8 @@ def _fault(error: MarkedYAMLError, lines: list[str], file: str, before: int = 0)
             return ComposeLine(
                 file, number
             ), "a no-break space, as from a web page, where only spaces may stand"
+        if re.match(r" *[\u2013\u2014\u2022] ", line):
+            return ComposeLine(file, number), "a long dash or a bullet, as from a web page: write `-`"
     return ComposeLine(file, before + _line_of(error)), _error_message(error)
 
 
@@ -216,9 +219,23 @@ class _Reader:
         if isinstance(node, ScalarNode):
             return ComposeValue(None if tag == "reset" else _scalar(node), at, tag)
         if isinstance(node, SequenceNode):
-            return ComposeValue([self.value(each, _line(each), depth + 1) for each in node.value], at, tag)
+            items = (each for each in node.value if not self._swallows_the_next(each))
+            return ComposeValue([self.value(each, _line(each), depth + 1) for each in items], at, tag)
         assert isinstance(node, MappingNode)
         return ComposeValue(self._map(node, depth), at, tag)
+
+    def _swallows_the_next(self, item: Any) -> bool:
+        """Whether an item goes on with a line that was meant as the next one. YAML makes one text of both."""
+        if not isinstance(item, ScalarNode) or item.style:
+            return False
+        written = item.start_mark.buffer[item.start_mark.pointer : item.end_mark.pointer]
+        found = _NEXT_ITEM.search(written)
+        if found:
+            at = ComposeLine(self.file, _line(item) + written.count("\n", 0, found.end()))
+            why = f"indented further than line {_line(item)}, it is one text with that; both are left out"
+            how = "put its `-` right below the other"
+            self.problems.append(ComposeProblem(at, why, how, hides_settings="=" in written))
+        return found is not None
 
     def _map(self, node: Any, depth: int) -> dict[str, ComposeValue]:
         own: dict[str, ComposeValue] = {}

@@ -458,6 +458,10 @@ def test_a_login_in_one_variable_may_be_stored_at_the_first_start(folder):
         ("a.sql", "SET PASSWORD FOR 'g'@'%' = PASSWORD('sunflower24');"),
         ("a.sql", "set password for g = 'sunflower24';"),
         ("a.sql", "ALTER USER g IDENTIFIED VIA ed25519 USING PASSWORD('sunflower24');"),
+        ("a.sql", """SET PASSWORD FOR 'g'@'%' = PASSWORD("sunflower24");"""),
+        ("a.sql", "CREATE ROLE g LOGIN PASSWORD E'sunflower24';"),
+        ("a.sql", "CREATE ROLE g LOGIN PASSWORD $pw$sunflower24$pw$;"),
+        ("a.sql", "\\set db_password 'sunflower24'\nALTER ROLE g PASSWORD :'db_password';"),
         ("a.sh", "mysql <<EOF\nSET PASSWORD FOR g = PASSWORD('sunflower24');\nEOF\n"),
         ("a.php", "<?php $db = new PDO('pgsql:host=x', 'shop', 'sunflower24');"),
         ("a.yml", "url: https://push.example.net/send?auth=sunflower24&to=me"),
@@ -475,6 +479,8 @@ def test_a_password_in_code_is_found_however_that_is_spelt(folder, file, text):
     [
         ("a.sql", "CREATE TABLE users (\n  password text,\n  token uuid,\n  passwd citext,\n  name text\n);"),
         ("a.sql", "ALTER USER g PASSWORD EXPIRE;\nALTER ROLE h PASSWORD NULL;"),
+        ("a.sql", "ALTER ROLE g PASSWORD :'given';\nALTER USER h IDENTIFIED BY '';"),
+        ("a.sh", """psql -c "CREATE ROLE g PASSWORD '$DB_PASSWORD'"\n"""),
         ("a.sql", "SELECT 1 FROM users\nWHERE\npassword = p_password\n;"),
         ("a.sh", "psql <<EOF\nCREATE TABLE users (\n  password varchar(60),\n  name text\n);\nEOF\n"),
     ],
@@ -491,7 +497,33 @@ def test_the_line_of_a_password_in_a_row_is_named(folder):
     assert all(each.get("module") != "secret" for each in done.module["requires"].values())
 
 
-@pytest.mark.parametrize("key", ["volumes: [“./data:/data”]", "tmpfs: [“/run”]", "cap_add: [“NET_ADMIN”]"])
+@pytest.mark.parametrize(
+    ("file", "line"),
+    [
+        ("a.sql", "CREATE USER j IDENTIFIED BY \u2018daisy\u2019;"),
+        ("a.sql", "CREATE USER k WITH PASSWORD daisy;"),
+        ("a.sql", "\\set db_password daisy"),
+        ("a.sh", "sqlplus <<< 'CREATE USER k IDENTIFIED BY daisy;'"),
+    ],
+)
+def test_the_line_of_a_password_that_is_in_no_known_quotes_is_named(folder, file, line):
+    files = {file.replace(".", "__"): f"\n{line}\n"}
+    done = drafted(folder, project(f"volumes: ['./{file}:/{file}:ro']"), **files)
+    assert f"line 2 of /{file} may have a secret" in repr(done)
+
+
+@pytest.mark.parametrize(
+    "key",
+    [
+        "volumes: [“./data:/data”]",
+        "volumes: [{type: bind, source: “./a.yml”, target: /a.yml}]",
+        "tmpfs: [“/run”]",
+        "cap_add: [“NET_ADMIN”]",
+        "command: serve --password “two words”",
+        "entrypoint: [“run”]",
+        "healthcheck: {test: “curl -f localhost”}",
+    ],
+)
 def test_an_entry_in_curly_quotes_is_left_out(folder, key):
     done = drafted(folder, project(key))
     assert "write straight ones" in said(done, Disposition.LEFT)[""] and ascii(done.module) == repr(

@@ -54,3 +54,34 @@ def test_a_mistyped_item_is_left_out_alone_with_its_right_form(tmp_path, keys, a
     done = drafted(tmp_path, f"services: {{web: {{image: a/b:1, {keys}}}}}")
     (left,) = done.account.of(Disposition.LEFT)
     assert answer in left.message and done.module["containers"]["web"]["env"] == {"A": "1"}
+
+
+@pytest.mark.parametrize("dash", ["-", "\u2013"])
+@pytest.mark.parametrize(("key", "items"), [("volumes", ("./a:/a", "/b")), ("environment", ("A=1", "B=2"))])
+def test_an_item_that_is_indented_too_far_is_no_part_of_the_one_above(tmp_path, key, items, dash):
+    lines = f"    {key}:\n      - {items[0]}\n        {dash} {items[1]}\n"
+    done = drafted(tmp_path, f"services:\n  a:\n    image: a/b:1\n{lines}")
+    (left,) = done.account.of(Disposition.LEFT)
+    assert left.at.line == 6 and "indented further than line 5" in left.message
+    assert not done.module["containers"]["a"].keys() & {"env", "mounts"}
+
+
+@pytest.mark.parametrize("end", [",", "#my data", ";ro", " ro", " ./b:/b", " /b", ":readonly"])
+def test_a_mount_whose_path_runs_on_is_left_out(tmp_path, end):
+    done = drafted(tmp_path, f"services: {{a: {{image: a/b:1, volumes: ['./a:/a{end}', './c:/c - d e:z']}}}}")
+    (left,) = done.account.of(Disposition.LEFT)
+    assert "more than a path" in left.message
+    assert list(done.module["containers"]["a"]["mounts"]) == ["/c - d e"]
+
+
+@pytest.mark.parametrize("name", ["TZ", "SITE"])
+def test_a_variable_without_its_dash_is_asked_about(tmp_path, name):
+    lines = f"    environment:\n      - {name}=UTC\n        DEBUG=1\n"
+    done = drafted(tmp_path, f"services:\n  a:\n    image: a/b:1\n{lines}")
+    assert any("is a `-` missing" in each.message for each in done.account.of(Disposition.ASKS))
+
+
+def test_a_long_dash_before_an_item_is_called_so(tmp_path):
+    lines = "    volumes:\n      - ./a:/a\n      \u2013 ./b:/b\n"
+    (left,) = drafted(tmp_path, f"services:\n  a:\n    image: a/b:1\n{lines}").account.of(Disposition.LEFT)
+    assert left.at.line == 6 and "write `-`" in left.message
