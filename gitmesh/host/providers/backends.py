@@ -27,7 +27,7 @@ def backend_of(
     provision: ProvisionSpec,
     applying: Mapping[str, SecretValue],
     enter: AssignmentShellOpener | None,
-    root: Path = Path("/"),
+    root: Path,
 ) -> Backend | None:
     """How to reach what is behind a provision; None where its administrator's secret has not come yet."""
     admin = None if provision.admin is None else applying.get(provision.admin)

@@ -125,7 +125,7 @@ def provide(
     again. The old logins of `urgent` secrets end at once, with their sessions. `root` is the node's.
     """
     provision_result = ProvisionResult()
-    applying = change_administrators(declaration, running, applying, provision_result, enter)
+    applying = _change_administrators(declaration, running, applying, provision_result, enter, root)
     for id_, spec in sorted(declaration.assignments.items()):
         for contract, provision in spec.provides.items():
             if provision.adapter is None or provision.adapter in _OURS or id_ not in running:
@@ -173,12 +173,13 @@ def provide(
     return provision_result
 
 
-def change_administrators(
+def _change_administrators(
     declaration: Declaration,
     running: Collection[str],
     applying: Mapping[str, SecretValue],
     provision_result: ProvisionResult,
-    enter: AssignmentShellOpener | None = None,
+    enter: AssignmentShellOpener | None,
+    root: Path,
 ) -> dict[str, SecretValue]:
     """Change the administrators' secrets that are to be changed, and return `applying` with those in force.
 
@@ -197,7 +198,7 @@ def change_administrators(
             found[name] = value.beside
             try:
                 adapter = adapter_of(provision, enter)
-                backend = backend_of(declaration, id_, provision, found, enter)
+                backend = backend_of(declaration, id_, provision, found, enter, root)
                 if backend is not None:
                     adapter.apply(backend, value.value)
                     found[name] = replace(value, beside=None)
