@@ -233,7 +233,7 @@ class _AssignmentRun:
         self._directories = directories_of(root, runtime, filled, now)
         self._items: dict[str, RuntimeFile] = files_of(filled) | dict(runtime.items(filled))
         self._there: dict[str, str] = {}
-        self._seen = self._try("observe", lambda: self._there.update(runtime.observe(self.id)))
+        self._seen = self._try("its containers", lambda: self._there.update(runtime.observe(self.id)))
         self._edited = set(self._before.edited)
         self._decisions: dict[str, Decision] = {}
         self._running: dict[str, ContainerFingerprint] = {}
@@ -482,7 +482,7 @@ class _RemovedAssignment:
     def stop(self) -> None:
         """Take its containers away."""
         there: list[str] = []
-        _tried(self._placement, "observe", lambda: there.extend(self._runtime.observe(self.id)))
+        _tried(self._placement, "its containers", lambda: there.extend(self._runtime.observe(self.id)))
         for name in sorted(there):
             if _tried(self._placement, _subject(name), partial(self._runtime.stop, self.id, name)):
                 self._stopped.append(name)
