@@ -77,6 +77,7 @@ def dotted_names(_path, text):
         if not module or last in ("py", "json", "yaml", "md"):
             continue
         is_key = len(parts) == 2 and parts[0] in ("deploy", "vault")  # as `deploy.keep` of mesh.yaml
+        is_key |= name == "core.fsync"  # git's
         ours = not is_key and (ROOT / "gitmesh" / parts[0]).is_dir()
         if (ours or re.fullmatch(r"(?:[A-Z][a-z]+)+", last)) and not _resolves(parts):
             yield name

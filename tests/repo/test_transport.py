@@ -275,6 +275,18 @@ def test_a_ref_that_is_broken_at_the_server_is_no_damage_here(served: Path, own:
         push(own, str(served), [Update("refs/heads/x", commit(own, b"x"), expect="")], atomic=True)
 
 
+def test_an_empty_ref_at_the_server_is_named_with_what_mends_it(served: Path, own: Path) -> None:
+    (served / ATHENS).parent.mkdir(parents=True, exist_ok=True)
+    (served / ATHENS).write_text("")
+    updates = [Update("refs/heads/x", commit(own, b"x"), expect="")]
+    with pytest.raises(RemoteError, match="a power cut"):
+        fetch(own, str(served), [ATHENS])
+    with pytest.raises(RemoteError, match=f"{ATHENS} is broken there") as raised:
+        push(own, str(served), updates)
+    subprocess.run(["sh", "-c", raised.value.command], cwd=served, check=True)
+    push(own, str(served), updates)
+
+
 @pytest.mark.parametrize(
     "framed",
     [

@@ -20,6 +20,7 @@ from gitmesh.host.node.home import ETC, HOME
 from gitmesh.host.node.installation import NODE_FILE
 from gitmesh.host.node.outbox import ON_DISK
 from gitmesh.host.node.state import SERVED
+from gitmesh.repo.git.run import RECEIVER
 
 _AS_GIT = "runuser -u git --"
 _ACCOUNT = f"id git || useradd --system --create-home --home-dir {GIT_HOME} --shell /bin/sh git"
@@ -42,8 +43,7 @@ _SETTINGS = {
     "gitmesh.program": PROGRAM,
     "receive.fsckObjects": "true",
     "receive.maxInputSize": "50m",
-    "receive.unpackLimit": "1",
-    "gc.cruftPacks": "true",
+    **RECEIVER,
 }
 
 

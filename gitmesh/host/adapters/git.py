@@ -15,7 +15,7 @@ from pathlib import PurePosixPath
 from gitmesh.core.model.declaration import AccountSpec, AccountsSpec
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import RejectedError
-from gitmesh.repo.git.run import TIDY
+from gitmesh.repo.git.run import AS_RECEIVER
 from gitmesh.trust.keys import InvalidKeyError
 from gitmesh.trust.sshsig import PLAIN, SshKey
 
@@ -60,7 +60,7 @@ def account_line(repo: str, node: str, account: AccountSpec) -> str:
     hooks = f"{repo}/{HOOKS}"
     limit = VAULT_LIMIT if account.vault else PUSH_LIMIT
     settings = f"-c core.hooksPath={hooks} -c receive.fsckObjects=true -c receive.maxInputSize={limit}"
-    settings += f" {TIDY}"
+    settings += f" {AS_RECEIVER}"
     named = f"GITMESH_NODE={node}" + " GITMESH_VAULT=1" * account.vault
     command = (
         # The newest protocol sends a node its own refs alone, also where sshd passes no GIT_PROTOCOL on.

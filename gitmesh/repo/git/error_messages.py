@@ -68,6 +68,8 @@ _NEVER_BACK = "[remote rejected] (non-fast-forward)"
 _IN_THE_WAY = re.compile(r"'[^']*' exists; cannot create '[^']*'")
 """git has no branch `a` beside a branch `a/b`."""
 _LOCK = re.compile(r"Unable to create '([^'\n]{1,300}\.lock)': File exists")
+_BROKEN_REF = re.compile(r"not our ref 0{40}|remote: fatal: bad object (refs/\S{1,300})")
+"""What a server says at a fetch, and at a push, while the file of one of its refs is empty."""
 _OVERTAKEN = re.compile(r"cannot lock ref '([^']*)': (.*(?:but expected|[Ff]ile exists|already exists).*)")
 """Of an atomic push the status lines say only that it failed, and the server's own why."""
 _KNOWN_IN = re.compile(r"^Offending \S+ key in (.+):\d+\s*$", re.MULTILINE)
@@ -84,6 +86,11 @@ def failure(errors: str, url: str, repo: Path | None, config: Path | None = None
         return RemoteError(f"{shown}: {OTHER_NAMES}", "git init --bare --object-format=sha1 FOLDER")
     if "Host key verification failed" in clean or "HOST IDENTIFICATION HAS CHANGED" in clean:
         return _host_key(clean, url)
+    if broken := _BROKEN_REF.search(clean):
+        return RemoteError(
+            f"{shown}: {broken[1] or 'a ref'} is broken there; a power cut may have left its file empty",
+            "find refs -type f -size 0 -delete  # in that repository; then: git fsck",
+        )
     own = _own_lines(clean)
     if repo and not _blames_remote(clean) and any(sign in own for sign in _LOCAL_DAMAGE):
         return DamagedRepoError(f"{repo} is damaged: {last_line(own)}", f"git --git-dir={repo} fsck --full")

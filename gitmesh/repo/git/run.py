@@ -21,9 +21,11 @@ from msgspec import Struct
 OWN_CONFIG = "gitmesh.config"
 """In a repository made by `init_bare`: the only git configuration that stands in for the user's own."""
 OTHER_NAMES = "git names its objects there by SHA-256, which gitmesh does not read"
-TIDY = "-c receive.unpackLimit=1 -c gc.cruftPacks=true"
-"""Settings of a git that takes pushes: what machines said before is named by no ref any more, and is packed
-until it is old enough to go. As a file each it would soon keep git from cleaning up."""
+RECEIVER = {"receive.unpackLimit": "1", "gc.cruftPacks": "true", "core.fsync": "committed,reference"}
+"""Settings of a git that takes pushes. What machines said before is named by no ref any more, and is packed
+until it is old enough to go: as a file each it would soon keep git from cleaning up. A ref that is not synced
+may be an empty file after a power cut, and git takes no push at all beside one."""
+AS_RECEIVER = " ".join(f"-c {name}={value}" for name, value in RECEIVER.items())
 _NOT_INHERITED = re.compile(r"GIT_|LANGUAGE$|LC_")
 _QUARANTINE = ("GIT_QUARANTINE_PATH", "GIT_OBJECT_DIRECTORY", "GIT_ALTERNATE_OBJECT_DIRECTORIES")
 _FOREIGN = re.compile(r"detected dubious ownership in repository at '([^']*)'")

@@ -20,8 +20,8 @@ from msgspec import Struct
 
 from gitmesh.repo.git.error_messages import failure, last_line, local_disk_error, lock_file, push_failure
 from gitmesh.repo.git.run import (
+    AS_RECEIVER,
     OWN_CONFIG,
-    TIDY,
     Access,
     DamagedRepoError,
     DiskFullError,
@@ -217,7 +217,7 @@ def push(
     arguments = (
         ["push", "--porcelain", "--no-verify", "--no-signed", "--no-follow-tags", "--recurse-submodules=no"]
         + ["--atomic"] * atomic
-        + [f"--receive-pack=git {TIDY} receive-pack"] * is_local(remote_url)
+        + [f"--receive-pack=git {AS_RECEIVER} receive-pack"] * is_local(remote_url)
         + [*leases, "--", remote_url, *specs]
     )
     limits, access = limits or ResourceLimits(), access or Access()
