@@ -94,6 +94,10 @@ class Server:
         os.killpg(self.running.pid, signal.SIGKILL)
         self.running.wait(self.patience)
         self.running = None
+        # A broker outlives its script by a moment, and `start` would take its port for the next one's.
+        until = time.monotonic() + self.patience
+        while is_open(self.port) and time.monotonic() < until:
+            time.sleep(0.02)
 
 
 def is_open(port: int) -> bool:
