@@ -25,7 +25,7 @@ from gitmesh.host.adapters.redis_session import RedisSession
 from gitmesh.trust.secret import Secret
 from tests.host.benches import PASSWORDS, credential, eventually
 from tests.host.server_benches import RedisBench
-from tests.host.servers import ADMIN
+from tests.host.servers import ADMIN, redis_backend, redis_in, thrown_away
 
 pytestmark = pytest.mark.real
 
@@ -407,3 +407,24 @@ def test_consumers_are_served_and_lost_keys_named_where_config_is_disabled(real:
         admin.run("FLUSHALL")
     (said,) = real.adapter.inventory(real.backend).remarks
     assert "it has lost the keys of" in said
+
+
+@pytest.mark.rule("D4")
+def test_the_administrators_password_counts_once_it_is_saved():
+    with thrown_away(redis_in) as server:
+        backend, new = redis_backend(server), Secret("GMCANARY new")
+        users, aside = server.folder / "users.acl", server.folder / "aside"
+        users.rename(aside)
+        users.mkdir()  # no file can take its place
+        with pytest.raises(RejectedError):
+            Redis().apply(backend, new)
+        assert not Redis().inventory(backend).failures, "the one before is in force"
+        users.rmdir()
+        aside.rename(users)
+
+        with RedisSession(backend.address, backend.port, "default", backend.admin) as killed:
+            killed.run("ACL", "SETUSER", "default", "resetpass", ">GMCANARY new")
+        Redis().apply(backend, new)
+        server.stop()
+        server.start()
+        assert not Redis().inventory(replace(backend, admin=new)).failures

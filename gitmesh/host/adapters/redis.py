@@ -165,13 +165,18 @@ class Redis:
         try:
             session = RedisSession(address, port, login, current, limit=self._limit)
         except RejectedError:
-            pass  # `value` may be in force already, from before a kill; whether it is, the last line tells
+            pass  # `value` may be in force already, from before a kill; whether it is, the last session tells
         else:
             with session:
                 session.run("ACL", "SETUSER", login, "resetpass", _digest(value))
-                _save(session)
-        with RedisSession(address, port, login, value, limit=self._limit):
-            pass
+                try:
+                    _save(session)
+                except RejectedError:
+                    # The node goes on with the one before, and a restart would bring that back.
+                    session.run("ACL", "SETUSER", login, "resetpass", _digest(current))
+                    raise
+        with RedisSession(address, port, login, value, limit=self._limit) as session:
+            _save(session)  # a kill may have come before that
 
     def _administration(self, backend: Backend) -> RedisSession:
         return self._session(backend, *administrator("redis", backend))
