@@ -381,7 +381,7 @@ def _image(context: ImportContext, part: str, value: ComposeValue) -> str:
         context.account.take(image.at, f"{part}.image", f"{name}, with the digest that it has now")
         return f"{name}@{seen.digest}"
     why = context.unseen.get(name, "its registry was not asked")
-    how = "once it answers, import again with --yes, which takes its user and ports too; for the digest alone"
+    how = "mend that and import again with --yes, which takes its user and ports too; for the digest alone"
     context.account.ask(image.at, f"{part}.image", f"its digest: {why}; {how}", "gitmesh image pin")
     return name
 

@@ -12,7 +12,7 @@ from copy import deepcopy
 from dataclasses import fields
 
 from gitmesh.composefile.embedded_secrets import SQL_LOGIN, SQL_WORD
-from gitmesh.composefile.literal import Syntax, is_comment, literal_end, only_refers, syntax_of
+from gitmesh.composefile.literal import Syntax, is_comment, literal_end, only_refers, plain_view, syntax_of
 from gitmesh.composefile.scene import ImportContext
 from gitmesh.composefile.sensitive import ComposeSecret, Secrets
 from gitmesh.composefile.texts import format_text, join_literals, replace_matches
@@ -50,12 +50,12 @@ def without_secrets(
     pieces: list[str | Ref] = []
     doubted: set[int] = set()
     position = 0
-    for start, found, secret in _finds(context, whole):
+    for start, found, secret, view in _finds_in_views(context, whole, syntax):
         if start < position:
             continue
-        end = found if secrets.is_sure(text[start:found]) else literal_end(text, start, found, syntax)
+        end = found if secrets.is_sure(text[start:found]) else literal_end(view, start, found, syntax)
         if end is None:
-            if not only_refers(text, start, syntax):
+            if not only_refers(view, start, syntax) and (view is text or not is_comment(text, start, syntax)):
                 doubted.add(text.count("\n", 0, start) + 1)
             continue
         pieces += [text[position:start], *_answer(context, whole, start, end, secret, syntax)]
@@ -106,6 +106,18 @@ def _answer(
         secret.in_doubt = found.in_doubt
     secret.aliases |= found.aliases
     return secrets.read(secret)
+
+
+def _finds_in_views(
+    context: ImportContext, whole: ComposeValue, syntax: Syntax
+) -> list[tuple[int, int, ComposeSecret, str]]:
+    """The finds in the text, and those on one line that only its plain view shows, each with its view."""
+    view = plain_view(whole.text, syntax)
+    finds = {start: (start, end, secret, whole.text) for start, end, secret in _finds(context, whole)}
+    for start, end, secret in _finds(context, whole.of(view)) if view != whole.text else ():
+        if "\n" not in view[start:end]:
+            finds.setdefault(start, (start, end, secret, view))
+    return [finds[start] for start in sorted(finds)]
 
 
 def _finds(context: ImportContext, whole: ComposeValue) -> Iterator[tuple[int, int, ComposeSecret]]:

@@ -19,7 +19,7 @@ _PORT = re.compile(
 _RANGE = re.compile(r"([0-9]+)-([0-9]+)")
 _MODE = re.compile(r"(?:ro|rw|nocopy|z|Z|r?private|r?shared|r?slave|cached|delegated|consistent)")
 _VARIABLE = re.compile(r"[A-Za-z_][\w.-]*=")
-_CURLY = re.compile("^[\u2018-\u201f]|[\u2018-\u201f]$")
+_TYPESET = re.compile("^[\u2018-\u201f]|[\u2018-\u201f]$|^[\u2013\u2014]\\w")
 _RUN_ON = re.compile(r"[,;#]|\s(?:[.~]?/|r[ow]$)|\s$")
 """In the path of a mount, what was meant to end it. A blank alone is none: `/media/TV Shows`."""
 _COMMANDS = frozenset(("command", "entrypoint", "healthcheck"))
@@ -47,7 +47,7 @@ def long_form(part: ComposeValue, base: Path, problems: Problems) -> ComposeValu
             entries[key] = value
         elif value.content is not None:
             entries[key] = form(value, base, problems)
-        if key in _COMMANDS and key in entries and _has_curly_quotes(entries[key], f"`{key}`", problems):
+        if key in _COMMANDS and key in entries and _is_typeset(entries[key], f"`{key}`", problems):
             del entries[key]
     return part.of(entries)
 
@@ -60,16 +60,17 @@ def _without_slips(key: str, value: ComposeValue, problems: Problems) -> Compose
         if found := _VARIABLE.match(each.text):
             message = f"`{found[0]}…` under `{key}` looks like a variable"
             problems.append(ComposeProblem(each.at, message, "put it under `environment`"))
-        elif not _has_curly_quotes(each, f"one of `{key}`", problems):
+        elif not _is_typeset(each, f"one of `{key}`", problems):
             rest.append(each)
     return value if len(rest) == len(value.items) else value.of(rest)
 
 
-def _has_curly_quotes(value: ComposeValue, what: str, problems: Problems) -> bool:
-    """Whether any of its texts begins or ends with one, which would be a part of a path, a name or a word."""
-    found = next((each for each in scalars(value) if _CURLY.search(each.text)), None)
+def _is_typeset(value: ComposeValue, what: str, problems: Problems) -> bool:
+    """Whether a text in it has curly quotes or a long dash, which would be a part of a path or a word."""
+    found = next((each for each in scalars(value) if _TYPESET.search(each.text)), None)
     if found is not None:
-        problems.append(ComposeProblem(found.at, f"{what} has curly quotes", "write straight ones"))
+        why = f"{what} has curly quotes or a long dash"
+        problems.append(ComposeProblem(found.at, why, "write straight ones, and `-` or `--`"))
     return found is not None
 
 

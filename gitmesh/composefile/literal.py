@@ -45,6 +45,7 @@ _IN_BRACES = re.compile(r"\$\{[^}]*$|\{\{(?:(?!\}\}).)*$")
 _SETTING = re.compile(r"""[\s#;]*(?:- +)?["']?[\w.-]+["']?[ \t]*[:=][ \t]*""")
 _LINE_ENDS = re.compile(r"[,;]?(?:\s+(?:#|//|;).*)?\s*")
 _GOES_ON = re.compile(r"""[\w"'$]|\s*(?:[+%*]|\.(?:\.|\s*[\w$"']))""")
+_PLAIN = str.maketrans("\ufeff\u00a0\u201c\u201d\u201e\u2018\u2019", '  """\'\'')
 _NAME = re.compile(r"[A-Z]+(?:_[A-Z]+)+")
 _MEMBER = re.compile(r"[A-Za-z_]\w*(?:(?:\.|::|->)[A-Za-z_]\w*)+")
 
@@ -65,9 +66,17 @@ def _around(text: str, start: int, end: int) -> tuple[str, str]:
 
 def is_comment(text: str, start: int, syntax: Syntax) -> bool:
     """Whether the whole line is one."""
-    before = _around(text, start, start)[0].lstrip()
+    before = _around(text, start, start)[0].removeprefix("\ufeff").lstrip()
     own = {Syntax.INI: ";", Syntax.SQL: "--"}.get(syntax)
     return bool(re.match(r"#(?!!|define)", before)) or (own is not None and before.startswith(own))
+
+
+def plain_view(text: str, syntax: Syntax) -> str:
+    """The text without what hides a setting from a pattern: the signs that begin comments, a byte-order mark,
+    and the quotes and spaces of a web page. Everything else keeps its place."""
+    signs = "#;" if syntax is Syntax.INI else "#"
+    text = text.translate(_PLAIN)
+    return re.sub(rf"(?m)^[ \t]*[{signs}]+(?!!|define)", lambda found: " " * len(found[0]), text)
 
 
 def only_refers(text: str, start: int, syntax: Syntax) -> bool:

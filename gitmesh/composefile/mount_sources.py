@@ -451,6 +451,7 @@ def _is_secret_file(part: ComposeValue, target: str, text: str) -> bool:
     """Whether all of a file is secret: by its place, its name or its lines, or one word that a variable
     calls so."""
     file = PurePosixPath(target)
+    text = text.removeprefix("\ufeff")
     lines = [each.strip() for each in text.splitlines() if each.strip() and not each.startswith("#")]
     if lines and all(map(_LOGIN.fullmatch, lines)):
         return True

@@ -121,7 +121,7 @@ def is_secret(name: str, value: str) -> bool:
     is_pin = is_last and "PASS" in name.upper() and value.isdecimal() and len(value) >= 4
     if _VALUE.fullmatch(value) and not is_pin and not _PADDED.fullmatch(value):
         return False
-    if name == "keys_zone":  # of nginx's cache
+    if name in ("keys_zone", "password_encryption"):  # of nginx's cache, and of postgresql.conf
         return False
     if last_word(name) in ("FROM", "SENDER") and _MAIL_ADDRESS.fullmatch(value):
         return False

@@ -462,6 +462,7 @@ def test_a_login_in_one_variable_may_be_stored_at_the_first_start(folder):
         ("a.sql", "CREATE ROLE g LOGIN PASSWORD E'sunflower24';"),
         ("a.sql", "CREATE ROLE g LOGIN PASSWORD $pw$sunflower24$pw$;"),
         ("a.sql", "\\set db_password 'sunflower24'\nALTER ROLE g PASSWORD :'db_password';"),
+        ("a.sql", "CREATE USER j IDENTIFIED BY \u2018sunflower24\u2019;"),
         ("a.sh", "mysql <<EOF\nSET PASSWORD FOR g = PASSWORD('sunflower24');\nEOF\n"),
         ("a.php", "<?php $db = new PDO('pgsql:host=x', 'shop', 'sunflower24');"),
         ("a.yml", "url: https://push.example.net/send?auth=sunflower24&to=me"),
@@ -481,6 +482,7 @@ def test_a_password_in_code_is_found_however_that_is_spelt(folder, file, text):
         ("a.sql", "ALTER USER g PASSWORD EXPIRE;\nALTER ROLE h PASSWORD NULL;"),
         ("a.sql", "ALTER ROLE g PASSWORD :'given';\nALTER USER h IDENTIFIED BY '';"),
         ("a.sh", """psql -c "CREATE ROLE g PASSWORD '$DB_PASSWORD'"\n"""),
+        ("a.conf", "password_encryption = scram-sha-256\n"),
         ("a.sql", "SELECT 1 FROM users\nWHERE\npassword = p_password\n;"),
         ("a.sh", "psql <<EOF\nCREATE TABLE users (\n  password varchar(60),\n  name text\n);\nEOF\n"),
     ],
@@ -500,7 +502,6 @@ def test_the_line_of_a_password_in_a_row_is_named(folder):
 @pytest.mark.parametrize(
     ("file", "line"),
     [
-        ("a.sql", "CREATE USER j IDENTIFIED BY \u2018daisy\u2019;"),
         ("a.sql", "CREATE USER k WITH PASSWORD daisy;"),
         ("a.sql", "\\set db_password daisy"),
         ("a.sh", "sqlplus <<< 'CREATE USER k IDENTIFIED BY daisy;'"),
@@ -520,6 +521,7 @@ def test_the_line_of_a_password_that_is_in_no_known_quotes_is_named(folder, file
         "tmpfs: [“/run”]",
         "cap_add: [“NET_ADMIN”]",
         "command: serve --password “two words”",
+        "command: serve \u2013password sunflower24",
         "entrypoint: [“run”]",
         "healthcheck: {test: “curl -f localhost”}",
     ],
@@ -541,3 +543,33 @@ def test_of_a_job_that_nobody_waited_for_one_is_asked_whether_it_may_run_again(f
     done = drafted(folder, text)
     assert "at each of their starts" in said(done, Disposition.TAKEN)["seed"]
     assert ("only once" in said(done, Disposition.ASKS).get("seed.restart", "")) is is_asked
+
+
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        ("a.yml", "smtp:\n  host: a\n  #password: sunflower24\n"),
+        ("a.yml", "##api_key: sunflower24\n"),
+        ("a.ini", "[mail]\n#password = sunflower24\n"),
+        ("a.conf", "port 6379\n# requirepass sunflower24\n"),
+        ("a.conf", "\ufeff#requirepass sunflower24\n"),
+    ],
+)
+def test_a_comment_loses_its_password_however_it_is_begun(folder, file, text):
+    done = drafted(folder, project(f"volumes: ['./{file}:/{file}:ro']"), **{file.replace(".", "__"): text})
+    assert done.files == {file: text.replace("sunflower24", "...").encode()}
+
+
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        ("a.yml", "\ufeffpassword: sunflower24\r\n"),
+        ("a.conf", "\ufeffrequirepass sunflower24\r\n"),
+        ("a.txt", "\ufeffada:sunflower24\r\nbob:sunflower24\r\n"),
+        ("a.json", "{\n  “password”: “sunflower24”\n}\n"),
+        ("a.ini", "[a]\npassword =\u00a0sunflower24\n"),
+    ],
+)
+def test_no_mark_of_an_editor_or_a_web_page_hides_a_password(folder, file, text):
+    done = drafted(folder, project(f"volumes: ['./{file}:/{file}:ro']"), **{file.replace(".", "__"): text})
+    assert "sunflower24" not in repr(done) and not done.files
