@@ -31,6 +31,8 @@ _ASSIGNED = re.compile(r"(?m)^[ \t]*\$+\w+(?= += )")
 _INSERT = re.compile(r"(?i)\bINSERT\s+INTO\s+\S+\s*\((?P<columns>[^()]*)\)\s*VALUES\s*\([^;]*")
 _FILLED_IN = re.compile(r"""[\\"']*(?:\$(?!\w*\$)|[:%?@`{<]|$)""")
 """What begins a variable of a shell, of psql or of a template; or is an empty text."""
+_EARLIER = re.compile(r"""["']?[,;]?[ \t]+(?:#|;|//).*?(?<!\w)(?=\w*[0-9])(?=\w*[A-Za-z])\w{6,}""")
+"""Behind a password, a comment with what may be the one before."""
 _MOST_LINES = 12
 
 
@@ -53,13 +55,17 @@ def without_secrets(
     for start, found, secret, view in _finds_in_views(context, whole, syntax):
         if start < position:
             continue
+        if is_comment(text, start, syntax):  # it goes on in no other line
+            view = view[:found] + view[found:].partition("\n")[0]
         end = found if secrets.is_sure(text[start:found]) else literal_end(view, start, found, syntax)
         if end is None:
-            if not only_refers(view, start, syntax) and (view is text or not is_comment(text, start, syntax)):
+            if not only_refers(view, start, syntax):
                 doubted.add(text.count("\n", 0, start) + 1)
             continue
         pieces += [text[position:start], *_answer(context, whole, start, end, secret, syntax)]
         position = end
+        if _EARLIER.match(text, end):
+            doubted.add(text.count("\n", 0, end) + 1)
     hidden = secrets.without_sure(join_literals([*pieces, text[position:]]), whole.at)
     drawn = set(drawn_words(_ASSIGNED.sub("", format_text(hidden))))
     doubted |= {number for number, line in enumerate(text.split("\n"), 1) if drawn & {*drawn_words(line)}}

@@ -504,6 +504,7 @@ def test_the_line_of_a_password_in_a_row_is_named(folder):
     [
         ("a.sql", "CREATE USER k WITH PASSWORD daisy;"),
         ("a.sql", "\\set db_password daisy"),
+        ("a.yml", "password: sunflower24 # was daisy2023"),
         ("a.sh", "sqlplus <<< 'CREATE USER k IDENTIFIED BY daisy;'"),
     ],
 )
@@ -549,6 +550,8 @@ def test_of_a_job_that_nobody_waited_for_one_is_asked_whether_it_may_run_again(f
     ("file", "text"),
     [
         ("a.yml", "smtp:\n  host: a\n  #password: sunflower24\n"),
+        ("a.yml", "smtp:\n  #password: sunflower24\n  # The port\n  port: 25\n"),
+        ("a.yml", "smtp:\n#password: sunflower24\n  port: 25\n"),
         ("a.yml", "##api_key: sunflower24\n"),
         ("a.ini", "[mail]\n#password = sunflower24\n"),
         ("a.conf", "port 6379\n# requirepass sunflower24\n"),
