@@ -355,3 +355,9 @@ def test_a_secret_of_a_mounted_file_is_asked_for_with_that_file(mesh):
     imported(mesh, "web: {image: a/b:1, volumes: ['./a.conf:/a.conf:ro']}")
     said = adopted(mesh, container("web", "a/b:1", [], [bind("a.conf")]))
     assert "hand over its `password`, which stands in /a.conf: gitmesh hand" in said
+
+
+def test_localhost_is_not_offered_as_the_public_name(mesh):
+    imported(mesh, "web: {image: a/b:1, ports: ['80:80'], environment: {SITE_URL: 'http://localhost'}}")
+    said = adopted(mesh, container("web", "a/b:1", ["SITE_URL=http://localhost"], []))
+    assert "what runs has localhost" not in said and "people will reach it as wiki." in said

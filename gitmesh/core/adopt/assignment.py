@@ -274,6 +274,8 @@ def _values(mesh: Mesh, module: Module, learnt: InferredValues) -> dict[str, str
     for (name, key), found in learnt.items():
         requirement = module.requires[name]
         setting = name if requirement.kind is ProviderKind.OPERATOR else f"{name}.{key}"
+        if requirement.contract == "route" and "localhost" in found:
+            continue  # a maker's default, and no name by which people have reached it
         if setting in value_schemas(mesh, module) and len(found) == 1 and not requirement.optional:
             values[setting] = next(iter(found))
     return values
