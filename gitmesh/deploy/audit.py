@@ -19,14 +19,14 @@ from gitmesh.deploy.content import RECORD, approved_record, content, full_record
 from gitmesh.deploy.pending import SPEC, same_content
 from gitmesh.deploy.publish import LIMIT
 from gitmesh.deploy.remote_state import Origin, newest_root, without_later_roots
-from gitmesh.deploy.replay import SKIPPED, replayed_record
+from gitmesh.deploy.replay import replayed_record
 from gitmesh.repo.git.log import main_line
 from gitmesh.repo.git.objects import parents_of, read_file, read_files
 from gitmesh.repo.git.transport import RepoError, fetch
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
 from gitmesh.trust import canonical
-from gitmesh.trust.counters import Counters
+from gitmesh.trust.counters import SKIPPED, Counters
 from gitmesh.trust.document_bytes import from_payload
 from gitmesh.trust.documents import WHOLE_REF, Approval, Deploy
 from gitmesh.trust.envelope import DocumentKind, read_unverified, signed_by

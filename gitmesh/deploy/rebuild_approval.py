@@ -18,10 +18,11 @@ from gitmesh.deploy.pending import (
     why_differs,
 )
 from gitmesh.deploy.remote_state import RemoteState
-from gitmesh.deploy.replay import SKIPPED, replayed_record
+from gitmesh.deploy.replay import replayed_record
 from gitmesh.deploy.revocations import revoked_recipients
 from gitmesh.repo.git.log import commits, first_revert, is_ancestor
 from gitmesh.repo.git.transport import RepoError
+from gitmesh.trust.counters import SKIPPED
 from gitmesh.trust.documents import Approval, Role, Root
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.sshsig import raw_of, verifying_key, verifying_keys

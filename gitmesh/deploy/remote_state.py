@@ -21,7 +21,6 @@ from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.deploy.content import approved_record, full_record
 from gitmesh.deploy.irreversible import first_missing_root, has_next_root, missing_root_refusal
 from gitmesh.deploy.publish import DeployBranch, FetchedRefs, fetch_deploy_refs, fetch_main, keep_last
-from gitmesh.deploy.replay import SKIPPED
 from gitmesh.repo.git.history import blob_ids_at, files_at, first_parents, removed_files
 from gitmesh.repo.git.log import is_ancestor
 from gitmesh.repo.git.objects import tree_of
@@ -30,7 +29,7 @@ from gitmesh.repo.git.tree import Tree, open_tree
 from gitmesh.repo.load.commit import load
 from gitmesh.trust import canonical
 from gitmesh.trust.anchor import Anchor, root_chain
-from gitmesh.trust.counters import FAR, Counters, HighWaterMark
+from gitmesh.trust.counters import FAR, SKIPPED, Counters, HighWaterMark
 from gitmesh.trust.document_bytes import from_payload
 from gitmesh.trust.documents import WHOLE_REF, Approval, Report, SourceCommit
 from gitmesh.trust.envelope import DocumentKind, read_unverified

@@ -23,9 +23,8 @@ from gitmesh.repo.git.history import first_parents
 from gitmesh.repo.git.log import commits, main_line
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
+from gitmesh.trust.counters import SKIPPED
 
-SKIPPED = 1000
-"""So many numbers are left out after a restore: more than were given since the backup, seen here or not."""
 _FIRST = "First deployed: "
 """So a commit's message names the commit from which the record is made again."""
 

@@ -14,6 +14,9 @@ from msgspec.structs import replace
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.fields import Number, Previous
 
+SKIPPED = 1000
+"""So many numbers are left out after a restore: more than were given since the backup, seen here or not."""
+
 
 class HighWaterMark(Struct, frozen=True):
     """The newest document seen of one authority: its epoch (0 where it has none), number and digest."""

@@ -434,3 +434,42 @@ def test_a_vault_that_went_back_makes_no_other_key_for_a_service_that_moves(live
     assert notes(lived, "delphi").kept() == {"x"}
     assert "something is wrong with delphi" in before and "gitmesh vault recover" in before
     assert "all is well" in status(lived)
+
+
+def test_a_database_that_began_after_the_backup_of_its_machine_is_not_made_anew(lived: Year) -> None:
+    change(lived, "assign postgres delphi")
+    back_up(lived)
+    cluster, saved = lived.house.cluster("postgres@delphi"), lived.world.folder / "cluster"
+    with lived.house.stopped("postgres@delphi"):
+        subprocess.run(["cp", "-a", cluster, saved], check=True)
+    change(lived, "assign notes sparta --pin database=postgres@delphi")
+    notes(lived, "sparta").keep("x")
+    with lived.house.stopped("postgres@delphi"):
+        shutil.rmtree(cluster)
+        subprocess.run(["cp", "-a", saved, cluster], check=True)
+    restore(lived)
+    run(lived, *sections("trust.md")[SECTION])
+    pulls(lived, 5)
+    assert "had the database notes_sparta for it, which is gone" in status(lived)
+    change(lived, "assign notes sparta --fresh database")
+    assert "all is well" in status(lived)
+
+
+def test_a_key_that_only_the_vaults_machine_had_is_not_made_anew_without_a_word(lived: Year) -> None:
+    back_up(lived)
+    change(lived, "assign notes delphi --pin database=postgres@sparta")
+    notes(lived, "delphi").keep("x")
+    for each in ("run", "var/lib/mesh/notes"):
+        shutil.rmtree(lived.world.root("delphi") / each)
+    restore(lived)
+    run(lived, *sections("trust.md")[SECTION])
+    pulls(lived, 3)
+    said = status(lived)
+    assert "made it anew after a restore" in said
+    assert not (lived.world.root("delphi") / "run/gitmesh/secrets/notes@delphi").exists()
+    lived.house.run("assign", "notes", "delphi", "--fresh", "key")
+    lived.house.publish("its key is lost")
+    pulls(lived, 3)
+    assert "`files` of notes_delphi is expected" in status(lived)
+    change(lived, "assign notes delphi --fresh files")
+    assert "all is well" in status(lived), status(lived)

@@ -14,6 +14,7 @@ from contextlib import suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.host.apply.key_checks import doubt_new_keys
 from gitmesh.host.fill.open_bundle import OpenedBundle, open_bundle
 from gitmesh.host.node import clock
 from gitmesh.host.node.expectations import expect, unknown_directories
@@ -32,7 +33,7 @@ from gitmesh.host.pull.steps.fetch import FetchResult
 from gitmesh.host.pull.trust_state import ROOT_FILE, follow_roots, load_counters, save_counters, trusted_root
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT
 from gitmesh.repo.git.transport import RepoError
-from gitmesh.trust.counters import Counters
+from gitmesh.trust.counters import SKIPPED, Counters
 from gitmesh.trust.documents import ReportedPause
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import VerificationError, VerificationReason
@@ -102,17 +103,23 @@ def _open_fetched(
 def _await_forgotten(node: LocalNode, bundle: OpenedBundle, seen: int) -> None:
     """Take an empty directory or server that the node knows nothing of for a loss, and no beginning: where it
     has another machine's place, or has reported a later deploy than `seen`, the last that it remembers, as
-    after a lost disk or a snapshot. A paused node asks too, since its next report replaces that one."""
+    after a lost disk or a snapshot. A paused node asks too, since its next report replaces that one.
+
+    Where it came back from one backup with git, that report is gone as well. So it does the same at the
+    numbers that a deploy leaves out after git was restored."""
     verified = bundle.verified
     replaces = verified.slice.epoch > 1 and node.state.is_new()
     if not replaces and verified.deploy.seq <= seen:
         return
+    is_restored = 0 < seen <= verified.deploy.seq - SKIPPED
+    if is_restored:
+        doubt_new_keys(node.state, bundle)
     directories, served = unknown_directories(node.root, bundle.declaration), node.state.served()
     consumers = {**inherited_consumers(bundle.declaration), **served.consumers}
     if not directories and consumers == served.consumers:
         return
     reports = Reports(node.cache, node.installed, verified, ())
-    if replaces or reports.own_deploy(reported_as(load_outbox(node.root))) > seen:
+    if replaces or is_restored or reports.own_deploy(reported_as(load_outbox(node.root))) > seen:
         for folder, awaited in directories.items():
             expect(node.root, folder, awaited)
         node.state.save_served(replace(served, consumers=consumers))
