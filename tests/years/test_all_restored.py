@@ -469,6 +469,7 @@ def test_a_key_that_only_the_vaults_machine_had_is_not_made_anew_without_a_word(
     assert not (lived.world.root("delphi") / "run/gitmesh/secrets/notes@delphi").exists()
     lived.house.run("assign", "notes", "delphi", "--fresh", "key")
     lived.house.publish("its key is lost")
+    lived.house.deploy()
     pulls(lived, 3)
     assert "`files` of notes_delphi is expected" in status(lived)
     change(lived, "assign notes delphi --fresh files")
