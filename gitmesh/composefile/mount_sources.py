@@ -222,7 +222,7 @@ def _requirement(context: ImportContext, part: str, mount: ServiceMount) -> str:
     if source.kind == "directory" and mount.spelling:
         # The project's folder may lie elsewhere at the next import.
         beside = context.project.folder.resolve()
-        text = os.path.relpath(key, beside) if key.startswith("/") else key
+        text = os.path.relpath(key, beside) if key.startswith("/") else f"volume {key}"
         context.folders[name] = sha256(text.encode(errors="replace")).hexdigest()[:16]
     becomes = ", with the owner {owner} and the mode {mode}".format_map(asks) if "mode" in asks else ""
     if source.kind in ("access", "device"):

@@ -361,3 +361,15 @@ def test_localhost_is_not_offered_as_the_public_name(mesh):
     imported(mesh, "web: {image: a/b:1, ports: ['80:80'], environment: {SITE_URL: 'http://localhost'}}")
     said = adopted(mesh, container("web", "a/b:1", ["SITE_URL=http://localhost"], []))
     assert "what runs has localhost" not in said and "people will reach it as wiki." in said
+
+
+def test_a_volume_and_a_folder_of_one_name_stay_apart_at_the_next_import(mesh):
+    web = "web: {image: a/b:1, volumes: ['data:/volume', './data:/folder']}"
+    imported(mesh, web)
+    imported(mesh, web, "side: {image: a/b:1, volumes: ['data:/volume', './data:/folder']}")
+    gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki", "--yes")
+    containers = open_mesh(mesh).mesh.modules["wiki"].containers
+    first, second = (
+        {path: m.requirement for path, m in containers[e].mounts.items()} for e in ("web", "side")
+    )
+    assert first == second and len({*first.values()}) == 2
