@@ -112,6 +112,12 @@ def test_a_major_version_whose_data_nobody_brings_over_is_refused_with_the_comma
     assert again.answers[0].command == f"gitmesh place postgres@sparta data {DATA}-19"
 
 
+def test_the_next_version_is_placed_in_no_volume_of_an_engine() -> None:
+    volume = placed("/var/lib/docker/volumes/app_db/_data")
+    refusal = refused(deployed(MESH, postgres("17.6"), volume), postgres("18.1"), volume)
+    assert refusal.answers[0].command == f"gitmesh place postgres@sparta data {DATA}-18"
+
+
 @pytest.mark.rule("G8")
 def test_what_the_makers_image_of_a_server_reads_is_known_where_its_module_is_silent() -> None:
     """So it is in modules that were written before they could say it."""

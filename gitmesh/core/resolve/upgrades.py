@@ -8,6 +8,7 @@ container's data has, so that a revert is seen to be the same kind of change.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec import Struct
@@ -29,6 +30,7 @@ from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import AssignmentRecord, Orphan, Record
 from gitmesh.core.model.reference import references
 from gitmesh.core.model.refusal import Code, Cost, Fix, Refusal, RelatedPlace
+from gitmesh.core.resolve.bindings import default_place
 from gitmesh.core.resolve.orphans import ReclaimedOrphan
 
 _MOST = 8
@@ -73,8 +75,8 @@ class VersionChange(Struct, frozen=True):
     """A container of an assignment whose data has the version `old`, and that is to read `new`. `moving`: its
     directory has another place from this commit on, where nothing starts before the data was brought over.
     `is_confirmed`: the assignment says that it was, and `again` that it did so before, of something else.
-    `directory` is the requirement of the first one that it has data in, and where that is; `data` are all
-    that have its data."""
+    `directory` is the requirement of the first one that it has data in, and the place beside which another
+    version's may lie; `data` are all that have its data."""
 
     assignment: Assignment
     container: Container
@@ -122,6 +124,15 @@ def version_changes(
             yield from _changes(mesh, mesh.assignments[id_], earlier, entry, had)
 
 
+def _outside_volumes(mesh: Mesh, assignment: Assignment, name: str, where: str) -> str:
+    """The directory's default place for one in a volume of docker or podman: whatever lay beside it there
+    would go with `volume rm`."""
+    if not re.search(r"/volumes/[^/]+/_data(?:/|$)", where):
+        return where
+    module = mesh.modules[assignment.module]
+    return default_place(mesh.nodes[assignment.node], module.name, module.requires[name])
+
+
 def _changes(
     mesh: Mesh,
     assignment: Assignment,
@@ -155,7 +166,12 @@ def _changes(
                 is_confirmed=any(assignment.has_moved(each) and not before.has_moved(each) for each in data),
                 again=any(assignment.has_moved(each) and before.has_moved(each) for each in data),
                 directory=next(
-                    ((each, before.places[each]) for each in kept_in if each in before.places), None
+                    (
+                        (each, _outside_volumes(mesh, assignment, each, before.places[each]))
+                        for each in kept_in
+                        if each in before.places
+                    ),
+                    None,
                 ),
                 data=data,
             )
