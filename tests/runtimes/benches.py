@@ -107,17 +107,17 @@ class PodmanBench:
         self.hub = with_registry(self.booted, self.image)
 
     def apply(
-        self, declaration: Declaration, values: Values, ending: Sequence[str] = ()
+        self, declaration: Declaration, values: Values, ending: Sequence[str] = (), looks: bool = False
     ) -> dict[str, ApplyResult]:
-        """`ending`: what runs here and may be taken over."""
+        """`ending`: what runs here and may be taken over. `looks`: for `obstacles` too."""
         self._first = {}
         secrets = {id_: (each.version, each.value.text()) for id_, each in values.secrets.items()}
         said = {"declaration": codec.encode(declaration), "secrets": secrets, "now": NOW, "ending": ending}
-        given = json.dumps(said)
+        given = json.dumps({**said, "looks": looks})
         program = ("env", f"PYTHONPATH={PROJECT}", sys.executable, "-m", "tests.runtimes.inside")
         done = self.booted.run(*program, self.runtime, given=given)
         said = json.loads(done.said)
-        self.health = said["health"]
+        self.health, self.obstacles = said["health"], said["obstacles"]
         outcomes = [codec.decode(ApplyResult, each) for each in said["outcomes"]]
         return {each.assignment: each for each in outcomes}
 

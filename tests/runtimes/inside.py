@@ -36,7 +36,9 @@ def main() -> None:
             for id_, each in filled.assignments.items()
             for name in each.containers
         }
-    json.dump({"outcomes": [codec.encode(each) for each in outcomes], "health": health}, sys.stdout)
+        found = runtime.obstacles(filled.assignments.values()) if given["looks"] else ()
+        said = {"health": health, "obstacles": [each.message for each in found]}
+    json.dump({"outcomes": [codec.encode(each) for each in outcomes], **said}, sys.stdout)
 
 
 if __name__ == "__main__":

@@ -111,8 +111,14 @@ def test_a_stranger_is_taken_over_once_a_person_says_so(
         state = "--format={{.State.Running}} {{.HostConfig.RestartPolicy.Name}}"
         assert bench.machine(engine, "inspect", state, worker).split() == ["false", "no"]
     assert other in running(bench, engine), "what nobody named is left alone"
-    again = bench.apply(declared, Values())[FORGE]
+    again = bench.apply(declared, Values(), looks=True)[FORGE]
     assert (again.changed, again.started, again.stopped) == ((), (), ())
+    assert not [each for each in bench.obstacles if DATA in each]
+
+    bench.machine(*run, "--name=forge", options[0], IMAGE, "sleep", "inf")  # as `compose up` does
+    assert bench.apply(declared, Values(), looks=True)[FORGE].result == "applied"
+    (said,) = (each for each in bench.obstacles if DATA in each)
+    assert said.startswith(f"shares {DATA} with forge of {engine}") and said.endswith(f"{engine} stop forge")
 
 
 @pytest.mark.real

@@ -8,15 +8,16 @@ import json
 import shlex
 from collections.abc import Iterable, Iterator
 from functools import cached_property
+from itertools import product
 from pathlib import Path
 
 from gitmesh.core.adopt.inspect_output import MountPoint, RunningContainer, parse_inspect_output
 from gitmesh.core.adopt.recognize import is_called, is_same
-from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration import PublishSpec
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_versions import repository
-from gitmesh.core.model.paths import holds_any
+from gitmesh.core.model.paths import holds_any, is_at_or_below
 from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledAssignment
 from gitmesh.host.node.programs import ContainerError, podman, run, systemctl
@@ -24,16 +25,18 @@ from gitmesh.host.runtimes.installed_units import remove_handed_over_units
 from gitmesh.host.runtimes.takeover import load_takeovers, save_takeovers
 
 _DOCKER = Path("/run/docker.sock")
-"""There where docker's daemon runs."""
+"""There where docker's daemon runs, or systemd starts it for whoever asks."""
+_DOCKER_RUNS = Path("/run/docker.pid")
 
 
-def running_here(*, stopped: bool = False) -> tuple[RunningContainer, ...]:
-    """The containers that run here, or the `stopped` too: podman's, of who runs this, and docker's.
+def running_here(*, stopped: bool = False, wake: bool = True) -> tuple[RunningContainer, ...]:
+    """The containers that run here, or the `stopped` too: podman's, of who runs this, and docker's. Without
+    `wake` a docker that somebody has stopped stays so.
 
     Raises `ContainerError` where one of them can't be asked.
     """
     found: list[RunningContainer] = []
-    for ask in (podman, _docker) if _DOCKER.exists() else (podman,):
+    for ask in (podman, _docker) if (_DOCKER if wake else _DOCKER_RUNS).exists() else (podman,):
         if ids := ask("ps", "--quiet", "--no-trunc", *(["--all"] if stopped else [])).split():
             found += parse_inspect_output(json.loads(ask("container", "inspect", *ids)), stopped=stopped)
     return tuple(found)
@@ -42,6 +45,30 @@ def running_here(*, stopped: bool = False) -> tuple[RunningContainer, ...]:
 def _docker(*arguments: str) -> str:
     """Nothing where there is no docker but something that speaks like it."""
     return run("docker", *arguments).stdout
+
+
+def second_writers(running: Iterable[FilledAssignment], default_root: str) -> Iterator[Condition]:
+    """Where somebody runs an assignment's own software on its data once more, as `docker compose up` does
+    after a take-over. Only data that was placed outside the node's `default_root` has had another user."""
+    placed = [
+        each
+        for each in running
+        if any(not is_at_or_below(one.location, default_root) for one in each.directories.values())
+    ]
+    try:
+        others = [each for each in running_here(wake=False) if not each.is_of_gitmesh] if placed else []
+    except ContainerError:
+        return  # an engine's trouble is none of these assignments'
+    for filled, other in product(placed, others):
+        is_twin = repository(other.image) in {repository(e.spec.image) for e in filled.containers.values()}
+        if is_twin and (location := next(_written(filled, other), None)):
+            name = shlex.quote(other.name)
+            message = (
+                f"shares {location} with {other.name} of {other.engine}, and two on the same files ruin "
+                f"them: take that out of its compose file, check the data, and first of all run there: "
+                f"{other.engine} stop {name}"
+            )
+            yield Condition(filled.id, Reason.APPLY_FAILED, message)
 
 
 class ForeignContainers:
@@ -180,11 +207,15 @@ def _would_be_left_behind(filled: FilledAssignment, container: str, stranger: Ru
     return not ours <= set(_held(filled, container, stranger)) if ours else bool(filled.spec.checks)
 
 
-def _held(filled: FilledAssignment, container: str, stranger: RunningContainer) -> Iterator[str]:
+def _written(filled: FilledAssignment, stranger: RunningContainer) -> Iterator[str]:
     theirs = [Path(each.source).resolve() for each in stranger.mounts.values() if each.writable]
     for directory in filled.directories.values():
         if any(each.is_relative_to(Path(directory.location).resolve()) for each in theirs):
             yield directory.location
+
+
+def _held(filled: FilledAssignment, container: str, stranger: RunningContainer) -> Iterator[str]:
+    yield from _written(filled, stranger)
     for port in filled.containers[container].spec.publish:
         if any(_meet(port, *each) for each in _published(stranger)):
             yield f"port {port.port}"

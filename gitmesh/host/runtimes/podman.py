@@ -53,7 +53,7 @@ from gitmesh.host.runtimes.data_versions import check_data_versions
 from gitmesh.host.runtimes.dns import DnsFailure, Lookup, failed_lookups
 from gitmesh.host.runtimes.download import PATIENCE
 from gitmesh.host.runtimes.first_jobs import JobPendingError, job_running_message, run_first_job
-from gitmesh.host.runtimes.foreign_containers import ForeignContainers
+from gitmesh.host.runtimes.foreign_containers import ForeignContainers, second_writers
 from gitmesh.host.runtimes.images import fetch, is_here, variables_of
 from gitmesh.host.runtimes.installed_units import InstalledUnits
 from gitmesh.host.runtimes.job_ended import TIMEOUT, failure_result
@@ -522,8 +522,8 @@ class PodmanRuntime:
                 )
 
     def obstacles(self, running: Collection[FilledAssignment]) -> Iterator[Condition]:
-        """Names that are not found, and a firewall before public ports or before the containers' way out. Of
-        other ports their consumers tell."""
+        """Names that are not found, a firewall before public ports or before the containers' way out, and
+        a second writer of data. Of other ports their consumers tell."""
         node = self._declaration.node
         nameless = sorted(self._without_names().keys() & {each.id for each in running})
         if nameless:
@@ -535,6 +535,7 @@ class PodmanRuntime:
         public = sorted({id_ for id_, spec in bridged for port in spec.publish if port.reach == "public"})
         self._public, self._bridged = bool(public), bool(bridged)
         yield from firewall_drops(node, public) if bridged else ()
+        yield from second_writers(running, self._declaration.root)
 
     def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
         """As the journal has them."""
