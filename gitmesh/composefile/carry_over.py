@@ -108,7 +108,9 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
             del ledger.entries[entry]
     for entry in _untrue(ledger, draft.module, module):
         del ledger.entries[entry]
-        ledger.ask(entry.at, entry.about, "it is not taken over: the module keeps what it had there")
+        ledger.ask(
+            entry.at, entry.about, f"the module keeps what it had there, and does not get: {entry.message}"
+        )
     for name, is_lost in lost.items():
         tell(f"requires.{name}", is_lost=is_lost)
     closing = _TRUST if "HOST_AUTH_METHOD" in str(before) else ""
