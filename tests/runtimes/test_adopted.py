@@ -118,7 +118,10 @@ def test_a_stranger_is_taken_over_once_a_person_says_so(
     bench.machine(*run, "--name=forge", options[0], IMAGE, "sleep", "inf")  # as `compose up` does
     assert bench.apply(declared, Values(), looks=True)[FORGE].result == "applied"
     (said,) = (each for each in bench.obstacles if DATA in each)
-    assert said.startswith(f"shares {DATA} with forge of {engine}") and said.endswith(f"{engine} stop forge")
+    assert said.startswith(f"shares {DATA} with forge of {engine}")
+    bench.machine("sh", "-c", said.partition("machine: ")[2].removesuffix(f" && gitmesh restart {FORGE}"))
+    bench.apply(declared, Values(), looks=True)
+    assert not [each for each in bench.obstacles if DATA in each]
 
 
 @pytest.mark.real

@@ -60,15 +60,26 @@ def second_writers(running: Iterable[FilledAssignment], default_root: str) -> It
     except ContainerError:
         return  # an engine's trouble is none of these assignments'
     for filled, other in product(placed, others):
-        is_twin = repository(other.image) in {repository(e.spec.image) for e in filled.containers.values()}
-        if is_twin and (location := next(_written(filled, other), None)):
-            name = shlex.quote(other.name)
+        specs = (each.spec for each in filled.containers.values())
+        twins = (each for each in specs if repository(each.image) == repository(other.image))
+        mounted = [mount.location for each in twins for mount in each.mounts.values() if not mount.read_only]
+        if location := next((each for each in _written(filled, other) if holds_any(each, mounted)), None):
             message = (
                 f"shares {location} with {other.name} of {other.engine}, and two on the same files ruin "
-                f"them: take that out of its compose file, check the data, and first of all run there: "
-                f"{other.engine} stop {name}"
+                f"them. What that one wrote may be lost, so check the data afterwards, and take it out of "
+                f"its compose file. Don't stop it gently; make a dump if you can, and run on the machine: "
+                f"{_kill_command(other)} && gitmesh restart {filled.id}"
             )
             yield Condition(filled.id, Reason.APPLY_FAILED, message)
+
+
+def _kill_command(container: RunningContainer) -> str:
+    """Ends it for good, and before it writes more. A second PostgreSQL that shuts down leaves a checkpoint
+    from which the first never starts again; the first's restart has to write the last one."""
+    name = shlex.quote(container.name)
+    if container.engine == "docker":
+        return f"docker update --restart=no {name} && docker kill {name}"
+    return f"podman rm --force --time=0 {name}"
 
 
 class ForeignContainers:
