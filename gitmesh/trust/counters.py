@@ -18,6 +18,11 @@ SKIPPED = 1000
 """So many numbers are left out after a restore: more than were given since the backup, seen here or not."""
 
 
+def follows_restore(seen: int, seq: int) -> bool:
+    """Whether git was restored between the deploy that a node has `seen`, 0 for none, and deploy `seq`."""
+    return 0 < seen <= seq - SKIPPED
+
+
 class HighWaterMark(Struct, frozen=True):
     """The newest document seen of one authority: its epoch (0 where it has none), number and digest."""
 

@@ -26,11 +26,13 @@ class NextValue(Struct, frozen=True):
 class KeyOrigin(Struct, frozen=True):
     """Tells one value of a key from another, and nothing of either: by when the vault `made` it. A key is a
     module's own secret whose value lies in data. The vault knowingly `replaces` those made up to that time,
-    which it can't say of one that it has forgotten (S49)."""
+    which it can't say of one that it has forgotten (S49). `restored`: it made the first that it knows of as
+    soon as git was restored, so that it may have forgotten one."""
 
     identity: Identity
     made: Time
     replaces: Time | None = None
+    restored: bool | None = None
 
     def follows(self, made: int) -> bool:
         """Whether it is the value that was `made` then, or is meant to take that one's place."""

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from gitmesh import __version__
 from gitmesh.repo.git.transport import Access, RepoError
-from gitmesh.trust.counters import Counters
+from gitmesh.trust.counters import Counters, follows_restore
 from gitmesh.trust.documents import WHOLE_REF, Root
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import AgeKey, InvalidKeyError, SealingKey, SigningKey, read_key
@@ -164,7 +164,8 @@ class Vault(Struct, frozen=True):
                 if not is_later_deploy(cache, whole, head, now):
                     raise
                 return VaultResult({node: load_sealed(place, node)} if place else {}, [], [_OVERTAKEN])
-            return self._work(approved, place, box, now)
+            restored = follows_restore(counters.deploy.seq, head.deploy.seq)
+            return self._work(approved, place, box, now, restored=restored)
 
         if place is None or is_recovered(self.root_folder):
             return work()
@@ -186,7 +187,13 @@ class Vault(Struct, frozen=True):
         return vault_result
 
     def _work(
-        self, approved_secrets: ApprovedSecrets | None, place: Path | None, mailbox: Mailbox, now: int
+        self,
+        approved_secrets: ApprovedSecrets | None,
+        place: Path | None,
+        mailbox: Mailbox,
+        now: int,
+        *,
+        restored: bool,
     ) -> VaultResult:
         if approved_secrets is None:
             return VaultResult(remarks=["the vault's own node is not in the approval"])
@@ -213,7 +220,7 @@ class Vault(Struct, frozen=True):
             mailbox=mailbox,
             now=now,
             vault_result=vault_result,
-        ).run()
+        ).run(restored=restored)
         return vault_result
 
 
@@ -238,8 +245,9 @@ class _VaultRun:
         self._now = now
         self._result = vault_result
 
-    def run(self) -> None:
-        """All of it, in the order in which a killed run loses nothing (S45)."""
+    def run(self, *, restored: bool) -> None:
+        """All of it, in the order in which a killed run loses nothing (S45). `restored`: git was, since the
+        last run."""
         before = self._store.read_state()
         state = VaultState.from_json(before) if before else VaultState()
         incoming = fetch_confirms(self._mailbox, self._approved_secrets, state, self._vault.seal)
@@ -258,6 +266,7 @@ class _VaultRun:
         contents = update.update_all(
             listens=was_recently_recovered(self._vault.root_folder, self._now),
             behind=last_backup_number(self._mailbox, self._approved_secrets) > state.backup.seq,
+            restored=restored,
         )
         keys = {node: of.seal for node, of in self._approved_secrets.slices.items()}
         secrets = update.states()

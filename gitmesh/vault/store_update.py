@@ -86,7 +86,7 @@ class StoreUpdate:
         self._incoming = incoming
         self._key = key
         self._now = now
-        self._listens = self._behind = False
+        self._listens = self._behind = self._restored = False
         self._rotation_driver = RotationDriver(
             approved_secrets, renames.identities, state.secrets, incoming, now
         )
@@ -99,11 +99,14 @@ class StoreUpdate:
         )
         self.numbers = VersionCounters(state, incoming, approved_secrets.vault.epoch)
 
-    def update_all(self, *, listens: bool = False, behind: bool = False) -> StoreContents:
+    def update_all(
+        self, *, listens: bool = False, behind: bool = False, restored: bool = False
+    ) -> StoreContents:
         """Make, take and keep everything; where it `listens`, also what nodes have and the store has not.
-        A store that is `behind` its last backup makes nothing that lies in data.
+        A store that is `behind` its last backup makes nothing that lies in data. In the first run after git
+        was `restored`, a new key is marked as one that may have been forgotten.
         Raises `SopsReadError`, `SopsEncryptError` for the store, and OSError."""
-        self._listens, self._behind = listens, behind
+        self._listens, self._behind, self._restored = listens, behind, restored
         secrets = self._approved_secrets.secrets
         hashes = {each for each, spec in secrets.items() if spec.kind is SecretKind.HASHED}
         self._keep(secrets.keys() - hashes, self._value)
@@ -172,7 +175,8 @@ class StoreUpdate:
         tells = can_read(self._approved_secrets.record.formats or FIRST, V0_2)
         if not (own and tells and is_bound_to_data(approved.takes, None)):
             return None
-        last = self._state.keys.get(identity, KeyOrigin(identity, value.made_at))
+        is_doubted = self._restored and value.made_at >= self._approved_secrets.head.deploy.issued
+        last = self._state.keys.get(identity, KeyOrigin(identity, value.made_at, restored=is_doubted or None))
         if any(each.made == value.made_at for each in self._incoming.held.get(secret, {}).values()):
             # A node has given it to the service, so it replaced earlier ones, also those that are forgotten.
             last = replace(last, replaces=max(value.made_at, last.replaces or 0))

@@ -127,13 +127,21 @@ def test_no_service_starts_with_another_key(lived: Year, how: str, early: bool, 
     assert "all is well" in status(lived), status(lived)
 
 
-@pytest.mark.parametrize("way", [r"gitmesh assign \S+ \S+ --fresh key", r"gitmesh node revoke \w+"])
-def test_another_key_is_taken_where_a_commit_says_so(lived: Year, way: str) -> None:
-    lived.house.type(re.findall(way, held_back(lived, "move"))[0])
-    lived.house.publish("the old key is given up")
-    lived.house.settle()
-    pulls(lived, 1)
-    assert "notes@delphi.key" not in " ".join(lived.house.states()["notes@delphi"]["why"])
+FRESH_KEY = r"gitmesh assign \S+ \S+ --fresh key"
+
+
+@pytest.mark.parametrize(
+    "ways", [[FRESH_KEY], [r"gitmesh node revoke \w+", FRESH_KEY]], ids=["fresh", "lost"]
+)
+def test_another_key_is_taken_where_a_commit_says_so(lived: Year, ways: list[str]) -> None:
+    why = held_back(lived, "move")
+    for way in ways:
+        lived.house.type(re.findall(way, why)[0])
+        lived.house.publish("the old key is given up")
+        lived.house.settle()
+        pulls(lived, 1)
+        why = " ".join(lived.house.states()["notes@delphi"]["why"])
+    assert "notes@delphi.key" not in why
 
 
 def test_a_server_gets_no_other_administrators_password(lived: Year) -> None:

@@ -18,9 +18,6 @@ from gitmesh.host.node.state import KEYS, KnownKey, StateStore
 from gitmesh.host.providers.peer_reports import Reports
 from gitmesh.trust.vault_index import KeyOrigin
 
-_FORGOTTEN = ""
-"""In the place of the secret as which a node had a key that nobody has any more."""
-
 
 def without_other_keys(
     state: StateStore, bundle: OpenedBundle, reports: Reports
@@ -32,14 +29,14 @@ def without_other_keys(
     applied, withheld = state.applied().assignments, {}
     for secret, key in sorted(bundle.keys.items()):
         id_, had = bundle.declaration.secrets[secret].assignment, known.get(key.identity)
-        if had is not None and had.secret == _FORGOTTEN and key.made <= had.made:
-            had = None  # a later backup has brought the earlier one back
         why = ""
         if had is not None and not key.follows(had.made):
             why = _ways_out(bundle, secret, had.secret, bundle.declaration.node)
         elif had is None or had.secret != secret or id_ not in applied or not applied[id_].digest:
             # What runs here never depends on reaching origin.
             why = _against_former_nodes(bundle, secret, key, had, reports)
+        if not why and had is None and key.restored:
+            why = _if_forgotten(bundle, secret)
         if why:
             withheld[secret] = WithheldValue(id_, VAULT, secret, why)
         else:
@@ -51,20 +48,6 @@ def without_other_keys(
     applying = {secret: each for secret, each in bundle.applying.items() if secret not in withheld}
     allowed = replace(bundle, values=replace(bundle.values, secrets=reading), applying=applying)
     return allowed, list(withheld.values())
-
-
-def doubt_new_keys(state: StateStore, bundle: OpenedBundle) -> None:
-    """Record an earlier key for each that this node never saw and the vault has only just made: both may
-    have come back from a backup that lacks it. Of a service that is moving, the node before knows more.
-    Raises OSError and `DamagedStateError`."""
-    declaration, issued = bundle.declaration, bundle.verified.deploy.issued
-    new = (
-        key
-        for secret, key in bundle.keys.items()
-        if key.made >= issued and key.replaces is None
-        if not declaration.assignments[declaration.secrets[secret].assignment].ran_as
-    )
-    state.save_keys({each.identity: KnownKey(_FORGOTTEN, each.made - 1) for each in new} | state.keys())
 
 
 def _against_former_nodes(
@@ -92,17 +75,25 @@ def _against_former_nodes(
     )
 
 
+def _if_forgotten(bundle: OpenedBundle, secret: str) -> str:
+    """Of a key that the vault made after a restore, while no node knows of an earlier one. Empty for an
+    administrator's password: its server tells whether that is the one."""
+    spec = bundle.declaration.secrets[secret]
+    give_up = assign_command(spec.assignment, f"--fresh {secret.rpartition('.')[2]}")
+    if spec.takes == "apply":
+        return ""
+    return (
+        f"the vault has made it anew after a restore, and data from before needs the one that it had: "
+        f"bring back a later backup of the vault; if no data needs the old value: {give_up}"
+    )
+
+
 def _ways_out(bundle: OpenedBundle, secret: str, before: str, node: str) -> str:
     """`before` says under which name the data got its key, which `node` has."""
     spec = bundle.declaration.secrets[secret]
     give_up = assign_command(spec.assignment, f"--fresh {secret.rpartition('.')[2]}")
     if spec.takes == "apply":  # which `fresh` can't name
         give_up = f"remove /{KEYS} on {node}"
-    if before == _FORGOTTEN:
-        return (
-            f"the vault has made it anew after a restore, and data from before needs the one that it had: "
-            f"bring back a later backup of the vault; if no data needs the old value: {give_up}"
-        )
     return (
         f"the vault has another value than {before} had, which its data needs: take any move or rename "
         f"back, let {node} pull, and run gitmesh vault recover (docs/trust.md, The vault went back with the "

@@ -14,7 +14,6 @@ from contextlib import suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.host.apply.key_checks import doubt_new_keys
 from gitmesh.host.fill.open_bundle import OpenedBundle, open_bundle
 from gitmesh.host.node import clock
 from gitmesh.host.node.expectations import expect, unknown_directories
@@ -33,7 +32,7 @@ from gitmesh.host.pull.steps.fetch import FetchResult
 from gitmesh.host.pull.trust_state import ROOT_FILE, follow_roots, load_counters, save_counters, trusted_root
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT
 from gitmesh.repo.git.transport import RepoError
-from gitmesh.trust.counters import SKIPPED, Counters
+from gitmesh.trust.counters import Counters, follows_restore
 from gitmesh.trust.documents import ReportedPause
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import VerificationError, VerificationReason
@@ -111,14 +110,12 @@ def _await_forgotten(node: LocalNode, bundle: OpenedBundle, seen: int) -> None:
     replaces = verified.slice.epoch > 1 and node.state.is_new()
     if not replaces and verified.deploy.seq <= seen:
         return
-    is_restored = 0 < seen <= verified.deploy.seq - SKIPPED
-    if is_restored:
-        doubt_new_keys(node.state, bundle)
     directories, served = unknown_directories(node.root, bundle.declaration), node.state.served()
     consumers = {**inherited_consumers(bundle.declaration), **served.consumers}
     if not directories and consumers == served.consumers:
         return
     reports = Reports(node.cache, node.installed, verified, ())
+    is_restored = follows_restore(seen, verified.deploy.seq)
     if replaces or is_restored or reports.own_deploy(reported_as(load_outbox(node.root))) > seen:
         for folder, awaited in directories.items():
             expect(node.root, folder, awaited)
