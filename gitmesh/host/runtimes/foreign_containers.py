@@ -8,7 +8,6 @@ import json
 import shlex
 from collections.abc import Iterable, Iterator
 from functools import cached_property
-from itertools import product
 from pathlib import Path
 
 from gitmesh.core.adopt.inspect_output import MountPoint, RunningContainer, parse_inspect_output
@@ -59,18 +58,27 @@ def second_writers(running: Iterable[FilledAssignment], default_root: str) -> It
         others = [each for each in running_here(wake=False) if not each.is_of_gitmesh] if placed else []
     except ContainerError:
         return  # an engine's trouble is none of these assignments'
-    for filled, other in product(placed, others):
-        specs = (each.spec for each in filled.containers.values())
-        twins = (each for each in specs if repository(each.image) == repository(other.image))
-        mounted = [mount.location for each in twins for mount in each.mounts.values() if not mount.read_only]
-        if location := next((each for each in _written(filled, other) if holds_any(each, mounted)), None):
+    for filled in placed:
+        twins = [(each, location) for each in others if (location := _shared_with_twin(filled, each))]
+        if twins:
+            shared = ", ".join(f"{location} with {each.name} of {each.engine}" for each, location in twins)
+            # All in one command: a restart beside any of them would be one more start on shared files.
+            kills = " && ".join(_kill_command(each) for each, _ in twins)
             message = (
-                f"shares {location} with {other.name} of {other.engine}, and two on the same files ruin "
-                f"them. What that one wrote may be lost, so check the data afterwards, and take it out of "
-                f"its compose file. Don't stop it gently; make a dump if you can, and run on the machine: "
-                f"{_kill_command(other)} && gitmesh restart {filled.id}"
+                f"shares {shared}, and two on the same files ruin them. What the other wrote may be lost, so "
+                f"check the data afterwards, and take it out of its compose file. Don't stop it gently; make "
+                f"a dump in the mesh's container if you can, and run on the machine: "
+                f"{kills} && gitmesh restart {filled.id}"
             )
             yield Condition(filled.id, Reason.APPLY_FAILED, message)
+
+
+def _shared_with_twin(filled: FilledAssignment, other: RunningContainer) -> str | None:
+    """A directory that `other` writes to, as the assignment's container of the same software does."""
+    specs = (each.spec for each in filled.containers.values())
+    twins = (each for each in specs if repository(each.image) == repository(other.image))
+    mounted = [mount.location for each in twins for mount in each.mounts.values() if not mount.read_only]
+    return next((each for each in _written(filled, other) if holds_any(each, mounted)), None)
 
 
 def _kill_command(container: RunningContainer) -> str:
