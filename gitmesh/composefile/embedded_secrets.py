@@ -114,10 +114,11 @@ ARGUMENTS = tuple(
 )
 """A password that a program takes by its place among the arguments."""
 _OF_ROLE = r"\b(?:CREATE|ALTER)\s+(?:USER|ROLE)\s[^;]{0,200}?\sPASSWORD"
+_OF_USER = r"\bSET\s+PASSWORD\s+(?:FOR\s+\S+\s*)?=\s*"
 _PSQL_VARIABLE = r"\\set[ \t]+\w*(?:pass|pw|secret)\w*[ \t]+"
 SQL_LOGIN = re.compile(
     rf"(?i)(?:\bIDENTIFIED\s+(?:(?:WITH|VIA)\s+\w+\s+)?(?:BY|AS|USING)\s+|{_OF_ROLE}\s+|{_PSQL_VARIABLE}"
-    r"|\bSET\s+PASSWORD\s+(?:FOR\s+\S+\s*)?=\s*)(?:PASSWORD\s*\(?\s*)?(?P<value>[^\s;]+)"
+    rf"|{_OF_USER})(?:PASSWORD\s*\(?\s*)?(?P<value>[^\s;]+)"
 )
 """Where SQL takes a password, with whatever stands there."""
 LOGINS = ARGUMENTS + tuple(
@@ -125,7 +126,7 @@ LOGINS = ARGUMENTS + tuple(
     for each in (
         rf"(?i)(?P<head>\bIDENTIFIED\s+(?:WITH\s+\w+\s+)?BY\s+{_QUOTE}){_QUOTED}",
         rf"(?i)(?P<head>{_OF_ROLE}\s+E?(?P<quote>'|\$\w*\$)){_QUOTED}",
-        rf"(?i)(?P<head>\bSET\s+PASSWORD\s+(?:FOR\s+\S+\s*)?=\s*{_QUOTE}){_QUOTED}",
+        rf"(?i)(?P<head>{_OF_USER}{_QUOTE}){_QUOTED}",
         rf"(?i)(?P<head>\b(?:PASSWORD|crypt)\s*\(\s*(?P<quote>')){_QUOTED}",
         rf"""(?i)(?P<head>(?:=|\bUSING)\s*PASSWORD\s*\(\s*(?P<quote>")){_QUOTED}""",
         rf"(?i)(?P<head>{_PSQL_VARIABLE}(?P<quote>')){_QUOTED}",

@@ -17,6 +17,10 @@ def folder(tmp_path_factory):
     return tmp_path_factory.mktemp("composefile")
 
 
+def mounting(folder, file, text):
+    return drafted(folder, project(f"volumes: ['./{file}:/{file}:ro']"), **{file.replace(".", "__"): text})
+
+
 @pytest.mark.parametrize(
     "keys",
     [
@@ -469,7 +473,7 @@ def test_a_login_in_one_variable_may_be_stored_at_the_first_start(folder):
     ],
 )
 def test_a_password_in_code_is_found_however_that_is_spelt(folder, file, text):
-    done = drafted(folder, project(f"volumes: ['./{file}:/{file}:ro']"), **{file.replace(".", "__"): text})
+    done = mounting(folder, file, text)
     (container,) = done.module["containers"].values()
     assert re.sub(r"\$\{[a-z-]+:value\}", "sunflower24", container["files"][f"/{file}"]["text"]) == text
     assert "sunflower24" not in repr(done)
@@ -488,7 +492,7 @@ def test_a_password_in_code_is_found_however_that_is_spelt(folder, file, text):
     ],
 )
 def test_words_of_sql_are_no_passwords(folder, file, text):
-    done = drafted(folder, project(f"volumes: ['./{file}:/{file}:ro']"), **{file.replace(".", "__"): text})
+    done = mounting(folder, file, text)
     assert done.files == {file: text.encode()} and "may have a secret" not in repr(done)
 
 
@@ -509,8 +513,7 @@ def test_the_line_of_a_password_in_a_row_is_named(folder):
     ],
 )
 def test_the_line_of_a_password_that_is_in_no_known_quotes_is_named(folder, file, line):
-    files = {file.replace(".", "__"): f"\n{line}\n"}
-    done = drafted(folder, project(f"volumes: ['./{file}:/{file}:ro']"), **files)
+    done = mounting(folder, file, f"\n{line}\n")
     assert f"line 2 of /{file} may have a secret" in repr(done)
 
 
@@ -559,7 +562,7 @@ def test_of_a_job_that_nobody_waited_for_one_is_asked_whether_it_may_run_again(f
     ],
 )
 def test_a_comment_loses_its_password_however_it_is_begun(folder, file, text):
-    done = drafted(folder, project(f"volumes: ['./{file}:/{file}:ro']"), **{file.replace(".", "__"): text})
+    done = mounting(folder, file, text)
     assert done.files == {file: text.replace("sunflower24", "...").encode()}
 
 
@@ -574,5 +577,5 @@ def test_a_comment_loses_its_password_however_it_is_begun(folder, file, text):
     ],
 )
 def test_no_mark_of_an_editor_or_a_web_page_hides_a_password(folder, file, text):
-    done = drafted(folder, project(f"volumes: ['./{file}:/{file}:ro']"), **{file.replace(".", "__"): text})
+    done = mounting(folder, file, text)
     assert "sunflower24" not in repr(done) and not done.files

@@ -78,9 +78,8 @@ def _against_former_nodes(
 def _if_forgotten(bundle: OpenedBundle, secret: str) -> str:
     """Of a key that the vault made after a restore, while no node knows of an earlier one. Empty for an
     administrator's password: its server tells whether that is the one."""
-    spec = bundle.declaration.secrets[secret]
-    give_up = assign_command(spec.assignment, f"--fresh {secret.rpartition('.')[2]}")
-    if spec.takes == "apply":
+    give_up = _fresh_command(bundle, secret)
+    if give_up is None:
         return ""
     return (
         f"the vault has made it anew after a restore, and data from before needs the one that it had: "
@@ -90,12 +89,17 @@ def _if_forgotten(bundle: OpenedBundle, secret: str) -> str:
 
 def _ways_out(bundle: OpenedBundle, secret: str, before: str, node: str) -> str:
     """`before` says under which name the data got its key, which `node` has."""
-    spec = bundle.declaration.secrets[secret]
-    give_up = assign_command(spec.assignment, f"--fresh {secret.rpartition('.')[2]}")
-    if spec.takes == "apply":  # which `fresh` can't name
-        give_up = f"remove /{KEYS} on {node}"
+    give_up = _fresh_command(bundle, secret) or f"remove /{KEYS} on {node}"
     return (
         f"the vault has another value than {before} had, which its data needs: take any move or rename "
         f"back, let {node} pull, and run gitmesh vault recover (docs/trust.md, The vault went back with the "
         f"git host); if no data needs the old value: {give_up}"
     )
+
+
+def _fresh_command(bundle: OpenedBundle, secret: str) -> str | None:
+    """What gives the old value up; None for an administrator's password, which `fresh` can't name."""
+    spec = bundle.declaration.secrets[secret]
+    if spec.takes == "apply":
+        return None
+    return assign_command(spec.assignment, f"--fresh {secret.rpartition('.')[2]}")
