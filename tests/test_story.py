@@ -22,6 +22,7 @@ from gitmesh.core.model.mesh import Json
 from gitmesh.repo.yaml.edit import put
 from gitmesh.vault.store import Store
 from tests.host.servers import free_port
+from tests.processes import shown
 from tests.real import require
 from tests.world import git, objects, spellings
 
@@ -257,13 +258,7 @@ def _nothing_shown(told: Told) -> None:
 
 def _processes() -> list[str]:
     """The arguments and the environment of each of this user's processes, PostgreSQL's among them."""
-    found = []
-    for each in Path("/proc").glob("[0-9]*"):
-        for name in ("cmdline", "environ"):
-            try:
-                found.append((each / name).read_bytes().decode(errors="replace"))
-            except OSError:  # it has ended, or is someone else's
-                continue
+    found = [each.decode(errors="replace") for each in shown()]
     assert any("gitmesh-story-" in text and "listen_addresses" in text for text in found)
     return found
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import threading
 import time
 from contextlib import nullcontext
 from functools import partial
@@ -39,6 +38,7 @@ from tests.host.containers import Podman
 from tests.host.server_benches import ExecBench
 from tests.host.test_provide import DECLARATION, TO, said, secret, to_vault
 from tests.host.test_provide import spec as secret_spec
+from tests.processes import own_secret, watched
 from tests.real import require
 
 APP = Consumer("gitea@athens.stats", "gitea_athens", {"domain": "git.example.org", "size": 3}, {"page": "/x"})
@@ -256,6 +256,7 @@ def test_a_secret_that_it_issues_is_no_answer(bench: ExecBench) -> None:
 # --- in a container ------------------------------------------------------------------------------------
 
 UMAMI = "hellas.umami.umami"
+UMAMIS_ADMIN = own_secret()
 
 
 def umami(podman: Podman) -> Backend:
@@ -267,7 +268,7 @@ def umami(podman: Podman) -> Backend:
     podman.start(UMAMI, "node", "/opt/umami.mjs", mounts=mounts)
     options = {"in": "umami", "command": ["node", "/opt/provision.mjs"], "first": "umami"}
     return Backend(
-        login="admin", admin=Secret("GMCANARYadmin"), options=options, reads_as=(1001, 1001),
+        login="admin", admin=Secret(UMAMIS_ADMIN), options=options, reads_as=(1001, 1001),
         enter=lambda name: enter_container(f"hellas.umami.{name}", podman.command),
     )  # fmt: skip
 
@@ -289,29 +290,11 @@ def test_umamis_own_program_answers_from_its_container(podman: Podman) -> None:
         umami(podman),
         Consumer("gitea@athens.stats", "gitea_athens", {"domain": "git.example.org"}),
     )
-    seen: list[bytes] = []
-    done = threading.Event()
-
-    def watch() -> None:
-        while not done.is_set():
-            for each in Path("/proc").glob("[0-9]*"):
-                for name in ("cmdline", "environ"):
-                    try:
-                        seen.append((each / name).read_bytes())
-                    except OSError:  # it ended in between
-                        continue
-            time.sleep(0.01)
-
-    watcher = threading.Thread(target=watch)
-    watcher.start()
-    try:
+    with watched() as seen:
         first = patiently(partial(Exec().ensure, backend, app, None))
-    finally:
-        done.set()
-        watcher.join()
     assert len(str(first["site"])) == 36
     assert any(b"provision.mjs\0ensure" in each for each in seen)
-    assert not any(b"GMCANARYadmin" in each for each in seen)
+    assert not any(UMAMIS_ADMIN.encode() in each for each in seen)
     assert Exec().ensure(backend, app, None).answers == first
     Exec().confirm(backend, app, None)
     renamed = replace(app, as_="not_its_name", answered=first, begins=False)

@@ -5,11 +5,8 @@ from __future__ import annotations
 import json
 import os
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
-from threading import Event, Thread
 
 import pytest
 from msgspec.structs import replace
@@ -31,35 +28,14 @@ from gitmesh.repo.load.commit import load
 from gitmesh.trust.secret import Secret
 from tests.host.containers import Podman
 from tests.host.gitea import Gitea
+from tests.processes import own_secret, watched
 from tests.real import require
 from tests.test_template import template
 
 pytestmark = pytest.mark.real
 
-ADMIN = "GMCANARY0abcdefghij0123456789abcdefghij01"
+ADMIN = own_secret()
 APP = Consumer("bot@athens.forge", "bot_athens", issues="token")
-
-
-@contextmanager
-def watched_programs() -> Iterator[list[bytes]]:
-    """The arguments of every program that this machine runs meanwhile, in containers too."""
-    seen: list[bytes] = []
-    done = Event()
-
-    def watch() -> None:
-        while not done.is_set():
-            for each in Path("/proc").glob("[0-9]*/cmdline"):
-                with suppress(OSError):  # it ended in between
-                    seen.append(each.read_bytes())
-            time.sleep(0.01)
-
-    watcher = Thread(target=watch)
-    watcher.start()
-    try:
-        yield seen
-    finally:
-        done.set()
-        watcher.join()
 
 
 @pytest.fixture
@@ -75,10 +51,10 @@ SIGNING_UP = 'data = "user_name=eve&email=e@example.org&password=GMCANARYeve&ret
 @pytest.mark.rule("C10")
 def test_gitea_begins_with_an_administrator_and_lets_nobody_sign_up(gitea: Gitea) -> None:
     """Its password is the vault's, which is no program's argument, and then whatever a person says."""
-    with watched_programs() as seen:
+    with watched() as seen:
         gitea.first_start()
     assert any(b"/opt/gitea\0" in each and b"create" in each for each in seen)
-    assert not any(b"GMCANARY" in each for each in seen)
+    assert not any(ADMIN.encode() in each for each in seen)
     name = gitea.serve()
     assert gitea.asked(name, USERS, f'user = "admin:{ADMIN}"') == "200"
     assert gitea.asked(name, "/user/sign_up", SIGNING_UP) == "403"

@@ -28,6 +28,7 @@ from gitmesh.host.adapters.postgres_session import PostgresSession, verifier
 from gitmesh.trust.secret import Secret
 from tests.frames import with_locals
 from tests.host.benches import PASSWORDS, PostgresBench, as_admin, consumer, credential, eventually, signed_in
+from tests.processes import own_secret, watched
 from tests.real import require
 
 
@@ -285,33 +286,37 @@ def forms(secret: str) -> set[str]:
 @pytest.mark.rule("S53")
 def test_row_53_no_password_shows_in_the_servers_log_views_or_processes(real: PostgresBench) -> None:
     app = consumer()
-    watched: list[str] = []
+    own = own_secret()
+    passwords = [each + own for each in PASSWORDS]
+    queries: list[str] = []
     done = threading.Event()
 
     def watch() -> None:
         with as_admin(real) as session:
             while not done.is_set():
-                watched.extend(str(row) for row in session.run("SELECT query FROM pg_stat_activity"))
-                watched.extend(map(_command_line, Path("/proc").glob("[0-9]*/cmdline")))
+                queries.extend(str(row) for row in session.run("SELECT query FROM pg_stat_activity"))
                 time.sleep(0.002)
 
     watcher = threading.Thread(target=watch)
     watcher.start()
     try:
-        for password in PASSWORDS:
-            given = credential(app, secret=password)
-            real.adapter.ensure(real.backend, app, given)
-            real.adapter.confirm(real.backend, app, given)
-            with pytest.raises(RejectedError):
-                real.authenticate(app, credential(app, secret=password + "wrong"))
-        real.adapter.remove(real.backend, app)
+        with watched() as processes:
+            for password in passwords:
+                given = credential(app, secret=password)
+                real.adapter.ensure(real.backend, app, given)
+                real.adapter.confirm(real.backend, app, given)
+                with pytest.raises(RejectedError):
+                    real.authenticate(app, credential(app, secret=password + "wrong"))
+            real.adapter.remove(real.backend, app)
     finally:
         done.set()
         watcher.join()
-    seen = "\n".join(watched) + real.server.log.read_text(errors="replace")
+    seen = "\n".join(queries) + real.server.log.read_text(errors="replace")
     assert f'CREATE ROLE "{app.as_}"' in seen
     assert "GMCANARY" not in seen
-    assert not [form for password in PASSWORDS for form in forms(password) if form in seen]
+    seen += b"\n".join(processes).decode(errors="replace")
+    assert own not in seen
+    assert not [form for password in passwords for form in forms(password) if form in seen]
     assert "SCRAM-SHA-256$" not in seen
 
 
@@ -332,13 +337,6 @@ def test_row_53_no_error_carries_a_frame_that_holds_a_password(real: PostgresBen
         assert "<secret>" in shown
         assert "GMCANARY" not in shown
         assert "SCRAM-SHA-256$" not in shown
-
-
-def _command_line(of: Path) -> str:
-    try:
-        return of.read_bytes().replace(b"\0", b" ").decode(errors="replace")
-    except OSError:  # it ended in between
-        return ""
 
 
 @pytest.mark.real
