@@ -7,11 +7,13 @@ import shutil
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.cli.nodes import mesh_status
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.heartbeat import REPORT_EVERY
 from gitmesh.host.pull.conditions import PullFinding
+from gitmesh.trust.errors import RESTORED
 from tests.cli.begun import gitmesh
 from tests.cli.test_json_schemas import fitting
 from tests.world import DAY, World, git
@@ -52,6 +54,11 @@ def status(world: World, *more: str):
 
 def causes(world: World) -> list[tuple[str, str]]:
     return [(each["severity"], each["text"]) for each in status(world)["causes"]]
+
+
+def warnings(world: World) -> list[str]:
+    said = gitmesh("status", "--repo", world.mesh).output
+    return [each for each in said.splitlines() if each.startswith("warning")]
 
 
 def change(world: World, patch: pytest.MonkeyPatch, value: str = "b") -> None:
@@ -196,3 +203,25 @@ def test_in_a_large_mesh_a_deploy_that_changes_nothing_is_told_with_the_next_sig
     world.round()
     after = world.refs("refs/gitmesh/report/")
     assert [ref for ref in after if after[ref] != before[ref]] == ["refs/gitmesh/report/athens"]
+
+
+@pytest.mark.parametrize("fetched", ["never", "before", "before and after"])
+def test_a_clone_tells_of_a_snapshot_that_all_came_back_from(world: World, monkeypatch, fetched: str) -> None:
+    snapshot = world.folder / "snapshot.git"
+    shutil.copytree(world.bare, snapshot)
+    git(world.mesh, "update-ref", "-d", "refs/remotes/origin/deploy")
+    change(world, monkeypatch)
+    world.deploy()
+    if "before" in fetched:
+        git(world.mesh, "fetch", "-q")
+    assert not warnings(world)
+    shutil.rmtree(world.bare)
+    shutil.copytree(snapshot, world.bare)
+    if "after" in fetched:
+        git(world.mesh, "fetch", "-q")
+    lacks = f"commit {git(world.mesh, 'rev-parse', 'HEAD'):.12} of main" if fetched == "never" else "deploy 2"
+    (warning,) = warnings(world)
+    assert f"origin no longer has the {lacks} " in warning and RESTORED in warning
+    git(world.mesh, "push", "-q", "origin", "main")
+    replace(world.controller(), restored=True).deploy()
+    assert not warnings(world)

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from gitmesh.cli.errors import CommandError
 from gitmesh.cli.nodes.missing_inputs import find_missing_inputs, index_of
 from gitmesh.cli.nodes.unpublished import check_unpublished
+from gitmesh.cli.nodes.went_back import went_back
 from gitmesh.cli.workspace.checkout import Checkout, open_mesh
 from gitmesh.cli.workspace.clone import access_from, origin_of, remote_branch_files, scratch_repo
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
@@ -218,6 +219,8 @@ def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshSt
     nodes = with_neighbour_reports(with_provider_reports(nodes), now)
     revoked = [each.node for each in nodes if each.note == REVOKED]
     warnings, of_main = check_unpublished(there.checkout, credentials, head, there.main, revoked, now)
+    if not any(each.alarm for each in nodes):
+        warnings += went_back(there.checkout.folder, mesh.branch, head.deploy, there.main)
     newest = max(newest_root(there.checkout.files).root, head.trusted.root, key=lambda root: root.version)
     expiries, rotations = list(_expiries(head, newest)), _rotations(there, nodes)
     conditions = [*of_main, *(escalate_overdue(rotation_condition(each), now) for each in rotations)]

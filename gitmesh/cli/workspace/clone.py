@@ -56,10 +56,19 @@ def versions_since(folder: Path, added: str, path: str) -> list[bytes]:
     if first is None:
         return []
     later = _git(folder, "rev-list", "--reverse", f"{first}..HEAD", "--", path) or ""
-    return [
-        (_git(folder, "cat-file", "blob", f"{each}:{path}") or "").encode()
-        for each in (first, *later.split())
-    ]
+    return [committed_text(folder, each, path).encode() for each in (first, *later.split())]
+
+
+def committed_text(folder: Path, commit: str, path: str) -> str:
+    """What the file `path` holds in `commit`, without the white space around it; empty where it is none."""
+    return _git(folder, "cat-file", "blob", f"{commit}:{path}") or ""
+
+
+def seen_at_origin(folder: Path, branch: str) -> str | None:
+    """The commit at which the clone last saw a branch of origin; after a forced fetch, the one before."""
+    ref = f"refs/remotes/origin/{branch}"
+    last = _git(folder, "reflog", "show", "-1", "--format=%gs", ref, "--") or ""
+    return _git(folder, "rev-parse", "--verify", "--quiet", ref + "@{1}" * last.endswith("forced-update"))
 
 
 def remote_branch_files(folder: Path, branch: str) -> Mapping[str, bytes] | None:
@@ -187,7 +196,7 @@ def removed_roots(folder: Path) -> list[TrustedRoot]:
     commit = "HEAD" if _git(folder, "cat-file", "-t", "HEAD:trust/1.root.json") else f"{removal}^"
     roots: list[TrustedRoot] = []
     with suppress(VerificationError):
-        while text := _git(folder, "cat-file", "blob", f"{commit}:trust/{len(roots) + 1}.root.json"):
+        while text := committed_text(folder, commit, f"trust/{len(roots) + 1}.root.json"):
             roots.append(open_root(text.encode()))
     return roots
 
@@ -241,10 +250,7 @@ def _has_root(checkout: Checkout, commit: str, version: int) -> bool:
     first = "trust/1.root.json"
     if _git(checkout.folder, "cat-file", "-t", f"{commit}:trust/{version}.root.json") is None:
         return False
-    return (
-        _git(checkout.folder, "cat-file", "blob", f"{commit}:{first}")
-        == checkout.files[first].decode().strip()
-    )
+    return committed_text(checkout.folder, commit, first) == checkout.files[first].decode().strip()
 
 
 def _own(folder: Path) -> Path | None:
