@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from decimal import Decimal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -111,11 +112,10 @@ def scalar_text(value: object) -> str:
 
 
 def _float(number: float) -> str:
-    """As Go prints it: `1.10` is 1.1, and from 21 digits on there is an exponent."""
-    text = repr(number)
-    if text.endswith(".0"):
-        return text[:-2]
-    return text
+    """As Go prints it: `1.10` is 1.1, and from a million on there is an exponent."""
+    if abs(number) >= 1e6:
+        return re.sub(r"e\+(\d)$", r"e+0\1", f"{Decimal(repr(number)).normalize():e}")
+    return repr(number).removesuffix(".0")
 
 
 def plain(value: ComposeValue) -> Json:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import pairwise
+from math import isfinite
 from typing import Any
 from warnings import catch_warnings, simplefilter
 
@@ -277,15 +279,18 @@ def _scalar(node: Any) -> Scalar:
             return None
         case "bool":
             return text.lower() == "true"
-        case "int":
-            return _integer(text.replace("_", ""))
-        case "float" if text.lower().lstrip("+-") not in (".inf", ".nan"):
-            return float(text.replace("_", ""))
+        case "int" | "float":
+            return _number(text)
         case _:
             return text
 
 
-def _integer(text: str) -> int:
-    if _OCTAL.fullmatch(text):  # as YAML 1.1 had it, and compose still does
-        return int(text, 8)
-    return int(text, 0)
+def _number(text: str) -> Scalar:
+    """As compose reads it: `010` is octal, `08` is 8.0, and what is no number stays text."""
+    plain = text.replace("_", "")
+    with suppress(ValueError):
+        return int(plain, 8 if _OCTAL.fullmatch(plain) else 0)
+    with suppress(ValueError):
+        if isfinite(number := float(plain)):
+            return number
+    return text
