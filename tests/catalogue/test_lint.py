@@ -267,3 +267,12 @@ def test_the_example_mesh_is_clean(example_mesh: Path) -> None:
     said = lint(files)
     assert said.refusals == ()
     assert {each.kind for each in said.counted} == {"env-files"}
+
+
+def test_it_finds_the_mesh_around_the_folder_that_one_is_in(tmp_path: Path, monkeypatch) -> None:
+    (tmp_path / "modules/app").mkdir(parents=True)
+    (tmp_path / "mesh.yaml").write_text("")
+    (tmp_path / "modules/app/module.yaml").write_text("module: another\n")
+    monkeypatch.chdir(tmp_path / "modules/app")
+    done = CliRunner().invoke(cli, ["catalogue", "lint"])
+    assert done.exit_code == 3 and "modules/app/module.yaml" in done.output

@@ -69,12 +69,14 @@ def catalogue() -> None:
 def lint(folder: Path | None, staged: bool, retired: bool, form: str) -> None:
     """Hold every definition in FOLDER against the rules, assigned or not.
 
-    FOLDER is a mesh repo, or one that holds nothing but modules and contracts; the current one, if none is
-    said. Names and paths written out are refused unless listed with a reason; what is listed, and what takes
+    FOLDER is a mesh repo, or one that holds nothing but modules and contracts; else the one that you are in.
+    Names and paths written out are refused unless listed with a reason; what is listed, and what takes
     a secret in an env-file, is counted. What looks wrong and may work is a warning. Exit code 0: clean,
     with or without warnings, 3: refused.
     """
-    top = folder or Path()
+    around = (each for each in Path().resolve().parents if (each / "mesh.yaml").is_file())
+    is_top = any(Path(each).exists() for each in DEFINITIONS)
+    top = folder or (Path() if is_top else next(around, Path()))
     tree = open_staged(top) if staged else open_tree(top)
     named = (*tree.files, *(each.at.file for each in tree.refusals))
     if not any(each.startswith(DEFINITIONS) for each in named):
