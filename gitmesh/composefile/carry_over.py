@@ -5,7 +5,7 @@ follow the files. Pure."""
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from copy import deepcopy
 from itertools import product
 
@@ -183,9 +183,9 @@ def service_images(module: Json) -> dict[str, str]:
     return {name: repository_of(each) for name, (_, each) in _services(module).items()}
 
 
-def note_edits(draft: ModuleDraft, current: Json, written: Json) -> None:
+def note_edits(draft: ModuleDraft, current: Json, written: Json, edited: Collection[str]) -> None:
     """Correct the draft's account where a person's edit stands in the `written` module instead, which was
-    `current` so far."""
+    `current` so far, or in one of the `edited` files beside it."""
     drafted, used = (
         {name for _, each in _services(of).values() for name in _used_by(each)}
         for of in (draft.module, written)
@@ -198,7 +198,9 @@ def note_edits(draft: ModuleDraft, current: Json, written: Json) -> None:
         draft.account.ask(at, f"requires.{name}", why)
     gone = section(draft.module, "requires").keys() - section(written, "requires").keys()
     answered = [each for each in draft.account.of(Disposition.ASKS) if _asked_for(each) & gone]
-    for entry in (*_untrue(draft.account, draft.module, written), *answered):
+    beside = {f"{name}, beside the module" for name in edited}
+    copies = [each for each in draft.account.of(Disposition.TAKEN) if each.message in beside]
+    for entry in dict.fromkeys((*_untrue(draft.account, draft.module, written), *answered, *copies)):
         del draft.account.entries[entry]
         draft.account.take(entry.at, entry.about, "your edit of the module stands in its place")
 

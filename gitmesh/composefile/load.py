@@ -73,6 +73,19 @@ def usual_files(folder: Path) -> tuple[Path, ...]:
     return tuple(each for each in found if each is not None) if found[0] else ()
 
 
+def passed_over(folder: Path) -> list[Path]:
+    """The files of a usual name in `folder` in whose place compose takes one of another."""
+    taken = {each.resolve() for each in usual_files(folder)}
+    there = ([folder / name for name in names if (folder / name).is_file()] for names in (USUAL, _OVER))
+    return [
+        each
+        for files in there
+        if files and files[0].resolve() in taken
+        for each in files
+        if each.resolve() not in taken
+    ]
+
+
 def load(files: Sequence[Path], profiles: Iterable[str] = (), within: Path | None = None) -> Project:
     """The project of `files`, later ones over earlier ones. The `.env` of the folder `within` which compose
     was run comes before the one beside them. Raises ComposeSyntaxError, OSError."""

@@ -154,13 +154,29 @@ def reimport_files(
     staying = {name: beside[name] for name in beside.keys() - draft.files if mounts_file(draft.module, name)}
     for name in sorted({*beside, *draft.files} - staying.keys()):
         new_file, mine = draft.files.get(name), there.get(name)
-        if new_file == mine or (new_file is not None and beside.get(name) == sha256(new_file).hexdigest()):
+        is_known = new_file is not None and beside.get(name) == sha256(new_file).hexdigest()
+        if new_file == mine or (is_known and (mine is not None or not mounts_file(current, name))):
             continue
         edited = mine is not None and sha256(mine).hexdigest() != beside.get(name)
         changes.append(ComposeChange(name, by_hand=edited, removed=new_file is None))
         if not edited:
             files[name] = new_file
     return {**files, KEPT: kept(draft, staying)}, changes
+
+
+def standing_edits(draft: ModuleDraft, written: Mapping[str, bytes | None]) -> dict[str, str]:
+    """By key or file, where the `written` files of a module have something else than the `draft`, and what
+    that has. A revert or a merge of only some of them leaves such a place too, so each import names it."""
+    module = read("module.yaml", written["module.yaml"] or b"")[0]
+    found = {}
+    for keys, drafted, has in _differences(draft.module, module):
+        # What a person has put an answer in the place of may be a secret that was not recognised.
+        shown = "plain text" if "${" in str(has) and "${" not in str(drafted) else _shown(drafted)
+        if drafted is not _ABSENT:
+            how = "stays out" if has is _ABSENT else f"stays as you wrote it; the import has {shown}"
+            found[".".join(keys)] = how
+    how = "stays as you wrote it; to have the project's, remove it and import again"
+    return found | {name: how for name, blob in draft.files.items() if written.get(name) not in (blob, None)}
 
 
 def _is_taken_out(current: Json, keys: Keys) -> bool:

@@ -183,7 +183,7 @@ def test_once_more_it_writes_what_is_new_and_keeps_what_a_person_wrote(mesh: Pat
     file.write_text(edited)
     again = imported(mesh, forge)
     assert again.exit_code == 0
-    assert "modules/forge says so already; nothing was written" in again.output
+    assert "modules/forge differs by those edits; nothing was written" in again.output
 
     new = COMPOSE.replace("3000", "4000").replace("forge:2", "forge:3")
     (forge / "compose.yaml").write_text(new.replace("    ports:", "    mem_limit: 1g\n    ports:"))

@@ -173,3 +173,31 @@ def test_a_project_under_a_new_name_is_asked_about(mesh, tmp_path):
         assert (
             "--name one" in gitmesh("import", "compose", "--repo", mesh, tmp_path / name).output
         ) is is_asked
+
+
+def test_each_import_names_where_the_module_differs_from_the_files(mesh):
+    """As after a revert that forgot `imported.yaml`: nothing is new, and the two don't agree."""
+    again(mesh)
+    assert "says so already" in again(mesh)
+    copy, file = mesh / "modules/wiki/plain.conf", mesh / "modules/wiki/module.yaml"
+    copy.write_text("a = 0\n")
+    file.write_text(file.read_text().replace("MODE: fast", "MODE: slow"))
+    take_out(mesh, "containers", "web", "health")
+    said = again(mesh)
+    assert 'containers.web.env.MODE: stays as you wrote it; the import has "fast"' in said
+    assert "containers.web.health: stays out" in said and "plain.conf: stays as you wrote it" in said
+    assert "says so already" not in said and "plain.conf, beside the module" not in said
+    assert "to have the project's, remove it and import again" in said
+    copy.unlink()
+    file.write_text(file.read_text().replace("MODE: slow", "MODE: '${web:url}'"))
+    said = again(mesh)
+    assert "plain.conf: stays" not in said and copy.read_text() == "a = 1\n"
+    assert "MODE: stays as you wrote it; the import has plain text" in said
+
+
+def test_a_file_that_compose_passes_over_is_asked_about(mesh):
+    again(mesh)
+    assert "it is not read" not in again(mesh)
+    for name in ("docker-compose.yml", "docker-compose.override.yml"):
+        (mesh.parent / "wiki" / name).write_text("services: {}")
+        assert f"{name}:1  it is not read" in again(mesh)

@@ -45,7 +45,7 @@ from gitmesh.composefile.carry_over import (
 from gitmesh.composefile.choices import section
 from gitmesh.composefile.draft import ModuleDraft, draft
 from gitmesh.composefile.ledger import Disposition, Ledger
-from gitmesh.composefile.load import USUAL, Project, lacking_variables, load, usual_files
+from gitmesh.composefile.load import USUAL, Project, lacking_variables, load, passed_over, usual_files
 from gitmesh.composefile.ports import NO_NUMBER
 from gitmesh.composefile.reimport import (
     KEPT,
@@ -53,6 +53,7 @@ from gitmesh.composefile.reimport import (
     initial_files,
     previous_draft,
     reimport_files,
+    standing_edits,
     why_unread,
     with_renames,
 )
@@ -125,7 +126,7 @@ def compose(
         _ask_of_files(files, project, draft.account)
         if not draft.module["containers"] and "jobs" not in draft.module:
             end_without_module(draft.account, form)
-        changes, differences = _changes(there, module, draft)
+        changes, differences, edits = _changes(there, module, draft)
         if differences:
             changes |= _followed(checkout, module, changes)
         _drop_answered(checkout.with_files(changes) if differences else checkout, module, node, draft.account)
@@ -150,6 +151,7 @@ def compose(
             node=node or (nodes[0] if len(nodes) == 1 else None),
             account=draft.account,
             differences=differences,
+            edits=edits,
             dry_run=dry_run,
             waits=waits,
             is_new=f"modules/{module}/module.yaml" not in checkout.files,
@@ -215,6 +217,9 @@ def _ask_of_files(files: Sequence[Path], project: Project, ledger: Ledger) -> No
     for each in _unnamed(files):
         why = "it is not read, though a plain `docker compose up` reads it: if it counts, name the folder"
         ledger.ask(ComposeLine(str(each), 1), "", why)
+    for other in passed_over(files[0]) if files[0].is_dir() else ():
+        why = "it is not read, since compose prefers another name: if it is the one that counts, name it"
+        ledger.ask(ComposeLine(str(other), 1), "", why)
     if ".override." in files[0].name and files[1:]:
         why = "it is named first, so the others count over it: if they are not to, name it last"
         ledger.ask(ComposeLine(str(files[0]), 1), "", why)
@@ -357,11 +362,12 @@ def _ask_if_renamed(checkout: Checkout, module: str, drafted: ModuleDraft) -> No
 
 def _changes(
     there: Mapping[str, bytes], module: str, draft: ModuleDraft
-) -> tuple[dict[str, bytes | None], list[ComposeChange]]:
-    """The module's files as they will be, and what that changes in one that was imported before."""
+) -> tuple[dict[str, bytes | None], list[ComposeChange], list[str]]:
+    """The module's files as they will be; of one that was imported before, what that changes, and where
+    else it differs from the compose files."""
     folder = f"modules/{module}/"
     if not there:
-        return {f"{folder}{path}": blob for path, blob in initial_files(draft).items()}, []
+        return {f"{folder}{path}": blob for path, blob in initial_files(draft).items()}, [], []
     if there.keys().isdisjoint((KEPT, "module.yaml", OVERRIDE)):
         raise UsageError(
             f"modules/{module} has files, and no module.yaml: move them out of the mesh's repository"
@@ -377,8 +383,11 @@ def _changes(
         files, differences = reimport_files(draft, there)
     except UneditableError as wrong:
         raise CommandError(f"{folder}module.yaml: {wrong}", "gitmesh check") from None
-    note_edits(draft, *(read("module.yaml", each["module.yaml"] or b"")[0] for each in (there, files)))
-    return {f"{folder}{path}": blob for path, blob in files.items()}, differences
+    edits, told = standing_edits(draft, {**there, **files}), {each.where for each in differences}
+    current, written = (read("module.yaml", each["module.yaml"] or b"")[0] for each in (there, files))
+    note_edits(draft, current, written, edits)
+    untold = [f"{where}: {outcome}" for where, outcome in edits.items() if where not in told]
+    return {f"{folder}{path}": blob for path, blob in files.items()}, differences, untold
 
 
 def _drop_answered(checkout: Checkout, module: str, node: str | None, ledger: Ledger) -> None:

@@ -25,7 +25,8 @@ from gitmesh.report.safe import safe
 
 
 class ImportSummary(Struct, frozen=True, kw_only=True):
-    """What a person or a program is told of an import. `waits`: for --yes, since the module is there."""
+    """What a person or a program is told of an import. `waits`: for --yes, since the module is there.
+    `edits` are the places where it differs from the compose files, and did so before."""
 
     module: str
     project: str
@@ -34,6 +35,7 @@ class ImportSummary(Struct, frozen=True, kw_only=True):
     differences: list[ComposeChange]
     dry_run: bool
     waits: bool
+    edits: Sequence[str] = ()
     is_new: bool = False
     repo: Path | None = None
     warnings: Sequence[str] = ()
@@ -121,8 +123,8 @@ def tell_person(checkout: Checkout, changes: dict[str, bytes | None], shown: Imp
         module = changes[f"modules/{shown.module}/module.yaml"]
         click.echo((module or b"").decode())
     _tell_lists(shown)
-    for change in shown.differences:
-        click.echo(safe(f"{change.where}: {change.outcome}"))
+    for line in (*shown.edits, *(f"{each.where}: {each.outcome}" for each in shown.differences)):
+        click.echo(safe(line))
     did = ("would write", "would remove") if shown.dry_run or shown.waits else ("wrote", "removed")
     actions = [(path, action) for path, action in _actions(checkout, changes) if action != "unchanged"]
     for path, action in actions:
@@ -130,6 +132,8 @@ def tell_person(checkout: Checkout, changes: dict[str, bytes | None], shown: Imp
     if shown.waits and not shown.dry_run:
         click.echo(f"if modules/{shown.module} is another project's, give this one a --name")
         click.echo("nothing was written; with --yes it is")
+    elif not actions and shown.edits:
+        click.echo(f"nothing is new, and modules/{shown.module} differs by those edits; nothing was written")
     elif not actions:
         click.echo(f"modules/{shown.module} says so already; nothing was written")
     elif not shown.dry_run:
@@ -153,7 +157,8 @@ def tell_program(checkout: Checkout, changes: dict[str, bytes | None], shown: Im
     actions = [(path, "unchanged") for path in changes] if unwritten else _actions(checkout, changes)
     lists = _lists(shown)
     differs = [{"where": each.where, "by_hand": each.by_hand} for each in shown.differences]
-    notes = _in_clear(shown, actions) + ([shown.adopting] if shown.is_new and not unwritten else [])
+    notes = [*shown.edits, *_in_clear(shown, actions)]
+    notes += [shown.adopting] if shown.is_new and not unwritten else []
     click.echo(
         as_json.dump(
             {**edit_result_json(actions, refusals, after.files, notes), "lists": lists, "differs": differs}
