@@ -16,7 +16,7 @@ from gitmesh.catalogue.literals import MeshLiterals, literal_warnings, written_o
 from gitmesh.core.definition.commands import command_flaws
 from gitmesh.core.definition.containers import unpublished_upstreams
 from gitmesh.core.definition.image_changes import image_flaws
-from gitmesh.core.definition.provides import open_api_warnings
+from gitmesh.core.definition.provides import provision_warnings
 from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
 from gitmesh.core.definition.variables import parts
 from gitmesh.core.model.mesh import Container, Mesh, Module
@@ -78,7 +78,7 @@ def lint(
         warnings += literal_warnings(module, MeshLiterals() if _is_vendored(module) else given)
         warnings += needed_yet_unused(module, consumed)
         warnings += unpublished_upstreams(module)
-        warnings += open_api_warnings(module)
+        warnings += provision_warnings(module)
         warnings += image_warnings(module)
     refusals = [relocate_refusal(each, mesh.dropped_in) for each in refusals]
     warnings = [relocate_refusal(each, mesh.dropped_in) for each in warnings]

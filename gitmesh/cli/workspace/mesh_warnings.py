@@ -14,7 +14,7 @@ from gitmesh.cli.workspace.git_hints import not_added
 from gitmesh.core.definition.commands import command_flaws
 from gitmesh.core.definition.containers import unpublished_upstreams
 from gitmesh.core.definition.image_changes import image_flaws
-from gitmesh.core.definition.provides import open_api_warnings
+from gitmesh.core.definition.provides import provision_warnings
 from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, relocate_refusal
 from gitmesh.core.resolve.checks import unread_handed_warnings
@@ -41,7 +41,7 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
     for name in {each.module for each in mesh.assignments.values()}:
         module = mesh.modules[name]
         found += [
-            *open_api_warnings(module),
+            *provision_warnings(module),
             *needed_yet_unused(module, consumed),
             *unpublished_upstreams(module),
         ]

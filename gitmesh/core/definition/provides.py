@@ -21,7 +21,9 @@ from gitmesh.core.model.mesh import (
 from gitmesh.core.model.reference import Ref, Text, references
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, RelatedPlace, Respell, drop_fix, fill_fix
 
-_LOGIN = Ref("consumer", "login")
+_AS, _LOGIN = Ref("consumer", "as"), Ref("consumer", "login")
+_NAMED_BY_IDENTITY = {"postgres": "database", "mariadb": "database", "rabbitmq": "vhost"}
+"""By adapter, the field that tells a consumer what was made for it."""
 _OWN_LOGIN = {"type": "string", "pattern": r"\$\{consumer:login\}", "examples": [str(_LOGIN)]}
 _ONE_LOGIN = {"type": "string", "not": {"pattern": r"\$\{consumer:"}}
 _OWN = {"vault": "secret", "git": "git-account"}
@@ -294,8 +296,20 @@ def edge_apis(module: Module, kind: str) -> Iterator[At]:
             yield provision.at.child("provisioner", "at").of_value()
 
 
-def open_api_warnings(module: Module) -> Iterator[Refusal]:
-    """An edge whose API is a port. That works, as it did in 0.1.0."""
+def provision_warnings(module: Module) -> Iterator[Refusal]:
+    """What 0.1.0 took, and is seldom meant: an edge whose API is a port, and a resource that is served under
+    another name than its adapter gives it, as only a proxy in between could make true."""
+    for provision in module.provides.values():
+        adapter = provision.provisioner.adapter if provision.provisioner else ""
+        name = _NAMED_BY_IDENTITY.get(adapter, "")
+        if name in provision.serves and tuple(provision.serves[name]) != (_AS,):
+            yield module_refusal(
+                module,
+                Code.PROVIDES_MISMATCH,
+                f"the adapter `{adapter}` calls a consumer's {name} `{_AS}`, and consumers are told another",
+                provision.at.child("serves", name).of_value(),
+                f"serve `{_AS}`; an assignment's `as` chooses the name",
+            )
     for at in edge_apis(module, "port"):
         yield module_refusal(
             module,
