@@ -92,9 +92,10 @@ def test_a_stranger_is_taken_over_once_a_person_says_so(
 
     declared = adopted(bench, tmp_path, engine)
     before = data.stat()
-    held = bench.apply(declared, Values())[FORGE]
+    held = bench.apply(declared, Values(), looks=True)[FORGE]
     assert (held.result, held.changed, held.started) == ("failed", (), ())
     assert running(bench, engine) == {id_, worker, other}, "it runs on, and alone"
+    assert not [each for each in bench.obstacles if DATA in each], "so it is no second one"
     assert data.stat() == before, "nothing changes under a container that runs"
     why = held.failed["container forge"]
     assert f"forge of {engine}, which is not gitmesh's, has {DATA}" in why

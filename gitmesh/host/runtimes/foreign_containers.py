@@ -6,14 +6,14 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from pathlib import Path
 
 from gitmesh.core.adopt.inspect_output import MountPoint, RunningContainer, parse_inspect_output
 from gitmesh.core.adopt.recognize import is_called, is_same
 from gitmesh.core.model.condition import Condition, Reason
-from gitmesh.core.model.declaration import PublishSpec
+from gitmesh.core.model.declaration import ContainerSpec, PublishSpec
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.paths import holds_any, is_at_or_below
@@ -46,9 +46,13 @@ def _docker(*arguments: str) -> str:
     return run("docker", *arguments).stdout
 
 
-def second_writers(running: Iterable[FilledAssignment], default_root: str) -> Iterator[Condition]:
+def second_writers(
+    running: Iterable[FilledAssignment], default_root: str, runs: Callable[[str, str], object]
+) -> Iterator[Condition]:
     """Where somebody runs an assignment's own software on its data once more, as `docker compose up` does
-    after a take-over. Only data that was placed outside the node's `default_root` has had another user."""
+    after a take-over. Only data that was placed outside the node's `default_root` has had another user.
+
+    `runs` tells of an assignment's container: before a take-over the other one is the only one."""
     placed = [
         each
         for each in running
@@ -59,7 +63,8 @@ def second_writers(running: Iterable[FilledAssignment], default_root: str) -> It
     except ContainerError:
         return  # an engine's trouble is none of these assignments'
     for filled in placed:
-        twins = [(each, location) for each in others if (location := _shared_with_twin(filled, each))]
+        ours = [each.spec for name, each in filled.containers.items() if others and runs(filled.id, name)]
+        twins = [(each, location) for each in others if (location := _shared_with_twin(filled, ours, each))]
         if twins:
             shared = ", ".join(f"{location} with {each.name} of {each.engine}" for each, location in twins)
             # All in one command: a restart beside any of them would be one more start on shared files.
@@ -73,10 +78,11 @@ def second_writers(running: Iterable[FilledAssignment], default_root: str) -> It
             yield Condition(filled.id, Reason.APPLY_FAILED, message)
 
 
-def _shared_with_twin(filled: FilledAssignment, other: RunningContainer) -> str | None:
-    """A directory that `other` writes to, as the assignment's container of the same software does."""
-    specs = (each.spec for each in filled.containers.values())
-    twins = (each for each in specs if repository(each.image) == repository(other.image))
+def _shared_with_twin(
+    filled: FilledAssignment, ours: Iterable[ContainerSpec], other: RunningContainer
+) -> str | None:
+    """A directory of the assignment that `other` writes to, as one of `ours` with the same software does."""
+    twins = (each for each in ours if repository(each.image) == repository(other.image))
     mounted = [mount.location for each in twins for mount in each.mounts.values() if not mount.read_only]
     return next((each for each in _written(filled, other) if holds_any(each, mounted)), None)
 

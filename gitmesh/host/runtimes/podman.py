@@ -535,7 +535,7 @@ class PodmanRuntime:
         public = sorted({id_ for id_, spec in bridged for port in spec.publish if port.reach == "public"})
         self._public, self._bridged = bool(public), bool(bridged)
         yield from firewall_drops(node, public) if bridged else ()
-        yield from second_writers(running, self._declaration.root)
+        yield from second_writers(running, self._declaration.root, self._find)
 
     def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
         """As the journal has them."""
