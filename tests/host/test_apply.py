@@ -248,6 +248,7 @@ def test_a_file_that_fails_withholds_nothing_else_and_is_retried_alone(node: Nod
     fsops.fault = fsops._no_fault
     assert outcomes["app@athens"].result == "failed"
     assert outcomes["app@athens"].failed == {failing: "can't be written: No space left on device"}
+    assert failing not in outcomes["app@athens"].changed
     assert outcomes["store@athens"].result == outcomes["site@athens"].result == "applied"
     assert node.runtime.take() == ["start site", "start db"]
     record = StateStore(node.root).applied().assignments["app@athens"]

@@ -289,12 +289,13 @@ def _place_file(
     keeps_owner = _unset_before(root, before, path)
     fits = placement.fitting[path] if path in placement.fitting else _file_fits(root, path, item, keeps_owner)
     if not fits or before.result == APPLYING or shown in before.failed:
-        if not fits and _is_drift(root, path, item, before, booted):
-            placement.drifted.append(shown)
-        placement.changed.append(shown)
+        is_drift = not fits and _is_drift(root, path, item, before, booted)
         if secret:
             _make_secrets(root)
         keeps_owner = not root.write(path, item.content, item.mode, item.owner)
+        placement.changed.append(shown)
+        if is_drift:
+            placement.drifted.append(shown)
     if keeps_owner:
         placement.unset.append(shown)
     placement.files[path] = item.mark
