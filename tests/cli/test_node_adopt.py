@@ -157,7 +157,8 @@ def test_a_postgresql_of_another_major_version_is_not_taken_up(mesh: Path, tag: 
         environment[environment.index("PG_MAJOR=17")] = "PG_MAJOR=15"
 
     source = changed(mesh, change)
-    said = "its data is of version 15, and the module's image, of version 17, can't read it: bring it over"
+    said = "its data is of version 15, and the module's image, of version 17, can't read it: "
+    said += "let modules/postgres/module.yaml have an image of version 15, and upgrade it in the mesh; or"
     assert said in adopt(mesh, source=source).output
     assert "postgres" not in written(mesh)
 

@@ -204,7 +204,8 @@ def _versions(container: Container, running: RunningContainer) -> tuple[str, str
 def _unreadable(module: Module, old: str, new: str, upgrade: Upgrade) -> str:
     what = f"its data is of version {old}, and the module's image, of version {new}, can't read it"
     if upgrade.manual:
-        return f"{what}: bring it over to a directory of its own first ({_PAGE})"
+        first = f"let {module.at.file} have an image of version {old}, and upgrade it in the mesh"
+        return f"{what}: {first}; or bring it over to a directory of its own first ({_PAGE})"
     return f"{what}: let {module.at.file} have an image of version {old} or later"
 
 
