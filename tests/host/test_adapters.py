@@ -91,7 +91,7 @@ def bench(request: pytest.FixtureRequest) -> Bench:
 
 
 def test_every_adapter_has_its_place_in_the_table() -> None:
-    assert set(ADAPTERS) == set(BENCHES) - {"fake"}
+    assert set(ADAPTERS) == set(BENCHES) - {"fake"}, "give each adapter a bench, and a line in BENCHES"
     rows = {name.removeprefix("test_") for name in globals()}
     assert all(exceptions.keys() <= rows for exceptions in EXCEPTIONS.values())
 
