@@ -498,3 +498,11 @@ def test_a_reader_that_can_not_sign_in_confirms_nothing(monkeypatch: pytest.Monk
     assert full.confirms[TO].authenticated and not full.failed, "it was let in, and had no room"
     later, _ = sign_in(monkeypatch, fails(NoCheckError("no check")), {})
     assert later.not_run == ["gitea@athens: skipped, since this node can't run it: check postgres"]
+
+
+@pytest.mark.rule("G12")
+def test_what_answers_at_the_port_of_a_provider_that_is_down_is_not_asked(its: FakeAdapter) -> None:
+    """It would take the password here, as one does that trusts its own machine."""
+    provided = provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault, down=RUNNING)
+    assert not (its.said or provided.found or provided.confirms or provided.failed)
+    assert [each.requirement for each in provided.waiting] == [TO, OTHER]

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from gitmesh.core.adopt.inspect_output import MountPoint, PublishedPort, RunningContainer
 from gitmesh.core.model.condition import Reason, Severity, with_start_times
+from gitmesh.core.model.declaration import ProvisionSpec
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.phases import ApplyResult
 from gitmesh.host.apply.rollback import ApplySummary
@@ -16,6 +18,9 @@ from gitmesh.host.fill.holes import fill
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull import to_format1
 from gitmesh.host.pull.conditions import apply_conditions
+from gitmesh.host.pull.pull_result import Notes
+from gitmesh.host.pull.steps import provide
+from gitmesh.host.pull.steps.apply import ApplyStepResult
 from gitmesh.host.runtimes import foreign_containers
 from gitmesh.report.from_format1 import describe_wait
 from tests.host.declared import DECLARATION, STORE, VALUES
@@ -97,3 +102,29 @@ def test_what_all_containers_wait_for_is_said_once():
     outcome = ApplyResult(ID, "failed", failed=failed, reasons=dict.fromkeys(failed, Reason.AWAITS_TAKE_OVER))
     found = apply_conditions(DECLARATION, ApplySummary((outcome,)))
     assert [each.condition.message.split(": ")[1] for each in found] == ["container a", "container c"]
+
+
+PROVIDER = replace(
+    STORE,
+    provides={"postgres-database": ProvisionSpec("postgres", address="10.7.0.11", port=31004)},
+    containers={**STORE.containers, "copy": replace(STORE.containers["db"], publish=())},
+)
+
+
+@pytest.mark.rule("G12")
+@pytest.mark.parametrize(
+    ("failed", "unstarted", "runs", "is_asked"),
+    [
+        ("db", (), {}, False),
+        ("db", (), {"copy": "1", "db": ""}, False),
+        ("db", ("db",), {"db": "1"}, False),
+        ("db", (), {"db": "0"}, True),
+        ("copy", ("copy",), {"db": "1"}, True),
+    ],
+)
+def test_a_provider_is_down_while_its_own_server_does_not_run(failed, unstarted, runs, is_asked):
+    outcome = ApplyResult(ID, "failed", failed={f"container {failed}": "why"}, unstarted=unstarted)
+    runtime = SimpleNamespace(starts_containers=True, observe=lambda _: runs)
+    applied = ApplyStepResult(ApplySummary((outcome,)), runtime, (), Notes())
+    down = provide._down(replace(DECLARATION, assignments={ID: PROVIDER}), applied)
+    assert list(down) == ([] if is_asked else [ID])

@@ -66,6 +66,12 @@ def is_same_backend(one: ProvisionSpec, other: ProvisionSpec) -> bool:
     return len({(each.adapter, each.address, each.port, each.location) for each in (one, other)}) == 1
 
 
+def servers_of(spec: AssignmentSpec) -> set[str]:
+    """The containers that publish a port at which an adapter works."""
+    ports = {each.port for each in spec.provides.values()}
+    return {name for name, each in spec.containers.items() if ports & {one.port for one in each.publish}}
+
+
 def _ports(spec: AssignmentSpec) -> dict[int, int]:
     """By what a container of the provider listens at, the machine's port that leads there."""
     return {each.listens: each.port for container in spec.containers.values() for each in container.publish}

@@ -115,6 +115,7 @@ def provide(
     now: int = 0,
     urgent: Collection[str] = (),
     root: Path = Path("/"),
+    down: Collection[str] = (),
 ) -> ProvisionResult:
     """See that every consumer's resource is there, with the credential that came and no other, and confirm
     it; one that the backend issues is had issued there, and delivered `to_vault` (C5).
@@ -122,10 +123,11 @@ def provide(
     `running`: the assignments that are applied. What counts is what stands at the backend: what was
     confirmed `before` is tried first, and set again only where that does not know it. What a consumer had
     there and is gone by `now`, in seconds, is not made anew: a person restores it, or says that it begins
-    again. The old logins of `urgent` secrets end at once, with their sessions. `root` is the node's.
+    again. The old logins of `urgent` secrets end at once, with their sessions. `root` is the node's. Those of
+    `running` that are `down` are not asked: what answers at their ports is somebody else's.
     """
-    provision_result = ProvisionResult()
-    applying = _change_administrators(declaration, running, applying, provision_result, enter, root)
+    provision_result, up = ProvisionResult(), {*running} - {*down}
+    applying = _change_administrators(declaration, up, applying, provision_result, enter, root)
     for id_, spec in sorted(declaration.assignments.items()):
         for contract, provision in spec.provides.items():
             if provision.adapter is None or provision.adapter in _OURS or id_ not in running:
@@ -146,25 +148,23 @@ def provide(
                     adapter=adapter,
                     backend=backend,
                     provided=provision_result,
+                    silent=id_ in down,
                 )
-                at.look()
-                serving = []
-                for each in provision.consumers:
-                    value = None if each.secret is None else applying.get(each.secret)
-                    secret = None if each.secret is None else declaration.secrets[each.secret]
-                    hurry = each.secret in urgent
-                    serving.append(
-                        _ProvisionedConsumer(
-                            at=at,
-                            consumer=each,
-                            secret=secret,
-                            value=value,
-                            before=before,
-                            to_vault=to_vault,
-                            now=now,
-                            urgent=hurry,
-                        )
+                if not at.silent:
+                    at.look()
+                serving = [
+                    _ProvisionedConsumer(
+                        at=at,
+                        consumer=each,
+                        secret=None if each.secret is None else declaration.secrets[each.secret],
+                        value=None if each.secret is None else applying.get(each.secret),
+                        before=before,
+                        to_vault=to_vault,
+                        now=now,
+                        urgent=each.secret in urgent,
                     )
+                    for each in provision.consumers
+                ]
                 done = at.make_all(
                     [each.who() for each in serving], identities_sharing_backend(declaration, provision)
                 )

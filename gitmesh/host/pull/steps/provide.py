@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from functools import partial
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.model.declaration import Declaration
 from gitmesh.host.adapters.hangs import count_hangs
 from gitmesh.host.apply.purge import purge
 from gitmesh.host.fill.open_bundle import OpenedBundle
 from gitmesh.host.node.outbox import last_confirms, load_outbox
+from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.state import APPLIED
 from gitmesh.host.providers import provision
+from gitmesh.host.providers.backends import servers_of
 from gitmesh.host.providers.deprovision import Deprovisioner
 from gitmesh.host.providers.git_access import grant_accounts
 from gitmesh.host.providers.peer_reports import Reports
@@ -75,12 +79,34 @@ def _serve(
     before = replace(before, served=served.consumers)
     urgent = {secret for secret, each in verified.slice.secrets.items() if each.cut_off is not None}
     provision_result = provision.provide(
-        declaration, running, bundle.applying, before, to_vault, enter, node.now, urgent, node.root.path
+        declaration,
+        running,
+        bundle.applying,
+        before,
+        to_vault,
+        enter,
+        node.now,
+        urgent,
+        node.root.path,
+        down=set(_down(declaration, applied)),
     )
     reports = Reports(node.cache, node.installed, verified, applied.runs)
     leaving = Deprovisioner(declaration, bundle.applying, provision_result, enter, node.root.path)
     node.state.save_served(leaving.leave(served, verified.deploy.seq, reports.stopped))
     return provision_result
+
+
+def _down(declaration: Declaration, applied: ApplyStepResult) -> Iterator[str]:
+    """The providers whose server could not be started. Before a take-over the one that it is to replace has
+    its port: that gets no password of the mesh, and is not changed (G12)."""
+    for each in applied.summary.outcomes if applied.runtime.starts_containers else ():
+        spec = declaration.assignments.get(each.assignment)
+        if spec is not None and spec.provides and each.failed:
+            runs = set[str]()
+            with suppress(ContainerError):
+                runs = {name for name, what in applied.runtime.observe(each.assignment).items() if what}
+            if not servers_of(spec) <= runs - {*each.unstarted}:
+                yield each.assignment
 
 
 def _news(confirms: Mapping[str, Confirm], before: Mapping[str, Confirm]) -> list[str]:
