@@ -347,3 +347,19 @@ def test_who_leaves_while_its_directory_is_on_the_way_waits_for_it_when_it_is_ba
     moving = follows(deployed(MESH), MESH, moves())
     back = follows(follows(moving, MESH, {APP: None}), MESH, moves())
     assert back.of("app@delphi").moving == {"data": DataOrigin("athens", "/var/lib/mesh/app/data")}
+
+
+@pytest.mark.rule("G8")
+@pytest.mark.parametrize("was_unassigned", [False, True])
+def test_a_database_that_was_never_copied_does_not_begin_empty_unsaid(was_unassigned: bool) -> None:
+    record = deployed(MESH, {APP: SAID + FROM})
+    if was_unassigned:
+        record = follows(record, MESH, AWAY)
+    found, codes = after(record, MESH, {APP: SAID})
+    assert codes == {Code.MOVE_UNSAID} and "from db-1 on athens" in found.refusals[0].message
+    for line in (FROM, "moved: [database]\n"):
+        assert not after(record, MESH, {APP: SAID + line})[1]
+    anew = after(record, MESH, {APP: SAID + "fresh: [database]\n"})[1]
+    assert anew == ({Code.ORPHAN_FOUND} if was_unassigned else set()), "a copy may have been made unsaid"
+    copied = follows(record, MESH, {APP: SAID + FROM + "moved: [database]\n"})
+    assert not after(copied, MESH, {APP: SAID})[1], "both are removed once that is deployed"

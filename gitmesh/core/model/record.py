@@ -75,7 +75,8 @@ class AssignmentRecord(Struct, frozen=True):
 
     Where a person has to bring its data to another version, `addresses` has those of the machines that its
     ports and resources are on, by requirement: the old version learns no others while it waits.
-    `folders` has, by a directory's first name, where in it a server has its data.
+    `folders` has, by a directory's first name, where in it a server has its data. `awaited` has, by
+    requirement, the container outside the mesh from which its database is still to be copied.
     """
 
     as_: str
@@ -100,6 +101,7 @@ class AssignmentRecord(Struct, frozen=True):
     returns: Mapping[str, ProviderReturn] = field(default_factory=dict)
     addresses: Mapping[str, str] = field(default_factory=dict)
     folders: Mapping[str, str] = field(default_factory=dict)
+    awaited: Mapping[str, str] = field(default_factory=dict)
 
     def has_moved(self, requirement: str) -> bool:
         """Whether it said that a requirement's data is there."""

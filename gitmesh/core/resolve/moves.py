@@ -34,6 +34,7 @@ def check_moves(
             yield from _both_words(mesh, record, each, fresh)
         if kept is None:
             continue
+        yield from _never_copied(each, kept, fresh)
         if counts and each.moved is True and not kept.moved:
             yield from _all_moved(mesh, each, kept, fresh)
         if _kept_of(kept) == _kept_of(fresh):
@@ -52,6 +53,26 @@ def check_moves(
         yield _emptied(mesh, old, new, consumers)
     for group in renamed.values():
         yield undeclared_rename_refusal(mesh, group, counts)
+
+
+def _never_copied(each: Assignment, before: AssignmentRecord, after: AssignmentRecord) -> Iterator[Refusal]:
+    """Without its `from` a database that is still outside the mesh would begin empty in it."""
+    for name, where in before.awaited.items():
+        if name in after.resources and not (
+            name in each.from_ or each.has_moved(name) or each.begins_anew(name)
+        ):
+            assign = f"gitmesh assign {each.module} {each.node}"
+            yield Refusal(
+                Code.MOVE_UNSAID,
+                f"{each.id}.{name}",
+                f"its data was still to be copied from {where}, and no `from` says so any more",
+                each.at,
+                answers=(
+                    Fix("bring `from` back from git, or let `gitmesh node adopt` write it again"),
+                    Fix("if it was copied, say so", f"{assign} --moved {name}"),
+                    Fix("or let it begin empty", f"{assign} --fresh {name}"),
+                ),
+            )
 
 
 def _kept_of(each: AssignmentRecord) -> tuple[object, ...]:

@@ -68,6 +68,7 @@ class RecordUpdate(Struct, frozen=True):
             return replace(found, secrets={})
         found = replace(
             found,
+            awaited={name: each.where for name, each in assignment.awaited.items()},
             ran_as=_ran_as(self.mesh, before, found),
             unconfirmed=_unconfirmed(before, after, moving, arrived),
             returns={

@@ -104,6 +104,7 @@ def rename_in_record(
         came=named(entry.came),
         unconfirmed=named(entry.unconfirmed),
         returns=named(entry.returns),
+        awaited=named(entry.awaited),
     )
 
 

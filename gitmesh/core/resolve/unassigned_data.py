@@ -58,6 +58,7 @@ def _lasting(id_: str, entry: AssignmentRecord) -> AssignmentRecord:
         ran_as=(*entry.ran_as, id_),
         unconfirmed=entry.unconfirmed,
         returns=entry.returns,
+        awaited=entry.awaited,
     )
 
 
