@@ -115,6 +115,17 @@ def why_unread(project: Project, blob: bytes) -> str:
     return ""
 
 
+def why_damaged(there: Mapping[str, bytes]) -> str:
+    """Which of an imported module's own files is empty or no such file any more; else empty."""
+    if not {KEPT, "module.yaml"} <= there.keys():
+        return ""
+    if not isinstance(_at(read(KEPT, there[KEPT])[0], ("drafted",)), dict):
+        return f"{KEPT} is damaged; bring it back from git, by either side of a conflict"
+    current, refusals = read("module.yaml", there["module.yaml"])
+    is_module = refusals or (current and isinstance(current, dict))
+    return "" if is_module else "module.yaml has no module; bring it back from git"
+
+
 def initial_files(draft: ModuleDraft) -> dict[str, bytes]:
     """The files of a module that was not there."""
     return {"module.yaml": format_document(draft.module), **draft.files, KEPT: kept(draft)}
@@ -126,10 +137,6 @@ def reimport_files(
     """The files that change, and what changes in them, `there` being the module's now. Raises
     UneditableError."""
     before, _ = read(KEPT, there[KEPT])
-    if not isinstance(_at(before, ("drafted",)), dict):
-        raise UneditableError(
-            f"{KEPT} beside it is damaged; bring it back from git, by either side of a conflict"
-        )
     blob = there["module.yaml"]
     current, refusals = read("module.yaml", blob)
     if refusals:  # else all of it would count as edited, and the news as told

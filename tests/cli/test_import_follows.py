@@ -201,3 +201,12 @@ def test_a_file_that_compose_passes_over_is_asked_about(mesh):
     for name in ("docker-compose.yml", "docker-compose.override.yml"):
         (mesh.parent / "wiki" / name).write_text("services: {}")
         assert f"{name}:1  it is not read" in again(mesh)
+
+
+@pytest.mark.parametrize("name", ["module.yaml", "imported.yaml"])
+@pytest.mark.parametrize("text", ["", "# module: wiki\n", "- a\n"])
+def test_a_file_of_the_module_that_was_emptied_is_named(mesh, name, text):
+    again(mesh)
+    (mesh / "modules/wiki" / name).write_text(text)
+    assert re.search(rf"modules/wiki/{name}.*bring it back from git", again(mesh))
+    assert (mesh / "modules/wiki" / name).read_text() == text

@@ -54,6 +54,7 @@ from gitmesh.composefile.reimport import (
     previous_draft,
     reimport_files,
     standing_edits,
+    why_damaged,
     why_unread,
     with_renames,
 )
@@ -120,6 +121,8 @@ def compose(
             # A broken file turns its routes off, or its settings into their defaults.
             raise CommandError(f"{broken.at}: {broken.message}; modules/{module} stays as it is")
         there = _module_files(checkout, module, project)
+        if why := why_damaged(there):
+            raise CommandError(f"modules/{module}/{why}")
         if why := why_unread(project, there.get(KEPT, b"")):
             raise CommandError(f"{why}; modules/{module} stays as it is")
         draft = _drafted(project, module, node, checkout, there, form)
