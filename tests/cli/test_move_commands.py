@@ -172,6 +172,7 @@ def test_a_place_is_written_and_taken_back_to_the_byte(mesh: Path) -> None:
         (("gitea@athens", "http", "70000"), "placed at a number from 1 to 65535"),
         (("gitmesh-vault@delphi", "store", "mnt"), "placed at an absolute path"),
         (("gitmesh-vault@delphi", "store", "/mnt/../etc"), "placed at an absolute path"),
+        (("gitmesh-vault@delphi", "store", "/mnt/disk\u201d"), "as from a chat"),
         (("gitea@athens", "database", "/mnt"), "`gitea` can place `http`"),
         (("gitea@athens", "htp", "80"), "did you mean `http`?"),
         (("gitea@athens", "http"), "give a PATH, a NUMBER or --unset"),

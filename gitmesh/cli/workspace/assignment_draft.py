@@ -19,6 +19,7 @@ from gitmesh.core.resolve.public_names import default_names
 from gitmesh.repo.load.assignments import PLACED
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import add, drop, put, put_apart
+from gitmesh.repo.yaml.strict import PASTED
 
 _APART = ("pins", "values", "place")
 """What `pin` and `set` edit, often on two branches at once."""
@@ -257,6 +258,8 @@ def parse_place(module: Module, name: str, text: str) -> Json:
         if text.isascii() and text.isdigit() and 1 <= int(text) <= 65535:
             return int(text)
         raise UsageError(f"`{name}` is a port, and is placed at a number from 1 to 65535")
+    if text[-1:] in PASTED:
+        raise UsageError(f"the path of `{name}` ends in `{text[-1]}`, as from a chat: type it anew")
     path = PurePosixPath(text)
     if path.is_absolute() and ".." not in path.parts and text in (str(path), f"{path}/"):
         return str(path)
