@@ -1,5 +1,6 @@
 """What check and plan say of a handed key is what the vault does with it."""
 
+import json
 import shutil
 
 import pytest
@@ -8,7 +9,7 @@ from click.testing import CliRunner
 from gitmesh.cli.main import cli
 from tests.cli import test_adopt_imported
 from tests.cli.begun import gitmesh
-from tests.cli.test_adopt_imported import imported
+from tests.cli.test_adopt_imported import container, imported
 from tests.cli.test_earlier_names import deploy
 from tests.world import World, git
 
@@ -80,3 +81,21 @@ def test_the_next_step_stages_nothing_that_only_lies_there(world):
     (world.mesh / "key.txt").write_text("tulip4242")
     moved = gitmesh("move", "wiki@athens", "sparta", "--repo", world.mesh).output
     assert "next: git add -u && git add assignments/sparta/wiki.yaml, " in moved
+
+
+def test_the_next_step_stages_all_that_an_import_wrote_of_a_module_without_digests(world, monkeypatch):
+    monkeypatch.setattr("gitmesh.cli.commands.import_.inspect_images", lambda *_: ({}, {}))
+    (world.mesh / "key.txt").write_text("tulip4242")
+    (world.folder / "wiki/a.conf").write_text("a = 1\n")
+    (world.folder / "wiki/compose.yaml").write_text(
+        "services: {a: {image: c/d, volumes: ['./a.conf:/a.conf']}}"
+    )
+    done = gitmesh("import", "compose", world.folder / "wiki", "--name", "two", "--repo", world.mesh).output
+    assert "git add modules/two/a.conf modules/two/imported.yaml modules/two/module.yaml, " in done
+
+
+def test_the_containers_of_a_deployed_import_are_not_adopted_elsewhere_unremarked(world):
+    running = world.folder / "running.json"
+    running.write_text(json.dumps([container("web", "a/b:1", [], [])]))
+    done = gitmesh("node", "adopt", "sparta", "--from", running, "--repo", world.mesh).output
+    assert "wiki@athens is deployed too; if these are the containers of athens" in done

@@ -288,13 +288,14 @@ def _volumes_behind(module: Module, adoption: Adoption, matched: Collection[str]
 def _rivals(checkout: Checkout, node: str, adoption: Adoption, all_: Sequence[Adoption]) -> Iterator[str]:
     """What an earlier try has left: the same on another node, or another import, which would begin empty."""
     for other in checkout.mesh.assignments.values():
-        if (
-            other.module == adoption.module
-            and other.node != node
-            and other.id not in checkout.record.assignments
-        ):
+        if other.module != adoption.module or other.node == node:
+            continue
+        if other.id not in checkout.record.assignments:
             undo = f"gitmesh unassign {other.module} {other.node}"
             yield f"{other.id} is assigned too, and not deployed; if that was the wrong node: {undo}"
+        elif _is_imported(checkout, other.module):
+            undo = f"gitmesh unassign {other.module} {node}"
+            yield f"{other.id} is deployed too; if these are the containers of {other.node}: {undo}"
     images = {repository(each.image) for each in adoption.there.values()}
     for name in sorted(checkout.mesh.modules.keys() - {each.module for each in all_}):
         id_, own = f"{name}@{node}", checkout.mesh.modules[name].containers.values()

@@ -236,11 +236,11 @@ def not_added(checkout: Checkout) -> Iterator[Refusal]:
         yield Refusal(Code.FILE_MISSING, paths[0], message, At(paths[0], shown=False), answers=(add,))
 
 
-def add_command(checkout: Checkout) -> str:
+def add_command(checkout: Checkout, written: Iterable[str] = ()) -> str:
     """What stages an edit, and nothing that only lies about and may hold a secret. In a mesh that is just
-    begun everything is new."""
+    begun everything is new. What was `written` counts also beside a module that is still refused."""
     new = [] if checkout.record is EMPTY else unadded(checkout.folder)
-    read = _read_among(checkout, new)
+    read = sorted({*_read_among(checkout, new), *{*written}.intersection(new)})
     return "git add -A" if len(read) == len(new) else f"git add -u && {_add(checkout, read)}"
 
 

@@ -104,9 +104,10 @@ def exposed_inputs(checkout: Checkout, inputs: Iterable[Path]) -> list[str]:
 
 def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
     """The last line after an edit. `git diff` and `git commit -a` pass over a new file until it is added."""
-    if not any(action == "added" for _, action in actions):
+    added = [path for path, action in actions if action == "added"]
+    if not added:
         return "next: git diff, gitmesh check"
-    return safe(f"next: {add_command(after)}, git diff --staged, gitmesh check")
+    return safe(f"next: {add_command(after, added)}, git diff --staged, gitmesh check")
 
 
 @contextmanager
