@@ -554,10 +554,15 @@ def _names(project: Project) -> Iterator[str]:
 
 
 def _join_files(found: Secrets, project: Project) -> None:
-    """Let what a file of `secrets` holds be the same secret wherever else it stands."""
+    """Let what a file of `secrets` holds be the same secret wherever else it stands. One that is read as
+    a user's name or another setting is handed over: the vault would draw one that nothing else knows."""
+    settings = [each for part in project.parts.values() for each in part.under("environment").items()]
     for name, entry in project.sections.get("secrets", {}).items():
         file, mark = Path(entry.map["file"].text if "file" in entry.map else ""), f"{UNSET}{name}{END}"
         value = (text_of(file) or "").strip() if file.is_file() else ""
+        readers = [variable for variable, each in settings if each.text == mark]
+        if readers and mark not in found.by_value:
+            found.add(name, mark, entry.at, None if is_secret(name, "x") else SecretOrigin.HANDED)
         if value and value not in found.plain:
             secret = found.by_value.get(value) or found.by_value.get(mark) or found.add(name, mark, entry.at)
             secret.optional, secret.content = False, value

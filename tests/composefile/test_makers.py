@@ -115,3 +115,14 @@ def test_a_service_that_nothing_keeps_running_and_nobody_uses_may_end(folder, ba
     done = drafted(folder, f"services: {{{services}}}")
     assert ("whenever it ends" in said(done, Disposition.ASKS).get("base", "")) is is_asked
     assert "base" in done.module["containers"]
+
+
+@pytest.mark.parametrize("files", [{"u": "shop"}, {"u": "other"}, {"u": ""}, {}], ids=str)
+def test_a_users_name_in_a_file_of_secrets_is_one_that_is_handed_over_to_all(folder, files):
+    """As Zabbix has it. It may be the database's name too, or not be at hand."""
+    both = "environment: {POSTGRES_USER_FILE: /run/secrets/u, POSTGRES_DB: shop}, secrets: [u]"
+    services = f"{{app: {{image: a, {both}}}, db: {{image: 'postgres:16', {both}}}}}"
+    module = drafted(folder, f"services: {services}\nsecrets: {{u: {{file: ./u}}}}\n", **files).module
+    assert module["requires"]["u"] == {"module": "secret", "source": "operator"}
+    for each in module["containers"].values():
+        assert each["env"]["POSTGRES_USER_FILE"] == {"file": "${u:value}"}
