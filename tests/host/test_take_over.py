@@ -18,9 +18,7 @@ from gitmesh.host.fill.holes import fill
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull import to_format1
 from gitmesh.host.pull.conditions import apply_conditions
-from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps import provide
-from gitmesh.host.pull.steps.apply import ApplyStepResult
 from gitmesh.host.runtimes import foreign_containers
 from gitmesh.report.from_format1 import describe_wait
 from tests.host.declared import DECLARATION, STORE, VALUES
@@ -112,19 +110,7 @@ PROVIDER = replace(
 
 
 @pytest.mark.rule("G12")
-@pytest.mark.parametrize(
-    ("failed", "unstarted", "runs", "is_asked"),
-    [
-        ("db", (), {}, False),
-        ("db", (), {"copy": "1", "db": ""}, False),
-        ("db", ("db",), {"db": "1"}, False),
-        ("db", (), {"db": "0"}, True),
-        ("copy", ("copy",), {"db": "1"}, True),
-    ],
-)
-def test_a_provider_is_down_while_its_own_server_does_not_run(failed, unstarted, runs, is_asked):
-    outcome = ApplyResult(ID, "failed", failed={f"container {failed}": "why"}, unstarted=unstarted)
-    runtime = SimpleNamespace(starts_containers=True, observe=lambda _: runs)
-    applied = ApplyStepResult(ApplySummary((outcome,)), runtime, (), Notes())
-    down = provide._down(replace(DECLARATION, assignments={ID: PROVIDER}), applied)
-    assert list(down) == ([] if is_asked else [ID])
+@pytest.mark.parametrize(("runs", "down"), [((), [ID]), (("copy",), [ID]), (("db",), [])])
+def test_a_provider_is_down_while_its_own_server_does_not_run(runs, down):
+    runtime = SimpleNamespace(starts_containers=True, runs=lambda _, name: name in runs)
+    assert list(provide._down(replace(DECLARATION, assignments={ID: PROVIDER}), runtime)) == down

@@ -120,8 +120,11 @@ def test_a_stranger_is_taken_over_once_a_person_says_so(
     assert bench.apply(declared, Values(), looks=True)[FORGE].result == "applied"
     (said,) = (each for each in bench.obstacles if DATA in each)
     assert said.startswith(f"shares {DATA} with forge of {engine}")
+    bench.machine("systemctl", "stop", "hellas.forge.forge")
+    assert bench.apply(declared, Values(), looks=True)[FORGE].failed == {"container forge": said}
+    assert said in bench.obstacles, "its own is not started beside the other, which is still named"
     bench.machine("sh", "-c", said.partition("machine: ")[2].removesuffix(f" && gitmesh restart {FORGE}"))
-    bench.apply(declared, Values(), looks=True)
+    assert bench.apply(declared, Values(), looks=True)[FORGE].started == ("forge",)
     assert not [each for each in bench.obstacles if DATA in each]
 
 

@@ -107,6 +107,7 @@ def apply_or_roll_back(
     paused = _overruled(runtime, newest, state.applied().assignments) | dict(paused or {})
     paused = {id_: why_ for id_, why_ in paused.items() if id_ in newest.declared}
     tried |= {id_: _after_boot(tried[id_], now) for id_ in paused.keys() & tried.keys()}
+    halted = [each for id_, each in newest.assignments.items() if id_ in paused]
     newest = _without(newest, paused)
     outcomes: dict[str, ApplyResult] = {}
     failed: set[str] | None = None
@@ -138,7 +139,7 @@ def apply_or_roll_back(
     with suppress(ContainerError):
         lines = {(id_, job): runtime.last_lines(chosen.runs[id_], job) for id_ in jobs for job in jobs[id_]}
         remarks = [f"{id_}: {one}" for id_, each in chosen.runs.items() for one in runtime.remarks(each)]
-        obstacles = list(runtime.obstacles(chosen.runs.values()))
+        obstacles = list(runtime.obstacles([*chosen.runs.values(), *halted]))
     unwell = {id_: tuple(each for each in seen if not each.health.works) for id_, seen in looks.items()}
     return replace(
         _summary(newest, chosen, outcomes, {id_: tried[id_] for id_ in tried.keys() - paused}),

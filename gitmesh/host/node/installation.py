@@ -82,6 +82,14 @@ def read_own_key(root: Path, name: str, kind: type[Key]) -> Key:
     )
 
 
+def known_origin(root: Path) -> str:
+    """The origin of the node whose files are below `root`; empty where it has not enrolled."""
+    try:
+        return read_installation(root).origin
+    except NotEnrolledError:
+        return ""
+
+
 def read_installation(root: Path) -> Installation:
     """The node whose files are below `root`. Raises `NotEnrolledError`."""
     path = root / NODE_FILE

@@ -49,6 +49,8 @@ class Deprovisioner(Struct, frozen=True):
     provided: ProvisionResult
     enter: AssignmentShellOpener | None = None
     root: Path = Path("/")
+    down: Collection[str] = ()
+    """the providers whose server does not run"""
 
     def leave(self, before: ServedConsumers, seq: int, stopped: StopCheck) -> ServedConsumers:
         """Whom this node serves now, as of the deploy `seq`, with those whose logins or data are still
@@ -159,6 +161,8 @@ class Deprovisioner(Struct, frozen=True):
             backend = backend_of(self.declaration, provider, provision, self.applying, self.enter, self.root)
             if backend is None:
                 return False
+            if provider in self.down:
+                raise BackendDownError("it does not run")
             verb(adapter, backend, who)
         except NoAdapterError:
             return True

@@ -94,6 +94,9 @@ class Runtime(Protocol):
     def is_resumed(self, assignment: str, container: str) -> bool:
         """Whether it is down by a person's word that has ended since, so that its start repairs nothing."""
 
+    def runs(self, assignment: str, container: str) -> bool:
+        """Whether it runs now; one that is only about to be started again does not."""
+
     def runs_on(self, filled: FilledAssignment, location: str) -> bool:
         """Whether a container of it runs on the very folder that lies at `location` now."""
 

@@ -10,6 +10,7 @@ import socket
 import ssl
 import time
 
+from gitmesh.core.model.declaration import ContainerSpec
 from gitmesh.core.model.health import Health, HealthState, HttpCheck, TcpCheck
 from gitmesh.host.runtimes.podman_state import ProbeResult
 
@@ -18,6 +19,15 @@ LIMIT = 5.0
 _LINE = 4096
 """As many bytes of an answer are looked at."""
 _STATUS = re.compile(rb"HTTP/1\.[01] ([1-5][0-9]{2})(?: |\r|\n)")
+
+
+def listening_address(spec: ContainerSpec, port: int, own: str, node: str) -> str:
+    """Where a container listens: at its `own` address, if it has one. Software in the machine's own network
+    may do so at the `node`'s address alone."""
+    if spec.plain.get("network") == "host":
+        is_local = any(each.listens == port and each.reach == "local" for each in spec.publish)
+        return "127.0.0.1" if is_local else node
+    return own or node
 
 
 def probe(check: HttpCheck | TcpCheck, address: str, limit: float = LIMIT) -> Health:

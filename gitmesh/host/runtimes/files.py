@@ -99,6 +99,10 @@ class FilesRuntime:
         """Nothing runs."""
         return False
 
+    def runs(self, assignment: str, container: str) -> bool:
+        """Nothing runs."""
+        return False
+
     def runs_on(self, filled: FilledAssignment, location: str) -> bool:
         """Nothing runs."""
         return False

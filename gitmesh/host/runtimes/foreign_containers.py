@@ -47,23 +47,23 @@ def _docker(*arguments: str) -> str:
 
 
 def second_writers(
-    running: Iterable[FilledAssignment], default_root: str, runs: Callable[[str, str], object]
+    assignments: Iterable[FilledAssignment], default_root: str, counts: Callable[[str, str], bool]
 ) -> Iterator[Condition]:
     """Where somebody runs an assignment's own software on its data once more, as `docker compose up` does
     after a take-over. Only data that was placed outside the node's `default_root` has had another user.
 
-    `runs` tells of an assignment's container: before a take-over the other one is the only one."""
+    `counts` tells of an assignment's container: before its first start the other one is the only one."""
     placed = [
         each
-        for each in running
+        for each in assignments
         if any(not is_at_or_below(one.location, default_root) for one in each.directories.values())
     ]
     try:
         others = [each for each in running_here(wake=False) if not each.is_of_gitmesh] if placed else []
     except ContainerError:
         return  # an engine's trouble is none of these assignments'
-    for filled in placed:
-        ours = [each.spec for name, each in filled.containers.items() if others and runs(filled.id, name)]
+    for filled in placed if others else ():
+        ours = [each.spec for name, each in filled.containers.items() if counts(filled.id, name)]
         twins = [(each, location) for each in others if (location := _shared_with_twin(filled, ours, each))]
         if twins:
             shared = ", ".join(f"{location} with {each.name} of {each.engine}" for each, location in twins)
@@ -72,10 +72,16 @@ def second_writers(
             message = (
                 f"shares {shared}, and two on the same files ruin them. What the other wrote may be lost, so "
                 f"check the data afterwards, and take it out of its compose file. Don't stop it gently; make "
-                f"a dump in the mesh's container if you can, and run on the machine: "
+                f"a dump in a container that runs if you can, and run on the machine: "
                 f"{kills} && gitmesh restart {filled.id}"
             )
             yield Condition(filled.id, Reason.APPLY_FAILED, message)
+
+
+def refuse_second_writer(filled: FilledAssignment, container: str, default_root: str) -> None:
+    """Raise `ContainerError` where a start of the container would make it one of two on the same files."""
+    for each in second_writers([filled], default_root, lambda _, name: name == container):
+        raise ContainerError(each.message, each.reason)
 
 
 def _shared_with_twin(

@@ -33,7 +33,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.fill.holes import Values
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer
 from gitmesh.host.node.expectations import expectations
-from gitmesh.host.node.installation import NotEnrolledError, read_installation
+from gitmesh.host.node.installation import known_origin
 from gitmesh.host.node.port_probe import Address, PortProbe, Reply, probe_ports
 from gitmesh.host.node.programs import (
     ContainerError,
@@ -48,12 +48,12 @@ from gitmesh.host.runtimes import manual_changes, mounts, podman_state, subnets
 from gitmesh.host.runtimes.base import APPLIED_SINCE_BOOT, Runtime, RuntimeFile
 from gitmesh.host.runtimes.boot_secrets import keep_out_of_swap
 from gitmesh.host.runtimes.container_exec import AssignmentShellOpener, enter_container
-from gitmesh.host.runtimes.container_probe import probe
+from gitmesh.host.runtimes.container_probe import listening_address, probe
 from gitmesh.host.runtimes.data_versions import check_data_versions
 from gitmesh.host.runtimes.dns import DnsFailure, Lookup, failed_lookups
 from gitmesh.host.runtimes.download import PATIENCE
 from gitmesh.host.runtimes.first_jobs import JobPendingError, job_running_message, run_first_job
-from gitmesh.host.runtimes.foreign_containers import ForeignContainers, second_writers
+from gitmesh.host.runtimes.foreign_containers import ForeignContainers, refuse_second_writer, second_writers
 from gitmesh.host.runtimes.images import fetch, is_here, variables_of
 from gitmesh.host.runtimes.installed_units import InstalledUnits
 from gitmesh.host.runtimes.job_ended import TIMEOUT, failure_result
@@ -88,7 +88,8 @@ class PodmanRuntime:
         self._root = root
         self._declaration = declaration
         self._values = values
-        self._owner = MeshOwner(declaration.mesh, declaration.name, expectations(declaration), _origin(root))
+        origin = known_origin(root.path)
+        self._owner = MeshOwner(declaration.mesh, declaration.name, expectations(declaration), origin)
         self._printer = printer
         self._units = InstalledUnits(root, self._owner)
         self._containers: tuple[PodmanContainer, ...] | None = None
@@ -142,7 +143,7 @@ class PodmanRuntime:
         self._fetch(image)
         self.fetch_for_jobs(filled)
         check_data_versions(self._root, filled, container, variables_of(image))
-        if not self._units.has(self._owner.unit(filled.id, container)):
+        if not self._was_begun(filled.id, container):
             self._foreign_containers.check(filled, container)
 
     def fetch_for_jobs(self, filled: FilledAssignment) -> None:
@@ -166,8 +167,11 @@ class PodmanRuntime:
 
     def take_over(self, filled: FilledAssignment, container: str) -> None:
         """End what it takes the place of, before its first start here."""
-        if not self._units.has(self._owner.unit(filled.id, container)):
+        if not self._was_begun(filled.id, container):
             self._foreign_containers.end(filled, container)
+
+    def _was_begun(self, assignment: str, container: str) -> bool:
+        return self._units.has(self._owner.unit(assignment, container))
 
     def reload_units(self) -> None:
         """Let systemd read its units anew, where one of them changed, came or left."""
@@ -213,6 +217,10 @@ class PodmanRuntime:
     def _has_image(self, assignment: str, container: str) -> bool:
         image = self._units.image_of(self._owner.unit(assignment, container))
         return image is None or is_here(image)
+
+    def runs(self, assignment: str, container: str) -> bool:
+        """As `Runtime.runs`."""
+        return self._find(assignment, container) is not None
 
     def runs_on(self, filled: FilledAssignment, location: str) -> bool:
         """As `Runtime.runs_on`: by what the container itself sees, since something may have been mounted over
@@ -287,6 +295,7 @@ class PodmanRuntime:
 
     def start(self, filled: FilledAssignment, container: str) -> None:
         """Start its service, which makes the container; systemd waits until it runs."""
+        refuse_second_writer(filled, container, self._declaration.root)
         self._make_network(filled, container)
         for job in first_jobs(filled, container):
             self._do_first(filled, job, patient=False)
@@ -295,6 +304,7 @@ class PodmanRuntime:
 
     def restart(self, filled: FilledAssignment, container: str) -> None:
         """Restart its service, after a start that is under way. That runs its jobs at `init` again."""
+        refuse_second_writer(filled, container, self._declaration.root)
         unit = f"{self._owner.unit(filled.id, container)}.service"
         for job in first_jobs(filled, container):
             self._awaits_those_before(filled, filled.jobs[job].container)
@@ -535,7 +545,7 @@ class PodmanRuntime:
         public = sorted({id_ for id_, spec in bridged for port in spec.publish if port.reach == "public"})
         self._public, self._bridged = bool(public), bool(bridged)
         yield from firewall_drops(node, public) if bridged else ()
-        yield from second_writers(running, self._declaration.root, self._find)
+        yield from second_writers(running, self._declaration.root, self._was_begun)
 
     def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
         """As the journal has them."""
@@ -559,11 +569,8 @@ class PodmanRuntime:
         )
 
     def _address(self, spec: ContainerSpec, port: int, there: PodmanContainer) -> str:
-        """Where it listens: software in the machine's own network may do so at the node's address alone."""
-        if spec.plain.get("network") == "host":
-            local = [each for each in spec.publish if each.listens == port and each.reach == "local"]
-            return "127.0.0.1" if local else self._declaration.address
-        return self._inspected().get(there.id, ContainerDetails()).address or self._declaration.address
+        own = self._inspected().get(there.id, ContainerDetails()).address
+        return listening_address(spec, port, own, self._declaration.address)
 
     def _inspected(self) -> Mapping[str, ContainerDetails]:
         if self._closer is None:
@@ -580,13 +587,6 @@ class PodmanRuntime:
             found = failed_lookups(lookups.values())
             self._nameless = {id_: found[each] for id_, each in lookups.items() if each in found}
         return self._nameless
-
-
-def _origin(root: RootDir) -> str:
-    try:
-        return read_installation(root.path).origin
-    except NotEnrolledError:
-        return ""
 
 
 def with_quadlet(root: RootDir, declaration: Declaration, values: Values) -> Runtime:

@@ -28,6 +28,7 @@ from gitmesh.host.pull.local_node import LocalNode
 from gitmesh.host.pull.node_documents import last_answers
 from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.apply import ApplyStepResult
+from gitmesh.host.runtimes.base import Runtime
 from gitmesh.host.runtimes.foreign_containers import running_here
 from gitmesh.trust.documents import ApplyFailure, Confirm, purged_message
 from gitmesh.trust.keys import raw_seal
@@ -78,35 +79,23 @@ def _serve(
     node.state.save_served(served)
     before = replace(before, served=served.consumers)
     urgent = {secret for secret, each in verified.slice.secrets.items() if each.cut_off is not None}
+    down, root = set(_down(declaration, applied.runtime)), node.root.path
     provision_result = provision.provide(
-        declaration,
-        running,
-        bundle.applying,
-        before,
-        to_vault,
-        enter,
-        node.now,
-        urgent,
-        node.root.path,
-        down=set(_down(declaration, applied)),
+        declaration, running, bundle.applying, before, to_vault, enter, node.now, urgent, root, down
     )
     reports = Reports(node.cache, node.installed, verified, applied.runs)
-    leaving = Deprovisioner(declaration, bundle.applying, provision_result, enter, node.root.path)
+    leaving = Deprovisioner(declaration, bundle.applying, provision_result, enter, root, down)
     node.state.save_served(leaving.leave(served, verified.deploy.seq, reports.stopped))
     return provision_result
 
 
-def _down(declaration: Declaration, applied: ApplyStepResult) -> Iterator[str]:
-    """The providers whose server could not be started. Before a take-over the one that it is to replace has
-    its port: that gets no password of the mesh, and is not changed (G12)."""
-    for each in applied.summary.outcomes if applied.runtime.starts_containers else ():
-        spec = declaration.assignments.get(each.assignment)
-        if spec is not None and spec.provides and each.failed:
-            runs = set[str]()
-            with suppress(ContainerError):
-                runs = {name for name, what in applied.runtime.observe(each.assignment).items() if what}
-            if not servers_of(spec) <= runs - {*each.unstarted}:
-                yield each.assignment
+def _down(declaration: Declaration, runtime: Runtime) -> Iterator[str]:
+    """The providers whose server does not run. What has its port then, as the old server does before a
+    take-over, gets no password of the mesh, and is not changed (G12)."""
+    for id_, spec in declaration.assignments.items() if runtime.starts_containers else ():
+        with suppress(ContainerError):  # a server may run on while its engine can't be asked
+            if not all(runtime.runs(id_, each) for each in servers_of(spec)):
+                yield id_
 
 
 def _news(confirms: Mapping[str, Confirm], before: Mapping[str, Confirm]) -> list[str]:
