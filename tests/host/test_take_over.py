@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh.core.adopt.inspect_output import MountPoint, PublishedPort, RunningContainer
-from gitmesh.core.model.condition import Reason, Severity, with_start_times
+from gitmesh.core.model.condition import Condition, Reason, Severity, with_start_times
 from gitmesh.core.model.declaration import ProvisionSpec
 from gitmesh.fsops import RootDir
 from gitmesh.host.apply.phases import ApplyResult
@@ -17,7 +17,7 @@ from gitmesh.host.apply.rollback import ApplySummary
 from gitmesh.host.fill.holes import fill
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull import to_format1
-from gitmesh.host.pull.conditions import apply_conditions
+from gitmesh.host.pull.conditions import apply_conditions, with_errors
 from gitmesh.host.pull.steps import provide
 from gitmesh.host.runtimes import foreign_containers
 from gitmesh.report.from_format1 import describe_wait
@@ -114,3 +114,10 @@ PROVIDER = replace(
 def test_a_provider_is_down_while_its_own_server_does_not_run(runs, down):
     runtime = SimpleNamespace(starts_containers=True, runs=lambda _, name: name in runs)
     assert list(provide._down(replace(DECLARATION, assignments={ID: PROVIDER}), runtime)) == down
+
+
+def test_a_second_writer_is_told_of_what_a_person_has_stopped():
+    twin = Condition(ID, Reason.APPLY_FAILED, "shares /data with old of docker")
+    summary = ApplySummary((), paused={ID: "left alone"}, obstacles=(twin,))
+    found = with_errors(DECLARATION, list(apply_conditions(DECLARATION, summary)), [], summary.paused)
+    assert twin in [each.condition for each in found]

@@ -121,7 +121,7 @@ def test_a_stranger_is_taken_over_once_a_person_says_so(
     (said,) = (each for each in bench.obstacles if DATA in each)
     assert said.startswith(f"shares {DATA} with forge of {engine}")
     bench.machine("systemctl", "stop", "hellas.forge.forge")
-    assert bench.apply(declared, Values(), looks=True)[FORGE].failed == {"container forge": said}
+    assert bench.apply(declared, Values(), looks=True)[FORGE].failed == {"container forge": f"it {said}"}
     assert said in bench.obstacles, "its own is not started beside the other, which is still named"
     bench.machine("sh", "-c", said.partition("machine: ")[2].removesuffix(f" && gitmesh restart {FORGE}"))
     assert bench.apply(declared, Values(), looks=True)[FORGE].started == ("forge",)

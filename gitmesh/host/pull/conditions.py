@@ -198,12 +198,14 @@ def with_errors(
     """What was `found`, after the `errors` that came without a condition. Each of those goes under the
     vault's assignment, under a condition that its assignment has anyway, or else under the node.
 
-    Nothing is wrong with what a person has `paused`: its server may be down on purpose.
+    Nothing is wrong with what a person has `paused`: its server may be down on purpose. A second
+    writer of its data is told all the same, before that person starts it again.
     """
     kept = [
         each
         for each in found
-        if each.condition.subject not in paused or each.condition.reason is Reason.ASSIGNMENT_PAUSED
+        if each.condition.subject not in paused
+        or each.condition.reason in (Reason.ASSIGNMENT_PAUSED, Reason.APPLY_FAILED)
     ]
     # What a provider could not do for a consumer that is paused is still the provider's error.
     errors = [*errors, *(each.error for each in found if each.error and each.condition.subject in paused)]

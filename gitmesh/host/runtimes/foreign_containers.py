@@ -81,7 +81,7 @@ def second_writers(
 def refuse_second_writer(filled: FilledAssignment, container: str, default_root: str) -> None:
     """Raise `ContainerError` where a start of the container would make it one of two on the same files."""
     for each in second_writers([filled], default_root, lambda _, name: name == container):
-        raise ContainerError(each.message, each.reason)
+        raise ContainerError(f"it {each.message}", each.reason)
 
 
 def _shared_with_twin(
