@@ -363,3 +363,15 @@ def test_a_database_that_was_never_copied_does_not_begin_empty_unsaid(was_unassi
     assert anew == ({Code.ORPHAN_FOUND} if was_unassigned else set()), "a copy may have been made unsaid"
     copied = follows(record, MESH, {APP: SAID + FROM + "moved: [database]\n"})
     assert not after(copied, MESH, {APP: SAID})[1], "both are removed once that is deployed"
+
+
+@pytest.mark.rule("G8")
+def test_a_from_that_was_followed_does_not_count_again_at_the_next_move() -> None:
+    there, word = AT_SPARTA[APP] + FROM, "moved: [database]\n"
+    record = follows(deployed(BOTH, {APP: there}), BOTH, {APP: there + word})
+    (both,) = after(record, BOTH, {APP: PINNED + FROM + word})[0].refusals
+    assert both.answers[0].text.startswith("remove `moved` and `from`") and len(both.answers[0].edits) == 2
+    (left,) = after(record, BOTH, {APP: PINNED + FROM})[0].refusals
+    assert left.code is Code.MOVED_LEFTOVER and "what db-1 on athens had before" in left.message
+    assert follows(record, BOTH, {APP: PINNED}).of("app@athens").data_at == {"database": "postgres@sparta"}
+    assert not after(record, BOTH, {APP: there})[1], "a `moved` that came too early is taken back"

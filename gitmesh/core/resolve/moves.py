@@ -88,6 +88,14 @@ def _changed(
         return
     if any(map(each.has_moved, repeated_moves(mesh, before, after))):
         yield _leftover(each, "moved", "its data moves", "say it again once the data is there")
+    for name in filter(before.has_moved, each.awaited):
+        yield Refusal(
+            Code.MOVED_LEFTOVER,
+            f"{each.id}.{name}",
+            f"its data moves, and `from` would bring back what {each.from_[name].where} had before the copy",
+            each.at.child("from", name),
+            answers=(Fix(f"take `{name}` out of `from` in {each.at.file}", edits=(Drop(),)),),
+        )
     moving = [
         name
         for name in previous_providers(mesh, before, after)
@@ -205,13 +213,16 @@ def check_returns(
 
 
 def _leftover(each: Assignment, word: str, moves: str, again: str) -> Refusal:
-    """A word that counts once stands there since it did."""
+    """A word that counts once stands there since it did. Without `moved`, a `from` would count anew."""
+    words = [word, "from"] if word == "moved" and each.from_ and not each.awaited else [word]
+    named = " and ".join(f"`{one}`" for one in words)
+    edits = (Drop(), *(Drop(each.at.child(one)) for one in words[1:]))
     return Refusal(
         Code.MOVED_LEFTOVER,
         each.id,
         f"{moves}, and `{word}` speaks of an earlier move",
         each.at.child(word),
-        answers=(Fix(f"remove `{word}` from {each.at.file}; {again}", edits=(Drop(),)),),
+        answers=(Fix(f"remove {named} from {each.at.file}; {again}", edits=edits),),
     )
 
 
