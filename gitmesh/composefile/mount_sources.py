@@ -26,6 +26,7 @@ from gitmesh.composefile.texts import answers_in, format_text
 from gitmesh.composefile.value import END, UNSET, ComposeLine, ComposeValue, blank_unset
 from gitmesh.composefile.variables import FILED, USER_IDS, user_id
 from gitmesh.composefile.words import LISTS, is_cache, is_secret, to_module_name
+from gitmesh.composefile.yaml import OPEN_MERGE
 from gitmesh.core.model.database_images import server_in
 from gitmesh.core.model.format_versions import V0_2
 from gitmesh.core.model.image_versions import tag_of
@@ -389,6 +390,10 @@ def put_file(
         why = "is too large:" if path.stat().st_size > LARGEST else "is no text in UTF-8: save it so, or else"
         how = "move it into a folder, mount that folder instead, and import again"
         context.account.leave(at, about, f"{path} {why} {how}")
+        return
+    if "\n>>>>>>> " in text and (opened := re.search(r"(?m)^<{7} ", text)):
+        line = text.count("\n", 0, opened.start()) + 1
+        context.account.leave(ComposeLine(str(path), line), about, OPEN_MERGE)
         return
     _ask_of_certificate(context, at, about, target, text)
     if _PRIVATE.search(text) or _is_secret_file(context.project.parts[part], target, text):

@@ -116,14 +116,15 @@ def why_unread(project: Project, blob: bytes) -> str:
 
 
 def why_damaged(there: Mapping[str, bytes]) -> str:
-    """Which of an imported module's own files is empty or no such file any more; else empty."""
-    if not {KEPT, "module.yaml"} <= there.keys():
+    """Which of an imported module's own files is gone, empty or no such file any more; else empty."""
+    if KEPT not in there:
         return ""
+    back = "bring it back from git, by either side of a conflict; if git never had it, remove the folder"
     if not isinstance(_at(read(KEPT, there[KEPT])[0], ("drafted",)), dict):
-        return f"{KEPT} is damaged; bring it back from git, by either side of a conflict"
-    current, refusals = read("module.yaml", there["module.yaml"])
-    is_module = refusals or (current and isinstance(current, dict))
-    return "" if is_module else "module.yaml has no module; bring it back from git"
+        return f"{KEPT} is damaged: {back}"
+    current, refusals = read("module.yaml", there.get("module.yaml", b""))
+    is_module = "module.yaml" in there and (refusals or (current and isinstance(current, dict)))
+    return "" if is_module else f"module.yaml is gone or has no module: {back}"
 
 
 def initial_files(draft: ModuleDraft) -> dict[str, bytes]:

@@ -210,3 +210,16 @@ def test_a_file_of_the_module_that_was_emptied_is_named(mesh, name, text):
     (mesh / "modules/wiki" / name).write_text(text)
     assert re.search(rf"modules/wiki/{name}.*bring it back from git", again(mesh))
     assert (mesh / "modules/wiki" / name).read_text() == text
+
+
+def test_a_module_yaml_that_is_gone_is_named(mesh):
+    again(mesh)
+    (mesh / "modules/wiki/module.yaml").unlink()
+    assert "modules/wiki/module.yaml is gone" in again(mesh)
+
+
+def test_a_mounted_file_with_an_open_merge_is_not_copied(mesh):
+    again(mesh)
+    said = again(mesh, ("plain.conf", "a = 1", "b = 1\n<<<<<<< HEAD\na = 2\n=======\na = 3\n>>>>>>> other"))
+    assert "plain.conf:2  web.volumes: git has left two versions" in said.partition("left out")[2]
+    assert (mesh / "modules/wiki/plain.conf").read_text() == "a = 1\n"

@@ -375,7 +375,7 @@ def _changes(
         raise UsageError(
             f"modules/{module} has files, and no module.yaml: move them out of the mesh's repository"
         )
-    if KEPT not in there or "module.yaml" not in there:
+    if KEPT not in there:
         raise UsageError(
             f"there is a module `{module}` that was not imported, such as one that came with the mesh; or it "
             f"has lost its {KEPT}, which git brings back. If it is adopt's draft of this project, and not "
