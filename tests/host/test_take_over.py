@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -121,3 +122,26 @@ def test_a_second_writer_is_told_of_what_a_person_has_stopped():
     summary = ApplySummary((), paused={ID: "left alone"}, obstacles=(twin,))
     found = with_errors(DECLARATION, list(apply_conditions(DECLARATION, summary)), [], summary.paused)
     assert twin in [each.condition for each in found]
+
+
+@pytest.mark.parametrize(("is_active", "ends"), [("true", "kill"), ("false", "stop")])
+def test_a_second_writer_is_killed_only_beside_the_first_and_its_project_ends_too(
+    monkeypatch, is_active, ends
+):
+    twin = replace(SAME, labels=COMPOSED, mounts=DATA)
+    others = [
+        twin,
+        replace(twin, name="client", id="2", mounts={}),
+        replace(OTHER, name="x", labels=COMPOSED),
+    ]
+    monkeypatch.setattr(foreign_containers, "running_here", lambda wake: others)
+    filled = fill(DECLARATION, VALUES).assignments[ID]
+    assert not list(foreign_containers.second_writers([filled], "/other", lambda *_: ""))
+    (said,) = foreign_containers.second_writers([filled], "/other", lambda *_: "hellas.store.db")
+    stand_ins = f'systemctl() {{ {is_active}; }}; docker() {{ echo "$@"; }}; gitmesh() {{ echo "$@"; }}; '
+    did = subprocess.check_output(["sh", "-c", stand_ins + said.message.partition("machine: ")[2]], text=True)
+    assert [each for each in did.splitlines() if "update" not in each] == [
+        f"{ends} old",
+        "stop client",
+        f"restart {ID}",
+    ]

@@ -6,14 +6,17 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from gitmesh.core.adopt.inspect_output import MountPoint, RunningContainer, parse_inspect_output
 from gitmesh.core.adopt.recognize import is_called, is_same
 from gitmesh.core.model.condition import Condition, Reason
-from gitmesh.core.model.declaration import ContainerSpec, PublishSpec
+from gitmesh.core.model.declaration import PublishSpec
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.paths import holds_any, is_at_or_below
@@ -47,12 +50,13 @@ def _docker(*arguments: str) -> str:
 
 
 def second_writers(
-    assignments: Iterable[FilledAssignment], default_root: str, counts: Callable[[str, str], bool]
+    assignments: Iterable[FilledAssignment], default_root: str, unit_of: Callable[[str, str], str]
 ) -> Iterator[Condition]:
     """Where somebody runs an assignment's own software on its data once more, as `docker compose up` does
     after a take-over. Only data that was placed outside the node's `default_root` has had another user.
 
-    `counts` tells of an assignment's container: before its first start the other one is the only one."""
+    `unit_of` has the unit of an assignment's container. Before its first start it has none, and the other
+    container is the only one."""
     placed = [
         each
         for each in assignments
@@ -63,43 +67,75 @@ def second_writers(
     except ContainerError:
         return  # an engine's trouble is none of these assignments'
     for filled in placed if others else ():
-        ours = [each.spec for name, each in filled.containers.items() if counts(filled.id, name)]
-        twins = [(each, location) for each in others if (location := _shared_with_twin(filled, ours, each))]
+        units = {name: unit for name in filled.containers if (unit := unit_of(filled.id, name))}
+        twins = [each for other in others if (each := _as_twin(filled, units, other))]
         if twins:
-            shared = ", ".join(f"{location} with {each.name} of {each.engine}" for each, location in twins)
+            shared = ", ".join(f"{each.location} with {each.it.name} of {each.it.engine}" for each in twins)
+            rest = _rest_of_project(filled, [each.it for each in twins], others)
             # All in one command: a restart beside any of them would be one more start on shared files.
-            kills = " && ".join(_kill_command(each) for each, _ in twins)
+            ends = " && ".join((*map(_end_twin, twins), *(_end_command(each) for each in rest)))
             message = (
-                f"shares {shared}, and two on the same files ruin them. What the other wrote may be lost, so "
-                f"check the data afterwards, and take it out of its compose file. Don't stop it gently; make "
-                f"a dump in a container that runs if you can, and run on the machine: "
-                f"{kills} && gitmesh restart {filled.id}"
+                f"shares {shared}, and two on the same files ruin them. If both ran, what the other wrote "
+                f"may be lost: make a dump first if you can, and check the data afterwards. Take it out of "
+                f"its compose file, and end it in no other way than this, on the machine: "
+                f"{ends} && gitmesh restart {filled.id}"
             )
             yield Condition(filled.id, Reason.APPLY_FAILED, message)
 
 
-def refuse_second_writer(filled: FilledAssignment, container: str, default_root: str) -> None:
-    """Raise `ContainerError` where a start of the container would make it one of two on the same files."""
-    for each in second_writers([filled], default_root, lambda _, name: name == container):
-        raise ContainerError(f"it {each.message}", each.reason)
+def refuse_second_writer(
+    filled: FilledAssignment, container: str, unit_of: Callable[[str, str], str], default_root: str
+) -> None:
+    """Raise `ContainerError` where a start of the container would make it one of two on the same files. The
+    error names all that the assignment has to be rid of."""
+    alone = replace(filled, containers={container: filled.containers[container]})
+    if any(second_writers([alone], default_root, unit_of)):
+        for each in second_writers([filled], default_root, unit_of):
+            raise ContainerError(f"it {each.message}", each.reason)
 
 
-def _shared_with_twin(
-    filled: FilledAssignment, ours: Iterable[ContainerSpec], other: RunningContainer
-) -> str | None:
-    """A directory of the assignment that `other` writes to, as one of `ours` with the same software does."""
-    twins = (each for each in ours if repository(each.image) == repository(other.image))
-    mounted = [mount.location for each in twins for mount in each.mounts.values() if not mount.read_only]
-    return next((each for each in _written(filled, other) if holds_any(each, mounted)), None)
+class _Twin(Struct, frozen=True):
+    """Somebody's container, which writes to the directory at `location` as that of the mesh's `unit` does."""
+
+    it: RunningContainer
+    location: str
+    unit: str
 
 
-def _kill_command(container: RunningContainer) -> str:
-    """Ends it for good, and before it writes more. A second PostgreSQL that shuts down leaves a checkpoint
-    from which the first never starts again; the first's restart has to write the last one."""
+def _as_twin(filled: FilledAssignment, units: Mapping[str, str], other: RunningContainer) -> _Twin | None:
+    for name, unit in units.items():
+        spec = filled.containers[name].spec
+        if repository(spec.image) == repository(other.image):
+            mounted = [each.location for each in spec.mounts.values() if not each.read_only]
+            for location in _written(filled, other):
+                if holds_any(location, mounted):
+                    return _Twin(other, location, unit)
+    return None
+
+
+def _rest_of_project(
+    filled: FilledAssignment, twins: Sequence[RunningContainer], others: Iterable[RunningContainer]
+) -> list[RunningContainer]:
+    """What came back with the `twins`, and the assignment runs too: one of them may have its port."""
+    images = {repository(each.spec.image) for each in filled.containers.values()}
+    projects = {each.project for each in twins if each.project}
+    beside = (each for each in others if each.project in projects and each not in twins)
+    return [each for each in beside if repository(each.image) in images]
+
+
+def _end_twin(twin: _Twin) -> str:
+    """Beside the mesh's it is killed: a second PostgreSQL that shuts down leaves a checkpoint from which the
+    first never starts again. Alone it may save what it has. The command looks: a status may be old."""
+    hard, gentle = _end_command(twin.it, hard=True), _end_command(twin.it)
+    return f"if systemctl is-active --quiet {shlex.quote(twin.unit)}; then {hard}; else {gentle}; fi"
+
+
+def _end_command(container: RunningContainer, *, hard: bool = False) -> str:
+    """Ends it for good."""
     name = shlex.quote(container.name)
     if container.engine == "docker":
-        return f"docker update --restart=no {name} && docker kill {name}"
-    return f"podman rm --force --time=0 {name}"
+        return f"docker update --restart=no {name} && docker {'kill' if hard else 'stop'} {name}"
+    return f"podman rm --force{' --time=0' * hard} {name}"
 
 
 class ForeignContainers:

@@ -143,7 +143,7 @@ class PodmanRuntime:
         self._fetch(image)
         self.fetch_for_jobs(filled)
         check_data_versions(self._root, filled, container, variables_of(image))
-        if not self._was_begun(filled.id, container):
+        if not self._written_unit(filled.id, container):
             self._foreign_containers.check(filled, container)
 
     def fetch_for_jobs(self, filled: FilledAssignment) -> None:
@@ -167,11 +167,11 @@ class PodmanRuntime:
 
     def take_over(self, filled: FilledAssignment, container: str) -> None:
         """End what it takes the place of, before its first start here."""
-        if not self._was_begun(filled.id, container):
+        if not self._written_unit(filled.id, container):
             self._foreign_containers.end(filled, container)
 
-    def _was_begun(self, assignment: str, container: str) -> bool:
-        return self._units.has(self._owner.unit(assignment, container))
+    def _written_unit(self, assignment: str, container: str) -> str:
+        return unit if self._units.has(unit := self._owner.unit(assignment, container)) else ""
 
     def reload_units(self) -> None:
         """Let systemd read its units anew, where one of them changed, came or left."""
@@ -295,7 +295,7 @@ class PodmanRuntime:
 
     def start(self, filled: FilledAssignment, container: str) -> None:
         """Start its service, which makes the container; systemd waits until it runs."""
-        refuse_second_writer(filled, container, self._declaration.root)
+        refuse_second_writer(filled, container, self._written_unit, self._declaration.root)
         self._make_network(filled, container)
         for job in first_jobs(filled, container):
             self._do_first(filled, job, patient=False)
@@ -304,7 +304,7 @@ class PodmanRuntime:
 
     def restart(self, filled: FilledAssignment, container: str) -> None:
         """Restart its service, after a start that is under way. That runs its jobs at `init` again."""
-        refuse_second_writer(filled, container, self._declaration.root)
+        refuse_second_writer(filled, container, self._written_unit, self._declaration.root)
         unit = f"{self._owner.unit(filled.id, container)}.service"
         for job in first_jobs(filled, container):
             self._awaits_those_before(filled, filled.jobs[job].container)
@@ -545,7 +545,7 @@ class PodmanRuntime:
         public = sorted({id_ for id_, spec in bridged for port in spec.publish if port.reach == "public"})
         self._public, self._bridged = bool(public), bool(bridged)
         yield from firewall_drops(node, public) if bridged else ()
-        yield from second_writers(running, self._declaration.root, self._was_begun)
+        yield from second_writers(running, self._declaration.root, self._written_unit)
 
     def last_lines(self, filled: FilledAssignment, job: str) -> tuple[str, ...]:
         """As the journal has them."""
