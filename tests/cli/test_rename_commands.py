@@ -360,3 +360,11 @@ def test_a_moved_that_is_not_deployed_stays_where_it_is_still_true(
     assert done.exit_code == 0, done.output
     assert read("x", (mesh / f"assignments/{file}.yaml").read_bytes())[0].get("moved") == stays
     assert ("`moved` is taken out for files: it spoke of athens" in done.output) == ("files" not in stays)
+
+
+def test_a_database_that_is_to_be_copied_follows_the_name_of_its_machine(mesh: Path) -> None:
+    source = "from: {database: {node: athens, engine: docker, container: db, database: a, user: a}}\n"
+    (mesh / GITEA).write_text((mesh / GITEA).read_text() + source)
+    assert gitmesh("node", "rename", "athens", "rome").exit_code == 0
+    said = read(GITEA, (mesh / "assignments/rome/gitea.yaml").read_bytes())[0]
+    assert said["from"]["database"]["node"] == "rome"

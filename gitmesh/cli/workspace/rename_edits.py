@@ -41,6 +41,7 @@ def rename_in_files(
         if _has_to_say(checkout, old, new):
             edited.assignment(old, new, node_of(new) in (node_of(old), (nodes or {}).get(node_of(old))))
     edited.pins(names)
+    edited.sources(names, nodes or {})
     chosen = checkout.mesh.choose.items()
     edited.changes |= with_entries(
         checkout, "choose", {(key,): names[by] for key, by in chosen if by in names}
@@ -103,6 +104,13 @@ class _RepoEdit:
             for name, provider in each.pins.items():
                 if provider in names:
                     self.put(self._file_of(id_, names), ["pins", name], names[provider])
+
+    def sources(self, names: Mapping[str, str], nodes: Mapping[str, str]) -> None:
+        """Let each `from` call its machine by the new name."""
+        for id_, each in self.checkout.mesh.assignments.items():
+            for name, source in each.from_.items():
+                if source.node in nodes:
+                    self.put(self._file_of(id_, names), ["from", name, "node"], nodes[source.node])
 
     def _file_of(self, id_: str, names: Mapping[str, str]) -> str:
         return _path(names[id_]) if id_ in names else self.checkout.mesh.assignments[id_].at.file
