@@ -300,7 +300,8 @@ def _rivals(checkout: Checkout, node: str, adoption: Adoption, all_: Sequence[Ad
     for name in sorted(checkout.mesh.modules.keys() - {each.module for each in all_}):
         id_, own = f"{name}@{node}", checkout.mesh.modules[name].containers.values()
         is_new = id_ in checkout.mesh.assignments and id_ not in checkout.record.assignments
-        if is_new and _is_imported(checkout, name) and {repository(each.image) for each in own} <= images:
+        is_empty = is_new and not checkout.mesh.assignments[id_].place
+        if is_empty and _is_imported(checkout, name) and {repository(each.image) for each in own} <= images:
             yield (
                 f"{id_} runs the same images, and would begin empty; if that one is to have the data, remove "
                 f"{adoption.module}@{node}, and its module if that is a draft, and adopt again with --match"
