@@ -79,7 +79,7 @@ _SEVERAL = frozenset(("PASSWORDS", "APIKEYS", "TOKENS"))
 _PLAIN = LISTS["plain"]
 _SURE = frozenset(["PASSWORD", "PASSWD", "SECRET", "PASSPHRASE"])
 """These make a name secret beside any of the words before."""
-_ABOUT = frozenset(("FILE", "FILENAME", "FILEPATH", "PATH", "LENGTH", "POLICY"))
+_ABOUT = frozenset(("FILE", "FILENAME", "FILEPATH", "PATH", "LENGTH", "POLICY", "REGEX"))
 """But for these, which say something about a secret."""
 _OTHERS = LISTS["others"]
 """Who else issues keys: a mail provider, a cloud, a forge."""

@@ -126,3 +126,8 @@ def test_a_users_name_in_a_file_of_secrets_is_one_that_is_handed_over_to_all(fol
     assert module["requires"]["u"] == {"module": "secret", "source": "operator"}
     for each in module["containers"].values():
         assert each["env"]["POSTGRES_USER_FILE"] == {"file": "${u:value}"}
+
+
+def test_the_form_that_passwords_must_have_is_a_setting(folder):
+    module = drafted(folder, "services: {a: {image: a, environment: {PASSWORD_REGEX: '^.{5,}'}}}").module
+    assert module["containers"]["a"]["env"] == {"PASSWORD_REGEX": "^.{5,}"}
