@@ -136,8 +136,11 @@ class ComposeSecret:
 
     @property
     def takes(self) -> str | None:
-        """How a new value would be taken: the strictest that any of its names tells."""
+        """How a new value would be taken: the strictest that any of its names tells. One that is known by
+        its form alone may be anything, so also a key."""
         names = {self.variable, _own_variable(self.value), *self.aliases}
+        if not self.is_login and not any(is_secret(each, "x") for each in names):
+            return "never"
         found = {*map(rotation_mode_of, names), "first-start" if self.is_login else None}
         return next((each for each in ("never", "first-start") if each in found), None)
 

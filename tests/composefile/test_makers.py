@@ -131,3 +131,10 @@ def test_a_users_name_in_a_file_of_secrets_is_one_that_is_handed_over_to_all(fol
 def test_the_form_that_passwords_must_have_is_a_setting(folder):
     module = drafted(folder, "services: {a: {image: a, environment: {PASSWORD_REGEX: '^.{5,}'}}}").module
     assert module["containers"]["a"]["env"] == {"PASSWORD_REGEX": "^.{5,}"}
+
+
+def test_a_secret_that_is_known_by_its_form_alone_is_not_rotated(folder):
+    """Dolibarr encrypts with its id."""
+    env = "{INSTANCE_UNIQUE_ID: 84b5bc91fd3a4f1ab1c2d07e6a59c3e8, SESSION_SECRET: GMCANARY1}"
+    requires = drafted(folder, f"services: {{a: {{image: a, environment: {env}}}}}").module["requires"]
+    assert requires["instance-unique-id"]["takes"] == "never" and "takes" not in requires["session-secret"]
