@@ -147,6 +147,18 @@ def test_the_reason_is_of_the_last_run_that_ended() -> None:
 @pytest.mark.parametrize(
     "said",
     [
+        "runc: open /sys/fs/cgroup/a.service/libpod-payload-1/memory.swap.max: no such file or directory",
+        "crun: the requested cgroup controller `cpu` is not available",
+    ],
+)
+def test_a_limit_that_the_kernel_can_not_hold_is_named(said: str) -> None:
+    refused = [STARTS, {"_TRANSPORT": "stdout", "MESSAGE": f"Error: {said}"}, exits(126)]
+    assert ended(refused, "a.service").why.startswith("the kernel can't hold its `limits`")
+
+
+@pytest.mark.parametrize(
+    "said",
+    [
         "empty since May, and `data` of a is expected: mount or restore it",
         "being restored: it starts once nothing was written",
         "its restore seems to have broken off: run it again; if everything is there: touch it",

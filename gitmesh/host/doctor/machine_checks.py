@@ -223,7 +223,8 @@ def check_limits(_: DoctorContext) -> Iterator[Finding]:
     if lacking:
         yield doubtful(
             "limits",
-            f"the kernel has no cgroup controller for {', '.join(lacking)}: such limits hold nothing",
+            f"the kernel has no cgroup controller for {', '.join(lacking)}: such limits hold nothing, or "
+            "keep their container from starting",
             "cat /proc/cmdline  # cgroup_enable=memory has to be there on some boards",
         )
     else:

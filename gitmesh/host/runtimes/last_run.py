@@ -28,6 +28,8 @@ _FAILED = "d9b373ed55a64feb8242e02dbe79a49c"
 _OVER = frozenset((_EXITED, _SUCCEEDED, _FAILED))
 _NO_MEMORY = "fe6faa94e7774663a0da52717891d8ef"
 _NO_ADDRESS = re.compile(r"(\S+):\d+: bind: cannot assign requested address")
+_NO_CONTROLLER = re.compile(r"/(?:memory|cpu)\.[a-z.]+: no such file|cgroup controller `?(?:memory|cpu)")
+"""As runc and crun say it."""
 _PORT_TAKEN = re.compile(r"address already in use|port is already allocated")
 
 
@@ -84,6 +86,9 @@ def ended(entries: Sequence[Entry], unit: str) -> Health:
         return Health(
             HealthState.UNHEALTHY, f"its node lacks the address {lacking[1]}", Reason.ADDRESS_MISSING
         )
+    if errors and _NO_CONTROLLER.search(errors[-1]):
+        why = f"the kernel can't hold its `limits`: take them out, or see `gitmesh doctor`: {errors[-1]}"
+        return Health(HealthState.UNHEALTHY, why, Reason.START_FAILED)
     if errors:
         return Health(HealthState.UNHEALTHY, errors[-1], _reason_of(errors[-1]))
     if any(_id(each) == _EXITED and each.get("COMMAND") == "ExecStartPre" for each in last):
