@@ -521,7 +521,8 @@ def collect_secrets(project: Project, plain: Collection[str], naming: NameAlloca
         secret.images = _receivers(secret.value, given)
         is_issued = UNSET not in secret.value and all(is_others_key(each, ours) for each in secret.aliases)
         is_reused = any((each, secret.value) in reused for each in secret.aliases)
-        is_kept = secret.value in outside or secret.has_two_forms or is_reused
+        halves = {each.replace("SECRET_KEY", "PUBLIC_KEY") for each in secret.aliases} - secret.aliases
+        is_kept = secret.value in outside or secret.has_two_forms or is_reused or halves & found.variables
         if (is_issued and len(secret.images) < 2) or is_kept:
             secret.kind = SecretOrigin.HANDED
         if any(_is_unset_address(each, secret.value) for each in secret.aliases):

@@ -138,3 +138,12 @@ def test_a_secret_that_is_known_by_its_form_alone_is_not_rotated(folder):
     env = "{INSTANCE_UNIQUE_ID: 84b5bc91fd3a4f1ab1c2d07e6a59c3e8, SESSION_SECRET: GMCANARY1}"
     requires = drafted(folder, f"services: {{a: {{image: a, environment: {env}}}}}").module["requires"]
     assert requires["instance-unique-id"]["takes"] == "never" and "takes" not in requires["session-secret"]
+
+
+def test_the_secret_key_beside_a_public_one_is_half_of_a_pair(folder):
+    env = "{A_PUBLIC_KEY: GMCANARY1, A_SECRET_KEY: GMCANARY2, B_SECRET_KEY: GMCANARY3}"
+    requires = drafted(folder, f"services: {{a: {{image: a, environment: {env}}}}}").module["requires"]
+    assert (requires["a-secret-key"].get("source"), requires["b-secret-key"].get("source")) == (
+        "operator",
+        None,
+    )
