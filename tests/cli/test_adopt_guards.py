@@ -97,6 +97,18 @@ def test_half_of_an_imported_project_is_not_taken_up(mesh):
     assert "is a copy of `wiki` of wiki-db-1" in adopted(mesh, web, SERVER)
 
 
+def test_a_user_of_the_database_that_is_stopped_would_be_missed_by_the_copy(mesh):
+    worker = test_import_asks.APP.replace("web: {image: a/b:1, ports: ['80:80']", "worker: {image: a/w:1")
+    imported(mesh, test_import_asks.APP, worker, test_import_asks.SERVER)
+    login = ["DATABASE_URL=postgres://wiki:tulip@db:5432/wiki"]
+    web, worker = container("web", "a/b:1", login, []), container("worker", "a/w:1", login, [])
+    said = adopted(mesh, worker, SERVER)
+    assert "nothing runs as `web`, which uses its `database`" in said and "is a copy of" not in said
+    assert "is a copy of" in adopted(mesh, worker, SERVER, options=("--match", "wiki-worker-1=wiki"))
+    adopted(mesh, web, worker, SERVER)
+    assert "wiki-web-1" in (mesh / "assignments/athens/wiki.yaml").read_text()
+
+
 def test_a_slip_in_what_adopt_is_given_is_named(mesh):
     assert "it names no container" in adopted(mesh)
     assert "did you mean `wiki-db-1`" in adopted(mesh, SERVER, options=("--match", "db=wiki"))

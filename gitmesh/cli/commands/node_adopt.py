@@ -421,6 +421,8 @@ def _put_sources(
                 draft.put(["from", name, key], value)
         elif (said := _awaited(mesh, f"{module.name}@{node}").get(name)) and said.container != server.name:
             _say_differs(draft, adoption, f"from.{name}", said.container, server.name)
+        elif said and (more := [each.name for each in there if each.name not in said.stop]):
+            draft.put(["from", name, "stop"], [*more, *said.stop])  # they were stopped the last time
     for each in gone:
         end = f"; once that runs: {each.engine} rm -f {shlex.quote(each.name)}"
         adoption.notes.append(

@@ -19,6 +19,7 @@ from gitmesh.core.adopt.assignment import Adoption
 from gitmesh.core.adopt.data_checks import databases
 from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.adopt.recognize import UnrecognizedContainer, is_same
+from gitmesh.core.definition.reads import requirements_read
 from gitmesh.core.model.mesh import Json, Mesh, Module
 
 
@@ -140,7 +141,8 @@ def lost_peers(
 def missing_servers(
     mesh: Mesh, node: str, adoption: Adoption, running: Sequence[RunningContainer], matched: Collection[str]
 ) -> Iterator[str]:
-    """An imported database had a container. While that is stopped, nothing would wait for its copy."""
+    """An imported database had a container. While that is stopped, nothing would wait for its copy. And
+    the copy stops only the users that are seen here: one that comes back later would write on meanwhile."""
     module, there = mesh.modules[adoption.module], list(adoption.there.values())
     said = mesh.assignments.get(f"{module.name}@{node}")
     found = dict(database_containers(mesh, module, there, running))
@@ -148,7 +150,14 @@ def missing_servers(
         is_settled = said is not None and (
             name in said.awaited or said.has_moved(name) or said.begins_anew(name)
         )
-        if name not in found and not is_settled:
+        users = (each for each, it in module.containers.items() if name in requirements_read(it))
+        absent = ", ".join(f"`{each}`" for each in users if each not in adoption.there)
+        if absent and not is_settled:
+            yield (
+                f"nothing runs as {absent}, which uses its `{name}`: start that, and run this again; or, if "
+                f"it stays off until the database is copied: --match {there[0].name}={module.name}"
+            )
+        elif name not in found and not is_settled:
             yield (
                 f"the server of its `{name}` is not among what runs: start that, and run this again; "
                 f"or, if it is elsewhere, copy the database yourself: --match {there[0].name}={module.name}"

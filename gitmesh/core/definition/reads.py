@@ -88,6 +88,11 @@ def module_texts(module: Module) -> Iterator[ModuleText]:
             )
 
 
+def requirements_read(container: Container) -> set[str]:
+    """Those of which a container is told any field."""
+    return {ref.requirement for spot in _of_container(container, False) for ref in references(spot.text)}
+
+
 def _of_container(container: Container, on_host: bool) -> Iterator[ModuleText]:
     place = container.place
     for key, texts in (("entrypoint", container.entrypoint), ("command", container.command)):
