@@ -93,7 +93,7 @@ def test_half_of_an_imported_project_is_not_taken_up(mesh):
     web = container("web", "a/b:1", ["DATABASE_URL=postgres://wiki:tulip@db:5432/wiki"], [])
     said = adopted(mesh, web)
     assert "is not among what runs" in said and "--take-over" not in said
-    assert "of which nothing else runs" in adopted(mesh, SERVER) and "postgres" not in written(mesh)
+    assert "nothing runs that uses it" in adopted(mesh, SERVER) and "postgres" not in written(mesh)
     assert "is a copy of `wiki` of wiki-db-1" in adopted(mesh, web, SERVER)
 
 
@@ -107,6 +107,13 @@ def test_a_user_of_the_database_that_is_stopped_would_be_missed_by_the_copy(mesh
     assert "is a copy of" in adopted(mesh, worker, SERVER, options=("--match", "wiki-worker-1=wiki"))
     adopted(mesh, web, worker, SERVER)
     assert "wiki-web-1" in (mesh / "assignments/athens/wiki.yaml").read_text()
+
+
+def test_the_server_of_a_stopped_application_is_not_taken_up_beside_its_cache(mesh):
+    imported(mesh, test_import_asks.APP, "cache: {image: a/c:1}", test_import_asks.SERVER)
+    said = adopted(mesh, container("cache", "a/c:1", [], []), SERVER)
+    assert "nothing runs as `web`" in said and "--match wiki-cache-1=wiki" not in said
+    assert "postgres" not in written(mesh)
 
 
 def test_a_slip_in_what_adopt_is_given_is_named(mesh):

@@ -246,7 +246,8 @@ def _adoptions(
         each for of, there in imported.items() for each in replaced_redis(mesh.modules[of], there, running)
     ]
     replaced = [*copied.values(), *(each for each in gone if each.name not in matches)]
-    stopped = [(mesh.modules[name], project) for name, project in projects.items() if name not in imported]
+    served = {module for module, _ in copied}
+    stopped = [(mesh.modules[name], project) for name, project in projects.items() if name not in served]
     unnamed = unnamed_servers(running)
     idle = list(idle_servers(stopped, [each for each in running if each.name in unnamed], matches))
     replaced += (each.container for each in idle)

@@ -153,10 +153,9 @@ def missing_servers(
         users = (each for each, it in module.containers.items() if name in requirements_read(it))
         absent = ", ".join(f"`{each}`" for each in users if each not in adoption.there)
         if absent and not is_settled:
-            yield (
-                f"nothing runs as {absent}, which uses its `{name}`: start that, and run this again; or, if "
-                f"it stays off until the database is copied: --match {there[0].name}={module.name}"
-            )
+            how = f"nothing runs as {absent}, which uses its `{name}`: start that, and run this again"
+            off = f"; or, if it stays off until the database is copied: --match {there[0].name}={module.name}"
+            yield how + (off if name in found else "")
         elif name not in found and not is_settled:
             yield (
                 f"the server of its `{name}` is not among what runs: start that, and run this again; "
@@ -167,13 +166,13 @@ def missing_servers(
 def idle_servers(
     stopped: Iterable[tuple[Module, str]], unnamed: Sequence[RunningContainer], matched: Collection[str]
 ) -> Iterator[UnrecognizedContainer]:
-    """The old servers of imported modules that are `stopped`, each beside its project."""
+    """The old servers of imported modules whose users of them are `stopped`, each beside its project."""
     for (module, project), server in product(stopped, unnamed):
         required = {each.contract for each in module.requires.values()}
         is_its = server.project == (project or module.name) and contract_of(server) in required
         if is_its and server.name not in matched:
             why = (
-                f"it served `{module.name}`, of which nothing else runs: stop it if the mesh has taken that "
-                "over, and its database is copied; else start that"
+                f"it served `{module.name}`, and nothing runs that uses it: stop it if the mesh has taken "
+                "that over, and its database is copied; else start that"
             )
             yield UnrecognizedContainer(server, why)
