@@ -20,6 +20,7 @@ def changed(files: Changes, was: str, now: str) -> Changes:
 
 OLD = postgres("17.6")
 DEEPER = changed(OLD, PGDATA, f"{PGDATA}/pg")
+LATEST = changed(postgres("latest"), "    upgrade: {major: manual}\n", "")
 RABBIT = changed(changed(OLD, "/postgres:", "/rabbitmq:"), "/var/lib/postgresql/data", "/var/lib/rabbitmq")
 
 
@@ -29,6 +30,7 @@ RABBIT = changed(changed(OLD, "/postgres:", "/rabbitmq:"), "/var/lib/postgresql/
         (OLD, PGDATA, f"{PGDATA}/pg", f"in {DATA}/pg"),
         (changed(OLD, PGDATA, "TZ: UTC"), "/var/lib/postgresql/data: ", "/data: ", "outside that directory"),
         (OLD, "/var/lib/postgresql/data: ", "/var/lib/postgresql: ", f"in {DATA}/data"),
+        (changed(LATEST, PGDATA, "TZ: UTC"), "TZ: UTC", f"{PGDATA}/pg", f"in {DATA}/pg"),
         (RABBIT, "    user:", "    hostname: mq\n    user:", f"in {DATA}/mnesia/rabbit@mq"),
         (RABBIT, "    env:\n", "    env:\n      RABBITMQ_NODENAME: a@b\n", f"in {DATA}/mnesia/a@b"),
     ],

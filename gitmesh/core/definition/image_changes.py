@@ -77,8 +77,8 @@ def _moved_cluster(module: Module, container: Container) -> Iterator[Flaw]:
         f"PostgreSQL's image has its data in {_OLD_DATA} up to version {_MOVED - 1} alone, and "
         f"{f'this is {version[0]}' if version else 'its tag says none'}",
         container.place("mounts", _OLD_DATA),
-        f"say where it is, such as `PGDATA: {_OLD_DATA}/pgdata` in `env`; the data of another major "
-        "version has to be upgraded first",
+        f"say where it is, `PGDATA: {_OLD_DATA}` in `env`; the data of another major version has to be "
+        "upgraded first",
     )
     serves = not container.command or with_placeholders(container.command[0]).startswith(("postgres", "-"))
     yield Flaw(refusal, bool(version) and serves and not (container.entrypoint or container.env_from))

@@ -92,8 +92,9 @@ def _looks_in(reader: FieldReader, id_: str, container: Container) -> str | None
         if any(each in command for each in server.options):
             return None
         version = version_of(container.image, server.upgrade)
-        # From 18 on each image of PostgreSQL has a folder of its own.
-        is_usual = server is not POSTGRESQL or (version is not None and compare(version, "18") < 0)
+        # From 18 on each image of PostgreSQL has a folder of its own. Of `latest` only the mount tells.
+        is_older = server.usual in container.mounts if version is None else compare(version, "18") < 0
+        is_usual = server is not POSTGRESQL or is_older
         folder = env.get(server.folder, server.usual if is_usual else None)
         return folder if isinstance(folder, str) else None
     hostname = reader.text(container.hostname, id_) if container.hostname else container.name
