@@ -84,7 +84,14 @@ def _serve(
         declaration, running, bundle.applying, before, to_vault, enter, node.now, urgent, root, down
     )
     reports = Reports(node.cache, node.installed, verified, applied.runs)
-    leaving = Deprovisioner(declaration, bundle.applying, provision_result, enter, root, down)
+    leaving = Deprovisioner(
+        declaration=declaration,
+        applying=bundle.applying,
+        provided=provision_result,
+        enter=enter,
+        root=root,
+        down=down,
+    )
     node.state.save_served(leaving.leave(served, verified.deploy.seq, reports.stopped))
     return provision_result
 
