@@ -95,6 +95,12 @@ def load(files: Sequence[Path], profiles: Iterable[str] = (), within: Path | Non
     return project if stand_in is None else _load(files, profiles, within, stand_in)
 
 
+def given_value(project: Project, secret: ComposeValue) -> str:
+    """What `.env` gives one of `secrets` that names a variable under `environment`; else empty."""
+    variable = secret.get("environment")
+    return "" if variable is None else blank_unset(project.variables.get(variable.text, ""))
+
+
 def lacking_variables(project: Project) -> set[str]:
     """Those that the compose files read as `${NAME}`, and that have no value."""
     found = (each for part in project.parts.values() for each in unset_variables(part))

@@ -18,6 +18,7 @@ from gitmesh.composefile.file_secrets import without_secrets
 from gitmesh.composefile.forms import NEAR
 from gitmesh.composefile.keys import size, user_in
 from gitmesh.composefile.ledger import UnsupportedValueError
+from gitmesh.composefile.load import given_value
 from gitmesh.composefile.mounts import LARGEST, MountSource, text_of
 from gitmesh.composefile.quoting import quotable
 from gitmesh.composefile.scene import ImportContext, image_of, is_store
@@ -497,7 +498,8 @@ def _put_granted(
         if known is None or mark not in named:
             secret = known or context.secrets.add(source, mark, entry.at)
             into.setdefault("files", {})[where] = format_text(context.secrets.read(secret))
-        context.secrets.by_value[mark].in_file = file is not None and Path(file.text).exists()
+        is_given = Path(file.text).exists() if file is not None else given_value(context.project, entry)
+        context.secrets.by_value[mark].in_file = bool(is_given)
         if file is not None and Path(file.text).is_file():
             _ask_of_certificate(context, grant.at, about, where, text_of(Path(file.text)) or "")
         context.account.take(grant.at, about, f"the secret `{context.secrets.by_value[mark].name}`")

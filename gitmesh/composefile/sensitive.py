@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.parse import unquote
 
 from gitmesh.composefile import embedded_secrets
-from gitmesh.composefile.load import Project
+from gitmesh.composefile.load import Project, given_value
 from gitmesh.composefile.mounts import text_of
 from gitmesh.composefile.names import NameAllocator
 from gitmesh.composefile.possible_secrets import suspected_secrets
@@ -558,12 +558,12 @@ def _names(project: Project) -> Iterator[str]:
 
 
 def _join_files(found: Secrets, project: Project) -> None:
-    """Let what a file of `secrets` holds be the same secret wherever else it stands. One that is read as
+    """Let what one of `secrets` holds be the same secret wherever else it stands. One that is read as
     a user's name or another setting is handed over: the vault would draw one that nothing else knows."""
     settings = [each for part in project.parts.values() for each in part.under("environment").items()]
     for name, entry in project.sections.get("secrets", {}).items():
         file, mark = Path(entry.map["file"].text if "file" in entry.map else ""), f"{UNSET}{name}{END}"
-        value = (text_of(file) or "").strip() if file.is_file() else ""
+        value = (text_of(file) or "").strip() if file.is_file() else given_value(project, entry)
         readers = [variable for variable, each in settings if each.text == mark]
         if readers and mark not in found.by_value:
             found.add(name, mark, entry.at, None if is_secret(name, "x") else SecretOrigin.HANDED)

@@ -147,3 +147,13 @@ def test_the_secret_key_beside_a_public_one_is_half_of_a_pair(folder):
         "operator",
         None,
     )
+
+
+def test_a_secret_that_is_read_from_a_variable_is_the_same_wherever_that_stands(folder):
+    app = "{image: a, environment: {URL: 'x://u:${DB_PASSWORD}@db/d'}}"
+    db = "{image: b, environment: {PASSWORD_FILE: /run/secrets/pw}, secrets: [pw]}"
+    text = f"services: {{app: {app}, db: {db}}}\nsecrets: {{pw: {{environment: DB_PASSWORD}}}}\n"
+    done = drafted(folder, text, __env="DB_PASSWORD=GMCANARY1\n")
+    (name,) = (name for name, each in done.module["requires"].items() if each.get("module") == "secret")
+    assert all(f"${{{name}:value}}" in str(each) for each in done.module["containers"].values())
+    assert "GMCANARY" not in str(done.module) and "nobody gave" not in str(said(done, Disposition.ASKS))
