@@ -207,11 +207,3 @@ def test_a_backup_in_another_directory_keeps_nothing_from_starting(tmp_path, ima
             check_data_versions(
                 root, fill(declared, Values({})).assignments["store@athens"], "db", POSTGRES_18
             )
-
-
-@pytest.mark.rule("G8")
-def test_a_server_is_known_by_its_images_name_where_that_says_no_version(tmp_path: Path) -> None:
-    at, image = "/var/lib/postgresql/data", "docker.io/library/postgres:latest"
-    put(tmp_path, f"{DATA}/PG_VERSION", "17\n")
-    server = ContainerSpec(image, env={"PGDATA": f"{at}/pgdata"}, mounts={at: MountSpec(DATA)})
-    assert "it would begin empty" in refused(tmp_path, server, {})

@@ -47,8 +47,7 @@ def check_data_versions(
     ):  # what can't be read here is for those to say who place directories
         if known is not None:
             _check_version(root, filled, container, variables, known)
-        if server := known or server_in(filled.containers[container].spec.image):
-            _check_folder(root, filled, container, variables, server)
+            _check_folder(root, filled, container, variables, known)
         _check_snapshot(root, filled, container)
         _check_server_name(root, filled, container, variables)
 
