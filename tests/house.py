@@ -62,6 +62,9 @@ class House:
     def begin(cls, folder: Path) -> House:
         """A mesh that runs, where a merge approves; you, bob and carol have SSH keys."""
         world = World.begin(folder / "world", int(time.time()))
+        # At the usual port its pulls would meet the PostgreSQL of a demo that runs meanwhile.
+        world.edit("nodes/sparta.yaml", ["ports"], {"from": 1100, "to": 1199})
+        world.commit_push("ports that no demo has")
         house = cls(world)
         house._programs()
         you, keys = house.home("you"), house.home("you") / "keys"
