@@ -15,7 +15,7 @@ import socket
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -110,10 +110,14 @@ def is_open(port: int) -> bool:
 
 
 def free_port(address: str = ADDRESS) -> int:
-    """A port that nobody listens on now."""
-    with socket.socket() as probe:
-        probe.bind((address, 0))
-        return int(probe.getsockname()[1])
+    """A port that nobody has now, at any address: Caddy listens at all of them."""
+    while True:
+        with socket.socket() as probe:
+            probe.bind((address, 0))
+            port = int(probe.getsockname()[1])
+        with socket.socket() as everywhere, suppress(OSError):
+            everywhere.bind(("", port))
+            return port
 
 
 Kind = TypeVar("Kind", bound=Server | PostgresServer)
