@@ -35,6 +35,7 @@ from gitmesh.core.model.mesh import ANYBODY, Json
 from gitmesh.core.model.paths import innermost, is_at_or_below
 from gitmesh.core.model.reference import references
 from gitmesh.images import unmounted_paths
+from gitmesh.repo.yaml.git_artifacts import conflict_line
 
 _PRIVATE = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY")
 _LOGIN = re.compile(r"[A-Za-z_][\w.@-]*:(?![0-9]+$)[^\s:/]{3,}")
@@ -392,8 +393,7 @@ def put_file(
         how = "move it into a folder, mount that folder instead, and import again"
         context.account.leave(at, about, f"{path} {why} {how}")
         return
-    if "\n>>>>>>> " in text and (opened := re.search(r"(?m)^<{7} ", text)):
-        line = text.count("\n", 0, opened.start()) + 1
+    if line := conflict_line(path.name, text.encode()):
         context.account.leave(ComposeLine(str(path), line), about, OPEN_MERGE)
         return
     _ask_of_certificate(context, at, about, target, text)

@@ -29,7 +29,7 @@ from gitmesh.cli.errors import CommandError, RefusedError, UsageError, did_you_m
 from gitmesh.cli.main import colourful
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.checkout import Checkout
+from gitmesh.cli.workspace.checkout import Checkout, mesh_around
 from gitmesh.cli.workspace.clear_passwords import passwords_in_clear
 from gitmesh.cli.workspace.options import make_format_option, repo_option
 from gitmesh.cli.workspace.prompts import is_interactive
@@ -74,9 +74,8 @@ def lint(folder: Path | None, staged: bool, retired: bool, form: str) -> None:
     a secret in an env-file, is counted. What looks wrong and may work is a warning. Exit code 0: clean,
     with or without warnings, 3: refused.
     """
-    around = (each for each in Path().resolve().parents if (each / "mesh.yaml").is_file())
     is_top = any(Path(each).exists() for each in DEFINITIONS)
-    top = folder or (Path() if is_top else next(around, Path()))
+    top = folder or (None if is_top else mesh_around()) or Path()
     tree = open_staged(top) if staged else open_tree(top)
     named = (*tree.files, *(each.at.file for each in tree.refusals))
     if not any(each.startswith(DEFINITIONS) for each in named):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 import click
@@ -120,12 +120,20 @@ def _unchecked(folder: Path, mesh: Mesh, files: Mapping[str, bytes]) -> str:
     return f"; if the mesh is deployed, moves, renames and upgrades are not checked before you run `{fetch}`"
 
 
+def mesh_around() -> Path | None:
+    """The nearest folder with a mesh.yaml, from the current one upward."""
+    return _first_mesh((Path(), *Path().resolve().parents))
+
+
+def _first_mesh(folders: Iterable[Path]) -> Path | None:
+    return next((each for each in folders if (each / "mesh.yaml").is_file()), None)
+
+
 def _top(repo: Path | None, revision: str | None) -> Path:
     """`repo`, or the nearest folder with a mesh.yaml; in a bare repo only a commit has one."""
     folders = (Path(), *Path().resolve().parents) if repo is None else (repo,)
-    for folder in folders:
-        if (folder / "mesh.yaml").is_file():
-            return folder
+    if found := _first_mesh(folders):
+        return found
     if revision is not None:
         return folders[0]
     for folder in folders:

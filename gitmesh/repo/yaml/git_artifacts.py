@@ -65,13 +65,18 @@ def artifact_refusal(file: str, blob: bytes) -> Refusal | None:
         mend = f"git lfs untrack {quoted} && git add --renormalize {quoted}"
         answer = Fix("keep the file in git itself", mend)
         return Refusal(Code.FILE_KIND, file, message, At(file), answers=(answer,))
-    if marker := _first_marker(file, blob):
-        line = blob.count(b"\n", 0, marker.start()) + 1
+    if line := conflict_line(file, blob):
         at = At(file, span=Span(line, 1, line, 8))
         message = "a merge was not finished here: its markers still stand in the file"
         ways = _conflict_fixes(file, blob)
         return Refusal(Code.FILE_CONFLICT, file, message, at, "not yours nor theirs", answers=ways)
     return None
+
+
+def conflict_line(file: str, blob: bytes) -> int | None:
+    """The line at which the markers of an unfinished merge begin; None where the file has none."""
+    marker = _first_marker(file, blob)
+    return None if marker is None else blob.count(b"\n", 0, marker.start()) + 1
 
 
 def _first_marker(file: str, blob: bytes) -> re.Match[bytes] | None:
