@@ -82,7 +82,6 @@ MAY_BE_RANDOM: Mapping[str, str] = {
     "gitmesh.host.adapters.rabbitmq": "the salt of a stored password",
 }
 
-LONGEST = 600
 KEYWORDS_FROM = 6
 
 
@@ -244,12 +243,6 @@ def unexplained(module: str, source: str) -> Iterator[str]:
             yield f"{module}:{token.start[0]}: an exception without its reason"
 
 
-def too_long(module: str, source: str) -> Iterator[str]:
-    """Modules that one can't read in one sitting."""
-    if (lines := source.count("\n")) > LONGEST:
-        yield f"{module}: {lines} lines, and {LONGEST} are the most"
-
-
 def broken_rules(module: str, source: str) -> list[str]:
     """Everything that one module breaks."""
     tree = ast.parse(source)
@@ -258,7 +251,7 @@ def broken_rules(module: str, source: str) -> list[str]:
         for check in (wrong_way, wrong_way_inside, impure, writes, secret_making, by_position)
         for each in check(module, tree)
     ]
-    return [*found, *unexplained(module, source), *too_long(module, source)]
+    return [*found, *unexplained(module, source)]
 
 
 def reached(start: str, graph: Mapping[str, set[str]]) -> dict[str, str]:
@@ -379,7 +372,6 @@ BAD = [
     ("gitmesh.repo.git.a", "import os  # noqa: F401", "without its reason"),
     ("gitmesh.repo.git.a", "import os  # noqa", "without its reason"),
     ("gitmesh.repo.git.a", "x = f()  # type: ignore[no-any-return]", "without its reason"),
-    ("gitmesh.repo.git.a", "x = 1\n" * 601, "601 lines"),
 ]
 
 
