@@ -1,3 +1,3 @@
 """A module requires, and the mesh resolves."""
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"

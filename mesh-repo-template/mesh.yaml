@@ -10,7 +10,7 @@ mailbox: ssh://git@git.example.org/hellas.git
 deploy: {branch: deploy}
 
 # The release of gitmesh that nodes run. What came with a newer one is used once that stands here.
-gitmesh: '0.2.0'
+gitmesh: '0.3.0'
 
 domain: example.org
 timezone: Europe/Berlin

@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import re
 import subprocess
+import tomllib
 from pathlib import Path
 
 import pytest
 
 from benchmarks.synthetic import mesh_files
+from gitmesh import __version__
 from gitmesh.core.compose.declarations import compose
 from gitmesh.core.model.codec import encode
 from gitmesh.core.model.declaration import SecretHole, holes
@@ -211,3 +213,8 @@ def test_documents_name_files_that_are_there() -> None:
         for target in re.findall(r"\]\(([^)#:\s]+)(?:#[^)]*)?\)", re.sub("`[^`]*`", "", text.read_text())):
             assert (text.parent / target).exists(), f"{text.relative_to(PROJECT)} links to {target}"
     assert Path(PROJECT / "LICENSE").read_text().count("Apache License") >= 2
+
+
+def test_template_and_package_name_the_current_version() -> None:
+    assert load(template())[0].gitmesh == __version__
+    assert tomllib.loads((PROJECT / "pyproject.toml").read_text())["project"]["version"] == __version__

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from gitmesh import __version__
 from gitmesh.assets import asset
 from gitmesh.catalogue.lint import lint
 from gitmesh.core.model.record import EMPTY
@@ -15,10 +16,10 @@ from tests.world import with_api_at_a_port
 CADDY = "modules/caddy/module.yaml"
 
 
-def template(at_port: bool = False, release: str = "0.2.0") -> dict[str, bytes]:
+def template(at_port: bool = False, release: str = __version__) -> dict[str, bytes]:
     folder = asset("mesh-repo-template")
     files = {str(each.relative_to(folder)): each.read_bytes() for each in folder.rglob("*") if each.is_file()}
-    files["mesh.yaml"] = files["mesh.yaml"].replace(b"'0.2.0'", f"'{release}'".encode())
+    files["mesh.yaml"] = files["mesh.yaml"].replace(__version__.encode(), release.encode())
     if at_port:
         files[CADDY] = with_api_at_a_port(files[CADDY].decode()).encode()
     return files

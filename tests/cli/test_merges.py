@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh import __version__
 from gitmesh.assets import asset
 from gitmesh.cli.workspace.assignment_draft import AssignmentDraft
 from gitmesh.cli.workspace.checkout import open_mesh
@@ -132,7 +133,7 @@ def test_two_new_modules_with_an_editor(mesh: Path, committed: bool) -> None:
 
 
 def test_a_mesh_of_the_first_release_keeps_the_shared_files(mesh: Path) -> None:
-    (mesh / "mesh.yaml").write_text((mesh / "mesh.yaml").read_text().replace("'0.2.0'", "'0.1.0'"))
+    (mesh / "mesh.yaml").write_text((mesh / "mesh.yaml").read_text().replace(__version__, "0.1.0"))
     assert "wrote rotations.yaml" in run(mesh, f"rotate {ONE}")
     assert "wrote mesh.yaml" in run(mesh, "choose redis redis@sparta")
 

@@ -164,12 +164,12 @@ def test_another_controller_vault_or_recovery_key(begun: Begun, tmp_path: Path) 
 def test_row_65_the_root_says_which_releases_may_trust_the_mesh(
     begun: Begun, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert f"this is {__version__}: upgrade it" in run(begun, "client", "0.3.0", "--key", key(begun), code=2)
+    assert f"this is {__version__}: upgrade it" in run(begun, "client", "99.0.0", "--key", key(begun), code=2)
     assert newest(begun).version == 1, "who writes it could not trust it either"
-    monkeypatch.setattr("gitmesh.trust.root.check_root.__defaults__", ("0.3.0",))
-    run(begun, "client", "0.3.0", "--key", key(begun))
-    assert (newest(begun).version, newest(begun).min_client) == (2, "0.3.0")
-    assert "gitmesh: 0.3.0 or later" in run(begun, "show")
+    monkeypatch.setattr("gitmesh.trust.root.check_root.__defaults__", ("99.0.0",))
+    run(begun, "client", "99.0.0", "--key", key(begun))
+    assert (newest(begun).version, newest(begun).min_client) == (2, "99.0.0")
+    assert "gitmesh: 99.0.0 or later" in run(begun, "show")
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 
+from gitmesh import __version__
 from gitmesh.composefile.draft import draft
 from gitmesh.composefile.layout import format_document
 from gitmesh.composefile.ledger import Disposition
@@ -115,7 +116,7 @@ def test_a_job_comes_after_a_container_that_is_there_on_nodes_that_know_of_it(fo
     done = drafted(folder, project(web, own="image: a/b:1, command: up, depends_on: [db]", db="image: mongo"))
     assert done.module["jobs"]["own"]["after"] == ["db"]
     older = {
-        "mesh.yaml": template().files["mesh.yaml"].replace(b"0.2.0", b"0.1.0"),
+        "mesh.yaml": template().files["mesh.yaml"].replace(__version__.encode(), b"0.1.0"),
         "modules/app/module.yaml": format_document(done.module),
         "assignments/athens/app.yaml": b"",
     }

@@ -43,6 +43,7 @@ def test_new_formats_are_used_from_the_second_deploy_on_that_names_their_release
     told = replace(first, gitmesh="0.2.0")
     assert formats_of("0.2.0", told) == "0.2.0"
     assert formats_of("0.3.1", told) == "0.2.0", "what came with 0.3 waits for another deploy"
+    assert formats_of("0.3.1", replace(first, gitmesh="0.3.0")) == "0.3.0"
     assert formats_of(None, told) == formats_of("0.1.0", told) == "0.1.0", "a mesh may go back"
     assert formats_of("0.2.0", EMPTY) == "0.2.0", "a new mesh has no nodes of before"
 

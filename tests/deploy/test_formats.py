@@ -15,6 +15,7 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
+from gitmesh import __version__
 from gitmesh.cli.main import cli
 from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.core.model.refusal import Code, Refusal
@@ -147,7 +148,7 @@ def begun(folder: Path, gitmesh: str, files: Mapping[str, str] | None = None) ->
     """A deployed mesh with these files, whose mesh.yaml says that of its release."""
     world = World.begin(folder)
     said = (world.mesh / "mesh.yaml").read_text()
-    world.write("mesh.yaml", said.replace("gitmesh: '0.2.0'\n", gitmesh))
+    world.write("mesh.yaml", said.replace(f"gitmesh: '{__version__}'\n", gitmesh))
     caddy = "modules/caddy/module.yaml"
     world.write(caddy, with_api_at_a_port((world.mesh / caddy).read_text()))
     for path, text in (files or {}).items():

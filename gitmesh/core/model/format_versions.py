@@ -18,8 +18,10 @@ FIRST = "0.1.0"
 V0_2 = "0.2.0"
 """Reads all that docs/formats.md lists for it."""
 
-GROWN = (V0_2,)
-"""The releases that read something which the one before refuses, in order."""
+V0_3 = "0.3.0"
+
+GROWN = (V0_2, V0_3)
+"""The releases that changed the published documents, in order."""
 
 
 @lru_cache
