@@ -73,6 +73,8 @@ _MISSING = {
     Reason.AWAITS_DEPLOY: "the controller has not run, has failed, or holds it back",
 }
 """What an overdue wait lacks."""
+_AWAITS_SECRET = (Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT)
+_BROKEN = (Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY)
 _NOTES = 20
 """So many notes are shown of a whole mesh; a node's own status has all of its."""
 _INDENT = " " * 9
@@ -119,6 +121,16 @@ class Overview(Struct, frozen=True):
         return bool(self._of(Severity.WAITING))
 
     @property
+    def down(self) -> list[str]:
+        """The services that are unavailable as a result of another condition, such as a stopped database."""
+        found = set()
+        for cause in self.causes:
+            waiting = {each.subject for each in cause.follow if each.reason in _AWAITS_SECRET}
+            found |= set(cause.affects) - waiting
+            found |= {each.subject for each in cause.follow if each.reason in _BROKEN and each.severity.wrong}
+        return sorted(found)
+
+    @property
     def summary(self) -> str:
         """One sentence on whether anything is wrong."""
         wrong = [each.condition.subject for each in self._of(Severity.FAILED, Severity.OVERDUE)]
@@ -126,9 +138,14 @@ class Overview(Struct, frozen=True):
         paused = [each.condition.subject for each in self._of(Severity.PAUSED)]
         if wrong:
             return f"something is wrong with {join_with_and(wrong)}"
+        parts = []
+        if down := self.down:
+            parts.append(f"{join_with_and(down)} {'is' if len(down) == 1 else 'are'} down")
+        if paused:
+            parts.append(f"paused: {join_with_and(paused)}")
         if waiting:
-            return f"nothing is wrong; waiting for {join_with_and(waiting)}"
-        return f"nothing is wrong; paused: {join_with_and(paused)}" if paused else "all is well"
+            parts = [*(parts or ["nothing is wrong"]), f"waiting for {join_with_and(waiting)}"]
+        return "; ".join(parts) or "all is well"
 
 
 def _only(node: NodeStatus, names: Collection[str]) -> NodeStatus:
