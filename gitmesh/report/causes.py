@@ -13,6 +13,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import MAIN, UNDER_WAY, Condition, Reason, Severity
+from gitmesh.core.model.frozen_text import (
+    has_command_for_node,
+    is_admin_rejected,
+    is_vault_error,
+    needs_vault_recovery,
+    parse_unreachable,
+)
 from gitmesh.core.model.guarded_command import GUARDED
 from gitmesh.core.model.heartbeat import SILENT
 from gitmesh.report.status import APPLIED, FAILED, STARTING, WAITING, MeshStatus, NodeStatus
@@ -43,10 +50,6 @@ _NEXT_LOOK = 120
 """Within so many seconds every node has pulled once more and reported it."""
 _NEXT_RUN = 600
 """Within so many the controller's job has run once more, and that is reported."""
-RECOVER = "gitmesh vault recover"
-"""A condition that names it ends by it."""
-_LOCKED_OUT = "shows has to be its password"
-"""What a node says of a server that answers, and refuses its administrator."""
 _RANK = {reason: rank for rank, reason in enumerate(Reason)}
 
 
@@ -97,9 +100,9 @@ def fold_causes(causes: Iterable[Cause]) -> list[Cause]:
     groups: dict[object, list[Cause]] = {}
     for each in causes:
         condition = each.condition
-        node = rf"\b{re.escape(subject_node(condition.subject))}\b"
-        words = re.sub(rf"{node}|\b[\d.:-]{{5,}}\b", "", condition.message)
-        if re.search(rf"{GUARDED.pattern}|\bgitmesh [a-z][^;:,`]*{node}", condition.message):
+        node = subject_node(condition.subject)
+        words = re.sub(rf"\b{re.escape(node)}\b|\b[\d.:-]{{5,}}\b", "", condition.message)
+        if GUARDED.search(condition.message) or has_command_for_node(condition.message, node):
             words = f"{condition.subject}: {condition.message}"
         same = (
             condition.subject.rpartition("@")[0],
@@ -159,7 +162,7 @@ def _unreached(
     # It has just reported something, maybe that it is back, and they have not looked since.
     back = age < _NEXT_LOOK and all(age < (nodes[each].age or 0) for each in theirs)
     failed = any(each.severity.wrong for each in witnesses) and not back
-    message = f"can't be reached from {join_with_and(theirs)}: {first.message.partition(': ')[2]}"
+    message = f"can't be reached from {join_with_and(theirs)}: {parse_unreachable(first.message)}"
     return Condition(
         whom, first.reason, message, Severity.FAILED if failed else Severity.WAITING, first.since
     )
@@ -227,10 +230,10 @@ class _Links:
         if reason in _OF_A_FULL_DISK:
             yield self._find(node, Reason.DISK_FULL)
         of_store = subject == self._vault and reason in (Reason.VAULT_FAILED, Reason.DATA_MISSING)
-        if RECOVER not in condition.message and (
-            of_store or condition.message.startswith("has trouble with vault: ")
-        ):
-            yield next((each for each in self._of.get(self._vault, ()) if RECOVER in each.message), None)
+        if not needs_vault_recovery(condition.message) and (of_store or is_vault_error(condition.message)):
+            yield next(
+                (each for each in self._of.get(self._vault, ()) if needs_vault_recovery(each.message)), None
+            )
         if reason in (Reason.DEPLOY_REFUSED, Reason.AWAITS_PULL):
             yield self._expired
         if reason is Reason.AWAITS_PULL:
@@ -243,7 +246,7 @@ class _Links:
             yield from self._lacked(subject)
         elif reason in _SILENT_BACKEND:
             yield self._find(subject, *_DOWN)
-            yield next((each for each in self._of.get(subject, ()) if _LOCKED_OUT in each.message), None)
+            yield next((each for each in self._of.get(subject, ()) if is_admin_rejected(each.message)), None)
             yield from self._lacked(subject)
         elif reason is Reason.AWAITS_CERTIFICATE:
             yield self._find(node, Reason.FIREWALL_DROPS, Reason.NAMES_UNRESOLVED)

@@ -10,11 +10,12 @@ from collections.abc import Collection, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.condition import Condition, Reason, waiting_condition
+from gitmesh.core.model.condition import Condition, Reason, pull_failure, waiting_condition
+from gitmesh.core.model.frozen_text import parse_failed_provider, parse_pause
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.report.status import FAILED, HELD, PAUSED, ROLLED_BACK, STARTING, WAITING, NodeFailure
 from gitmesh.report.wording import in_utc
-from gitmesh.trust.documents import ApplyFailure, AssignmentNote, Report, RunState
+from gitmesh.trust.documents import ApplyFailure, AssignmentNote, Report, ReportedWait, RunState
 
 _SHOWN = {RunState.STARTING: STARTING, RunState.HELD: HELD}
 
@@ -34,7 +35,7 @@ def _of_lists(report: Report, vault: str) -> Iterator[Condition]:
         if subject == "vault" and vault.endswith(f"@{report.node}"):
             yield Condition(vault, Reason.VAULT_FAILED, f"makes and seals no secrets: {failed.message}")
         elif "@" not in subject:
-            yield Condition(report.node, Reason.PULL_FAILED, f"has trouble with {subject}: {failed.message}")
+            yield pull_failure(report.node, subject, failed.message)
         elif requirement:
             yield Condition(
                 subject, Reason.PROVIDER_REFUSED, f"has trouble with {requirement}: {failed.message}"
@@ -61,11 +62,16 @@ def states_of(
         id_ = _whose(failed, assignments, vault)
         yield id_, ROLLED_BACK if id_ in back else FAILED, failed.message
     for wait in report.waiting:
-        since = "" if wait.since is None else f" since {in_utc(wait.since)}"
-        yield wait.assignment, WAITING, f"{describe_wait(wait.assignment, wait.on, wait.requirement)}{since}"
+        yield wait.assignment, WAITING, describe_reported_wait(wait)
     for each in _stands(report, *_SHOWN) if runs else ():
         since = "" if each.since is None else f"since {in_utc(each.since)}"
         yield each.assignment, _SHOWN[each.way], each.why or since
+
+
+def describe_reported_wait(wait: ReportedWait) -> str:
+    """Describe a wait, including its start time if the node reported one."""
+    since = "" if wait.since is None else f" since {in_utc(wait.since)}"
+    return describe_wait(wait.assignment, wait.on, wait.requirement) + since
 
 
 def describe_wait(assignment: str, on: str, requirement: str) -> str:
@@ -76,7 +82,7 @@ def describe_wait(assignment: str, on: str, requirement: str) -> str:
 def failures_of(report: Report, assignments: Collection[str], vault: str) -> list[NodeFailure]:
     """What failed that is none of the node's `assignments`. A provider begins its message with its id."""
     return [
-        NodeFailure(each.subject, each.message, each.message.partition(" ")[0] in assignments)
+        NodeFailure(each.subject, each.message, parse_failed_provider(each.message) in assignments)
         for each in dict.fromkeys(report.failed)
         if _whose(each, assignments, vault) not in assignments
     ]
@@ -101,7 +107,7 @@ def _whose(failed: ApplyFailure, assignments: Collection[str], vault: str) -> st
 
 def _pauses(report: Report) -> Iterator[tuple[str, str]]:
     paused = (each for each in report.conditions or () if each.reason is Reason.ASSIGNMENT_PAUSED)
-    return ((each.subject, each.message.removeprefix("is ")) for each in paused)
+    return ((each.subject, parse_pause(each.message)) for each in paused)
 
 
 def _stands(report: Report, *ways: RunState) -> Sequence[AssignmentNote]:

@@ -10,12 +10,13 @@ import re
 import shlex
 from collections.abc import Callable
 
-from gitmesh.core.model.guarded_command import GUARDED, NOT_DONE, RSYNC, UNTIL
+from gitmesh.core.model.frozen_text import NOT_DONE, RSYNC
+from gitmesh.core.model.guarded_command import GUARDED, UNTIL
+from gitmesh.report.hint import Hint
 
 Ssh = Callable[[str], str]
 """For a node, the command that has root there run its one argument: ssh, or a shell on the node itself."""
 _BY_NAME = re.compile(r"\bssh root@([a-z0-9-]+)(?= )")
-_HINT = re.compile(r"(?P<command>.*)  # (?:as root )?on (?P<node>[a-z0-9-]+)(?:, (?P<remark>.*))?")
 # ACLs are among these attributes, with users by number, which --acls has by name.
 _KEEPING = '--numeric-owner --xattrs "--xattrs-include=*"'
 
@@ -25,14 +26,13 @@ def with_ssh(text: str, node: str, ssh: Ssh | None) -> str:
     return text if ssh is None else GUARDED.sub(lambda found: _guarded(found, node, ssh), text)
 
 
-def hint_with_ssh(hint: str, ssh: Ssh | None) -> str:
-    """`COMMAND  # as root on NODE` as it is typed here; any other hint as it is."""
-    found = _HINT.fullmatch(hint)
-    if found is None or ssh is None or not (there := ssh(found["node"])).startswith("ssh "):
-        return hint
-    if " --key " in hint:
+def hint_with_ssh(hint: Hint, ssh: Ssh | None) -> str:
+    """Render a hint, wrapped in ssh if it must run on another machine."""
+    if not hint.node or ssh is None or not (there := ssh(hint.node)).startswith("ssh "):
+        return str(hint)
+    if hint.needs_key_file:
         return f"{hint}, with that file; to get there: {there}"
-    return f"{there} {shlex.quote(found['command'])}" + (f"  # {found['remark']}" if found["remark"] else "")
+    return str(Hint(f"{there} {shlex.quote(hint.command)}", remark=hint.remark))
 
 
 def _guarded(found: re.Match[str], node: str, ssh: Ssh) -> str:

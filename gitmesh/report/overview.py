@@ -9,55 +9,68 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.model.condition import Condition, Reason, Severity
+from gitmesh.core.model.frozen_text import (
+    CONFIRM_DATA_PATTERN,
+    RECOVER_VAULT,
+    find_restore_command,
+    is_data_lost,
+    needs_vault_recovery,
+)
 from gitmesh.core.model.guarded_command import GUARDED
 from gitmesh.core.model.ids import assignment_of, module_of, node_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.report import status as by_node
-from gitmesh.report.causes import RECOVER, Cause, causes_of, fold_causes, subject_node
+from gitmesh.report.causes import Cause, causes_of, fold_causes, subject_node
 from gitmesh.report.from_here import Ssh, hint_with_ssh, with_ssh
+from gitmesh.report.hint import Hint
 from gitmesh.report.safe import safe
 from gitmesh.report.status import APPLIED, MeshStatus, NodeStatus, collapse_remarks
 from gitmesh.report.wording import join_with_and, pluralize, short_time
 
-_LOGS = "gitmesh logs {subject}"
-_DOCTOR = "gitmesh doctor  # as root on {node}"
-_VAULT = "gitmesh vault status  # as root on {vault}"
-_HELPS: Mapping[Reason, Sequence[str]] = {
-    Reason.NODE_REVOKED: ("gitmesh what-if {node}",),
-    Reason.NODE_SILENT: (_DOCTOR, "gitmesh what-if {node}"),
+_LOGS = Hint("gitmesh logs {subject}")
+_DOCTOR = Hint("gitmesh doctor", "{node}")
+_VAULT = Hint("gitmesh vault status", "{vault}")
+_HELPS: Mapping[Reason, Sequence[Hint]] = {
+    Reason.NODE_REVOKED: (Hint("gitmesh what-if {node}"),),
+    Reason.NODE_SILENT: (_DOCTOR, Hint("gitmesh what-if {node}")),
     Reason.NODE_UNREPORTED: (_DOCTOR,),
-    Reason.DISK_FULL: ("df -h  # as root on {node}",),
+    Reason.DISK_FULL: (Hint("df -h", "{node}"),),
     Reason.DEPLOY_REFUSED: (_DOCTOR,),
-    Reason.MAIN_REFUSED: ("git fetch && gitmesh check --revision origin/main",),
+    Reason.MAIN_REFUSED: (Hint("git fetch && gitmesh check --revision origin/main"),),
     Reason.VAULT_FAILED: (_DOCTOR,),
     Reason.PULL_FAILED: (_DOCTOR,),
     Reason.FIREWALL_DROPS: (_DOCTOR,),
     Reason.NAMES_UNRESOLVED: (_DOCTOR,),
-    Reason.TUNNEL_SILENT: ("wg show gitmesh  # as root on {node}",),
-    Reason.ADDRESS_MISSING: ("ip -brief address  # on {node}",),
+    Reason.TUNNEL_SILENT: (Hint("wg show gitmesh", "{node}"),),
+    Reason.ADDRESS_MISSING: (Hint("ip -brief address", "{node}", as_root=False),),
     Reason.AWAITS_JOB: (_LOGS,),
-    Reason.IMAGE_UNAVAILABLE: ("gitmesh image pin {module}  # if it is the digest that is wrong",),
-    Reason.PORT_TAKEN: ("ss -tulpn  # as root on {node}",),
-    Reason.VALUE_WITHHELD: ("gitmesh explain {subject}",),
-    Reason.ROLLED_BACK: (_LOGS, "gitmesh pull --retry  # as root on {node}, unless a commit has to mend it"),
+    Reason.IMAGE_UNAVAILABLE: (
+        Hint("gitmesh image pin {module}", remark="if it is the digest that is wrong"),
+    ),
+    Reason.PORT_TAKEN: (Hint("ss -tulpn", "{node}"),),
+    Reason.VALUE_WITHHELD: (Hint("gitmesh explain {subject}"),),
+    Reason.ROLLED_BACK: (
+        _LOGS,
+        Hint("gitmesh pull --retry", "{node}", remark="unless a commit has to mend it"),
+    ),
     Reason.APPLY_FAILED: (_DOCTOR,),
-    Reason.START_FAILED: (_LOGS, "gitmesh show {subject}"),
-    Reason.CONTAINER_ENDED: (_LOGS, "gitmesh show {subject}"),
-    Reason.UNHEALTHY: (_LOGS, "gitmesh restart {subject}"),
+    Reason.START_FAILED: (_LOGS, Hint("gitmesh show {subject}")),
+    Reason.CONTAINER_ENDED: (_LOGS, Hint("gitmesh show {subject}")),
+    Reason.UNHEALTHY: (_LOGS, Hint("gitmesh restart {subject}")),
     Reason.PROVIDER_REFUSED: (_LOGS,),
     Reason.JOB_FAILED: (_LOGS,),
     Reason.PORT_BLOCKED: (_DOCTOR,),
-    Reason.BACKEND_DOWN: (_LOGS, "gitmesh restart {subject}"),
+    Reason.BACKEND_DOWN: (_LOGS, Hint("gitmesh restart {subject}")),
     Reason.NODE_UNREACHABLE: (_DOCTOR,),
     Reason.PORT_UNREACHABLE: (_DOCTOR,),
-    Reason.AWAITS_IMAGE: ('systemctl status "gitmesh-image-*"  # as root on {node}',),
+    Reason.AWAITS_IMAGE: (Hint('systemctl status "gitmesh-image-*"', "{node}"),),
     Reason.AWAITS_BACKEND: (_LOGS,),
     Reason.AWAITS_CERTIFICATE: (_LOGS,),
     Reason.AWAITS_PROVIDER: (_VAULT,),
     Reason.AWAITS_VAULT: (_VAULT,),
     Reason.AWAITS_PULL: (_DOCTOR,),
-    Reason.AWAITS_DEPLOY: ("sudo gitmesh deploy  # on the controller; it says what stops it",),
-    Reason.AWAITS_APPROVAL: ("gitmesh approve",),
+    Reason.AWAITS_DEPLOY: (Hint("sudo gitmesh deploy", remark="on the controller; it says what stops it"),),
+    Reason.AWAITS_APPROVAL: (Hint("gitmesh approve"),),
 }
 """What to type. The other reasons have that in their own words, or need nothing."""
 _MISSING = {
@@ -78,7 +91,7 @@ _BROKEN = (Reason.START_FAILED, Reason.CONTAINER_ENDED, Reason.UNHEALTHY)
 _NOTES = 20
 """So many notes are shown of a whole mesh; a node's own status has all of its."""
 _INDENT = " " * 9
-_TO_TYPE = re.compile(rf"{GUARDED.pattern}|gitmesh assign \S+ \S+ --(?:moved|fresh) [\w-]+")
+_TO_TYPE = re.compile(rf"{GUARDED.pattern}|{CONFIRM_DATA_PATTERN}")
 
 
 class Overview(Struct, frozen=True):
@@ -106,6 +119,11 @@ class Overview(Struct, frozen=True):
             or assignment_of(each.condition.subject) in chosen
         ]
         return Overview(replace(self.status, nodes=nodes), causes, narrowed=True)
+
+    def without_ages(self) -> Overview:
+        """Return a copy whose rendering does not change merely because reports get older."""
+        nodes = [replace(node, age=node.age and 0) for node in self.status.nodes]
+        return replace(self, status=replace(self.status, nodes=nodes))
 
     def _of(self, *severities: Severity) -> list[Cause]:
         return [each for each in self.causes if each.condition.severity in severities]
@@ -172,25 +190,25 @@ def sentence(cause: Cause, then: str = "; ") -> str:
     return text
 
 
-def commands(condition: Condition, status: MeshStatus) -> list[str]:
+def commands(condition: Condition, status: MeshStatus) -> list[Hint]:
     """What helps, the likeliest first. A wait needs nobody, unless it is for a person."""
     subject = condition.subject
     if condition.reason is Reason.ROTATING:
-        ways = (
-            way.partition(": ") for each in status.rotations if each.secret == subject for way in each.ways
-        )
-        return [f"{command}  # {what}" for what, _, command in ways]
+        return [way for each in status.rotations if each.secret == subject for way in each.ways]
     if not condition.severity.wrong and condition.reason is not Reason.AWAITS_APPROVAL:
         return []
     names = {"node": subject_node(subject), "module": module_of(subject), "vault": subject_node(status.vault)}
-    if condition.reason in (Reason.VAULT_FAILED, Reason.PULL_FAILED) and RECOVER in condition.message:
-        return [f"{RECOVER} --key RECOVERY.age  # as root on {names['vault']}"]
+    if condition.reason in (Reason.VAULT_FAILED, Reason.PULL_FAILED) and needs_vault_recovery(
+        condition.message
+    ):
+        return [Hint(f"{RECOVER_VAULT} --key RECOVERY.age", names["vault"], needs_key_file=True)]
     if condition.reason is Reason.AWAITS_DEPLOY and status.controller:
-        return [f"gitmesh deploy  # as root on {node_of(status.controller)}, where it says what stops it"]
-    if condition.reason is Reason.PROVIDER_REFUSED and " --fresh " in condition.message:
+        return [Hint("gitmesh deploy", node_of(status.controller), remark="where it says what stops it")]
+    if condition.reason is Reason.PROVIDER_REFUSED and is_data_lost(condition.message):
         # Its data is gone, of which no log tells more. Not every kind of server has a command for a dump.
-        return re.findall(rf"gitmesh restore {re.escape(subject)}\.[\w-]+ DUMP", condition.message)[:1]
-    return [each.format(subject=subject, **names) for each in _HELPS.get(condition.reason, ())]
+        restore = find_restore_command(condition.message, subject)
+        return [Hint(restore)] if restore else []
+    return [each.fill(subject=subject, **names) for each in _HELPS.get(condition.reason, ())]
 
 
 def _plain(condition: Condition) -> Condition:
@@ -237,8 +255,7 @@ def render(overview: Overview, ssh: Ssh | None = None) -> str:
     """As plain text, with commands that reach nodes by `ssh`; nothing that a terminal would obey (F6)."""
     status = overview.status
     causes = [line for each in fold_causes(overview.causes) for line in _cause_lines(each, status, ssh)]
-    text = "\n".join(causes)
-    notes = [f"warning  {each}" for each in status.warnings if each.partition(": ")[0] not in text]
+    notes = [f"warning  {each}" for each in status.warnings if each not in status.redundant_warnings]
     notes += [] if overview.narrowed else _notes(status.nodes)
     rest = list(by_node.lines(status, ssh)) if overview.narrowed else _well(overview)
     parts = ([f"{status.mesh}: {overview.summary}"], causes, notes, [_change(overview), *rest])
@@ -327,7 +344,7 @@ def as_json(overview: Overview) -> Json:
             {
                 **_as_json(each.condition),
                 "text": sentence(each),
-                "commands": commands(each.condition, status),
+                "commands": list(map(str, commands(each.condition, status))),
                 "affects": list(each.affects),
                 "follow": list(map(_as_json, each.follow)),
             }

@@ -19,6 +19,8 @@ from gitmesh.report.wording import pluralize
 
 _MOST_ABOVE = 10
 
+_NO_CHANGES = (OutlineItem("nothing changes"),)
+
 
 def outline(plan: MeshPlan) -> tuple[OutlineItem, ...]:
     """The plan as lines: nodes, what every node does, secrets, what caused it, what is dropped, and what only
@@ -34,7 +36,7 @@ def outline(plan: MeshPlan) -> tuple[OutlineItem, ...]:
     found += _section("moved", (OutlineItem(f"{old} to {new}") for old, new in moved.items()))
     found += _section("dropped from the record", (OutlineItem(each) for each in plan.dropped))
     if not found:
-        return (OutlineItem("nothing changes"),)
+        return _NO_CHANGES
     found += _section("if nothing merges before", (OutlineItem(each) for each in plan.tentative))
     return tuple(found)
 
@@ -58,9 +60,10 @@ def _step(step: Step) -> str:
 
 def _changed(value: ValueChange) -> str:
     major = " (another MAJOR version)" if value.major else ""
-    module = value.subject.removeprefix("image of ").partition(".")[0]
     same = (
-        f"; the SAME digest, and so the same image: gitmesh image pin {module}" if value.same_digest else ""
+        f"; the SAME digest, and so the same image: gitmesh image pin {value.module}"
+        if value.same_digest
+        else ""
     )
     earlier = "; an EARLIER version, which may not read the later one's data" if value.downgrade else ""
     return f"{value.subject}: {value.old} to {value.new}{major}{same}{earlier}"
@@ -205,7 +208,7 @@ def heading(plan: MeshPlan) -> str:
     """How much changes, in a line."""
     changes = sum(map(len, plan.nodes.values()))
     if not changes:
-        return "nothing changes" if outline(plan)[0].line == "nothing changes" else "no container changes"
+        return "nothing changes" if outline(plan) is _NO_CHANGES else "no container changes"
     dropped = f", {pluralize(len(plan.dropped), 'assignment')} dropped" if plan.dropped else ""
     return f"{pluralize(changes, 'change')} on {pluralize(len(plan.nodes), 'node')}{dropped}"
 
@@ -258,7 +261,9 @@ def as_json(plan: MeshPlan, base: str | None, head: str | None, record: str) -> 
         "moved": dict(plan.moved),
         "dropped": list(plan.dropped),
         "tentative": list(plan.tentative),
-        "values": [asdict(each) for each in plan.values],
+        "values": [
+            {key: value for key, value in asdict(each).items() if key != "module"} for each in plan.values
+        ],
         "held": list(plan.held),
     }
 

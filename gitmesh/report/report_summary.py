@@ -13,7 +13,13 @@ from gitmesh.core.model.paths import holds_any
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.orphans import describe_orphan, moved_to, purge_warning
 from gitmesh.report.causes import silent_nodes
-from gitmesh.report.from_format1 import conditions_of, failures_of, remarks_of, states_of
+from gitmesh.report.from_format1 import (
+    conditions_of,
+    describe_reported_wait,
+    failures_of,
+    remarks_of,
+    states_of,
+)
 from gitmesh.report.status import (
     APPLIED,
     BEHIND,
@@ -58,6 +64,7 @@ def read_report(
         age=max(0, now - report.issued),
         assignments={id_: states.get(id_, APPLIED if runs else BEHIND) for id_ in assignments},
         why=why,
+        waits_on={describe_reported_wait(each): each.on for each in report.waiting},
         remarks=remarks,
         notes=notes,
         failures=failures_of(report, assignments, vault),

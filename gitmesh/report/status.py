@@ -7,11 +7,13 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from msgspec import Struct, field
 
 from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.frozen_text import split_remark
 from gitmesh.core.model.heartbeat import SILENT
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import ASKED, Phase
 from gitmesh.report.expiry import DAY, Expiry, expired, expiring_soon
 from gitmesh.report.from_here import Ssh, with_ssh
+from gitmesh.report.hint import Hint
 from gitmesh.report.uses import Use
 from gitmesh.report.wording import in_utc
 
@@ -70,6 +72,8 @@ class NodeStatus(Struct, frozen=True):
     """whether the deploy has anything for it"""
     unchanged: bool = False
     """whether the deploy changes nothing for it, which in a large mesh it reports only within the hour"""
+    waits_on: Mapping[str, str] = field(default_factory=dict)
+    """the awaited provider for each entry of `why` that describes a wait"""
 
     @property
     def silent(self) -> bool:
@@ -103,12 +107,17 @@ class RotationProgress(Struct, frozen=True):
         return f"{self.phase}, waits on {', '.join(nodes) or 'the vault'} {ASKED[self.phase]}"
 
     @property
-    def ways(self) -> Sequence[str]:
+    def ways(self) -> Sequence[Hint]:
         """What a person can do who does not want to wait, each with its command."""
-        without = f"go on without machines that are silent: gitmesh rotate {self.secret} --emergency"
-        abandoned = f"give it up: gitmesh rotate {self.secret} --abandon"
+        without = Hint(
+            f"gitmesh rotate {self.secret} --emergency", remark="go on without machines that are silent"
+        )
+        abandoned = Hint(f"gitmesh rotate {self.secret} --abandon", remark="give it up")
         if self.leaves:
-            abandoned = f"stay with {self.leaves}: gitmesh pin {self.secret.replace('.', ' ')} {self.leaves}"
+            abandoned = Hint(
+                f"gitmesh pin {self.secret.replace('.', ' ')} {self.leaves}",
+                remark=f"stay with {self.leaves}",
+            )
         return [
             *([without] if self.silent else []),
             *([abandoned] if self.phase in (Phase.ENSURE, Phase.MOVE) else []),
@@ -140,6 +149,8 @@ class MeshStatus(Struct, frozen=True):
     """the assignments that hold `mesh-vault` and `mesh-controller`"""
     issued: int = 0
     """when the deploy was made"""
+    redundant_warnings: Collection[str] = ()
+    """the entries of `unpublished` that a condition also reports, and that only the JSON output lists"""
 
     @property
     def warnings(self) -> list[str]:
@@ -189,8 +200,8 @@ def by_assignment(
     found: dict[str, list[str]] = {}
     rest: list[str] = []
     for remark in dict.fromkeys(remarks):
-        subject, colon, text = remark.partition(": ")
-        if colon and subject in assignments:
+        subject, text = split_remark(remark)
+        if text and subject in assignments:
             found.setdefault(subject, []).append(text)
         else:
             rest.append(remark)
@@ -219,17 +230,17 @@ def lines(status: MeshStatus, ssh: Ssh | None = None) -> Iterator[str]:
 def _assignments(node: NodeStatus) -> Iterator[str]:
     width = max(map(len, node.assignments), default=0)
     for assignment, state in node.assignments.items():
-        first, *more = _together(node.why.get(assignment, ())) or ("",)
+        first, *more = _together(node.why.get(assignment, ()), node.waits_on) or ("",)
         yield f"  {assignment:<{width}}  {state} {first}".rstrip()
         yield from (f"  {assignment:<{width}}  {state} {why}" for why in more)
         yield from (f"      {remark}" for remark in collapse_remarks(node.remarks.get(assignment, ())))
 
 
-def _together(why: Sequence[str]) -> list[str]:
+def _together(why: Sequence[str], waits_on: Mapping[str, str]) -> list[str]:
     """Waits on one provider (`on postgres@sparta for …`) as one line; the JSON has them all."""
     by: dict[str, list[str]] = {}
     for each in why:
-        by.setdefault(each.rpartition(" for ")[0] or each, []).append(each)
+        by.setdefault(waits_on.get(each, each), []).append(each)
     return [alike[0] if len(alike) == 1 else f"{alike[0]} and {len(alike) - 1} more" for alike in by.values()]
 
 
@@ -237,7 +248,7 @@ def collapse_remarks(remarks: Sequence[str]) -> list[str]:
     """Remarks of one kind (`owner not set: …`) as one line from the third on; the JSON has them all."""
     kinds: dict[str, list[str]] = {}
     for remark in remarks:
-        kinds.setdefault(remark.partition(": ")[0], []).append(remark)
+        kinds.setdefault(split_remark(remark)[0], []).append(remark)
     lines: list[str] = []
     for alike in kinds.values():
         lines += alike if len(alike) < 3 else [f"{alike[0]}, and {len(alike) - 1} more"]

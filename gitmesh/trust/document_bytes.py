@@ -64,11 +64,12 @@ def check_version(payload: Json, name: str) -> None:
     """Refuse a payload of a format that this gitmesh does not read (S65)."""
     version = payload.get("v") if isinstance(payload, dict) else None
     if type(version) is not int:
-        raise VerificationError(VerificationReason.MALFORMED, f"{name}: v is missing")
+        raise VerificationError(VerificationReason.MALFORMED, "v is missing", document=name)
     if version != VERSION:
         raise VerificationError(
             VerificationReason.VERSION,
-            f"{name}: format {version}, and this gitmesh reads {VERSION}: upgrade it",
+            f"format {version}, and this gitmesh reads {VERSION}: upgrade it",
+            document=name,
         )
 
 
@@ -87,7 +88,7 @@ def read_signed(
     opened = open_envelope(blob, kind.KIND, keys, threshold, limit)
     document = from_payload(kind, opened.payload)
     if document.mesh != mesh:
-        raise VerificationError(VerificationReason.MESH, f"{kind.KIND}: made for another mesh")
+        raise VerificationError(VerificationReason.MESH, "made for another mesh", document=kind.KIND)
     return document, opened.digest
 
 
@@ -116,5 +117,5 @@ def _read_plain(kind: type[Noun], blob: bytes, name: str, limit: int) -> Noun:
     try:
         payload = canonical.decode(blob, limit)
     except NotCanonicalError as wrong:
-        raise VerificationError(VerificationReason.MALFORMED, f"{name}: {wrong}") from None
+        raise VerificationError(VerificationReason.MALFORMED, f"{wrong}", document=name) from None
     return _noun(kind, payload, name)

@@ -79,7 +79,7 @@ def add_signature(blob: bytes, kind: DocumentKind, key: Signer) -> bytes:
     signatures = {hint: signature for hint, signature in entries if hint != _hint(key.public_text)}
     if len(signatures) >= SIGNATURES:
         raise VerificationError(
-            VerificationReason.MALFORMED, f"{kind}: it has {SIGNATURES} signatures already"
+            VerificationReason.MALFORMED, f"it has {SIGNATURES} signatures already", document=kind
         )
     return _written(kind, body, {**signatures, _hint(key.public_text): key.sign(pae(kind.type, body))})
 
@@ -118,11 +118,13 @@ def open_envelope(
     signed = _signers(pae(kind.type, body), [signature for _, signature in entries], keys)
     if not signed:
         raise VerificationError(
-            VerificationReason.SIGNATURE, f"{kind}: no signature of a key that may sign it"
+            VerificationReason.SIGNATURE, "no signature of a key that may sign it", document=kind
         )
     if threshold < 1 or len(signed) < threshold:
         raise VerificationError(
-            VerificationReason.THRESHOLD, f"{kind}: signed by {len(signed)} of the {threshold} keys it needs"
+            VerificationReason.THRESHOLD,
+            f"signed by {len(signed)} of the {threshold} keys it needs",
+            document=kind,
         )
     return _payload(body, kind, limit)
 
@@ -142,12 +144,14 @@ def _read(blob: bytes, kind: DocumentKind, limit: int) -> tuple[bytes, list[tupl
                 if rest or len(entries) > SIGNATURES:
                     raise NotCanonicalError("a key or a signature too many")
                 if type_ != kind.type:
-                    raise VerificationError(VerificationReason.KIND, f"{kind}: an envelope of another kind")
+                    raise VerificationError(
+                        VerificationReason.KIND, "an envelope of another kind", document=kind
+                    )
                 return canonical.from_base64(payload), [_signature(each) for each in entries]
             case _:
                 raise NotCanonicalError("no envelope")
     except NotCanonicalError as wrong:
-        raise VerificationError(VerificationReason.MALFORMED, f"{kind}: {wrong}") from None
+        raise VerificationError(VerificationReason.MALFORMED, f"{wrong}", document=kind) from None
 
 
 def _signature(entry: Json) -> tuple[str, bytes]:
@@ -179,7 +183,9 @@ def _payload(body: bytes, kind: DocumentKind, limit: int) -> Payload:
     try:
         payload = canonical.decode(body, limit)
     except NotCanonicalError as wrong:
-        raise VerificationError(VerificationReason.MALFORMED, f"{kind}: its payload is {wrong}") from None
+        raise VerificationError(
+            VerificationReason.MALFORMED, f"its payload is {wrong}", document=kind
+        ) from None
     if not isinstance(payload, dict):
-        raise VerificationError(VerificationReason.MALFORMED, f"{kind}: its payload is no object")
+        raise VerificationError(VerificationReason.MALFORMED, "its payload is no object", document=kind)
     return Payload(payload, canonical.digest(body))

@@ -57,7 +57,9 @@ RESTORED = "docs/trust.md, The git host was restored from a backup"
 class VerificationError(Exception):
     """A document that must not be used: `why`, and a `message` that names it and quotes none of it."""
 
-    def __init__(self, why: VerificationReason, message: str) -> None:
-        super().__init__(f"{message} ({why})")
+    def __init__(self, why: VerificationReason, detail: str, *, document: str = "") -> None:
         self.why = why
-        self.message = message
+        self.document = document
+        self.detail = detail
+        self.message = f"{document}: {detail}" if document else detail
+        super().__init__(f"{self.message} ({why})")

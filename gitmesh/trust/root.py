@@ -78,8 +78,9 @@ def pinned_root(blob: bytes, sha256: str) -> TrustedRoot:
     if found.digest != sha256:
         raise VerificationError(
             VerificationReason.DIGEST,
-            "root: the first one on origin is not the one whose sha256 this node was given; "
+            "the first one on origin is not the one whose sha256 this node was given; "
             "`gitmesh genesis --show` in a clone says which is right",
+            document=DocumentKind.ROOT,
         )
     return found
 
@@ -98,22 +99,25 @@ def next_root(current: TrustedRoot, blob: bytes) -> TrustedRoot:
 def check_follows(current: TrustedRoot | None, root: Root) -> None:
     """Refuse a root that is not the next after `current`, or without one the first of a mesh."""
     if current is not None and root.mesh != current.root.mesh:
-        raise VerificationError(VerificationReason.MESH, "root: made for another mesh")
+        raise VerificationError(VerificationReason.MESH, "made for another mesh", document=DocumentKind.ROOT)
     expected = 1 if current is None else current.root.version + 1
     if root.version != expected:
         raise VerificationError(
-            VerificationReason.ROOT, f"root: version {root.version}, and {expected} comes next"
+            VerificationReason.ROOT,
+            f"version {root.version}, and {expected} comes next",
+            document=DocumentKind.ROOT,
         )
 
 
 def check_root(root: Root, now: int, client: str = __version__) -> None:
     """Refuse an expired root, and one that asks for a newer gitmesh than `client` (S14, S65)."""
     if root.expires <= now:
-        raise VerificationError(VerificationReason.EXPIRED, "root: expired")
+        raise VerificationError(VerificationReason.EXPIRED, "expired", document=DocumentKind.ROOT)
     if not can_read(client, root.min_client):
         raise VerificationError(
             VerificationReason.MIN_CLIENT,
-            f"root: asks for gitmesh {root.min_client}, and this is {client}: upgrade it",
+            f"asks for gitmesh {root.min_client}, and this is {client}: upgrade it",
+            document=DocumentKind.ROOT,
         )
 
 
@@ -136,7 +140,8 @@ def check_roles(root: Root) -> None:
         if len(keys) > KEYS or len(distinct) != len(keys) or len(keys) < threshold:
             raise VerificationError(
                 VerificationReason.MALFORMED,
-                f"root: the role {name} needs {threshold} to {KEYS} keys, each named once",
+                f"the role {name} needs {threshold} to {KEYS} keys, each named once",
+                document=DocumentKind.ROOT,
             )
 
 

@@ -45,4 +45,4 @@ def _waiting(files: Mapping[str, bytes], mesh: str, current: TrustedRoot | None)
 
 
 def _message_of(wrong: VerificationError | InvalidKeyError) -> str:
-    return wrong.message.removeprefix("root: ")
+    return wrong.detail if isinstance(wrong, VerificationError) else wrong.message

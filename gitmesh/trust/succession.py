@@ -77,7 +77,9 @@ def with_signature(
     roots = [waits.root] if current is None else [current.root, waits.root]
     if raw_key(key.public_text) not in {raw_key(each) for root in roots for each in root.roles.root.keys}:
         raise VerificationError(
-            VerificationReason.SIGNATURE, f"root: {display_key(key.public_text)} is no root key of it"
+            VerificationReason.SIGNATURE,
+            f"{display_key(key.public_text)} is no root key of it",
+            document=DocumentKind.ROOT,
         )
     return _pending(current, waits.root, add_signature(waits.blob, DocumentKind.ROOT, key), people)
 

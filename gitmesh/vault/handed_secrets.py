@@ -104,7 +104,7 @@ def open_handed(name: str, blob: bytes, key_file: Path) -> Secret:
     except SopsReadError as wrong:
         failure = str(wrong)
     # A vault that took another's place has what that one had taken, and opens nothing that was handed to it.
-    raise SopsReadError(f"handed/{name}.yaml: {failure}; {hand_again_hint(name)}")
+    raise SopsReadError(f"{failure}; {hand_again_hint(name)}")
 
 
 def _secret_in(name: str, found: Mapping[str, Json]) -> Secret:

@@ -16,6 +16,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from gitmesh import __version__
+from gitmesh.core.model.frozen_text import needs_vault_recovery
 from gitmesh.repo.git.transport import Access, RepoError
 from gitmesh.trust.counters import Counters, follows_restore
 from gitmesh.trust.documents import WHOLE_REF, Root
@@ -57,7 +58,7 @@ _OVERTAKEN = "a newer deploy came during this pull: the vault takes it up with t
 
 def with_way_back(wrong: SopsReadError) -> str:
     """What is wrong with the store, and the command that brings it back."""
-    return str(wrong) if RECOVER in str(wrong) else f"{wrong}; bring it back: {RECOVER}"
+    return str(wrong) if needs_vault_recovery(str(wrong)) else f"{wrong}; bring it back: {RECOVER}"
 
 
 class VaultResult(Struct):
@@ -68,6 +69,8 @@ class VaultResult(Struct):
     did: list[str] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
     refused: bool = False
+    overtaken: bool = False
+    """whether a newer deploy arrived during the pull, so that the vault must run again"""
 
 
 class Vault(Struct, frozen=True):
@@ -163,7 +166,9 @@ class Vault(Struct, frozen=True):
                 # The node fetched its head before the branch, and a deploy may have landed between the two.
                 if not is_later_deploy(cache, whole, head, now):
                     raise
-                return VaultResult({node: load_sealed(place, node)} if place else {}, [], [_OVERTAKEN])
+                return VaultResult(
+                    {node: load_sealed(place, node)} if place else {}, [], [_OVERTAKEN], overtaken=True
+                )
             restored = follows_restore(counters.deploy.seq, head.deploy.seq)
             return self._work(approved, place, box, now, restored=restored)
 
@@ -178,7 +183,7 @@ class Vault(Struct, frozen=True):
         moving = (
             vault_result.did
             or vault_result.refused
-            or _OVERTAKEN in vault_result.remarks
+            or vault_result.overtaken
             or box.failed
             or vault_result.sealed.get(node, {}) != load_sealed(place, node)
         )

@@ -16,6 +16,7 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from gitmesh import fsops
+from gitmesh.core.model.frozen_text import RECOVER_VAULT
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import Slot
 from gitmesh.trust import canonical
@@ -28,7 +29,7 @@ ORPHANED = "_orphaned"
 STATE = "_state.json"
 """No node is called so, nor as the one above: names begin with a letter."""
 _NODE = re.compile(rf"[a-z]([a-z0-9-]{{0,61}}[a-z0-9])?|{ORPHANED}", re.ASCII)
-RECOVER = "gitmesh vault recover --key RECOVERY.age"
+RECOVER = f"{RECOVER_VAULT} --key RECOVERY.age"
 
 
 class UnstorableValueError(Exception):

@@ -383,7 +383,7 @@ class StoreUpdate:
             elif last is not None and last.value != value:
                 wrong = self.handed.replayed(secret, name, digest, last.source)
         except (SopsReadError, SopsEncryptError) as unreadable:
-            wrong = str(unreadable).removeprefix(f"handed/{name}.yaml: ")
+            wrong = str(unreadable)
         if wrong is None and last is not None and last.source != digest:
             self.handed.compare(name, digest, value, last.value)
         if wrong is not None:

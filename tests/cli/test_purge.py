@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from gitmesh.cli.output.pull_output import as_text
+from gitmesh.core.model.frozen_text import purged_message
 from gitmesh.host.pull.pull_result import PullResult
 from gitmesh.repo.yaml.document import read
-from gitmesh.trust.documents import purged_message
 from tests.cli.begun import gitmesh
 from tests.deploy.test_left_provider import all_are_made_again
 from tests.world import World, git

@@ -351,6 +351,7 @@ def test_everything_that_a_status_can_hold_is_said() -> None:
         alarm="two worlds",
         assignments=states,
         why={"app1@athens": ["on x for y", "on z for y", "on x for w"]},
+        waits_on={"on x for y": "x", "on z for y": "z", "on x for w": "x"},
         remarks={"app0@athens": ["skipped: a job", *(f"owner not set: /{each}" for each in "abcd")]},
         notes=["a note"],
     )

@@ -20,13 +20,14 @@ from gitmesh.core.model.declaration import (
     Declaration,
     ProvisionSpec,
 )
+from gitmesh.core.model.frozen_text import ACCOUNTS_BEGIN, ACCOUNTS_END
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import Record
 from gitmesh.core.plan.node_plan import plan
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import RejectedError
-from gitmesh.host.adapters.git import BEGIN, END, FILE, HOOKS, account_line, grant
+from gitmesh.host.adapters.git import FILE, HOOKS, account_line, grant
 from gitmesh.host.node.policy import Policy
 from gitmesh.host.providers.git_access import grant_accounts
 from gitmesh.repo.git.objects import write_commit
@@ -142,7 +143,7 @@ def test_row_64_the_machines_own_policy_has_a_say_in_where_accounts_are_written(
 def test_each_node_has_a_line_and_who_is_gone_has_none(root: RootDir) -> None:
     assert grant(root, REPO, accounts(**KEYS), HOOK)
     lines = written(root).splitlines()
-    assert (lines[0], lines[-1]) == (BEGIN, END)
+    assert (lines[0], lines[-1]) == (ACCOUNTS_BEGIN, ACCOUNTS_END)
     assert [line.split()[-1] for line in lines[1:-1]] == ["athens", "sparta"]
     assert all(line.startswith('restrict,command="') for line in lines[1:-1])
     assert not grant(root, REPO, accounts(**KEYS), HOOK)
@@ -160,11 +161,13 @@ def test_what_others_wrote_stays_after_the_block_which_is_first(root: RootDir) -
     grant(root, REPO, accounts(**KEYS), HOOK)
     grant(root, REPO, accounts(athens=KEYS["athens"]), HOOK)
     content = root.read(f"{SSH}/{FILE}")
-    assert content.startswith(BEGIN.encode()) and content.endswith(f"{END}\n".encode() + own)
+    assert content.startswith(ACCOUNTS_BEGIN.encode()) and content.endswith(
+        f"{ACCOUNTS_END}\n".encode() + own
+    )
     found = root.stat(f"{SSH}/{FILE}")
     assert found is not None and stat.S_IMODE(found.st_mode) == 0o640
     grant(root, REPO, accounts(), HOOK)
-    assert root.read(f"{SSH}/{FILE}") == f"{BEGIN}\n{END}\n".encode() + own
+    assert root.read(f"{SSH}/{FILE}") == f"{ACCOUNTS_BEGIN}\n{ACCOUNTS_END}\n".encode() + own
 
 
 @pytest.mark.rule("C6")
@@ -235,7 +238,7 @@ def test_row_36_what_is_no_place_for_accounts_is_named_and_nothing_written(root:
         case "no repository":
             shutil.rmtree(root.path / REPO[1:])
         case _:
-            file.write_text(f"{BEGIN}\n{OPERATOR}")
+            file.write_text(f"{ACCOUNTS_BEGIN}\n{OPERATOR}")
     spec = AssignmentSpec(
         "x", provides={"git-account": ProvisionSpec("git", location=REPO, accounts=accounts(**KEYS))}
     )
@@ -245,7 +248,7 @@ def test_row_36_what_is_no_place_for_accounts_is_named_and_nothing_written(root:
     ((whose, why),) = granted.failed
     assert whose == "g@delphi" and why.startswith("the accounts of nodes stay as they were: ")
     assert other.read_text() == "keep"
-    assert trick != "no end" or file.read_text() == f"{BEGIN}\n{OPERATOR}"
+    assert trick != "no end" or file.read_text() == f"{ACCOUNTS_BEGIN}\n{OPERATOR}"
     assert grant_accounts(root, declaration, set()).failed == []
 
 

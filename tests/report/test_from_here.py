@@ -17,6 +17,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.apply.copy_hints import guarded, rsync
 from gitmesh.host.node.expectations import allow_commands
 from gitmesh.report.from_here import hint_with_ssh, with_ssh
+from gitmesh.report.hint import Hint
 from tests.real import require
 
 pytestmark = pytest.mark.rule("G8")
@@ -124,9 +125,9 @@ def test_each_machine_of_a_databases_copy_is_reached_its_own_way() -> None:
 
 
 def test_a_hint_names_the_way_unless_this_is_the_node() -> None:
-    hint = "gitmesh pull --retry  # as root on sparta, unless a commit has to mend it"
+    hint = Hint("gitmesh pull --retry", "sparta", remark="unless a commit has to mend it")
     there = "ssh root@sparta.example.org 'gitmesh pull --retry'  # unless a commit has to mend it"
     assert hint_with_ssh(hint, by_address) == there
-    assert hint_with_ssh(hint, lambda _: "sh -c") == hint
-    recover = "gitmesh vault recover --key RECOVERY.age  # as root on delphi"
+    assert hint_with_ssh(hint, lambda _: "sh -c") == f"{hint.command}  # as root on sparta, {hint.remark}"
+    recover = Hint("gitmesh vault recover --key RECOVERY.age", "delphi", needs_key_file=True)
     assert hint_with_ssh(recover, by_address).endswith("to get there: ssh root@delphi.example.org")

@@ -164,5 +164,7 @@ def test_what_fails_of_a_node_itself_counts_too(subject: str, fails: bool) -> No
 def test_a_login_at_a_new_provider_is_given_up_by_staying_with_the_old_one() -> None:
     database = "gitea@athens.database"
     moves = RotationProgress(database, Phase.ENSURE, 0, {}, leaves="postgres@sparta")
-    assert moves.ways == ["stay with postgres@sparta: gitmesh pin gitea@athens database postgres@sparta"]
-    assert replace(moves, leaves="").ways == [f"give it up: gitmesh rotate {database} --abandon"]
+    assert [each.command for each in moves.ways] == ["gitmesh pin gitea@athens database postgres@sparta"]
+    assert [each.command for each in replace(moves, leaves="").ways] == [
+        f"gitmesh rotate {database} --abandon"
+    ]

@@ -330,11 +330,7 @@ def _ask_values(draft: AssignmentDraft, module: Module, id_: str) -> None:
 
 def _candidates(refusal: Refusal) -> dict[str, str]:
     """Who could answer, the holder of a fitting seat first, with the words of the refusal's own answer."""
-    return {
-        answer.command.split()[-1]: answer.text.removeprefix("pin ")
-        for answer in refusal.answers
-        if answer.command is not None and answer.command.startswith("gitmesh pin ")
-    }
+    return {fix.option.provider: fix.option.label for fix in refusal.answers if fix.option}
 
 
 def _refuse_choices(

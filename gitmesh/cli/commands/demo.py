@@ -246,7 +246,7 @@ class DemoMesh(Struct):
                 raise CommandError(f"the pull of {name} failed:\n{done.stdout}")
             pulled = json.loads(done.stdout)
             changed = changed or pulled["changed"]
-            if pulled["summary"] == "nothing new":
+            if not (pulled["new"] or pulled["waiting"] or pulled["stale"]):
                 quiet.append(name)
             else:
                 click.echo(f"  {name}: {pulled['summary']}")

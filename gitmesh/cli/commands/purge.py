@@ -14,6 +14,7 @@ from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.prompts import is_interactive
 from gitmesh.cli.workspace.request_edits import with_entries
 from gitmesh.cli.workspace.save_edits import save_and_check
+from gitmesh.core.model.frozen_text import is_unrecorded_resource
 from gitmesh.core.model.ids import orphan_order
 from gitmesh.core.model.record import EMPTY, Orphan, Record
 from gitmesh.core.resolve.orphans import describe_orphan, purge_warning
@@ -110,14 +111,13 @@ def _check(known: dict[str, Orphan], orphans: tuple[str, ...], lines: list[str],
 def _unrecorded(checkout: Checkout) -> list[str]:
     """What nodes report that their servers have and no id stands for, such as what a backup brought back."""
     from gitmesh.cli.nodes.mesh_status import fetch_remarks
-    from gitmesh.trust.documents import NOBODYS_LOGIN, PURGED_IS_BACK
 
     try:
         remarks = [] if checkout.record == EMPTY else fetch_remarks(checkout)
     except (CommandError, RepoError, VerificationError) as wrong:
         click.echo(safe(f"warning: what servers have besides is not known: {wrong.message}"), err=True)
         return []
-    return [safe(each) for each in remarks if PURGED_IS_BACK in each or NOBODYS_LOGIN in each]
+    return [safe(each) for each in remarks if is_unrecorded_resource(each)]
 
 
 def _list(

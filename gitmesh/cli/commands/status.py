@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import sys
 import time
 from collections.abc import Sequence
@@ -24,8 +23,6 @@ if TYPE_CHECKING:
 
 _PAUSE = 10
 """Seconds between two looks of --watch. Each is two connections to git, and nodes report once a minute."""
-_AGE = re.compile(r"reported \d+ \w+ ago")
-"""It changes with every look, and is no news."""
 
 
 @click.command(epilog="Example: gitmesh status --watch")
@@ -69,7 +66,7 @@ def status(
         stale = _stale(found.status) if found.status.stale else None
         found = _about(found, names, form) if names else found
         text = render(found, ssh)
-        if (news := _AGE.sub("", text)) != shown:
+        if (news := render(found.without_ages(), ssh) if watch else text) != shown:
             document = json.dumps(as_json(found) | (_error(stale) if stale else {})) + "\n"
             click.echo(document if form == "json" else "\n" * bool(shown) + text, nl=False)
         shown = news

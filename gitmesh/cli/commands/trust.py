@@ -305,7 +305,7 @@ def client(release: str, keys: tuple[Path, ...], yes: bool, repo: Path | None, f
         try:
             check_root(after, root.issued)
         except VerificationError as wrong:
-            raise UsageError(wrong.message.removeprefix("root: ")) from None
+            raise UsageError(wrong.detail) from None
         return after
 
     change_root(repo, keys, yes, form, edit)

@@ -105,7 +105,7 @@ def _with_names(found: Sequence[SensitiveChange], there: RemoteState) -> list[Se
             goes = following is not None and key not in keys_of(following)
             whose = ", ".join(filter(None, [people.named(key), "whom the root that waits takes out" * goes]))
             if text is not None and whose:
-                text = text.replace(f"revealed to {key}", f"revealed to {key} ({whose})")
+                text = text.replace(key, f"{key} ({whose})")
         return text
 
     return [

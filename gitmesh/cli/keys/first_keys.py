@@ -233,7 +233,7 @@ def _signed_root(mesh: str, now: int, roles: Roles, recovery: str, signer: Signe
         waits = propose(None, genesis_root(mesh, now, roles, [recovery]))
         return waits if signer is None else with_signature(None, waits, signer)
     except VerificationError as wrong:
-        raise CommandError(wrong.message.removeprefix("root: ")) from None
+        raise CommandError(wrong.detail) from None
 
 
 class _KeyMaker(Struct):

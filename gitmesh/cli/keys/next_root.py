@@ -149,7 +149,7 @@ def change_root_in(
     try:
         proposed = propose(newest, root)
     except VerificationError as wrong:
-        raise UsageError(wrong.message.removeprefix("root: ")) from None
+        raise UsageError(wrong.detail) from None
     sign_and_write(checkout, chain, proposed, keys, yes, form, beside, left)
 
 

@@ -13,7 +13,8 @@ from gitmesh.cli.nodes.first_look import GIT_HOME, PLAIN_KEYS, UNDONE, FirstMach
 from gitmesh.cli.nodes.shell_steps import ShellStep
 from gitmesh.cli.nodes.ssh_forward import HERE
 from gitmesh.core.model.declaration import AccountSpec
-from gitmesh.host.adapters.git import BEGIN, END, HOOKS, account_line
+from gitmesh.core.model.frozen_text import ACCOUNTS_BEGIN, ACCOUNTS_END
+from gitmesh.host.adapters.git import HOOKS, account_line
 from gitmesh.host.node.enrolment import SERVICE
 from gitmesh.host.node.expectations import CONTENT
 from gitmesh.host.node.home import ETC, HOME
@@ -205,7 +206,7 @@ def _first_account(first: FirstMachine) -> bytes:
     keys = None if mesh is None else mesh.nodes[first.node].keys
     assert keys is not None and keys.git is not None, "it has enrolled with an origin over ssh"
     line = account_line(first.repo, first.node, AccountSpec(keys.git, vault=True))
-    return f"{BEGIN}\n{line}\n{END}\n".encode()
+    return f"{ACCOUNTS_BEGIN}\n{line}\n{ACCOUNTS_END}\n".encode()
 
 
 def _assignments(first: FirstMachine) -> Iterator[ShellStep]:
@@ -289,7 +290,7 @@ def undo_steps(survey: Survey, name: str) -> Iterator[ShellStep]:
     lines = [
         f"rm -f {_SSH_CONFIG} {_ROOTS_KEY} {_ROOTS_KEY}.pub /{ETC}/controller/known_hosts {_HOOKS_KEY}",
         " ".join(["rm -f", *(f"{repo}/{each}" for each in _HOOKS)]),
-        f"test ! -e {_AUTHORIZED} || {_AS_GIT} sed -i '/^{BEGIN}/,/^{END}/d; / {_OWN}$/d' {_AUTHORIZED}",
+        f"test ! -e {_AUTHORIZED} || {_AS_GIT} sed -i '/^{ACCOUNTS_BEGIN}/,/^{ACCOUNTS_END}/d; / {_OWN}$/d' {_AUTHORIZED}",
         f'test "$(readlink {PROGRAM})" != {VENV}/bin/gitmesh || rm {PROGRAM}',
         f"rm -rf {VENV}",
     ]

@@ -19,6 +19,7 @@ from gitmesh.cli.workspace.checkout import Checkout, open_mesh
 from gitmesh.cli.workspace.clone import access_from, origin_of, remote_branch_files, scratch_repo
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.frozen_text import has_verification_code
 from gitmesh.core.model.heartbeat import is_staggered
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.record import EMPTY, Record
@@ -218,7 +219,9 @@ def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshSt
     nodes = [_node(name, mesh.nodes.get(name), declared.get(name), there) for name in names]
     nodes = with_neighbour_reports(with_provider_reports(nodes), now)
     revoked = [each.node for each in nodes if each.note == REVOKED]
-    warnings, of_main = check_unpublished(there.checkout, credentials, head, there.main, revoked, now)
+    warnings, of_main, redundant = check_unpublished(
+        there.checkout, credentials, head, there.main, revoked, now
+    )
     if not any(each.alarm for each in nodes):
         warnings += went_back(there.checkout.folder, mesh.branch, head.deploy, there.main)
     newest = max(newest_root(there.checkout.files).root, head.trusted.root, key=lambda root: root.version)
@@ -236,6 +239,7 @@ def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshSt
         rotations=rotations,
         now=now,
         unpublished=warnings,
+        redundant_warnings=redundant,
         signed=head.counters.newest,
         approved=head.approval.issued,
         conditions=conditions,
@@ -296,8 +300,8 @@ def _node(name: str, known: Node | None, declaration: Declaration | None, there:
     assignments = sorted(declaration.assignments) if declaration else []
     if slice_.state is NodeState.REVOKED:
         return _revoked(name, assignments, known is not None and known.enrol is not None)
-    waits, wrong = _expected(slice_, declaration, there)
-    unknown = NodeStatus(name, assignments=dict.fromkeys(assignments, UNKNOWN), why=waits, notes=wrong)
+    unknown = NodeStatus(name, assignments=dict.fromkeys(assignments, UNKNOWN))
+    unknown = _with_expected(unknown, slice_, declaration, there)
     blob = there.mail.get(f"report/{name}", {}).get("report.json")
     silent, is_renamed = "has not reported yet", known is not None and known.was is not None
     if is_renamed:
@@ -309,7 +313,7 @@ def _node(name: str, known: Node | None, declaration: Declaration | None, there:
     except VerificationError as refused:
         why = f"does not count: {refused.message}"
         return _unreported(unknown, f"its report {why}", f"has sent a report that {why}", slice_, there)
-    if is_renamed and VerificationReason.NOT_IN_MESH.value in (report.stale or ""):
+    if is_renamed and has_verification_code(report.stale or "", VerificationReason.NOT_IN_MESH):
         # Its last word under a name that was taken away then, and has come back.
         return _unreported(unknown, silent, silent, slice_, there)
     return _reported(
@@ -353,21 +357,23 @@ def _revoked(name: str, assignments: Sequence[str], replaced: bool) -> NodeStatu
     )
 
 
-def _expected(
-    slice_: Slice, declaration: Declaration | None, there: PublishedMesh
-) -> tuple[dict[str, list[str]], tuple[str, ...]]:
+def _with_expected(
+    node: NodeStatus, slice_: Slice, declaration: Declaration | None, there: PublishedMesh
+) -> NodeStatus:
     """What a node that runs its declaration still waits for, and what was sent that does not count."""
     try:
         declaration = declaration or there.declaration(slice_)
     except VerificationError as refused:
-        return {}, (refused.message,)
+        return replace(node, notes=(refused.message,))
     sealed = there.mail.get(f"sealed/{slice_.node}", {})
     waits, wrong = find_missing_inputs(declaration, slice_, there.head, sealed, there.answers(slice_.node))
     why: dict[str, list[str]] = {}
+    waits_on = {}
     for wait in waits:
-        text = describe_wait(wait.assignment, wait.on, wait.requirement)
-        why.setdefault(wait.assignment, []).append(f"would wait {text}")
-    return why, wrong
+        text = f"would wait {describe_wait(wait.assignment, wait.on, wait.requirement)}"
+        why.setdefault(wait.assignment, []).append(text)
+        waits_on[text] = wait.on
+    return replace(node, why=why, waits_on=waits_on, notes=wrong)
 
 
 def _reported(
@@ -375,13 +381,14 @@ def _reported(
 ) -> NodeStatus:
     head, now = there.head, there.now
     same = report.applied is not None and report.applied.sha256 == slice_.declaration_sha256
+    alarm = _alarm(report, head)
     node = replace(
         read_report(report, slice_, unknown.assignments, there.record, now, unknown.notes),
-        alarm=_alarm(report, head),
+        alarm=alarm and f"it {alarm}",
         unchanged=large and same and report.deploy_seq < head.deploy.seq,
     )
     if node.alarm:
-        behind = Condition(node.node, Reason.DEPLOY_REFUSED, node.alarm.removeprefix("it "), Severity.FAILED)
+        behind = Condition(node.node, Reason.DEPLOY_REFUSED, alarm, Severity.FAILED)
     elif node.paused or node.silent or (same and node.has(head.deploy.seq)):
         return node
     else:
@@ -399,17 +406,11 @@ def _alarm(report: Report, head: Head) -> str:
     seen, shown = report.deploy_seq, head.deploy.seq
     if seen == shown and report.deploy_sha256 != head.deploy_sha256:
         two = "somebody shows two worlds, or the git host was restored"
-        return f"it took another deploy {seen} than the one shown here: {two}: see {RESTORED}"
+        return f"took another deploy {seen} than the one shown here: {two}: see {RESTORED}"
     if seen > shown:
-        return f"it took deploy {seen}, and origin shows only {shown}: see {RESTORED}"
+        return f"took deploy {seen}, and origin shows only {shown}: see {RESTORED}"
     if not report.stale:
         return ""
-    page = (
-        f": {RESTORED}"
-        if any(
-            f"({each})" in report.stale
-            for each in (VerificationReason.ROLLBACK, VerificationReason.EQUIVOCATION)
-        )
-        else ""
-    )
-    return f"it keeps running deploy {seen} and takes nothing new: {report.stale}{page}"
+    codes = (VerificationReason.ROLLBACK, VerificationReason.EQUIVOCATION)
+    page = f": {RESTORED}" if has_verification_code(report.stale, *codes) else ""
+    return f"keeps running deploy {seen} and takes nothing new: {report.stale}{page}"

@@ -42,12 +42,13 @@ def file_error(wrong: OSError, root: Path, command: str | None = None) -> Comman
 def repin_root_hint(root: Path, wrong: Exception) -> str | None:
     """What tells a machine another first root, where origin has not the one that it was told."""
     from gitmesh.host.node.installation import NODE_FILE
+    from gitmesh.trust.envelope import DocumentKind
     from gitmesh.trust.errors import VerificationError, VerificationReason
 
     if (
         not isinstance(wrong, VerificationError)
         or wrong.why is not VerificationReason.DIGEST
-        or not wrong.message.startswith("root:")
+        or wrong.document != DocumentKind.ROOT
     ):
         return None
     file = shlex.quote(str(root / NODE_FILE))

@@ -34,8 +34,9 @@ _UNKNOWN = (CommandError, VerificationError, RepoError, OSError)
 
 def check_unpublished(
     checkout: Checkout, credentials: Path | None, head: Head, tip: str, revoked: Sequence[str], now: int
-) -> tuple[list[str], list[Condition]]:
-    """Warnings, and the condition of main, whose commit is `tip`. The clone may be behind it or ahead of it.
+) -> tuple[list[str], list[Condition], list[str]]:
+    """Return warnings, the conditions of main, and the warnings that those conditions make redundant.
+    `tip` is main's commit. The clone may be behind it or ahead of it.
 
     Main itself is looked at only where something may be the matter with it. Where that can't be done the
     nodes' reports are shown all the same, as in a clone that can't be written; `gitmesh approve` says what is
@@ -44,6 +45,7 @@ def check_unpublished(
     mine, published = newest_root(checkout.files).root.version, head.trusted.root.version
     root = [f"root {mine} is on main, and no deploy has published it"] if mine > published else []
     warnings, conditions = [_unsigned(checkout), *root], list[Condition]()
+    redundant: list[str] = []
     if tip != head.approval.source.commit or revoked or mine != published or _some_went(checkout, tip):
         with suppress(*_UNKNOWN):
             origin = open_origin(checkout.folder, None, credentials, now, restored=False)
@@ -61,8 +63,13 @@ def check_unpublished(
                 warnings += _not_put_out(checkout, main, revoked)
             warnings += _still_trusted(main, revoked)
             conditions = _ahead(checkout.folder, origin, main, head, agenda)
+            redundant = [
+                warning
+                for warning, problem in _signing(agenda).items()
+                if any(problem in each.message for each in conditions)
+            ]
             warnings += open_exposures(main)
-    return list(filter(None, [*warnings, *_uncommitted(checkout)])), conditions
+    return list(filter(None, [*warnings, *_uncommitted(checkout)])), conditions, redundant
 
 
 def _some_went(checkout: Checkout, tip: str) -> bool:
@@ -96,13 +103,13 @@ def _uncommitted(checkout: Checkout) -> list[str]:
     return [f"{each}: git add -A, commit and push" for each in found]
 
 
-def _signing(agenda: Agenda | None) -> list[str]:
-    """What operators have to sign, or why they can't."""
+def _signing(agenda: Agenda | None) -> dict[str, str]:
+    """Map each warning about missing or impossible signatures to the problem that it quotes."""
     if agenda is not None and agenda.all:
-        return [f"{wanting}: gitmesh approve"] if (wanting := _wanting(agenda)) else []
-    if agenda is not None and isinstance(agenda.refused, UnsignableError):
-        return [f"{agenda.refused.message}: {agenda.refused.command}"]
-    return []
+        return {f"{wanting}: gitmesh approve": wanting} if (wanting := _wanting(agenda)) else {}
+    if agenda is not None and isinstance(refused := agenda.refused, UnsignableError):
+        return {f"{refused.message}: {refused.command}": refused.message}
+    return {}
 
 
 def _wanting(agenda: Agenda) -> str:

@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from gitmesh.core.model.frozen_text import has_verification_code
 from gitmesh.host.node.home import DamagedStateError
 from gitmesh.host.node.settings import read_settings
 from gitmesh.host.pull.metrics import metrics_file, write_metrics
@@ -101,7 +102,7 @@ def as_json(result: PullResult) -> str:
 def as_text(result: PullResult) -> str:
     """The pull as a person reads it."""
     lines = [f"{result.node}: {_heading(result)}"]
-    if f"({VerificationReason.ROLLBACK})" in result.stale:
+    if has_verification_code(result.stale, VerificationReason.ROLLBACK):
         lines.append(f"  see {RESTORED}")
     lines += [f"  new: {each}" for each in result.new]
     down = {(each.assignment, each.requirement) for each in result.unanswered}

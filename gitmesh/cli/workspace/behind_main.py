@@ -29,8 +29,10 @@ def open_to_edit(repo: Path | None, *, fetch: bool = False) -> Checkout:
     are not what lies there. A command that goes on from what is deployed must `fetch`: a generation that is
     asked for a second time is no change to git, and nothing is rotated. Raises CommandError, RepoError."""
     own = open_mesh(repo)
-    checkout = merge_with_deployed(own.fetched(f"; {_UNHEARD}") if fetch else own)
-    if _UNHEARD in checkout.where:
+    if fetch:
+        own = own.fetched(f"; {_UNHEARD}")
+    checkout = merge_with_deployed(own)
+    if own.fetch_failed:
         click.echo(f"warning: {_UNHEARD}; what others deployed since is not known here: git fetch", err=True)
     if checkout.on_branch:
         command = catch_up(checkout.folder, checkout.on_branch)

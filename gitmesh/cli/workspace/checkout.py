@@ -40,6 +40,8 @@ class Checkout(Struct, frozen=True):
     """Of files that are ignored, and may have been meant to count."""
     on_branch: Mapping[str, bytes | None] = {}
     """Where `files` are merged with main: what the branch itself has of those that main has changed."""
+    fetch_failed: bool = False
+    """Whether `fetched` could not reach origin, so that `record` may be outdated."""
 
     def resolve(self) -> tuple[Resolution, tuple[Refusal, ...]]:
         """The resolution, and everything that the commit is refused for."""
@@ -59,7 +61,7 @@ class Checkout(Struct, frozen=True):
         if "mesh.yaml" in mesh.broken or not _has_origin(folder):
             return self
         if not fetch_deployed(folder, mesh.branch):
-            return replace(self, where=self.where + otherwise)
+            return replace(self, where=self.where + otherwise, fetch_failed=True)
         record, where = last_record(folder, mesh.branch, mesh.id)
         return replace(self, record=record, where=where)
 

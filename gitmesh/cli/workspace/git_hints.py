@@ -118,7 +118,7 @@ def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[T
         if gone:
             # A module that was there is not misspelt, and another in its place would be another service.
             guess = refusal.code is Code.MODULE_UNKNOWN
-            rest = (each for each in refusal.answers if not (guess and each.text.startswith("did you mean")))
+            rest = (each for each in refusal.answers if not (guess and each.is_spelling_guess))
             return replace(
                 refusal, answers=(Fix("bring back what was removed", _restore(tree, *gone)), *rest)
             )

@@ -14,6 +14,7 @@ from msgspec import Struct
 from gitmesh.cli.errors import CommandError
 from gitmesh.cli.workspace.behind_main import REBASE
 from gitmesh.cli.workspace.clone import origin_of
+from gitmesh.core.model.frozen_text import ADD_COMMIT_PREFIX
 from gitmesh.repo.git.run import without_credentials
 
 _PROTECTED = re.compile(r"protected branch|pull request|merge request|GH006|GH013", re.IGNORECASE)
@@ -43,7 +44,7 @@ class OwnCommit(Struct, frozen=True):
         """Bring main to where origin's is; whether it was behind. Nothing but this commit may be ahead."""
         self._git("fetch", "--quiet", "origin", failed="origin can't be fetched", mend="git fetch")
         ahead = self.unpushed()
-        if others := [each for each in ahead if not each.startswith(f"Add {self.module}@")]:
+        if others := [each for each in ahead if not each.startswith(f"{ADD_COMMIT_PREFIX}{self.module}@")]:
             listed = "".join(f"\n  {each}" for each in others)
             raise CommandError(
                 f"main has commits that would be pushed along; push them first:{listed}", "git push"
@@ -73,7 +74,7 @@ class OwnCommit(Struct, frozen=True):
         unset = [f"{key}={value}" for key, value in usual.items() if self._run("config", key).returncode]
         known = not any(self._run("var", f"GIT_{who}_IDENT").returncode for who in ("AUTHOR", "COMMITTER"))
         settings = [] if known else [part for each in unset for part in ("-c", each)]
-        message = f"--message=Add {self.module}@{node}"
+        message = f"--message={ADD_COMMIT_PREFIX}{self.module}@{node}"
         failed = "the files are written, and git does not commit them"
         self._git(*settings, "commit", "--quiet", "--only", message, "--", *paths, failed=failed)
 

@@ -94,4 +94,4 @@ def suggest(name: str, known: Iterable[str], what: str, within: tuple[str, str] 
     meant = f"did you mean `{near}`? " if near else ""
     shown = first_and_more([f"`{each}`" for each in names], 40)
     edits = (Respell(name.join(within), near.join(within)),) if near else ()
-    return Fix(f"{meant}there is: {shown}", edits=edits)
+    return Fix(f"{meant}there is: {shown}", edits=edits, is_spelling_guess=bool(near))

@@ -13,6 +13,8 @@ from enum import StrEnum
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.model.frozen_text import VAULT_ERROR_PREFIX
+
 MAIN = "main"
 """The subject of what is the matter with that branch."""
 
@@ -176,6 +178,12 @@ def _going_on(condition: Condition, before: Condition, now: int) -> Condition:
     # A clock that ran ahead may have dated it in what is now the future.
     since = min(before.since or now, now)
     return replace(condition, since=since, lines=before.lines if same else condition.lines)
+
+
+def pull_failure(node: str, subject: str, detail: str) -> Condition:
+    """Return the condition for an error that belongs to no assignment."""
+    prefix = VAULT_ERROR_PREFIX if subject == "vault" else f"has trouble with {subject}: "
+    return Condition(node, Reason.PULL_FAILED, prefix + detail)
 
 
 def waiting_condition(assignment: str, on: str, requirement: str) -> Condition:

@@ -9,12 +9,11 @@ from __future__ import annotations
 import hashlib
 import re
 
+from gitmesh.core.model.frozen_text import NOT_DONE
+
 AWAITED = "var/lib/gitmesh/awaited"
-RSYNC = "rsync -aHAX --numeric-ids"
-"""How a node's command begins that copies a directory from another node; it ends with from and to."""
 UNTIL = ".until-$(date +%s)"
 """What is added to the name of an older copy: no second one takes its place."""
-NOT_DONE = "not done: the node does not wait for this now"
 _ELSE = f"; else echo '{NOT_DONE}' >&2; false; fi"
 GUARDED = re.compile(
     rf"if (?:ssh root@\S+ \")?test -e [^;]*?/{AWAITED}'?/(?P<file>[0-9a-f]{{8}})\"?; "

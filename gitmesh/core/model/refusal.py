@@ -203,6 +203,13 @@ class Cost(StrEnum):
     DISCARDS_TEXT = "discards-text"
 
 
+class ProviderOption(Struct, frozen=True):
+    """A provider that the user can pin, and its label in a prompt."""
+
+    provider: str
+    label: str
+
+
 class Fix(PartialStruct, frozen=True):
     """One way out: what to do, and where there is one, the command or the edits that do it.
 
@@ -210,13 +217,15 @@ class Fix(PartialStruct, frozen=True):
     `report.answers` can't tell them from the command.
     """
 
-    NOT_COMPARED = ("edits", "types")
+    NOT_COMPARED = ("edits", "types", "option", "is_spelling_guess")
 
     text: str
     command: str | None = None
     edits: tuple[Edit, ...] = ()
     types: Mapping[str, Mapping[str, object]] = field(default_factory=dict)
     cost: Cost | None = None
+    option: ProviderOption | None = None
+    is_spelling_guess: bool = False
 
 
 def drop_fix(text: str, at: At | None = None) -> Fix:

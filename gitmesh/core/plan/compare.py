@@ -28,6 +28,14 @@ from gitmesh.core.model.declaration import (
     file_holes,
     in_folder,
 )
+from gitmesh.core.model.frozen_text import (
+    ANSWER_PART,
+    CONTENT_PART,
+    FILE_PART,
+    LOGIN_PART,
+    SECRET_PART,
+    file_part_for,
+)
 from gitmesh.core.model.mesh import Json
 
 
@@ -79,17 +87,12 @@ def decide(
     if reloads and there.frame == wanted.frame:
         return Decision(ContainerAction.RELOAD, why)
     # A file that comes or goes is one reason, not two.
-    return Decision(ContainerAction.RECREATE, tuple(each for each in why if _file_of(each) not in why))
+    return Decision(ContainerAction.RECREATE, tuple(each for each in why if file_part_for(each) not in why))
 
 
 def differing_keys(before: Mapping[str, object], after: Mapping[str, object]) -> list[str]:
     """The keys that came, went or have another value, sorted."""
     return sorted(each for each in before.keys() | after.keys() if before.get(each) != after.get(each))
-
-
-def _file_of(part: str) -> str | None:
-    """Of `content /etc/app.ini` the part that says that there is such a file."""
-    return f"file {part.removeprefix('content ')}" if part.startswith("content ") else None
 
 
 def container_fingerprint(
@@ -102,11 +105,11 @@ def container_fingerprint(
     bare = replace(spec, files={})
     frame = {part: _mark(value) for part, value in _parts(codec.encode(bare))}
     frame |= {
-        f"file {path}": _mark([each.owner, each.mode])
+        f"{FILE_PART}{path}": _mark([each.owner, each.mode])
         for path, each in spec.files.items()
         if not in_folder(spec, path)
     }
-    content = {f"content {path}": _mark(codec.encode(each)) for path, each in spec.files.items()}
+    content = {f"{CONTENT_PART}{path}": _mark(codec.encode(each)) for path, each in spec.files.items()}
     taken = (each for each in spec.files.values() if not is_applied(each, secrets))
     inside = [hole for each in taken for hole in file_holes(each)]
     return ContainerFingerprint(
@@ -140,11 +143,11 @@ def hole_name(hole: Hole) -> str:
     """What fills a hole, by name."""
     match hole:
         case SecretHole():
-            return f"secret {hole.secret}"
+            return f"{SECRET_PART}{hole.secret}"
         case LoginHole():
-            return f"login {hole.secret}"
+            return f"{LOGIN_PART}{hole.secret}"
         case AnswerHole():
-            return f"answer {hole.to}.{hole.field}"
+            return f"{ANSWER_PART}{hole.to}.{hole.field}"
         case _:
             assert_never(hole)
 

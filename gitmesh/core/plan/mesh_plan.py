@@ -15,6 +15,7 @@ from gitmesh.core.model.declaration import (
     ProvisionSpec,
     assignment_holes,
 )
+from gitmesh.core.model.frozen_text import parse_secret_part
 from gitmesh.core.model.ids import assignment_of, node_of, renamed_id
 from gitmesh.core.model.marker import marker_of
 from gitmesh.core.model.mesh import Mesh
@@ -322,9 +323,7 @@ def _restarts(nodes: Mapping[str, tuple[AssignmentPlan, ...]]) -> dict[str, list
         for each in planned:
             for step in each.steps:
                 if step.verb in (Verb.RECREATE, Verb.RELOAD):
-                    secrets = {
-                        why.partition(" ")[2] for why in step.why if why.startswith(("secret ", "login "))
-                    }
+                    secrets = set(filter(None, map(parse_secret_part, step.why)))
                     for secret in sorted(secrets):
                         found.setdefault(secret, []).append(f"{each.assignment} {step.subject}")
     return found

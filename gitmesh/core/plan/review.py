@@ -31,6 +31,8 @@ class ValueChange(Struct, frozen=True, kw_only=True):
     major: bool = False
     same_digest: bool = False
     downgrade: bool = False
+    module: str = ""
+    """the module whose image changed; empty for other values"""
 
 
 def changed_values(old: Resolution, new: Resolution, assignments: Collection[str]) -> Iterator[ValueChange]:
@@ -52,7 +54,7 @@ def changed_values(old: Resolution, new: Resolution, assignments: Collection[str
             for a, b in _successions(old.mesh.modules[was], new.mesh.modules[module])
         ]
         for subject, first, second in pairs:
-            yield from _images(subject, first, second)
+            yield from _images(module, subject, first, second)
         for subject, first, second in pairs:
             yield from _differing(dict(_switches(subject, first)), dict(_switches(subject, second)))
 
@@ -103,7 +105,7 @@ def _may_be_shown(key: str, schema: Schema) -> bool:
     )
 
 
-def _images(subject: str, before: Container, after: Container) -> Iterator[ValueChange]:
+def _images(module: str, subject: str, before: Container, after: Container) -> Iterator[ValueChange]:
     old, new = (each.image.partition("@")[0] for each in (before, after))
     if old != new:
         majors = {major_of(old), major_of(new)} - {None}
@@ -114,6 +116,7 @@ def _images(subject: str, before: Container, after: Container) -> Iterator[Value
             old=old,
             new=new,
             major=len(majors) > 1,
+            module=module,
             same_digest=same,
             downgrade=not same and is_downgrade(old, new),
         )

@@ -9,10 +9,11 @@ from msgspec.structs import force_setattr
 
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Assignment, Mesh, Requirement
-from gitmesh.core.model.refusal import Code, Cost, Drop, Fix, Refusal, RelatedPlace
+from gitmesh.core.model.refusal import Code, Cost, Drop, Fix, ProviderOption, Refusal, RelatedPlace
 from gitmesh.core.model.wording import nearest
 from gitmesh.core.resolve.seats import GUARDED, seat_candidates
 
+PINNED, OWN_NODE, RECORDED = "pinned", "own node", "recorded"
 FOR_MESH = "chosen for the mesh"
 """The rule where `mesh.yaml` says who answers a contract."""
 
@@ -146,7 +147,7 @@ def _by_pin(
 ) -> Choice | Refusal:
     pin = consumer.pins[requirement.name]
     if candidates.includes(pin):
-        return Choice(pin, "pinned")
+        return Choice(pin, PINNED)
     why = candidates.out.get(pin)
     near = nearest(pin, candidates.able)
     likeliest = sorted(candidates.able, key=lambda each: (each != near, each != recorded))
@@ -170,7 +171,7 @@ def _by_rule(
 ) -> Choice | None:
     own = candidates.by_node.get(consumer.node, [])
     if len(own) == 1:
-        return Choice(own[0], "own node")
+        return Choice(own[0], OWN_NODE)
     if len(candidates.able) == 1:
         return Choice(candidates.able[0], "the only one")
     chosen = mesh.choose.get(requirement.contract)
@@ -184,7 +185,7 @@ def _by_record(
 ) -> Choice | ImplicitProviderChange:
     """A choice once made stands (G1): ambiguity leaves it, a said choice moves it, a rule is refused."""
     if ruled is None:
-        return Choice(recorded, "recorded")
+        return Choice(recorded, RECORDED)
     if ruled.provider == recorded or ruled.rule == FOR_MESH:
         return ruled
     return ImplicitProviderChange(consumer, requirement, recorded, ruled, able)
@@ -199,12 +200,12 @@ def _ambiguous(
 ) -> Refusal:
     seats = {holder: seat for seat, holder in holders.items() if mesh.seats.get(seat) == requirement.contract}
     first = sorted(able, key=lambda each: (each not in seats, each))
-    pins = tuple(
-        Fix(
-            f"pin `{each}`" + (f" (holds `{seats[each]}`)" if each in seats else ""),
-            _pin(consumer, requirement, each),
-        )
+    options = [
+        ProviderOption(each, f"`{each}`" + (f" (holds `{seats[each]}`)" if each in seats else ""))
         for each in first
+    ]
+    pins = tuple(
+        Fix(f"pin {each.label}", _pin(consumer, requirement, each.provider), option=each) for each in options
     )
     mesh_wide = Fix("for the whole mesh", f"gitmesh choose {requirement.contract} {first[0]}")
     return Refusal(

@@ -11,14 +11,14 @@ from gitmesh.core.model.mesh import Assignment, Json, ProviderKind, Requirement
 from gitmesh.core.model.record import Record
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.candidates import candidates_of
-from gitmesh.core.resolve.choose import FOR_MESH
+from gitmesh.core.resolve.choose import FOR_MESH, OWN_NODE, PINNED, RECORDED, seat_of
 from gitmesh.core.resolve.fields import UnreadableFieldError
 from gitmesh.core.resolve.resolver import Resolution, used_requirements
 
 _NOT = {
-    "pinned": "is not the pinned one",
-    "own node": "is on another node",
-    "recorded": "is not the recorded one",
+    PINNED: "is not the pinned one",
+    OWN_NODE: "is on another node",
+    RECORDED: "is not the recorded one",
     FOR_MESH: "is not the one chosen for the mesh",
 }
 """Why a provider that could answer does not, by the rule that chose another."""
@@ -102,7 +102,7 @@ def _others(
     if rule is None:
         able = dict.fromkeys(candidates.able, "could answer")
     else:
-        seat = rule.removeprefix("seat ")
+        seat = seat_of(requirement)
         why = _NOT.get(rule, f"does not hold the seat `{seat}`")
         able = {each: why for each in candidates.able if each != by}
     return dict(sorted({**able, **candidates.out}.items()))

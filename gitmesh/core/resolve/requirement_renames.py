@@ -270,10 +270,8 @@ def _resources(
             for old, had in before.resources.items()
             if old not in after.resources and had.contract == resource.contract
         }
-        if (
-            name not in before.resources
-            and f"`{resource.as_}` at {after.providers[name]}" not in gone.values()
-        ):
+        places = {(before.resources[old].as_, before.providers.get(old)) for old in gone}
+        if name not in before.resources and (resource.as_, after.providers[name]) not in places:
             yield SuspectedRename(each, name, gone)
 
 

@@ -7,6 +7,7 @@ refusal, whoever else names what is gone.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -21,12 +22,12 @@ from gitmesh.core.resolve.successors import apply_node_renames
 
 
 class SuspectedMove(Struct, frozen=True):
-    """Assignment `gone`, and those that it may be now. `what` was renamed with it, `node athens` or
-    `module app`; empty where it alone moved."""
+    """Assignment `gone`, and those that it may be now. `renamed` is the kind and old name of the node or
+    module that was renamed with it, or None if only the assignment moved."""
 
     gone: str
     like: tuple[Assignment, ...]
-    what: str = ""
+    renamed: tuple[Literal["node", "module"], str] | None = None
     moved: bool = False
     """Whether that it goes on is said, and only not on which machine."""
     places: tuple[str, ...] = ()
@@ -39,12 +40,12 @@ def suspected_moves(mesh: Mesh, record: Record, whole: Iterable[Assignment]) -> 
     if not new:
         return []
     known = {node_of(id_) for id_ in record.assignments}
-    found: dict[str, SuspectedMove] = {}
+    found: dict[tuple[str, str] | str, SuspectedMove] = {}
     for id_, entry in sorted(record.assignments.items()):
         if id_ not in mesh.assignments and (entry.places or entry.resources):
             each = _asked(mesh, new, known, id_, entry)
             if each.like:
-                found.setdefault(each.what or id_, each)
+                found.setdefault(each.renamed or id_, each)
     return list(found.values())
 
 
@@ -59,7 +60,7 @@ def suspected_node_renames(mesh: Mesh, record: Record, names: Mapping[str, str])
         took_over = node not in mesh.nodes and successor.node in mesh.nodes and successor.node not in known
         if took_over and record.of(old).places and not (successor.moved or successor.fresh):
             found.setdefault(
-                node, SuspectedMove(old, (successor,), f"node {node}", True, tuple(record.of(old).places))
+                node, SuspectedMove(old, (successor,), ("node", node), True, tuple(record.of(old).places))
             )
     return list(found.values())
 
@@ -121,12 +122,12 @@ def _asked(
         like = tuple(each for each in new if each.module == module)
         machines = tuple(each for each in like if each.node not in known)
         if node not in mesh.nodes and machines:
-            return SuspectedMove(gone, machines, f"node {node}")
+            return SuspectedMove(gone, machines, ("node", node))
         return SuspectedMove(gone, like)
     beside = [each for each in new if each.node == node]
     had = {*entry.places, *entry.resources}
     fitting = [each for each in beside if had <= mesh.modules[each.module].requires.keys()]
-    return SuspectedMove(gone, tuple(fitting or beside), f"module {module}")
+    return SuspectedMove(gone, tuple(fitting or beside), ("module", module))
 
 
 def assume_moves(mesh: Mesh, record: Record, unsaid: Iterable[SuspectedMove]) -> Mesh:
@@ -135,14 +136,14 @@ def assume_moves(mesh: Mesh, record: Record, unsaid: Iterable[SuspectedMove]) ->
     nodes = dict(mesh.nodes)
     for each in unsaid:
         first = each.like[0]
-        if each.what.startswith("node "):
+        if each.renamed == ("node", node_of(each.gone)):
             nodes[first.node] = replace(nodes[first.node], was=node_of(each.gone))
         for id_ in record.assignments:
             if id_ == each.gone:
                 names[id_] = first.id
-            elif each.what == f"node {node_of(id_)}":
+            elif each.renamed == ("node", node_of(id_)):
                 names[id_] = f"{module_of(id_)}@{first.node}"
-            elif each.what == f"module {module_of(id_)}":
+            elif each.renamed == ("module", module_of(id_)):
                 names[id_] = f"{first.module}@{node_of(id_)}"
     identities = {new: record.of(old).as_ for old, new in names.items()}
     for id_ in identities.keys() & mesh.assignments.keys():
@@ -170,7 +171,7 @@ def undeclared_move_refusals(
             yield _machine(each, first)
             continue
         new = " and ".join(one.id for one in each.like) + (" is new" if len(each.like) == 1 else " are new")
-        also = f", as is the {each.what}" if each.what else ""
+        also = f", as is the {' '.join(each.renamed)}" if each.renamed else ""
         anew = "".join(
             f" --fresh {name}" for name in with_content(mesh.modules[first.module], mesh.contracts)
         )
@@ -178,7 +179,7 @@ def undeclared_move_refusals(
             Fix(
                 f"{one.id} is the same one",
                 _command(each, one),
-                cost=None if each.what else Cost.NEEDS_DATA_MOVED,
+                cost=None if each.renamed else Cost.NEEDS_DATA_MOVED,
             )
             for one in each.like
         )
@@ -228,8 +229,8 @@ def _machine(unsaid: SuspectedMove, successor: Assignment) -> Refusal:
 def _command(unsaid: SuspectedMove, like: Assignment) -> str:
     """Which works on the files as they lie there."""
     module, _, node = unsaid.gone.partition("@")
-    if unsaid.what.startswith("node "):
+    if unsaid.renamed == ("node", node_of(unsaid.gone)):
         return f"gitmesh node rename {node} {like.node}"
-    if unsaid.what:
+    if unsaid.renamed:
         return f"gitmesh move {module} {like.module}"
     return f"gitmesh move {unsaid.gone} {like.id}"

@@ -13,6 +13,7 @@ import stat
 from pathlib import PurePosixPath
 
 from gitmesh.core.model.declaration import AccountSpec, AccountsSpec
+from gitmesh.core.model.frozen_text import ACCOUNTS_BEGIN, ACCOUNTS_END
 from gitmesh.fsops import RootDir
 from gitmesh.host.adapters.base import RejectedError
 from gitmesh.repo.git.run import AS_RECEIVER
@@ -22,8 +23,6 @@ from gitmesh.trust.sshsig import PLAIN, SshKey
 FILE = "authorized_keys"
 HOOKS = "gitmesh-nodes"
 """The folder in the repository that holds the hook of nodes' pushes, and no other hook."""
-BEGIN = "# gitmesh: accounts of nodes, written by `gitmesh pull`; what stands between is not kept"
-END = "# gitmesh: end of the accounts of nodes"
 PUSH_LIMIT, VAULT_LIMIT = "16m", "256m"
 """The most that one push may bring, as `receive.maxInputSize` spells it: a node's, and the vault's."""
 
@@ -125,12 +124,12 @@ def _with_block(file: str, content: bytes, lines: list[str]) -> bytes:
     kept: list[bytes] = []
     inside = False
     for line in content.splitlines(keepends=True):
-        if line.rstrip() == BEGIN.encode():
+        if line.rstrip() == ACCOUNTS_BEGIN.encode():
             inside = True
-        elif line.rstrip() == END.encode() and inside:
+        elif line.rstrip() == ACCOUNTS_END.encode() and inside:
             inside = False
         elif not inside:
             kept.append(line)
     if inside:
-        raise RejectedError(f"{file}: gitmesh's block has no end; write this line after it: {END}")
-    return "".join(f"{line}\n" for line in (BEGIN, *lines, END)).encode() + b"".join(kept)
+        raise RejectedError(f"{file}: gitmesh's block has no end; write this line after it: {ACCOUNTS_END}")
+    return "".join(f"{line}\n" for line in (ACCOUNTS_BEGIN, *lines, ACCOUNTS_END)).encode() + b"".join(kept)

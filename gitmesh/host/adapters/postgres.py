@@ -14,6 +14,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
+from gitmesh.core.model.frozen_text import ROLE_COMMENT_PREFIX
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import Slot
 from gitmesh.host.adapters.base import (
@@ -280,7 +281,9 @@ def _ensure_owner(session: PostgresSession, consumer: Consumer) -> None:
     found = _role(session, owner)
     if found is None:
         session.run(f"CREATE ROLE {quote_identifier(owner)} NOLOGIN")
-        session.run(f"COMMENT ON ROLE {quote_identifier(owner)} IS 'gitmesh: {_plain(consumer.to)}'")
+        session.run(
+            f"COMMENT ON ROLE {quote_identifier(owner)} IS '{ROLE_COMMENT_PREFIX}{_plain(consumer.to)}'"
+        )
         return
     if not (consumer.begins or consumer.arrives):
         return  # whatever it may do by now, it is this consumer's; `confirm` names what is too much
@@ -404,12 +407,13 @@ def _role(session: PostgresSession, name: str) -> _Role | None:
 
 # --- databases -----------------------------------------------------------------------------------------
 
-_DATABASES = """
+_DATABASES = f"""
 SELECT d.datname FROM pg_database d JOIN pg_roles owner ON owner.rolname = d.datname
-WHERE shobj_description(owner.oid, 'pg_authid') LIKE 'gitmesh: %' OR EXISTS (SELECT FROM pg_auth_members m
+WHERE shobj_description(owner.oid, 'pg_authid') LIKE '{ROLE_COMMENT_PREFIX}%'
+OR EXISTS (SELECT FROM pg_auth_members m
   JOIN pg_roles login ON login.oid = m.member AND 'role=' || owner.rolname = ANY (login.rolconfig)
   WHERE m.roleid = owner.oid AND login.rolname IN (owner.rolname || '_a', owner.rolname || '_b'))
-"""
+"""  # noqa: S608 - only a constant is interpolated
 """The databases of the mesh, also where nobody has a login any more or somebody else made them anew."""
 
 

@@ -13,6 +13,7 @@ import shlex
 from base64 import b64encode
 from typing import Any
 
+from gitmesh.core.model.frozen_text import VHOST_DESCRIPTION
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.rotation import Slot
 from gitmesh.host.adapters.amqp_session import sign_in
@@ -42,7 +43,6 @@ from gitmesh.host.adapters.http_api import request_json
 from gitmesh.trust.secret import Secret
 
 _ALL = {"configure": ".*", "write": ".*", "read": ".*"}
-_DESCRIPTION = "made by gitmesh"
 
 
 class RabbitMQ(ServerAdapter):
@@ -59,7 +59,7 @@ class RabbitMQ(ServerAdapter):
             if login is not None and login.as_ in reached_by.get(user["name"], ()):
                 found[_has_password(user)].append(login)
         vhosts = self._all(backend, "vhosts")
-        resources = {each["name"] for each in vhosts if each.get("description") == _DESCRIPTION}
+        resources = {each["name"] for each in vhosts if each.get("description") == VHOST_DESCRIPTION}
         resources |= {each.as_ for each in (*found[True], *found[False])}
         alarms = (self._ask(backend, "GET", "health/checks/alarms") or {}).get("alarms", ())
         lacks = sorted({each["resource"] for each in alarms})
@@ -79,7 +79,7 @@ class RabbitMQ(ServerAdapter):
         if is_new and not consumer.begins:
             raise ResourceGoneError(f"the virtual host {consumer.as_}")
         if is_new:
-            self._ask(backend, "PUT", f"vhosts/{consumer.as_}", {"description": _DESCRIPTION})
+            self._ask(backend, "PUT", f"vhosts/{consumer.as_}", {"description": VHOST_DESCRIPTION})
         self._ask(backend, "PUT", f"users/{login}", {**hashed(credential.secret), "tags": ""})
         self._ask(backend, "PUT", f"permissions/{consumer.as_}/{login}", _ALL)
         return EnsureResult(made=is_new)

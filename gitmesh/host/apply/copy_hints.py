@@ -5,7 +5,8 @@ from __future__ import annotations
 import shlex
 from pathlib import Path
 
-from gitmesh.core.model.guarded_command import AWAITED, RSYNC, UNTIL, guarded_here
+from gitmesh.core.model.frozen_text import RSYNC
+from gitmesh.core.model.guarded_command import AWAITED, UNTIL, guarded_here
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.marker import Marker
 from gitmesh.core.model.record import DataOrigin

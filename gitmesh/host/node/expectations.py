@@ -22,6 +22,7 @@ from msgspec import Struct
 from gitmesh.core.model import codec
 from gitmesh.core.model.data_copy import STAMPS
 from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.frozen_text import EXPECT_AWAITED, EXPECT_MOUNTED
 from gitmesh.core.model.guarded_command import AWAITED, GUARDED
 from gitmesh.core.model.marker import AwaitedContent, ExpectedContent, FreshStart, Marker, marker_of
 from gitmesh.fsops import PathEscapeError, RootDir
@@ -38,7 +39,6 @@ NEXT_PLACE = "next"
 the marker is there, nothing starts at the old place."""
 QUIET = 30
 """After so many seconds without a write a restore counts as finished."""
-_AWAITED, _MOUNTED = "awaited ", "mounted at "
 _NOT_CONTENT = frozenset({MARKER, "lost+found"})
 _TOLD = frozenset({errno.EACCES, errno.EPERM, errno.EIO, errno.ESTALE})
 """What is wrong with a disk. Anything else at a marker's place is no marker."""
@@ -87,9 +87,9 @@ def expected_in(root: RootDir, folder: str) -> ExpectedContent | OnMount:
         return None
     if not text:
         return FreshStart()
-    if text.startswith(_MOUNTED):
-        return OnMount(text.removeprefix(_MOUNTED))
-    numbers = text.removeprefix(_AWAITED).split(" ", 1)
+    if text.startswith(EXPECT_MOUNTED):
+        return OnMount(text.removeprefix(EXPECT_MOUNTED))
+    numbers = text.removeprefix(EXPECT_AWAITED).split(" ", 1)
     return AwaitedContent(*map(int, numbers)) if all(map(str.isdecimal, numbers)) else _marker(text.encode())
 
 
@@ -100,11 +100,11 @@ def expect(root: RootDir, folder: str, expected: Marker | AwaitedContent | Fresh
             blob = marker_blob(expected)
         case AwaitedContent():
             left = "" if expected.left is None else f" {expected.left}"
-            blob = f"{_AWAITED}{expected.begun}{left}\n".encode()
+            blob = f"{EXPECT_AWAITED}{expected.begun}{left}\n".encode()
         case FreshStart():
             blob = b""
         case OnMount():
-            blob = f"{_MOUNTED}{expected.at}\n".encode()
+            blob = f"{EXPECT_MOUNTED}{expected.at}\n".encode()
     root.update(f"{folder}/expected", blob)
 
 

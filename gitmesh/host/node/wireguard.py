@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.frozen_text import WIREGUARD_HEADER
 from gitmesh.core.model.wireguard import KEY, PREFIX, WireGuardSpec, is_endpoint, network_of, port_of
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.home import ETC
@@ -22,7 +23,6 @@ SERVICE = "gitmesh-wireguard.service"
 KEY_FILE = f"{ETC}/keys/wireguard"
 CONFIG = f"etc/wireguard/{INTERFACE}.conf"
 UNIT = f"etc/systemd/system/{SERVICE}"
-_HEAD = "# Written by gitmesh: each pull puts it back.\n"
 _KEEPALIVE = 25
 """Seconds; a NAT forgets a silent sender after 30. Every node does so, and none has to know who is behind
 one."""
@@ -31,7 +31,7 @@ _STALE = 200
 
 # wg-quick's own unit comes after network-online.target, beside the containers that publish at its address.
 _UNIT = f"""\
-{_HEAD}[Unit]
+{WIREGUARD_HEADER}[Unit]
 Description=WireGuard between the nodes of the mesh
 After=network.target
 Before=network-online.target
@@ -98,7 +98,7 @@ def config_text(address: str, spec: WireGuardSpec, private_key: str) -> str:
             lines.append(f"PostUp = wg set %i peer {peer.key} endpoint '{peer.endpoint}' &")
         peers += ["", f"# {name}", "[Peer]", f"PublicKey = {peer.key}", f"AllowedIPs = {peer.address}/32"]
         peers.append(f"PersistentKeepalive = {_KEEPALIVE}")
-    return _HEAD + "\n".join([*lines, *peers, ""])
+    return WIREGUARD_HEADER + "\n".join([*lines, *peers, ""])
 
 
 def bring_up(root: RootDir, address: str, spec: WireGuardSpec, now: int) -> bool:
@@ -175,7 +175,7 @@ def own_files(root: RootDir) -> list[str]:
 
 def _is_own(root: RootDir, path: str) -> bool:
     try:
-        return root.read(path).startswith(_HEAD.encode())
+        return root.read(path).startswith(WIREGUARD_HEADER.encode())
     except OSError:  # not there, or behind a link of the machine's owner, through which nothing is written
         return False
 
@@ -194,4 +194,6 @@ def take_down(root: RootDir) -> bool:
 def hand_over(root: RootDir) -> None:
     """Leave the interface to the machine's owner, with the peers of today. Raises OSError."""
     for each in own_files(root):
-        root.write(each, root.read(each).removeprefix(_HEAD.encode()), 0o600 if each == CONFIG else 0o644)
+        root.write(
+            each, root.read(each).removeprefix(WIREGUARD_HEADER.encode()), 0o600 if each == CONFIG else 0o644
+        )

@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration, FillableText, ProvisionSpec
+from gitmesh.core.model.frozen_text import ADMIN_PASSWORD_REJECTED
 from gitmesh.host.adapters import adapter
 from gitmesh.host.adapters.base import (
     ADMIN_SOCKET,
@@ -115,7 +116,7 @@ def describe_backend(provision: ProvisionSpec) -> str:
 def way_in(admin: str | None, error: Exception) -> str:
     """What a person can do where it is its administrator's secret that a backend refuses."""
     is_password = admin is not None and isinstance(error, SignInError)
-    return f"; what `gitmesh reveal {admin}` shows has to be its password" if is_password else ""
+    return f"; what `gitmesh reveal {admin}` {ADMIN_PASSWORD_REJECTED}" if is_password else ""
 
 
 def why_closed(spec: ProvisionSpec, rejected: RejectedError) -> str:

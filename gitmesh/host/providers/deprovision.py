@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration, ProvisionSpec
 from gitmesh.core.model.dependencies import Dependency
+from gitmesh.core.model.frozen_text import NOBODYS_LOGIN, PURGED_IS_BACK
 from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.host.adapters.base import (
     IDENTITY,
@@ -26,7 +27,6 @@ from gitmesh.host.node.consumers import ServedConsumers, ServedRequirement, decl
 from gitmesh.host.providers.backends import adapter_of, backend_of, describe_backend, is_same_backend
 from gitmesh.host.providers.provision_result import ProvisionResult
 from gitmesh.host.runtimes.container_exec import AssignmentShellOpener
-from gitmesh.trust.documents import NOBODYS_LOGIN, PURGED_IS_BACK
 
 StopCheck = Callable[[str, int], bool]
 """Whether an assignment that is gone since the deploy of that number has stopped for certain."""

@@ -17,6 +17,7 @@ from gitmesh.core.model.codec import encode
 from gitmesh.core.model.data_copy import COPIED
 from gitmesh.core.model.declaration import ConsumerSpec, Declaration, ProvisionSpec, SecretSpec
 from gitmesh.core.model.dependencies import Dependency
+from gitmesh.core.model.frozen_text import format_provider_failure
 from gitmesh.core.model.rotation import Phase, Slot
 from gitmesh.host.adapters.base import (
     Adapter,
@@ -212,7 +213,7 @@ class _Provision(Struct):
             self._fall_silent(down)
         except BackendTimeoutError:
             self.silent = True
-            self.provided.failed.append((self.id, f"{describe_backend(self.spec)} did not answer in time"))
+            self.provided.add_timeout(self.id, describe_backend(self.spec))
         except RejectedError as rejected:
             self.close(rejected)
         else:
@@ -316,11 +317,10 @@ class _ProvisionedConsumer(Struct, frozen=True):
                 self._fail(f"has trouble with it: {down}")
         except BackendTimeoutError as slow:
             self._stands()
-            failure = (self.at.id, f"{describe_backend(self.at.spec)} did not answer in time")
             if not isinstance(slow, HungBeforeError) and self.at.is_reachable():
                 self._fail(f"did not get done with it in time: {slow}")
-            elif failure not in self.at.provided.failed:
-                self.at.provided.failed.append(failure)
+            else:
+                self.at.provided.add_timeout(self.at.id, describe_backend(self.at.spec))
         except NotReadyError as unfinished:
             self._wait(str(unfinished))
         except AdministratorError as refused:
@@ -336,7 +336,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
                 self.at.provided.confirms[who.to] = wrong
 
     def _fail(self, why: str) -> None:
-        self.at.provided.failed.append((self.consumer.to, f"{self.at.id} {why}"))
+        self.at.provided.failed.append((self.consumer.to, format_provider_failure(self.at.id, why)))
 
     def _wait(self, on: str = "") -> None:
         wait = Dependency(self.at.id, on or describe_backend(self.at.spec), self.consumer.to)

@@ -44,3 +44,12 @@ class ProvisionResult(Struct):
     failed: list[tuple[str, str]] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
     not_run: list[str] = field(default_factory=list)
+    timed_out: set[tuple[str, str]] = field(default_factory=set)
+    """the entries of `failed` that report a backend timeout"""
+
+    def add_timeout(self, provider: str, backend: str) -> None:
+        """Record a backend timeout once, however many consumers it affects."""
+        failure = (provider, f"{backend} did not answer in time")
+        if failure not in self.timed_out:
+            self.timed_out.add(failure)
+            self.failed.append(failure)

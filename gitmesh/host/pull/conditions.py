@@ -9,9 +9,17 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
-from gitmesh.core.model.condition import UNDER_WAY, Condition, Reason, Severity, waiting_condition
+from gitmesh.core.model.condition import (
+    UNDER_WAY,
+    Condition,
+    Reason,
+    Severity,
+    pull_failure,
+    waiting_condition,
+)
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.dependencies import Dependency
+from gitmesh.core.model.frozen_text import PAUSE_PREFIX
 from gitmesh.core.model.health import HealthSample
 from gitmesh.core.model.ids import module_of
 from gitmesh.host.apply.rollback import ApplySummary
@@ -31,6 +39,8 @@ class PullFinding(Struct, frozen=True):
     condition: Condition
     error: ApplyFailure | None = None
     wait: Dependency | None = None
+    detail: str = ""
+    """the step's own explanation, without the introduction that the condition adds"""
 
 
 def fill_conditions(filled: FilledDeclaration) -> Iterator[PullFinding]:
@@ -59,7 +69,7 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
                 continue  # all its containers wait for whoever has one of its directories
             awaited.add(why)
             error = None if reason in UNDER_WAY else ApplyFailure(id_, f"{what}: {why}")
-            yield PullFinding(Condition(id_, reason, f"{_verb(reason)}: {what}: {why}"), error)
+            yield PullFinding(Condition(id_, reason, f"{_verb(reason)}: {what}: {why}"), error, detail=why)
     for each in summary.failing:
         if each.put_back:
             message = f"did not work as of deploy {each.deploy}, and was put back: {each.why}"
@@ -82,7 +92,7 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
         yield from (PullFinding(each) for each in found if (id_, each.reason) not in covered)
     yield from jobs
     for id_, why in summary.paused.items():
-        yield PullFinding(Condition(id_, Reason.ASSIGNMENT_PAUSED, f"is {why}"))
+        yield PullFinding(Condition(id_, Reason.ASSIGNMENT_PAUSED, PAUSE_PREFIX + why))
     yield from map(PullFinding, summary.obstacles)
 
 
@@ -109,7 +119,7 @@ def _of_jobs(
     for name, why in summary.failed_jobs[id_].items():
         lines, error = summary.job_lines.get((id_, name), ()), ApplyFailure(id_, f"job {name}: {why}")
         if name in specs and specs[name].schedule == INIT and summary.unwell.get(id_):
-            message = f"does not start: its job {name} comes first, and {why.removeprefix('it ')}"
+            message = f"does not start: its job {name} comes first, and {why}"
             # At a first start or a boot it may only be early; else it has taken a service away.
             severity = Severity.FAILED if late or id_ in summary.replaced else Severity.WAITING
             yield PullFinding(Condition(id_, Reason.START_FAILED, message, severity, lines=lines), error)
@@ -154,10 +164,8 @@ def provision_conditions(
     for subject, why in provision_result.failed:
         assignment, _, requirement = subject.partition(".")
         message = f"has trouble with its {requirement}: {why}" if requirement else f"has trouble: {why}"
-        spec, error = declaration.assignments.get(subject), ApplyFailure(subject, why)
-        if spec and any(
-            why == f"{describe_backend(each)} did not answer in time" for each in spec.provides.values()
-        ):
+        error = ApplyFailure(subject, why)
+        if (subject, why) in provision_result.timed_out:
             yield PullFinding(Condition(subject, Reason.BACKEND_DOWN, f"hangs: {why}"), error)
         else:
             yield PullFinding(Condition(assignment, Reason.PROVIDER_REFUSED, message), error)
@@ -184,12 +192,7 @@ def _of_wait(
 
 def of_errors(node: str, errors: Iterable[ApplyFailure]) -> list[PullFinding]:
     """Errors as the node's own, so that none goes untold."""
-    return [
-        PullFinding(
-            Condition(node, Reason.PULL_FAILED, f"has trouble with {each.subject}: {each.message}"), each
-        )
-        for each in errors
-    ]
+    return [PullFinding(pull_failure(node, each.subject, each.message), each) for each in errors]
 
 
 def with_errors(

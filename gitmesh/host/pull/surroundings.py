@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from gitmesh.core.model.condition import Condition, Reason
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration
+from gitmesh.core.model.frozen_text import format_unreachable
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.disks import full_disks
@@ -101,7 +102,7 @@ def _unreached(
         if not replies[address, port].taken:
             how = "connection refused" if replies[address, port] is Reply.REFUSED else "no answer"
             reason = Reason.PORT_UNREACHABLE if address in alive else Reason.NODE_UNREACHABLE
-            yield Condition(id_, reason, f"can't reach {other}: {how} at {address}:{port}", on=other)
+            yield Condition(id_, reason, format_unreachable(other, f"{how} at {address}:{port}"), on=other)
 
 
 def _alive(replies: Mapping[Address, Reply]) -> set[str]:

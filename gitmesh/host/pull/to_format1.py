@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from gitmesh.core.model.condition import UNDER_WAY, Condition, Reason, Severity
 from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.frozen_text import parse_pause
 from gitmesh.core.model.ids import assignment_of
 from gitmesh.host.apply.rollback import ApplySummary
 from gitmesh.host.pull.conditions import PullFinding
@@ -26,7 +27,7 @@ _DRIFT_SHOWN = 86400
 
 
 def waiting(
-    found: Iterable[PullFinding],
+    found: Sequence[PullFinding],
     conditions: Iterable[Condition],
     declaration: Declaration | None,
     before: Iterable[ReportedWait],
@@ -36,12 +37,13 @@ def waiting(
     since = {(each.assignment, each.on, each.requirement): each.since for each in before}
     for key in ((wait.assignment, wait.on, wait.requirement) for each in found if (wait := each.wait)):
         yield ReportedWait(*key, since=min(since.get(key) or now, now))
+    details = {each.condition.message: each.detail for each in found if each.detail}
     for each in conditions:
         if each.reason in _UNDER_WAY:
             yield ReportedWait(each.subject, *_UNDER_WAY[each.reason], each.since)
         elif each.reason is Reason.AWAITS_TAKE_OVER:
             # Of a wait in this list, status shows on whom it is, so that the command has to stand there.
-            on = f"a person ({each.message.split(': ', 2)[-1]})"
+            on = f"a person ({details.get(each.message) or each.message})"
             yield ReportedWait(each.subject, on, "its start", each.since)
         # An edge that can't reach one site works all the same.
         elif (
@@ -68,7 +70,7 @@ def failed(found: Iterable[PullFinding], conditions: Iterable[Condition]) -> lis
 def remarks(conditions: Iterable[Condition]) -> list[str]:
     """The pauses of assignments, for which format 1 has no list."""
     paused = (each for each in conditions if each.reason is Reason.ASSIGNMENT_PAUSED)
-    return [f"{each.subject}: {each.message.removeprefix('is ')}" for each in paused]
+    return [f"{each.subject}: {parse_pause(each.message)}" for each in paused]
 
 
 def stands(

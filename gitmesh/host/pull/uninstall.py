@@ -13,6 +13,7 @@ from contextlib import nullcontext, suppress
 from msgspec import Struct
 
 from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.frozen_text import LEFT_UNIT_HEADER, UNIT_DESCRIPTION_PREFIX, UNIT_HEADER
 from gitmesh.core.model.paths import holds_any
 from gitmesh.fsops import RootDir, exclusive_lock
 from gitmesh.host.node import wireguard
@@ -31,7 +32,7 @@ from gitmesh.host.runtimes.base import FILES, SECRETS
 from gitmesh.host.runtimes.images import remove_all
 from gitmesh.host.runtimes.installed_units import started_by, unit_files
 from gitmesh.host.runtimes.manual_changes import LEAVES
-from gitmesh.host.runtimes.units import BOOT, ETC_UNITS, HEAD, LEFT, UNITS
+from gitmesh.host.runtimes.units import BOOT, ETC_UNITS, UNITS
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.errors import VerificationError
 from gitmesh.vault.backup import RECOVERED, REPLACED
@@ -75,7 +76,7 @@ def handover_folder(mesh: str) -> str:
 def find_footprint(root: RootDir) -> Footprint:
     """Raises OSError."""
     units = tuple(unit_files(root))
-    heads = [found for each in units if (found := HEAD.match(root.read(each).decode()))]
+    heads = [found for each in units if (found := UNIT_HEADER.match(root.read(each).decode()))]
     declaration = None
     with suppress(DamagedStateError, VerificationError, KeyError):
         declaration = read_declaration((StateStore(root).accepted() or {})["declaration.json"])
@@ -215,13 +216,14 @@ def _hand_over(root: RootDir, path: str, kept_in: str) -> None:
     head, _, body = text.partition("\n")
     if found is not None and " gitmesh-controller@" not in head:
         body = re.sub(rf"^(Documentation=.*|(Wants|After)={re.escape(BOOT)})\n", "", body, flags=re.MULTILINE)
-        body = body.replace("Description=gitmesh: ", "Description=").replace("gitmesh.mesh=", "gitmesh.left=")
+        body = body.replace(f"Description={UNIT_DESCRIPTION_PREFIX}", "Description=")
+        body = body.replace("gitmesh.mesh=", "gitmesh.left=")
         own = path.replace(UNITS, ETC_UNITS)
         # Where a person has masked or replaced it, theirs stays.
         if own == path or not root.exists(own):
             root.write(
                 own,
-                (LEFT + _moved(body, kept_in)).encode(),
+                (LEFT_UNIT_HEADER + _moved(body, kept_in)).encode(),
                 stat.S_IMODE(found.st_mode),
             )
         if own == path:

@@ -260,7 +260,8 @@ def _remove(engine: str, id_: str) -> None:
 def _is_clash(filled: FilledAssignment, container: str, stranger: RunningContainer, resource: str) -> bool:
     """Other software that only has the same port is no predecessor."""
     image = filled.containers[container].spec.image
-    return resource.startswith("port ") and repository(stranger.image) != repository(image)
+    is_port = all(resource != each.location for each in filled.directories.values())
+    return is_port and repository(stranger.image) != repository(image)
 
 
 def _would_be_left_behind(filled: FilledAssignment, container: str, stranger: RunningContainer) -> bool:

@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property
 
+from gitmesh.core.model.frozen_text import LEFT_UNIT_HEADER
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.man_page import install_manual
 from gitmesh.host.node.programs import run, systemctl
@@ -29,7 +30,6 @@ from gitmesh.host.runtimes.units import (
     BOOT,
     BOOTED,
     ETC_UNITS,
-    LEFT,
     QUADLETS,
     UNITS,
     MeshOwner,
@@ -253,7 +253,8 @@ def remove_handed_over_units(root: RootDir, name: str) -> None:
     left = [
         each
         for each in paths
-        if (root.path / each).is_file() and (root.path / each).read_bytes().startswith(LEFT.encode())
+        if (root.path / each).is_file()
+        and (root.path / each).read_bytes().startswith(LEFT_UNIT_HEADER.encode())
     ]
     started = sorted({started_by(each) for each in left} - {""})
     for each in started:

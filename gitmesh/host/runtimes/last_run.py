@@ -10,9 +10,9 @@ from contextlib import suppress
 from typing import Any
 
 from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.frozen_text import is_guard_refusal
 from gitmesh.core.model.health import Health, HealthState
 from gitmesh.host.node.programs import ERROR, run
-from gitmesh.host.runtimes import may_start
 
 Entry = Mapping[str, Any]
 
@@ -117,7 +117,7 @@ def _id(entry: Entry) -> str:
 def _reason_of(error: str) -> Reason:
     if _PORT_TAKEN.search(error):
         return Reason.PORT_TAKEN
-    return Reason.DATA_MISSING if may_start.REFUSES.search(error) else Reason.START_FAILED
+    return Reason.DATA_MISSING if is_guard_refusal(error) else Reason.START_FAILED
 
 
 def _how(last: Sequence[Entry]) -> str:

@@ -11,16 +11,20 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator, Mapping
 
+from gitmesh.core.model.frozen_text import (
+    EXPECT_AWAITED,
+    EXPECT_MOUNTED,
+    GUARD_EXPECTED,
+    GUARD_INTERRUPTED,
+    GUARD_MISSING,
+    GUARD_RESTORING,
+)
 from gitmesh.host.node.expectations import MARKER, NEXT_PLACE, QUIET
 from gitmesh.host.node.home import HOME
 from gitmesh.host.runtimes.unit_text import words
 
 SCRIPT = f"{HOME}/may-start"
 """Where the lines are, below the root."""
-REFUSES = re.compile(
-    r" is expected: mount or restore it|: being restored: |: its restore seems to have broken"
-)
-"""Each way in which the script refuses a start."""
 TEXT = f"""\
 # gitmesh writes this file. Before a service starts, systemd runs it with each of its directories and
 # the folder of what is expected there. It works without gitmesh.
@@ -28,8 +32,8 @@ refuse() {{
     test -s "$kept/since" || date +%s > "$kept/since"
     since=$(date --utc --date="@$(cat "$kept/since")" '+%Y-%m-%d %H:%M UTC')
     whose=${{kept%/*}}
-    echo "Error: $folder: $1 since $since, and \\`${{kept##*/}}\\` of ${{whose##*/}} is expected:" \\
-        "mount or restore it; what else helps is said by: gitmesh pull"
+    echo "Error: $folder: $1 since $since, and \\`${{kept##*/}}\\` of ${{whose##*/}} {GUARD_EXPECTED}" \\
+        "{GUARD_MISSING}; what else helps is said by: gitmesh pull"
     exit 1
 }} 2> /dev/null
 # The marker was copied in during the wait, and more is still coming.
@@ -59,9 +63,9 @@ while test $# -ge 2; do
     shift 2
     test -e "$kept/expected" || continue
     case $(cat "$kept/expected") in
-    'awaited '*) refuse 'not brought here' ;;
-    'mounted at '*)
-        test "mounted at $(stat --format=%m "$folder" 2> /dev/null)" = "$(cat "$kept/expected")" ||
+    '{EXPECT_AWAITED}'*) refuse 'not brought here' ;;
+    '{EXPECT_MOUNTED}'*)
+        test "{EXPECT_MOUNTED}$(stat --format=%m "$folder" 2> /dev/null)" = "$(cat "$kept/expected")" ||
             refuse 'not mounted'
         ;;
     *)
@@ -72,11 +76,11 @@ while test $# -ge 2; do
                 ! cmp --quiet "$marker" "$next/{MARKER}" || refuse "brought over to $next"
             fi
             if restoring; then
-                echo "Error: $folder: being restored:" \\
+                echo "Error: $folder: {GUARD_RESTORING}" \\
                     "it starts once nothing was written there for {QUIET} seconds"
                 exit 1
             elif broken_off; then
-                echo "Error: $folder: its restore seems to have broken off: run it again;" \\
+                echo "Error: $folder: {GUARD_INTERRUPTED} off: run it again;" \\
                     "if everything is there: chmod 444 $marker && touch $marker"
                 exit 1
             fi

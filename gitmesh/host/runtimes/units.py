@@ -12,6 +12,7 @@ from typing import assert_never
 
 from msgspec import Struct, field
 
+from gitmesh.core.model.frozen_text import UNIT_DESCRIPTION_PREFIX, UNIT_HEADER, UNIT_NOTICE, UNIT_NOTICE_0_1
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.schedule import seconds
 from gitmesh.fsops import RootDir
@@ -37,13 +38,6 @@ BOOT = "gitmesh-boot.service"
 PODMAN, SYSTEMCTL = "/usr/bin/podman", "/usr/bin/systemctl"
 INIT = "init"
 """The schedule of a job that comes with each start of a container."""
-HEAD = re.compile(r"# gitmesh\.mesh=(?P<mesh>\S+) (?P<assignment>\S+): (?P<rest>.*)")
-"""The first line of a unit's file."""
-LEFT = "# Left by gitmesh, and yours now.\n"
-"""The first line of one that `gitmesh leave` handed over."""
-_IN_ETC = "gitmesh writes this file, and repairs it where it was edited"
-"""How it ends in the units that 0.1.0 wrote into `ETC_UNITS`. One there with another end is a person's
-copy."""
 _GRACE = 20
 """How much longer systemd waits than podman does for a container to stop, in seconds."""
 
@@ -70,9 +64,7 @@ class MeshOwner(Struct, frozen=True):
 
     def head(self, assignment: str) -> str:
         """The first line of a unit's file."""
-        return (
-            f"# gitmesh.mesh={self.mesh} {assignment}: gitmesh writes and repairs this; see `man gitmesh`\n"
-        )
+        return f"# gitmesh.mesh={self.mesh} {assignment}: {UNIT_NOTICE}\n"
 
     def looked_at(self, assignment: str, places: Collection[str]) -> dict[str, str]:
         """The directories that have to have their content before something of an assignment starts that uses
@@ -100,15 +92,15 @@ def is_ours(root: RootDir, path: str, mesh: str = "") -> bool:
     there = root.stat(path)
     if there is None or not stat.S_ISREG(there.st_mode):
         return False
-    head = HEAD.match(root.read(path).decode(errors="replace"))
+    head = UNIT_HEADER.match(root.read(path).decode(errors="replace"))
     if head is None or mesh not in ("", head["mesh"]):
         return False
-    return path.rpartition("/")[0] != ETC_UNITS or head["rest"] == _IN_ETC
+    return path.rpartition("/")[0] != ETC_UNITS or head["rest"] == UNIT_NOTICE_0_1
 
 
 def description_lines(text: str) -> tuple[tuple[str, str], ...]:
     """The lines by which `systemctl status` tells what a unit is, and what made it."""
-    return ("Description", plain(f"gitmesh: {text}")), DOCUMENTATION
+    return ("Description", plain(UNIT_DESCRIPTION_PREFIX + text)), DOCUMENTATION
 
 
 class UnitKind(Enum):

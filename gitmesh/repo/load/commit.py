@@ -432,7 +432,7 @@ class _CommitLoader:
         message = f"there is no {kind} `{name}`{more}"
         answers = [suggest(name, known, kind), Fix(f"or add {place}")]
         if at.file.startswith("assignments/") and (near := nearest(name, known)):
-            answers[0] = Fix(answers[0].text, self._renaming(at.file, kind, near))
+            answers[0] = Fix(answers[0].text, self._renaming(at.file, kind, near), is_spelling_guess=True)
         became = next((each.name for each in nodes.values() if each.was == name), None)
         if code is Code.MODULE_UNKNOWN:
             answers.append(Fix("or it is called otherwise now", f"gitmesh move {name} NAME"))

@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.frozen_text import purged_message
 from gitmesh.host.adapters.hangs import count_hangs
 from gitmesh.host.apply.purge import purge
 from gitmesh.host.fill.open_bundle import OpenedBundle
@@ -30,7 +31,7 @@ from gitmesh.host.pull.pull_result import Notes
 from gitmesh.host.pull.steps.apply import ApplyStepResult
 from gitmesh.host.runtimes.base import Runtime
 from gitmesh.host.runtimes.foreign_containers import running_here
-from gitmesh.trust.documents import ApplyFailure, Confirm, purged_message
+from gitmesh.trust.documents import ApplyFailure, Confirm
 from gitmesh.trust.keys import raw_seal
 from gitmesh.trust.seal import seal_issued
 from gitmesh.trust.secret import Secret

@@ -163,7 +163,8 @@ def _conclude(
 
 def _masked(node: LocalNode, found: PullFinding, bundle: OpenedBundle | None) -> PullFinding:
     error = found.error and replace(found.error, message=without_secrets(found.error.message, bundle))
-    return PullFinding(redact_condition(node.installed.root, found.condition, bundle), error, found.wait)
+    condition = redact_condition(node.installed.root, found.condition, bundle)
+    return PullFinding(condition, error, found.wait, found.detail and without_secrets(found.detail, bundle))
 
 
 def _push(

@@ -1,0 +1,26 @@
+"""A command that `gitmesh status` suggests, and where to run it. Pure."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+
+class Hint(Struct, frozen=True):
+    """A suggested command. Without a `node`, the command runs in the operator's clone."""
+
+    command: str
+    node: str = ""
+    remark: str = ""
+    as_root: bool = True
+    needs_key_file: bool = False
+    """whether the operator must first copy a key file to the node"""
+
+    def fill(self, **names: str) -> Hint:
+        """Return a copy with the placeholders in `command` and `node` replaced."""
+        return replace(self, command=self.command.format(**names), node=self.node.format(**names))
+
+    def __str__(self) -> str:
+        where = f"as root on {self.node}" if self.as_root else f"on {self.node}"
+        comment = ", ".join(filter(None, (self.node and where, self.remark)))
+        return f"{self.command}  # {comment}" if comment else self.command
