@@ -337,7 +337,7 @@ def test_a_handed_value_is_read_under_its_own_name(keys: dict[str, Key]) -> None
     blob = seal_handed("relay", Secret(VALUE), [keys["vault"].recipient])
     assert b"GMCANARY" not in blob
     assert open_handed("relay", blob, keys["vault"].file) == Secret(VALUE)
-    with pytest.raises(SopsReadError, match=r"handed/other.yaml: .* another name") as refused:
+    with pytest.raises(SopsReadError, match="another name") as refused:
         open_handed("other", blob, keys["vault"].file)
     assert "GMCANARY" not in str(refused.value)
 

@@ -290,7 +290,8 @@ def undo_steps(survey: Survey, name: str) -> Iterator[ShellStep]:
     lines = [
         f"rm -f {_SSH_CONFIG} {_ROOTS_KEY} {_ROOTS_KEY}.pub /{ETC}/controller/known_hosts {_HOOKS_KEY}",
         " ".join(["rm -f", *(f"{repo}/{each}" for each in _HOOKS)]),
-        f"test ! -e {_AUTHORIZED} || {_AS_GIT} sed -i '/^{ACCOUNTS_BEGIN}/,/^{ACCOUNTS_END}/d; / {_OWN}$/d' {_AUTHORIZED}",
+        f"test ! -e {_AUTHORIZED} || {_AS_GIT} "
+        f"sed -i '/^{ACCOUNTS_BEGIN}/,/^{ACCOUNTS_END}/d; / {_OWN}$/d' {_AUTHORIZED}",
         f'test "$(readlink {PROGRAM})" != {VENV}/bin/gitmesh || rm {PROGRAM}',
         f"rm -rf {VENV}",
     ]
