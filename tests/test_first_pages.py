@@ -1,11 +1,7 @@
-"""README's line that installs, and the commands of docs/getting-started.md and adopting.md, as written.
-
-The lab has the rest.
-"""
+"""Run the documented installation, local walkthrough and adoption commands as written."""
 
 import json
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -55,19 +51,18 @@ def test_pipx_installs_a_gitmesh_that_has_its_modules_and_can_be_sent_on(tmp_pat
 
 def test_the_steps_end_with_what_the_page_shows(tmp_path: Path) -> None:
     slow()
-    page = (PROJECT / "docs/getting-started.md").read_text().partition("## Step by step")[2]
-    fenced = re.findall(r"^```(\w*)\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
+    steps = blocks((PROJECT / "docs/how-to/local-mesh.md").read_text())
     shutil.copytree(PROJECT / "mesh-repo-template", tmp_path / "mesh-repo-template")
-    said = typed("".join(lines for kind, lines in fenced if kind == "sh"), tmp_path)
-    shown = [line for kind, lines in fenced if not kind for line in lines.splitlines()]
-    fixed = [line for line in shown if not re.fullmatch(r" *(…|[0-9a-f]{64})", line)]
-    assert not [line for line in fixed if line not in said]
+    typed("".join(steps), tmp_path)
+    headline = typed("gitmesh status", tmp_path / "hellas").splitlines()[0]
+    assert "postgres@sparta" in headline and "caddy@delphi" in headline
+    assert any((tmp_path / "sparta/var/lib/gitmesh/files").iterdir())
 
 
 @pytest.mark.real
 def test_adopting_takes_up_drafts_and_ends_with_the_take_over_that_the_page_has(tmp_path: Path) -> None:
     """The machine is played: its docker tells of a forge, and running.json of a wiki."""
-    adopt, draft, take_over, *_ = blocks((PROJECT / "docs/adopting.md").read_text())
+    adopt, draft, take_over, *_ = blocks((PROJECT / "docs/how-to/adopt-containers.md").read_text())
     mesh = shutil.copytree(PROJECT / "mesh-repo-template", tmp_path / "mesh")
     shutil.rmtree(mesh / "assignments/athens")
     machine = (

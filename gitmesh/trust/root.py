@@ -1,6 +1,6 @@
 """The root: who may sign what, how it is made, and how a newer one takes its place.
 
-What each role is trusted with: docs/threat-model.md#whom-one-trusts.
+What each role is trusted with: docs/development/threat-tests.md#trusted-roles.
 """
 
 from __future__ import annotations

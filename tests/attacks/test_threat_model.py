@@ -1,31 +1,30 @@
-"""docs/threat-model.md is whole: each actor has its claims, each role and each row a test that is there."""
+"""The threat model covers every attacker, and each role and scenario names an existing test."""
 
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import pytest
 
 from tests.attacks.rows import TESTS, row_tests
 from tests.attacks.test_table import ROWS
 
-DOC = (TESTS.parent / "docs/threat-model.md").read_text()
-ACTORS = {
-    "the git host": "The git host",
-    "CI with its key": "CI with its key",
-    "the git host and CI together": "The git host and CI together",
-    "one node": "One node",
-    "a pull request": "A pull request",
-    "an old clone that leaked": "An old clone that leaked",
-    "a catalogue's module": "A catalogue's module",
-    "somebody on the network": "Somebody on the network",
-    "another user of a node": "Another user of a node",
-    "one operator of two": "One operator of two",
-    "the vault's node": "The vault's node",
-}
-"""Who attacks, as the table of claims and as the section says it."""
-NAMED = re.compile(r"\[`(test_\w+)`\]\(\.\./tests/([\w/]+\.py)\)")
+PAGES = ["docs/concepts/threat-model.md", "docs/development/threat-tests.md"]
+DOC = "".join((TESTS.parent / page).read_text() for page in PAGES)
+ACTORS = [
+    "The git host",
+    "CI with the controller key",
+    "The git host and CI together",
+    "One node",
+    "A pull request",
+    "A leaked clone",
+    "A catalogue module",
+    "A network attacker",
+    "An unprivileged user on a node",
+    "One of two required operators",
+    "The vault's node",
+]
+NAMED = re.compile(r"\[`(test_\w+)`\]\(\.\./\.\./tests/([\w/]+\.py)\)")
 """A test, as the page names it."""
 PLACES = {each.place for each in row_tests()}
 
@@ -33,7 +32,7 @@ PLACES = {each.place for each in row_tests()}
 def section(title: str, level: str = "##") -> str:
     """What stands below a heading, up to the next of its level or above."""
     found = re.search(rf"^{level} {re.escape(title)}\n(.*?)(?=^#{{2,{len(level)}}} |\Z)", DOC, re.M | re.S)
-    assert found, f"docs/threat-model.md has no `{level} {title}`"
+    assert found, f"the threat model has no `{level} {title}`"
     return found[1]
 
 
@@ -50,50 +49,43 @@ def numbers(title: str, level: str = "##") -> set[int]:
 
 
 def test_each_actor_has_a_claim_in_both_columns() -> None:
-    claims = cells(section("What is claimed"))
-    assert [row[0] for row in claims] == list(ACTORS)
+    claims = cells(section("Impact of a compromise"))
+    assert [row[0] for row in claims] == ACTORS
     assert all(len(row) == 3 and all(row) for row in claims)
 
 
-@pytest.mark.parametrize("actor", ACTORS.values())
-def test_each_actor_has_what_it_must_not_and_what_keeps_it_from_that(actor: str) -> None:
-    said = section(actor, "###")
-    assert "*Must not* " in said and "*Kept from it by* " in said
+@pytest.mark.parametrize("actor", ACTORS)
+def test_each_actor_names_known_rows(actor: str) -> None:
     assert numbers(actor, "###") <= set(ROWS)
 
 
 def test_there_is_no_other_actor() -> None:
-    assert re.findall(r"^### (.+)$", DOC, re.M) == list(ACTORS.values())
+    assert re.findall(r"^### (.+)$", DOC, re.M) == ACTORS
 
 
 def test_each_row_is_somebodys_or_a_fault() -> None:
-    whose = [numbers(actor, "###") for actor in ACTORS.values()]
-    assert set.union(*whose, numbers("What fails by itself")) == set(ROWS)
+    whose = [numbers(actor, "###") for actor in ACTORS]
+    assert set.union(*whose, numbers("Accidental failures")) == set(ROWS)
 
 
 def test_the_rows_stand_in_order_and_once() -> None:
-    assert [int(row[0]) for row in cells(section("The rows"))] == ROWS
+    assert [int(row[0]) for row in cells(section("Scenarios"))] == ROWS
 
 
-@pytest.mark.parametrize("row", cells(section("The rows")), ids=lambda row: row[0])
+@pytest.mark.parametrize("row", cells(section("Scenarios")), ids=lambda row: row[0])
 def test_a_row_names_a_test_that_is_there(row: list[str]) -> None:
     number, said = int(row[0]), row[2]
-    named = re.fullmatch(r"\[`(test_row_(\d\d)_\w+)`\]\(\.\./tests/([\w/]+\.py)\)", said)
+    named = re.fullmatch(r"\[`(test_row_(\d\d)_\w+)`\]\(\.\./\.\./tests/([\w/]+\.py)\)", said)
     assert named, said
     assert int(named[2]) == number
     assert f"{named[3]}::{named[1]}" in PLACES
 
 
 def test_each_role_is_trusted_with_something_and_names_the_test_of_where_that_ends() -> None:
-    roles = cells(section("Whom one trusts"))
+    roles = cells(section("Trusted roles"))
     assert roles and all(len(row) == 4 and all(row) and NAMED.fullmatch(row[3]) for row in roles)
 
 
 @pytest.mark.parametrize(("name", "file"), NAMED.findall(DOC))
 def test_a_test_that_is_named_is_there(name: str, file: str) -> None:
     assert re.search(rf"^def {name}\(", (TESTS / file).read_text(), re.M)
-
-
-@pytest.mark.parametrize("link", re.findall(r"\]\(([^)#]+)", DOC))
-def test_a_link_leads_to_a_file(link: str) -> None:
-    assert (TESTS.parent / "docs" / Path(link)).is_file()

@@ -96,7 +96,7 @@ def test_it_takes_definitions_and_pins_them_by_commit_and_digest(mesh: Path, sho
 
 @pytest.mark.rule("G15")
 def test_the_digest_is_what_a_line_of_shell_says(mesh: Path, shop: Path) -> None:
-    text = (PROJECT / "docs/catalogues.md").read_text()
+    text = (PROJECT / "docs/how-to/catalogues.md").read_text()
     _, _, line = text.partition("```sh\n# the digest\n")
     line, _, _ = line.partition("```")
     vendor(mesh, shop)

@@ -81,7 +81,7 @@ def recovery(world: World) -> Path:
 
 
 def test_where_one_key_alone_may_read_it_is_that_one(tmp_path: Path) -> None:
-    """As docs/getting-started.md signs in: a merge approves, and there is the recovery key."""
+    """As docs/how-to/manual-setup.md signs in: a merge approves, and there is the recovery key."""
     world = World.begin(tmp_path)
     world.deploy()
     world.pull("delphi")

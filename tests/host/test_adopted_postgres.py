@@ -1,4 +1,4 @@
-"""docs/adopting.md, run as written: a server whose superuser was its application's gives logins then."""
+"""Run the PostgreSQL scripts of docs/how-to/adopt-databases.md against a real server."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_the_database_of_a_superuser_gets_an_owner_who_is_none(folder: Path, sup
     binaries, port = find_postgres() or Path(), free_port()
     server = PostgresServer(binaries, folder / "data", folder / "password", ADDRESS, port, log=folder / "log")
     reached = (f"--host={ADDRESS}", f"--port={server.port}", "--username=gitea", "--set=ON_ERROR_STOP=1")
-    text = (PROJECT / "docs/adopting.md").read_text()
+    text = (PROJECT / "docs/how-to/adopt-databases.md").read_text()
     text = text.replace("/run/secrets/postgres_password_file", f"{folder}/password")
     (script,) = re.findall(r"psql -U gitea gitea <<'END'\n(.*?)^END$", text, re.S | re.M)
     (password_alone,) = re.findall(r"psql -U postgres <<'END'\n(.*?)^END$", text, re.S | re.M)

@@ -80,7 +80,7 @@ def test_a_container_that_is_gone_counts_as_stopped(runs, is_stopped):
 
 @pytest.mark.parametrize("kind", SERVERS)
 def test_the_dump_for_the_way_back_to_compose_names_no_login(kind):
-    page = (PROJECT / "docs/adopting.md").read_text().partition("## Back to compose")[2]
+    page = (PROJECT / "docs/how-to/return-to-compose.md").read_text()
     (command,) = (each for each in blocks(page) if f"hellas.{kind}" in each)
     who, ask = consumer(), SERVERS[kind][-1]
     given = credential(who)

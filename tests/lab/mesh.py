@@ -1,4 +1,4 @@
-"""A mesh on the lab's machines, begun as docs/getting-started.md says: its operator is root on `delphi`."""
+"""A lab mesh set up by docs/how-to/manual-setup.md. Its operator is root on `delphi`."""
 
 from __future__ import annotations
 
@@ -177,8 +177,8 @@ def use_image(modules: Path, name: str, reference: str) -> None:
 
 
 def start_lines() -> list[str]:
-    """The ten commands of docs/getting-started.md, a line each."""
-    return blocks((PROJECT / "docs/getting-started.md").read_text())[0].splitlines()
+    """The ten commands of docs/how-to/manual-setup.md, a line each."""
+    return blocks((PROJECT / "docs/how-to/manual-setup.md").read_text())[0].splitlines()
 
 
 def blocks(text: str) -> list[str]:

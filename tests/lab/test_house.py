@@ -98,7 +98,7 @@ def site(house: House) -> Site:
 
 @pytest.mark.rule("C6", "E1")
 def test_ten_lines_make_a_site_with_its_database_on_another_machine(house: House, site: Site) -> None:
-    """docs/getting-started.md as written. Between its lines the images are made to come from the lab's
+    """docs/how-to/manual-setup.md as written. Between its lines the images are made to come from the lab's
     registry, and Caddy is told that nobody out there vouches for a lab's names."""
     lines = start_lines()
     assert len(lines) <= 10

@@ -1,7 +1,7 @@
 """A quarter of a year on machines that nobody looks at, and their end. After each event every service is up
 again by itself, with all that was written; state, journal and memory don't grow with the pulls between.
 
-The mesh is that of docs/getting-started.md, and each test goes on where the one before it ended.
+The mesh is that of docs/how-to/manual-setup.md, and each test goes on where the one before it ended.
 `GITMESH_PULLS` says how many pulls the events are spread over, on both machines together.
 """
 

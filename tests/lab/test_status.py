@@ -1,6 +1,6 @@
 """What goes wrong on real machines, and what `gitmesh status` says of it: its cause, and nobody else.
 
-The mesh is that of docs/getting-started.md. Each test mends what it broke, and the next goes on from there.
+The mesh follows docs/how-to/manual-setup.md. Tests share it, so each repairs its own damage.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Resolution as docs/formats.md says it, in a straight line and with no thought for speed or messages.
+"""A direct implementation of docs/concepts/resolution.md, without optimisations or messages.
 
 Written from the rules, not from `gitmesh.core`, of which nothing is imported: where the two differ, one of
 them is wrong.

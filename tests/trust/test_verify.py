@@ -1,4 +1,4 @@
-"""The order of checks on a node, against the attacks of docs/threat-model.md."""
+"""The order of checks on a node, against the attacks of docs/concepts/threat-model.md."""
 
 from __future__ import annotations
 

@@ -542,7 +542,7 @@ def _next(mesh: Mesh, node: str, adopted: Sequence[Adoption], take_over: str | N
             "what runs goes on, and nothing is moved"
         )
         yield f"then, when it suits you, on {node}: {take_over}"
-        yield "that makes each container anew, once, on the data where it lies (docs/adopting.md)"
+        yield "this recreates each container once, with its existing data (docs/how-to/adopt-containers.md)"
     for module in copied:
         yield (
             f"once {module}@{node} is deployed, `gitmesh status` has the one command that stops what ran "

@@ -125,7 +125,7 @@ def machine_obstacles(survey: Survey) -> Iterator[Obstacle]:
         yield Obstacle("you are not root there", "say root@HOST; for `.`, run this as root")
     if survey.one("system") not in _SYSTEMS:
         system = survey.one("system") or "an unknown system"
-        yield Obstacle(f"it runs {system}, not Debian 12 or 13", "go by hand: docs/getting-started.md")
+        yield Obstacle(f"it runs {system}, not Debian 12 or 13", "go by hand: docs/how-to/manual-setup.md")
     if not survey.one("systemd"):
         yield Obstacle("systemd does not run it", "take a machine or a VM, not a container")
     free = int(survey.one("free")) if survey.one("free").isdecimal() else _ROOM

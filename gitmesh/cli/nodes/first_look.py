@@ -149,7 +149,9 @@ def _taken(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
                 f"something listens at port {port}", f"see what, and end it: ss -ltnp sport {port}"
             )
     if (home := survey.one("git-home")) not in ("", GIT_HOME):
-        yield Obstacle(f"it has an account `git` already, at {home}", "go by hand: docs/getting-started.md")
+        yield Obstacle(
+            f"it has an account `git` already, at {home}", "go by hand: docs/how-to/manual-setup.md"
+        )
     if survey.one("user") != "0":
         return
     if not survey.needs_gitmesh() and survey.release() != __version__:

@@ -350,7 +350,8 @@ def _secrets(adoption: Adoption, mesh: Mesh, module: Module, node: str, *, is_im
             )
         elif requirement.takes is RotationMode.APPLY:
             adoption.notes.append(
-                f"its `{name}` is the vault's from then on, and has to be set in it once (docs/adopting.md)"
+                f"its `{name}` is the vault's from then on, and has to be set in it once "
+                "(docs/how-to/adopt-databases.md)"
             )
         else:
             adoption.needed.append(name)

@@ -30,7 +30,7 @@ from gitmesh.core.model.reference import Text
 from gitmesh.core.resolve.next_record import with_content
 from gitmesh.core.resolve.upgrades import REBUILT
 
-_PAGE = "docs/adopting.md"
+_PAGE = "docs/how-to/adopt-databases.md"
 _VERSION = "org.opencontainers.image.version"
 """The label by which an image says its version."""
 _DATABASES = ("postgres", "mariadb", "s3")

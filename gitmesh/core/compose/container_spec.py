@@ -1,6 +1,6 @@
 """One container of an assignment, composed: its texts filled from the bindings.
 
-The format: docs/formats.md#containers.
+The format: docs/reference/configuration.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The contracts of what a host, the mesh and the operator answer, and of `secret`.
 
-The format: docs/formats.md#modulesnamemoduleyaml.
+The format: docs/reference/configuration.md.
 """
 
 from __future__ import annotations

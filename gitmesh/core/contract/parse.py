@@ -1,6 +1,6 @@
 """A contract's file, once its schema has passed, into the noun.
 
-The format: docs/formats.md#contractsnameyaml.
+The format: docs/reference/configuration.md.
 """
 
 from __future__ import annotations

@@ -314,7 +314,7 @@ def provision_warnings(module: Module) -> Iterator[Refusal]:
             "Caddy's admin API has no password, and at a port every container of its node reaches it",
             at,
             "write `admin unix//config/admin.sock` in the Caddyfile and here `at: config`, the directory at "
-            "/config; take the port out, and let `health` ask another (docs/adapters.md, edge)",
+            "/config; take the port out, and let `health` ask another (docs/reference/adapters.md, edge)",
         )
 
 

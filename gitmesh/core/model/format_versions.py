@@ -16,7 +16,7 @@ FIRST = "0.1.0"
 """Reads format 1 of every document as it was published first; the formats of a mesh that names no release."""
 
 V0_2 = "0.2.0"
-"""Reads all that docs/formats.md lists for it."""
+"""Reads all that docs/reference/repository.md lists for it."""
 
 V0_3 = "0.3.0"
 
@@ -58,7 +58,7 @@ def formats_of(named: str | None, record: Record) -> str:
 def raise_release_fix(named: str | None, then: str) -> Fix:
     """The answer that has mesh.yaml, which names `named`, name the release `V0_2`. What needs that
     comes `then`, in a commit of its own."""
-    alone = f"deploy `gitmesh: '{V0_2}'` in mesh.yaml alone, then {then} (docs/formats.md, How formats grow)"
+    alone = f"deploy `gitmesh: '{V0_2}'` in mesh.yaml alone, then {then} (docs/reference/repository.md)"
     if can_read(named or FIRST, V0_2):
         return Fix(alone)
     edit = f"\\$a gitmesh: '{V0_2}'" if named is None else f"s/^gitmesh: *[^ ]*/gitmesh: '{V0_2}'/"

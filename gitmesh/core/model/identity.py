@@ -1,6 +1,6 @@
 """The identity that the mesh mints for a consumer: `${consumer:as}` (B14).
 
-The format: docs/formats.md#identity.
+The format: docs/concepts/resolution.md#identity.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ from gitmesh.core.model.partial_struct import PartialStruct
 class Code(StrEnum):
     """The closed set of refusal codes; each has a page under `gitmesh/explain` and a case folder."""
 
-    # What a file may hold (docs/formats.md#yaml-strictly).
+    # What a file may hold (docs/reference/repository.md#yaml-rules).
     YAML_SYNTAX = "yaml-syntax"
     YAML_FEATURE = "yaml-feature"
     YAML_SCALAR = "yaml-scalar"

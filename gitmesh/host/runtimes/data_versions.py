@@ -201,7 +201,7 @@ def _check_snapshot(root: RootDir, filled: FilledAssignment, container: str) -> 
     if not any(root.exists(f"{folder}/{each}") for each in APPEND_ONLY):
         raise ContainerError(
             f"it would ignore the snapshot {root.shown(folder)}/{SNAPSHOT}, and write over it: let its "
-            "module load that first (docs/adopting.md)"
+            "module load that first (docs/how-to/adopt-databases.md)"
         )
 
 

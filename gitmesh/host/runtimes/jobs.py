@@ -4,7 +4,7 @@ They are services that run podman whether or not the machine has Quadlet. A job 
 container of its assignment starts before it is done, but those that it comes `after`. One that runs `in` a
 container can't come before it, and follows each of its starts. Pure.
 
-The format: docs/formats.md#jobs.
+The format: docs/reference/configuration.md.
 """
 
 from __future__ import annotations

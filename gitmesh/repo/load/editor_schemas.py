@@ -1,7 +1,7 @@
 """What an editor is given: the schemas of one mesh as files, and which of its files each is for.
 
 A YAML language server maps schemas to files by patterns of names and knows nothing of a mesh, so that each
-module has a schema of its own for its assignments (docs/editor.md).
+module has a schema of its own for its assignments (docs/how-to/editor.md).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """A module's file, once its schema has passed, into the noun, with every text parsed.
 
-The format: docs/formats.md#modulesnamemoduleyaml.
+The format: docs/reference/configuration.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The machines of a mesh into nouns, and what two of them may not share.
 
-The format: docs/formats.md#nodesnodeyaml-and-meshyaml.
+The format: docs/reference/configuration.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The rules of strict YAML that its readers and its editor share.
 
-docs/formats.md#yaml-strictly says them for people.
+docs/reference/repository.md#yaml-rules says them for people.
 """
 
 from __future__ import annotations
