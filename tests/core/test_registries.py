@@ -93,7 +93,7 @@ def test_a_mirror_is_a_host_and_a_path(mirror: str) -> None:
 def test_no_module_has_the_meshs_name() -> None:
     _, refusals = resolved({"modules/mesh/module.yaml": "module: mesh\n"})
     assert [each.code for each in refusals] == [Code.SCHEMA]
-    assert "no module is called `mesh`" in refusals[0].message
+    assert "`mesh` is reserved" in refusals[0].message
 
 
 def test_an_image_on_the_machine_itself_has_no_registry() -> None:

@@ -292,13 +292,13 @@ def test_a_name_is_a_name_for_both_validators(name: str) -> None:
         (
             "assignment",
             "fresh: 'no'\n",
-            ["`fresh`: expected `true`, or a list of directories and databases that begin anew"],
+            ["`fresh`: expected `true`, or a list of the directories and databases that should start empty"],
         ),
-        ("spread", "module: x\n", ["a spread says exactly one of `label: NAME` and `every: true`"]),
+        ("spread", "module: x\n", ["a spread needs exactly one of `label: NAME` and `every: true`"]),
         (
             "spread",
             "module: x\nlabel: a\nevery: true\n",
-            ["a spread says exactly one of `label: NAME` and `every: true`"],
+            ["a spread needs exactly one of `label: NAME` and `every: true`"],
         ),
         ("spread", "module: x\nlabel: a\nholds: [b]\n", ["`holds`: unknown key"]),
         ("rotations", "a@b.c: 0\n", ["`a@b.c`: expected a generation: a whole number from 1"]),
@@ -327,12 +327,14 @@ def test_a_name_is_a_name_for_both_validators(name: str) -> None:
         (
             "module",
             "module: x\nrequires: {consumer: {host: volume}}\n",
-            ["`requires.consumer`: not a key that can stand here: no requirement is called `consumer`"],
+            [
+                "`requires.consumer`: not a key that can stand here: the requirement name `consumer` is reserved"
+            ],
         ),
         (
             "module",
             "module: x\ncontainers: {c: {command: [a]}}\n",
-            ["`containers.c`: a container says its `image`, or which container it is `like`"],
+            ["`containers.c`: a container needs `image` or `like`"],
         ),
         (
             "module",
@@ -350,7 +352,7 @@ def test_a_name_is_a_name_for_both_validators(name: str) -> None:
         (
             "module",
             "module: x\njobs: {a: {at: daily}}\n",
-            ["`jobs.a`: a job says exactly one of `in`, `like`, `image` and `host`"],
+            ["`jobs.a`: a job needs exactly one of `in`, `like`, `image` and `host`"],
         ),
         (
             "module",
@@ -370,7 +372,13 @@ def test_a_refusal_says_what_is_wrong_and_what_would_be_right(
     assert messages(kind, text) == expected
 
 
-EXACTLY = "a requirement says exactly one of `module`, `host`, `mesh` and `operator`"
+def test_the_fix_for_a_missing_key_quotes_only_the_first_paragraph_of_its_description() -> None:
+    summary, *details = validate.schema("module")["properties"]["module"]["description"].split("\n\n")
+    (refusal,) = validate.check("module", "module.yaml", {})
+    assert details and refusal.answers[0].text.endswith(summary)
+
+
+EXACTLY = "a requirement needs exactly one of `module`, `host`, `mesh` and `operator`"
 
 
 @pytest.mark.rule("A1")

@@ -205,6 +205,7 @@ def _missing(file: str, keys: tuple[str | int, ...], error: Violation) -> Iterat
         if misspelt is not None:
             yield _unknown_key(file, (*keys, misspelt), key, list(known))
             continue
+        about = about.partition("\n\n")[0]  # Later paragraphs are too detailed for a one-line fix.
         yield _refusal(file, keys, f"`{key}` is missing", f"add `{key}`" + (f": {about}" if about else ""))
 
 
