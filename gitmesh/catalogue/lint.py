@@ -16,6 +16,7 @@ from gitmesh.catalogue.literals import MeshLiterals, literal_warnings, written_o
 from gitmesh.core.definition.commands import command_flaws
 from gitmesh.core.definition.containers import unpublished_upstreams
 from gitmesh.core.definition.image_changes import image_flaws
+from gitmesh.core.definition.podman_limits import podman_warnings
 from gitmesh.core.definition.provides import provision_warnings
 from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
 from gitmesh.core.definition.variables import parts
@@ -79,6 +80,7 @@ def lint(
         warnings += needed_yet_unused(module, consumed)
         warnings += unpublished_upstreams(module)
         warnings += provision_warnings(module)
+        warnings += podman_warnings(module)
         warnings += image_warnings(module)
     refusals = [relocate_refusal(each, mesh.dropped_in) for each in refusals]
     warnings = [relocate_refusal(each, mesh.dropped_in) for each in warnings]

@@ -15,6 +15,7 @@ from gitmesh.cli.workspace.git_hints import not_added
 from gitmesh.core.definition.commands import command_flaws
 from gitmesh.core.definition.containers import unpublished_upstreams
 from gitmesh.core.definition.image_changes import image_flaws
+from gitmesh.core.definition.podman_limits import podman_warnings
 from gitmesh.core.definition.provides import provision_warnings
 from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, relocate_refusal
@@ -48,6 +49,7 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
             *provision_warnings(module),
             *needed_yet_unused(module, consumed),
             *unpublished_upstreams(module),
+            *podman_warnings(module),
         ]
         found += [each.refusal for each in (*image_flaws(module), *command_flaws(module)) if not each.sure]
         if module.at.file.startswith("modules/"):
