@@ -352,3 +352,16 @@ def test_a_first_job_that_fails_in_the_place_of_what_worked_is_no_wait(node: Set
         ill(node)
         node.runtime.jobs = {}
         assert severities(seq, declaration, seq * 1000 + 10) == []
+
+
+@pytest.mark.rule("E4", "G10")
+def test_a_failed_image_change_reports_at_once_that_it_needs_a_manual_rollback(node: Settling) -> None:
+    node.settle(1, FIRST, 0)
+    node.runtime.broken.add("web")
+    assert not node.settle(2, SECOND, 50).remarks, "this one is rolled back automatically"
+    upgraded = with_container(SECOND, "app@athens", "web", image="docker.io/app:2@sha256:9")
+    for now in (100, 160, 220):
+        (remark,) = node.settle(3, upgraded, now).remarks
+        assert remark.startswith("app@athens: ") and "git revert" in remark
+    node.runtime.broken.clear()
+    assert not node.settle(4, FIRST, 300).remarks

@@ -6,14 +6,14 @@ to work, waits for a value, or is held back by a rollout; or what is there is le
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh.core.model.condition import Condition, Reason
+from gitmesh.core.model.condition import UNDER_WAY, Condition, Reason
 from gitmesh.core.model.health import (
     AssignmentHealth,
     Health,
@@ -152,7 +152,7 @@ def apply_or_roll_back(
             for id_, each in tried.items()
             if unwell.get(id_) and each.worked not in ("", chosen.bundles.get(id_, bundle))
         ),
-        remarks=tuple(remarks),
+        remarks=(*_manual_rollbacks(chosen, earlier, tried, unwell, bundle), *remarks),
         obstacles=tuple(obstacles),
     )
 
@@ -374,6 +374,30 @@ def _failed_jobs(runtime: Runtime, filled: FilledAssignment) -> Mapping[str, str
 
 
 # --- what there is to tell -------------------------------------------------------------------------------
+
+
+def _manual_rollbacks(
+    chosen: _Candidate,
+    earlier: EarlierLookup,
+    tried: Mapping[str, RunHistory],
+    unwell: Mapping[str, Collection[HealthSample]],
+    bundle: str,
+) -> Iterator[str]:
+    """Yield a remark for each failing change that will not be rolled back automatically.
+
+    It appears with the first failure, so that nobody waits out the health timeout for a rollback.
+    """
+    for id_ in sorted(unwell.keys() & tried.keys()):
+        history, running = tried[id_], chosen.runs[id_]
+        fails = any(each.health.reason not in (Reason.STARTING, *UNDER_WAY) for each in unwell[id_])
+        if history.worked in ("", bundle) or not (fails or _has_failed(history)):
+            continue
+        last = earlier(history.worked, id_)
+        if last and last.digest != running.digest and (why := rollback_obstacle(last.spec, running.spec)):
+            yield (
+                f"{id_}: no automatic rollback, because {why}. To roll back, restore a backup if the data "
+                "has changed, then run `git revert COMMIT` and `gitmesh check`, and push"
+            )
 
 
 def _summary(
