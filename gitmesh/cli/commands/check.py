@@ -36,7 +36,10 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
     """Resolve the mesh, or refuse it and say everything at once.
 
     It needs no key and no secret. Ports, providers and identities that were given stay: they are taken
-    from origin's deploy branch as last fetched. Exit code 0: resolved, 3: refused, 1: it could not be read.
+    from origin's deploy branch, which is fetched first. With --revision or --staged, or if origin is
+    unreachable, the last fetched state is used.
+
+    Exit code 0: resolved, 3: refused, 1: it could not be read.
     """
     from gitmesh.cli.workspace.checkout import open_mesh
     from gitmesh.cli.workspace.clear_passwords import passwords_in_clear
@@ -48,6 +51,8 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
         )
     with report_errors_as(form):
         own = open_mesh(repo, revision, staged=staged)
+        if revision is None and not staged and not own.refused:
+            own = own.fetched("; origin could not be fetched")
         checkout = _merged(own) if revision is None else own
     resolution, refusals = checkout.resolve()
     refusals = refusals or irreversible_refusals(checkout, merged=checkout is not own)

@@ -41,7 +41,7 @@ def move(assignment: str, to: str, repo: Path | None, form: str) -> None:
     what is missing. All of it is one commit.
     """
     with report_errors_as(form):
-        checkout = open_to_edit(repo)
+        checkout = open_to_edit(repo, fetch=True)
         if "@" not in assignment:
             _rename_module(checkout, assignment, to, form)
             return
