@@ -6,10 +6,12 @@ from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
-from gitmesh.core.model.confirmations import local_moves
+from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.confirmations import local_moves, not_started_fact
 from gitmesh.core.model.format_versions import FIRST, V0_2, can_read
 from gitmesh.core.model.ids import assignment_of, node_of
 from gitmesh.core.model.record import Record
+from gitmesh.core.resolve.upgrade_attempts import upgrade_images
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.deploy.reports import SILENT, active_nodes, reports
 from gitmesh.repo.git.transport import DamagedRepoError, RepoError
@@ -29,7 +31,8 @@ def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
     known, moving, purging = head.deploy.confirmed or (), unconfirmed_moves(record), _purging(record)
     first = () if head.deploy.rollout is None else head.deploy.rollout.first
     left = {old: id_ for id_, entry in record.assignments.items() for old in entry.ran_as}
-    asked = {*first, *map(node_of, (*moving, *left, *left.values())), *purging.values()}
+    upgrades = revertible_upgrades(record)
+    asked = {*first, *map(node_of, (*moving, *left, *left.values(), *upgrades.values())), *purging.values()}
     try:
         found = {each.node: each for each in reports(origin, remote_state, head, asked)} if asked else {}
         time = _time(origin, remote_state, head, least)
@@ -46,7 +49,26 @@ def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
         # Its new node asks about keys only the machines that the record names (S49).
         and (_works(found, head, id_) or not _had_key(found[node_of(old)], record.assignments[id_].as_))
     ]
-    return replace(remote_state, reports=found, confirmed=_few({*known, *works, *gone, *stopped}), time=time)
+    # Unlike the other facts, this one is withdrawn as soon as the node stops reporting it.
+    not_started = [fact for fact, id_ in upgrades.items() if _lacks_image(found.get(node_of(id_)), head, id_)]
+    confirmed = {*(set(known) - upgrades.keys()), *works, *gone, *stopped, *not_started}
+    return replace(remote_state, reports=found, confirmed=_few(confirmed), time=time)
+
+
+def revertible_upgrades(record: Record) -> dict[str, str]:
+    """Return the assignments with an automatic upgrade, keyed by the fact that would allow its revert."""
+    entries = record.assignments.items()
+    return {not_started_fact(id_): id_ for id_, entry in entries if upgrade_images(entry, abandoned=False)}
+
+
+def _lacks_image(report: Report | None, head: Head, assignment: str) -> bool:
+    """Whether the node reports that it has not applied the deployed assignment for lack of an image."""
+    # Publishing the fact is itself a deploy, which must not invalidate the report that it came from.
+    published = not_started_fact(assignment) in (head.deploy.confirmed or ())
+    if report is None or not (published or report.deploy_seq == head.deploy.seq):
+        return False
+    reasons = {each.reason for each in report.conditions or () if each.subject == assignment}
+    return bool(reasons & {Reason.IMAGE_UNAVAILABLE, Reason.AWAITS_IMAGE})
 
 
 def unconfirmed_moves(record: Record) -> list[str]:

@@ -18,7 +18,7 @@ from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import CANNOT_RUN
 from gitmesh.core.resolve.resolver import resolve
-from gitmesh.deploy.confirmed_facts import unconfirmed_moves
+from gitmesh.deploy.confirmed_facts import revertible_upgrades, unconfirmed_moves
 from gitmesh.repo.git.history import first_parents
 from gitmesh.repo.git.log import commits, main_line
 from gitmesh.repo.git.tree import open_tree
@@ -126,6 +126,9 @@ def _guesses(record: Record, owed: Collection[str]) -> Iterator[Record]:
     if owed:
         left = {id_: each for id_, each in confirmed.orphans.items() if _lost_id(id_) not in owed}
         yield replace(confirmed, orphans=left)
+    if upgrades := revertible_upgrades(record):
+        # If this guess is wrong, the node refuses the revert.
+        yield confirm_provider_moves(record, upgrades)
 
 
 def _all_confirmed(record: Record) -> Record:

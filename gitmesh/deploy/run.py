@@ -24,7 +24,7 @@ from gitmesh.deploy.blockers import (
     held_by_nodes,
     pending_root_in,
 )
-from gitmesh.deploy.confirmed_facts import with_reports
+from gitmesh.deploy.confirmed_facts import revertible_upgrades, with_reports
 from gitmesh.deploy.content import RECORD, SIGNED, approved_files, bound_files, content
 from gitmesh.deploy.pending import ApprovalQueue, approval_of, fetch_pending, same_content
 from gitmesh.deploy.publish import branch_refs, publish
@@ -168,18 +168,20 @@ class Controller(Struct, frozen=True):
     def _say_first(self, remote_state: RemoteState) -> tuple[str, ...]:
         """The refs that were pushed to say first what main may count on: that data is gone whose line has
         left purges.yaml, or it would be orphaned again; that a directory has arrived, or its next move would
-        be from the old place. Operators approve upon what stands, which has said it by then."""
+        be from the old place; whether an upgrade can still be reverted. Operators approve upon what stands,
+        which has said it by then."""
         head = remote_state.head
         if head is None or not merge_approves(remote_state.trusted.root, self.key.public_text):
             return ()
-        new = set(remote_state.confirmed) - set(head.deploy.confirmed or ())
+        changed = set(remote_state.confirmed) ^ set(head.deploy.confirmed or ())
         record = remote_state.record
         moving = {
             f"{id_}.{name}"
             for id_, entry in record.assignments.items()
             for name in (*entry.moving, *entry.unconfirmed)
         }
-        if new.isdisjoint(moving | (record.purging.keys() - set(remote_state.mesh.purges))):
+        purged = record.purging.keys() - set(remote_state.mesh.purges)
+        if changed.isdisjoint({*moving, *purged, *revertible_upgrades(record)}):
             return ()
         return self._renew(
             remote_state, DeployResult(remote_state.commit, 0, (), remote_state.tree.files)

@@ -149,6 +149,7 @@ class Deploy(Struct, frozen=True):
 
     `confirmed` is what nodes reported: the requirements, `gitea@athens.database`, that work where they
     moved to (D9), the assignments that stopped where they were, and the orphans, `o3`, that are purged (D5).
+    `gitea@athens:not-started` means that the node still lacks the image of an upgrade (G8).
     The next resolution goes by it, so that anybody can make it again.
     """
 

@@ -84,8 +84,8 @@ Identity = Annotated[
 Confirmed = Annotated[
     str,
     Matches(
-        r"o[1-9][0-9]{0,15}|[a-z0-9-]{1,63}@[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63})?",
-        "module@node, module@node.requirement, or an orphan's id",
+        r"o[1-9][0-9]{0,15}|[a-z0-9-]{1,63}@[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63}|:not-started)?",
+        "module@node, module@node.requirement, module@node:not-started, or an orphan's id",
     ),
 ]
 HandedName = Annotated[

@@ -389,3 +389,17 @@ def test_no_port_changes_between_a_server_and_its_consumer_while_one_awaits_its_
     for before in (record, waiting):
         assert "port 5432" in refused(before, commit(True, 5433)).message
     assert follows(follows(waiting, MESH, commit(False, 5433)), MESH, commit(True, 5433)), "the port first"
+
+
+@pytest.mark.rule("G8")
+def test_moved_does_not_hide_the_upgrade_warning() -> None:
+    def steps(old: Changes, new: Changes) -> list[Step]:
+        base = planned(Record(), MESH, old)
+        head = planned(base.record, MESH, new)
+        return [each for each in plan_mesh(base, head).kept if each.verb is Verb.UPGRADE_DATA]
+
+    moved = {APP: mesh_files(NOTHING)[APP].decode() + MOVED}
+    old, new = app("1.9.3"), app("1.10.0")
+    (warning,) = steps(old, new)
+    assert steps({**old, **moved}, {**new, **moved}) == steps(old, {**new, **moved}) == [warning]
+    assert steps(new, {**old, **moved})[0].why[1] != warning.why[1], "a restored backup is not migrated"

@@ -66,6 +66,7 @@ from gitmesh.core.resolve.next_record import has_arrived, has_moved_in, may_neve
 from gitmesh.core.resolve.orphans import moved_to
 from gitmesh.core.resolve.registries import registries_of
 from gitmesh.core.resolve.resolver import Resolution, used_requirements
+from gitmesh.core.resolve.upgrade_attempts import upgrade_images
 from gitmesh.core.resolve.upgrades import versions_to_migrate, without_versions
 
 
@@ -224,6 +225,7 @@ def _assignment(
         for each in used_requirements(mesh, assignment)
         if (assignment.id, each.name) in resolution.bindings
     ]
+    entry = resolution.record.of(assignment.id)
     return AssignmentSpec(
         as_=identity_of(assignment, None),
         directories=_directories(
@@ -243,8 +245,10 @@ def _assignment(
         },
         needs=tuple(sorted({each.by for each in mine if waits_on_provider(mesh, each)} - {assignment.id})),
         checks=_checks(resolution, mine),
-        moving=_moving(resolution.record.of(assignment.id)),
-        ran_as=resolution.record.of(assignment.id).ran_as,
+        moving=_moving(entry),
+        ran_as=entry.ran_as,
+        upgrade_images=upgrade_images(entry, abandoned=False),
+        abandoned_images=upgrade_images(entry, abandoned=True),
     )
 
 

@@ -38,10 +38,15 @@ def with_latest(
     return {**places, **added}
 
 
+def not_started_fact(assignment: str) -> str:
+    """Return the `confirmed` entry for an assignment whose node still lacks the image of its upgrade."""
+    return f"{assignment}:not-started"
+
+
 def confirm_provider_moves(record: Record, confirmed: Collection[str]) -> Record:
     """The record once each of `confirmed`, such as `gitea@athens.database`, works with its new provider or at
     its new place, each such as `gitea@athens` has stopped on the machine that it left, and each such as `o3`
-    is purged.
+    is purged. A `not_started_fact` marks its assignment as `not_started`.
 
     The old provider serves it no more, and what that made for it is an orphan: it may be unassigned, and
     purged.
@@ -55,6 +60,8 @@ def confirm_provider_moves(record: Record, confirmed: Collection[str]) -> Record
                 entry,
                 ran_as=tuple(each for each in entry.ran_as if each not in confirmed),
             )
+        if entry.upgrades and not_started_fact(id_) in confirmed:
+            assignments[id_] = replace(assignments[id_], not_started=True)
     for each in sorted(confirmed):
         id_, _, name = each.partition(".")
         entry = record.of(id_)

@@ -308,6 +308,10 @@ class AssignmentSpec(Struct, frozen=True):
     """its ids on other machines, which have to report that it stopped before its data is taken for here"""
     stamps: Mapping[str, StampSpec] = field(default_factory=dict)
     """by requirement of `bring` whose provider has an older copy"""
+    upgrade_images: tuple[str, ...] = ()
+    """images that migrate its data; the node records when it starts one"""
+    abandoned_images: tuple[str, ...] = ()
+    """images of reverted upgrades; the node does not apply the assignment if it has started one"""
 
     @property
     def runs(self) -> tuple[ContainerSpec, ...]:

@@ -51,6 +51,14 @@ class FixedSecret(Struct, frozen=True):
     length: int
 
 
+class UpgradeAttempt(Struct, frozen=True):
+    """An automatic upgrade of a container's data from version `previous`. `images` maps each newer image
+    that was deployed for it to the version that the image reads."""
+
+    previous: str
+    images: Mapping[str, str]
+
+
 class AssignmentRecord(Struct, frozen=True):
     """What is kept for one assignment while it stands: its identity, and by requirement its ports, its
     providers, the providers it is `leaving`, where its directories are, what its providers made for it and
@@ -78,6 +86,9 @@ class AssignmentRecord(Struct, frozen=True):
     `folders` has, by a directory's first name, where in it a server has its data. `awaited` has, by
     requirement, the container outside the mesh from which its database is still to be copied. `unused` are
     the directories and keys that nothing has used yet: one that takes another's place begins anew.
+
+    `upgrades` has each container's latest automatic upgrade (`core.resolve.upgrade_attempts`). `not_started`
+    is set if the last deploy confirms that the node still lacks the image; it is never stored.
     """
 
     as_: str
@@ -104,6 +115,8 @@ class AssignmentRecord(Struct, frozen=True):
     folders: Mapping[str, str] = field(default_factory=dict)
     awaited: Mapping[str, str] = field(default_factory=dict)
     unused: tuple[str, ...] = ()
+    upgrades: Mapping[str, UpgradeAttempt] = field(default_factory=dict)
+    not_started: bool = False
 
     def has_moved(self, requirement: str) -> bool:
         """Whether it said that a requirement's data is there."""

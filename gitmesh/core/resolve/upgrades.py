@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.core.model.database_images import POSTGRESQL, server_in
-from gitmesh.core.model.format_versions import V0_2, can_read
+from gitmesh.core.model.format_versions import FIRST, V0_2, V0_3, can_read
 from gitmesh.core.model.ids import node_of, orphan_order
 from gitmesh.core.model.image_versions import (
     can_read_data,
@@ -27,12 +27,13 @@ from gitmesh.core.model.image_versions import (
 )
 from gitmesh.core.model.mesh import Assignment, Container, Mesh, Module, ProviderKind
 from gitmesh.core.model.plan_steps import Step, Verb
-from gitmesh.core.model.record import AssignmentRecord, Orphan, Record
+from gitmesh.core.model.record import AssignmentRecord, Orphan, Record, UpgradeAttempt
 from gitmesh.core.model.reference import references
 from gitmesh.core.model.refusal import Code, Cost, Fix, Refusal, RelatedPlace
 from gitmesh.core.model.wording import first_and_more
 from gitmesh.core.resolve.bindings import default_place
 from gitmesh.core.resolve.orphans import ReclaimedOrphan
+from gitmesh.core.resolve.upgrade_attempts import data_version, next_attempt
 
 _MOST = 8
 """Assignments whose command a refusal names at most."""
@@ -88,6 +89,8 @@ class VersionChange(Struct, frozen=True):
     again: bool = False
     directory: tuple[str, str] | None = None
     data: tuple[str, ...] = ()
+    is_revert: bool = False
+    """whether it undoes the latest automatic upgrade, which may not have started"""
 
     @property
     def manual(self) -> bool:
@@ -97,7 +100,8 @@ class VersionChange(Struct, frozen=True):
     @property
     def needs_consent(self) -> bool:
         """Whether the software would migrate the data, and a commit has to say that it may."""
-        return _needs_consent(self.container, self.old, self.new)
+        upgrade = self.container.upgrade
+        return upgrade is not None and upgrade.confirmed and compare(self.old, self.new) < 0
 
     @property
     def is_refused(self) -> bool:
@@ -105,10 +109,6 @@ class VersionChange(Struct, frozen=True):
         upgrade = self.container.upgrade
         follows = upgrade is None or (can_read_data(self.old, self.new, upgrade) and not self.needs_consent)
         return not (follows or self.is_confirmed or (self.manual and self.moving))
-
-
-def _needs_consent(container: Container, old: str, new: str) -> bool:
-    return container.upgrade is not None and container.upgrade.confirmed and compare(old, new) < 0
 
 
 def version_changes(
@@ -121,8 +121,41 @@ def version_changes(
     for id_, entry in after.assignments.items():
         earlier = before.of(id_)
         had = {**orphaned.get(id_, {}), **earlier.versions}
+        if earlier.not_started and _tracks_attempts(after, entry):
+            reads = read_by(mesh.modules[mesh.assignments[id_].module])
+            changed = (name for name, version in earlier.versions.items() if reads.get(name) != version)
+            had |= {name: data_version(earlier, name) for name in changed}
         if had:
             yield from _changes(mesh, mesh.assignments[id_], earlier, entry, had)
+
+
+def _tracks_attempts(record: Record, entry: AssignmentRecord) -> bool:
+    """Whether the assignment's node can verify a revert. It cannot know what ran on another machine."""
+    return can_read(record.formats or FIRST, V0_3) and not entry.ran_as
+
+
+def _attempts(
+    mesh: Mesh, assignment: Assignment, before: AssignmentRecord, after: AssignmentRecord
+) -> dict[str, UpgradeAttempt]:
+    """Return `AssignmentRecord.upgrades` for the next record."""
+    module, found = mesh.modules[assignment.module], {}
+    for name, container in with_upgrade(module).items():
+        version = _version(container)
+        if version and name in before.versions and container.upgrade and not container.upgrade.manual:
+            data = _kept_by(mesh, _directories(module, container), after)
+            replaced = _newly_moved(assignment, before, data) or _newly_fresh(before, after, data)
+            if attempt := next_attempt(before, name, container.image, version, replaced=replaced):
+                found[name] = attempt
+    return found
+
+
+def _newly_moved(assignment: Assignment, before: Assignment | AssignmentRecord, data: Iterable[str]) -> bool:
+    """Whether this commit adds `moved` for any of `data`. One left over from earlier confirms nothing."""
+    return any(assignment.has_moved(each) and not before.has_moved(each) for each in data)
+
+
+def _newly_fresh(before: AssignmentRecord, after: AssignmentRecord, data: tuple[str, ...]) -> bool:
+    return bool(data) and all(after.begun.get(each, 0) > before.begun.get(each, 0) for each in data)
 
 
 def _outside_volumes(mesh: Mesh, assignment: Assignment, name: str, where: str) -> str:
@@ -154,7 +187,7 @@ def _changes(
             container = containers[name]
             kept_in = _directories(module, container)
             data = _kept_by(mesh, kept_in, after)
-            if data and all(after.begun.get(each, 0) > before.begun.get(each, 0) for each in data):
+            if _newly_fresh(before, after, data):
                 continue  # it has no version yet
             yield VersionChange(
                 assignment,
@@ -164,7 +197,7 @@ def _changes(
                 moving=any(
                     each in after.moving and before.places.get(each) != after.places[each] for each in kept_in
                 ),
-                is_confirmed=any(assignment.has_moved(each) and not before.has_moved(each) for each in data),
+                is_confirmed=_newly_moved(assignment, before, data),
                 again=any(assignment.has_moved(each) and before.has_moved(each) for each in data),
                 directory=next(
                     (
@@ -175,6 +208,8 @@ def _changes(
                     None,
                 ),
                 data=data,
+                is_revert=name in before.upgrades
+                and compare(before.upgrades[name].previous, new) <= 0 < compare(old, new),
             )
 
 
@@ -249,10 +284,12 @@ def with_versions(
         assignment = mesh.assignments[id_]
         versions = by_module[assignment.module]
         if versions and (entry.places or entry.resources):
+            tracked = before.of(id_).versions and _tracks_attempts(after, entry)
             assignments[id_] = replace(
                 entry,
                 versions=versions,
                 earlier=_earlier(before.of(id_), entry, versions),
+                upgrades=_attempts(mesh, assignment, before.of(id_), entry) if tracked else {},
                 addresses=_addresses(mesh, assignment, entry) if assignment.module in by_hand else {},
             )
     for each in changes:
@@ -421,6 +458,11 @@ def _answers(group: list[VersionChange]) -> Iterator[Fix]:
             yield _never_brought(each)
     if len(group) > _MOST:
         yield Fix(f"and so on for {len(group) - _MOST} more")
+    if any(each.is_revert for each in group):
+        yield Fix(
+            f"if the image of version {group[0].old} could not be downloaded, try again after the node has "
+            "reported that and the controller has run"
+        )
     yield Fix(f"or stay with version {group[0].old}")
 
 
@@ -436,8 +478,8 @@ def _bring_over(change: VersionChange) -> Fix:
     if change.again:
         once = "backed up" if change.needs_consent else f"of version {change.new}"
         return Fix(
-            f"remove `moved` from {file}, which speaks of something earlier, and say it anew in a commit "
-            f"after that, once the data is {once}"
+            f"remove `moved` from {file}, where it is left over, and deploy that with the image still at "
+            f"version {change.old}; once the data is {once}, change the image and add `moved` in one commit"
         )
     text = f"if the data is of version {change.new}, as that of a backup is"
     if change.needs_consent:
@@ -479,8 +521,15 @@ def upgrade_steps(
                 continue
             had = old_entry.versions.get(name) or version_of(containers[name].image, container.upgrade)
             has = version_of(container.image, container.upgrade)
+            if had != has and name in entry.upgrades:
+                had = entry.upgrades[name].previous
             if had is not None and has is not None and compare(had, has):
-                fate = _fate(container, entry, assignment, had, has)
+                data = _kept_by(new, _directories(new.modules[assignment.module], container), entry)
+                migrates = can_read_data(had, has, container.upgrade)
+                if not migrates and _newly_moved(assignment, earlier, data):
+                    fate = f"`moved` confirms that the data is already of version {has}"
+                else:
+                    fate = _fate(container, entry, assignment, had, has)
                 yield Step(Verb.UPGRADE_DATA, f"{id_} {name}", (f"{had} to {has}", fate))
             elif container.upgrade.manual and collation_differs(containers[name].image, container.image):
                 tags = f"{tag_of(containers[name].image)} to {tag_of(container.image)}"
@@ -488,8 +537,6 @@ def upgrade_steps(
 
 
 def _fate(container: Container, entry: AssignmentRecord, assignment: Assignment, old: str, new: str) -> str:
-    if assignment.moved and not _needs_consent(container, old, new):
-        return "it says that this is done"
     if container.upgrade is not None and container.upgrade.manual:
         nodes = {each.node for each in entry.moving.values()}
         fate = "runs on" if nodes == {assignment.node} else "is stopped, and nothing runs"

@@ -36,6 +36,7 @@ from gitmesh.host.apply.placement import (
     remove_obstacles,
 )
 from gitmesh.host.apply.start_rounds import start_in_rounds
+from gitmesh.host.apply.started_upgrades import check_revert, record_upgrade
 from gitmesh.host.fill.result import FilledAssignment, FilledContainer, FilledDeclaration
 from gitmesh.host.node import clock
 from gitmesh.host.node.programs import ContainerError
@@ -130,6 +131,7 @@ def apply(
     booted = not root.exists(APPLIED_SINCE_BOOT)
     for run in runs:
         run.look(booted)
+        record_upgrade(state, filled.assignments[run.id])
     # What is about to be written is recorded first: a killed run then leaves no file nobody knows of.
     ahead = dict(before.assignments) | {run.id: run.ahead(now) for run in runs if run.is_new()}
     state.save_applied(AppliedState(ahead, os.geteuid()))
@@ -242,6 +244,9 @@ class _AssignmentRun:
 
     def fetch(self, has_containers: bool) -> None:
         """Have the images of what is to be started, while everything still runs."""
+        if not self._try("its data", partial(check_revert, StateStore(self._root), self._filled)):
+            self.held = True
+            return
         self._prepare(self._runtime.fetch)
         if not self._filled.containers:
             self.held = not self._try("jobs", partial(self._runtime.fetch_for_jobs, self._filled))

@@ -32,6 +32,7 @@ _APPLIED = f"{HOME}/applied.json"
 _TRIED = f"{HOME}/health.json"
 SERVED = f"{HOME}/served.json"
 _PURGED = f"{HOME}/purged.json"
+_UPGRADES = f"{HOME}/upgrades.json"
 KEYS = f"{HOME}/keys.json"
 
 APPLIED, FAILED, APPLYING = "applied", "failed", "applying"
@@ -104,6 +105,10 @@ class _PurgedIds(Struct, frozen=True):
     ids: tuple[str, ...] = ()
 
 
+class _StartedUpgrades(Struct, frozen=True):
+    images: Mapping[str, frozenset[str]] = field(default_factory=dict)
+
+
 class KnownKey(Struct, frozen=True):
     """The key that a service had here last: as which `secret`, and when the vault `made` it, in seconds."""
 
@@ -163,6 +168,15 @@ class StateStore:
         """Record which orphans are gone; the same again writes nothing."""
         if tuple(ids) != self.purged():
             self._save(_PURGED, _PurgedIds(tuple(ids)))
+
+    def started_upgrades(self) -> dict[str, frozenset[str]]:
+        """By identity, the images that were started here and may have migrated its data."""
+        way_out = "make sure that no deployed image is older than its data, remove it and run `gitmesh pull`"
+        return dict((self._load(_UPGRADES, _StartedUpgrades, way_out) or _StartedUpgrades()).images)
+
+    def save_started_upgrades(self, images: Mapping[str, frozenset[str]]) -> None:
+        """Record the started images; nothing is written if they are unchanged."""
+        self._save(_UPGRADES, _StartedUpgrades(images))
 
     def keys(self) -> dict[str, KnownKey]:
         """By identity, the keys that services had here, also those that left."""
