@@ -190,10 +190,10 @@ def test_a_clone_without_the_deploy_branch_says_what_is_not_checked(tmp_path: Pa
     world = World.begin(tmp_path)
     world.deploy()
     git(tmp_path, "clone", "-q", "--single-branch", world.origin, "single")
-    _, said, fetch, _ = check(tmp_path / "single").output.rsplit("`", 3)
+    _, said, fetch, _ = check(tmp_path / "single", "--staged").output.rsplit("`", 3)
     assert "moves, renames and upgrades are not checked" in said
     git(tmp_path / "single", *fetch.split()[1:])
-    assert "record: origin/deploy at" in check(tmp_path / "single").output
+    assert "record: origin/deploy at" in check(tmp_path / "single", "--staged").output
 
 
 @pytest.mark.parametrize(
