@@ -3,8 +3,8 @@
 mesh: hellas
 id: 7f0c2b9e41d84a6fb3a1c05d9e2f6a10
 
-# Where git is. Nodes read `origin` and write only to `mailbox`. On a bare repository with gitmesh's
-# pre-receive hook the two are one; on a forge, make the mailbox a second, empty repository.
+# Nodes read `origin` and write only to `mailbox`. A bare repository with gitmesh's hook can be both. On a forge,
+# use a second, empty repository as the mailbox and disable Actions and other CI there: a node could push a workflow.
 origin: ssh://git@git.example.org/hellas.git
 mailbox: ssh://git@git.example.org/hellas.git
 deploy: {branch: deploy}

@@ -20,7 +20,7 @@ from gitmesh.trust.root import open_root
 from gitmesh.trust.sshsig import PLAIN, SshKey
 from tests.cli.begun import contents, gitmesh
 from tests.cli.small_mesh import git
-from tests.real import require
+from tests.real import PROJECT, require
 
 BARE = {
     "--name": "hellas",
@@ -139,8 +139,8 @@ def test_without_a_terminal_each_missing_answer_is_named(tmp_path: Path, missing
         ({"--node": "N1"}, 2, "--node is a name"),
         ({"--node": "n\u0456"}, 2, "--node is a name"),
         ({"--approve": "operators"}, 2, "--operator KEY.pub"),
-        ({"--forge": "github"}, 2, "second, empty repo"),
-        ({"--forge": "github", "--mailbox": BARE["--origin"]}, 2, "another repo than origin"),
+        ({"--forge": "github"}, 2, "--mailbox"),
+        ({"--forge": "github", "--mailbox": BARE["--origin"]}, 2, "--mailbox"),
     ],
 )
 @pytest.mark.rule("S61", "F7")
@@ -221,3 +221,22 @@ def test_at_github_the_gitmesh_that_runs_here_checks(
     monkeypatch.setattr("importlib.metadata.distribution", lambda _: asked)
     answers = InitOptions("hellas", "example.org", "o", "m", "github", "delphi", "10.7.0.13")
     assert mesh_files(answers)[".github/requirements.txt"].endswith(b"\n" + line)
+
+
+def test_mailbox_instructions_include_disabling_actions(tmp_path: Path) -> None:
+    """Nodes can push workflows to the mailbox, and only a setting on the forge keeps those from running."""
+    texts = {
+        "next steps": init(tmp_path / "hellas", GITHUB).output,
+        "generated mesh.yaml": (tmp_path / "hellas/mesh.yaml").read_text(),
+        "mailbox equals origin": init(tmp_path / "same", GITHUB | {"--mailbox": GITHUB["--origin"]}).output,
+        "help": gitmesh("init", "--help").output,
+    }
+    for path in (
+        "docs/how-to/git-hosts.md",
+        "mesh-repo-template/mesh.yaml",
+        "mesh-repo-template/README.md",
+        "schemas/mesh.json",
+    ):
+        texts[path] = (PROJECT / path).read_text()
+    advice = re.compile(r"[Dd]isable\s+Actions|Actions\s+disabled")
+    assert [name for name, text in texts.items() if not advice.search(text)] == []

@@ -58,7 +58,11 @@ class InitOptions(Struct, frozen=True):
     "--forge", type=click.Choice(("github", "bare")), help="Where git is: at GitHub, or a bare repo over ssh."
 )
 @click.option("--origin", help="The URL of the git repo that people push to and nodes read.")
-@click.option("--mailbox", help="The URL of the one that nodes write to; on a bare repo it is origin.")
+@click.option(
+    "--mailbox",
+    help="URL of the repository that nodes push reports to. On a forge, use a second repository with "
+    "Actions disabled. Default with --forge bare: the origin.",
+)
 @click.option(
     "--approve",
     type=click.Choice(("merge", "operators")),
@@ -104,10 +108,13 @@ def init(
     forge = _asked(forge, "--forge", "where git is", ("github", "bare"))
     origin = _asked(origin, "--origin", "the URL that people push to and nodes read")
     mailbox = mailbox or (origin if forge == "bare" else None)
-    mailbox = _asked(mailbox, "--mailbox", "the URL of a second, empty repo, which nodes write to")
+    mailbox = _asked(
+        mailbox, "--mailbox", "the URL of an empty repository for node reports, with Actions disabled"
+    )
     if forge == "github" and mailbox == origin:
         raise UsageError(
-            "at GitHub the mailbox is another repo than origin: whoever writes there reaches no CI"
+            "on GitHub, --mailbox must be a separate repository with Actions disabled, "
+            "because nodes can push workflows to it"
         )
     if operators and approve is None:
         approve = "operators"
@@ -246,6 +253,7 @@ def _mesh(answers: InitOptions) -> str:
         "# The mesh as a whole. Its id never changes: every signed document names it.\n"
         f"mesh: {answers.name}\nid: {render(random(16).hex())}\n\n"
         "# Nodes read origin and write only to mailbox.\n"
+        "# On a forge, disable Actions and other CI in the mailbox: a node could push a workflow.\n"
         f"origin: {render(answers.origin)}\nmailbox: {render(answers.mailbox)}\n\n"
         "# The release that nodes run; what came with a newer one is used once that stands here.\n"
         f"gitmesh: {render(__version__)}\n\n"
@@ -267,7 +275,8 @@ def _readme(answers: InitOptions) -> str:
     gate = (
         "A pull request is checked by `.github/workflows/check.yml`; merged, `deploy.yml` deploys it."
         if answers.forge == "github"
-        else "The repository's hooks check what is pushed to main, and deploy it (gitmesh's docs/gates.md)."
+        else "The repository's hooks check what is pushed to main, and deploy it "
+        "(gitmesh's docs/how-to/bare-repository.md)."
     )
     who = (
         "A merge approves what runs: whoever holds the controller's key decides."
@@ -331,10 +340,12 @@ def _tell(folder: Path, answers: InitOptions) -> None:
     click.echo(f"on {answers.node}, as root, with a clone: the first keys, which stay there:")
     click.echo(f"  {shlex.join(genesis)}")
     if answers.forge == "bare":
-        click.echo("on git's machine, the hooks that guard main and mailbox (docs/gates.md says how):")
+        click.echo("on the git host, install the hooks (see docs/how-to/bare-repository.md):")
         click.echo(f"  {asset('hooks')}/pre-receive and post-receive, as hooks of the bare repo")
     else:
         click.echo(
-            f"at GitHub: the second repo, the environment `deploy` and its key, and the gitmesh that "
-            f"{REQUIREMENTS} names (docs/gates.md says how)"
+            "on GitHub (see docs/how-to/git-hosts.md):\n"
+            "- create the mailbox repository and disable Actions in it, because nodes can push workflows\n"
+            "- create the environment `deploy` with the controller key\n"
+            f"- set the gitmesh version in {REQUIREMENTS}"
         )
