@@ -113,7 +113,7 @@ class House:
         return path
 
     def guard(self) -> None:
-        """Have main guarded as docs/gates.md has it: no procedure may need a push that it refuses."""
+        """Install the git hooks, so that a recipe fails if it needs a push that they reject."""
         git(self.world.bare, "config", "core.hooksPath", str(PROJECT / "hooks"))
         git(self.world.bare, "config", "gitmesh.program", str(self.world.folder / "bin/gitmesh"))
 
@@ -211,12 +211,26 @@ sudo gitmesh deploy
 
 
 def sections(page: str) -> dict[str, list[str]]:
-    """By title, the blocks of commands in each section of a page of `docs/`."""
-    text = (PROJECT / "docs" / page).read_text()
+    """Return the shell blocks of a page in `docs/` by second-level heading, including its subsections."""
+    parts = re.split(r"^## (.+)\n", (PROJECT / "docs" / page).read_text(), flags=re.MULTILINE)
     return {
         title: re.findall(r"^```sh\n(.*?)^```", body, re.MULTILINE | re.DOTALL)
-        for title, body in re.findall(r"^##+ (.+)\n((?:(?!##).*\n)*)", text, re.MULTILINE)
+        for title, body in zip(parts[1::2], parts[2::2], strict=True)
     }
+
+
+def recipes() -> dict[str, list[str]]:
+    """Return the how-to sections whose commands start with `# on PLACE`, by heading.
+
+    Headings are unique across pages, so a recipe can move to another page without changes to its tests.
+    """
+    found: dict[str, list[str]] = {}
+    for page in sorted((PROJECT / "docs/how-to").glob("*.md")):
+        for title, blocks in sections(f"how-to/{page.name}").items():
+            if blocks and blocks[0].startswith("# on "):
+                assert title not in found, f"two recipes have the heading {title!r}"
+                found[title] = blocks
+    return found
 
 
 def operator_fingerprint(path: Path) -> str:

@@ -1,4 +1,4 @@
-"""docs/operating.md, run as written, and what comes of each section on the machines."""
+"""Run the service and node recipes of the how-to guides as written, and check their effects."""
 
 from __future__ import annotations
 
@@ -18,12 +18,13 @@ from jsonschema import validate
 from gitmesh.cli.commands.demo_postgres import PostgresServer, find_postgres
 from gitmesh.host.adapters.postgres_session import PostgresSession
 from gitmesh.trust.secret import Secret
-from tests.house import House, sections
+from tests.house import House, recipes
 from tests.images.served import serving
 from tests.real import PROJECT, require
+from tests.test_trust_doc import ALL_RESTORED, CHANGE, RUN, VAULT
 from tests.world import NODES, git
 
-SECTIONS = {title: blocks for title, blocks in sections("operating.md").items() if blocks}
+SECTIONS = recipes()
 AS_THE_HOOK = "# on the controller\ngitmesh deploy\n"
 """What follows each push, and is done before the next line."""
 REDIS = {
@@ -191,69 +192,78 @@ def taken_away(house: House) -> None:
 
 
 COMES_OF_IT: dict[str, Callable[[House], None]] = {
-    "Another machine": another_machine,
-    "A value": valued,
-    "A password": rotated,
-    "An image": updated,
-    "A disk is missing, or is the wrong one": begun_anew,
-    "A machine that runs services already": adopted,
-    "Leave a machine alone for a while": paused,
-    "Back to how it was": reverted,
-    "Move a service to another machine": moved,
-    "A new major version of a database": upgraded,
-    "Another base system under PostgreSQL": rebuilt,
-    "Give a service another database server": another_provider,
-    "Call something by another name": renamed,
-    "A database comes from a backup": restored,
-    "Take a service away, and later its data": taken_away,
+    "Add a node without SSH access": another_machine,
+    "Change a setting": valued,
+    "Rotate a password": rotated,
+    "Update an image": updated,
+    "Restore a directory": begun_anew,
+    "Adopt running containers": adopted,
+    "Pause a node for maintenance": paused,
+    "Revert a change": reverted,
+    "Move a service to another node": moved,
+    "Upgrade PostgreSQL to a new major version": upgraded,
+    "Reindex PostgreSQL after a base image change": rebuilt,
+    "Move a database to another server": another_provider,
+    "Rename a node or module": renamed,
+    "Restore a database": restored,
+    "Remove a service": taken_away,
 }
 
 
 def test_each_section_is_run() -> None:
-    """Those that need bare machines by tests/lab/test_bare.py."""
-    assert SECTIONS.keys() - COMES_OF_IT.keys() == {
-        "A service",
-        "gitmesh itself",
-        "Back up the first machine",
-        "The first machine is lost",
-        "A machine is lost, and another takes its place",
+    """The recipes listed here run in tests/lab/test_bare.py and tests/years/test_key_checks.py."""
+    assert SECTIONS.keys() - COMES_OF_IT.keys() - {CHANGE, VAULT, ALL_RESTORED, *RUN} == {
+        "Recover a key that was replaced by mistake",
+        "Add an application",
+        "Upgrade gitmesh",
+        "Back up the first node",
+        "Restore the first node",
+        "Replace a node",
     }
 
 
-WITH_SERVER = ("A database comes", "Another base")
+WITH_SERVER = ("Restore a database", "Reindex PostgreSQL")
 
 
 @pytest.mark.rule("E5", "G6", "G7", "G8", "G10")
 @pytest.mark.parametrize(
     "title",
     [
-        pytest.param(each, marks=pytest.mark.real) if each.startswith((*WITH_SERVER, "An image")) else each
+        pytest.param(each, marks=pytest.mark.real)
+        if each.startswith((*WITH_SERVER, "Update an image"))
+        else each
         for each in COMES_OF_IT
     ],
 )
 def test_it_does_what_it_says(house: House, title: str) -> None:
-    if title == "Back to how it was":
+    if title == "Revert a change":
         house.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "other.example.org")
         house.world.commit_push("another name")
         house.run(AS_THE_HOOK)
         assert b"other.example.org" in house.world.deployed()["nodes/athens/declaration.json"]
-    if title.startswith("A disk"):
+    if title.startswith("Restore a directory"):
         lose_disk(house)
     if title.startswith("Take"):
         house.world.write("assignments/athens/redis.yaml", "")
         house.world.commit_push("athens keeps something")
         house.run(AS_THE_HOOK)
-    if title.startswith("A machine that runs"):
+    if title.startswith("Adopt"):
         (house.home("you") / "running.json").write_text(json.dumps([REDIS]))
-    if title.startswith("A new major"):
+    if title.startswith("Upgrade PostgreSQL"):
         module = house.world.mesh / "modules/postgres/module.yaml"
         module.write_text(module.read_text().replace("postgres:17.6", "postgres:18.1"))
-    around = served if title.startswith(WITH_SERVER) else later_gitea if title == "An image" else nullcontext
+    around = (
+        served
+        if title.startswith(WITH_SERVER)
+        else later_gitea
+        if title == "Update an image"
+        else nullcontext
+    )
     with around(house):
-        if title.startswith("Another base"):
+        if title.startswith("Reindex PostgreSQL"):
             sort_otherwise(house)
         for block in SECTIONS[title]:
-            if title.startswith("A database comes") and "hellas.postgres" in block:
+            if title.startswith("Restore a database") and "hellas.postgres" in block:
                 older_password(house)
             # tests/lab/test_upgrade.py and tests/host/test_administrator_recipes.py have these
             if not re.search("pull --upgrade|hellas.redis|hellas.mariadb", block):

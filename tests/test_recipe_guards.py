@@ -6,8 +6,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from tests.house import sections
-from tests.real import PROJECT
+from tests.house import recipes, sections
 
 STAND_INS = """\
 ssh() { sh -c "systemctl() { :; }; $4"; }
@@ -32,7 +31,7 @@ def put(file: Path, text: str) -> Path:
 
 
 def test_the_first_machine_starts_from_a_whole_backup_that_replaced_nothing(tmp_path: Path) -> None:
-    (block,) = sections("operating.md")["The first machine is lost"]
+    (block,) = recipes()["Restore the first node"]
     rows = put(tmp_path / "var/lib/mesh/postgres/data/rows", "older")
     subprocess.run(["tar", "-czf", "first.tar.gz", "var"], cwd=tmp_path, check=True)
     rows.write_text("today")
@@ -48,7 +47,7 @@ def test_the_first_machine_starts_from_a_whole_backup_that_replaced_nothing(tmp_
 
 
 def test_only_a_virtual_environment_is_cleared(tmp_path: Path) -> None:
-    (block,) = re.findall(r"```sh\n([^`]*venv --clear[^`]*)", (PROJECT / "docs/machine.md").read_text())
+    (block,) = sections("how-to/upgrade.md")["Upgrade Debian"]
     put(tmp_path / "constraints.txt", "")
     put(tmp_path / "opt/gitmesh/venv/bin/python3", "")
     assert "--clear" not in typed(tmp_path, block)
@@ -57,7 +56,7 @@ def test_only_a_virtual_environment_is_cleared(tmp_path: Path) -> None:
 
 
 def test_the_users_of_redis_are_set_aside_once_it_has_stopped(tmp_path: Path) -> None:
-    (block,) = (each for each in sections("operating.md")["A database comes from a backup"] if ".acl" in each)
+    (block,) = (each for each in recipes()["Restore a database"] if ".acl" in each)
     users = put(tmp_path / "var/lib/mesh/redis/data/users.acl", "user mine")
     typed(tmp_path, f"systemctl() {{ false; }}\n{block}")
     assert users.exists()

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
+import re
+import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -19,7 +22,9 @@ from gitmesh.trust.documents import ApplyFailure, ReportedWait
 from tests.cli.begun import gitmesh
 from tests.cli.test_status import Mail
 from tests.deploy.test_root_expires import renew_root
+from tests.gates.installed import program
 from tests.host.settled import gone
+from tests.real import PROJECT
 from tests.world import DAY, NODES, World, git
 
 FULL = ApplyFailure("postgres@sparta", "disk full")
@@ -270,3 +275,18 @@ def test_a_roots_expiry_is_told_a_year_a_month_and_a_week_before_and_then_daily(
         f"over: root 1 expires on {time.strftime('%Y-%m-%d', time.gmtime(root.expires))}: "
         "gitmesh trust renew --key FILE",
     ]
+
+
+def test_documented_cron_line_alerts_when_origin_is_unreachable(
+    world: World, webhook: Webhook, tmp_path: Path
+) -> None:
+    page = (PROJECT / "docs/how-to/monitoring.md").read_text()
+    (command,) = re.findall(r"^(?:\* +){5}(.+)", page, re.MULTILINE)
+    git(tmp_path, "clone", "-q", world.origin, "hellas")
+    environment = {**os.environ, "HOME": str(tmp_path), "PATH": f"{program(tmp_path).parent}:{os.defpath}"}
+    subprocess.run(["sh", "-c", command], env=environment, check=True)
+    assert webhook.texts() == []
+    with gone(world):
+        subprocess.run(["sh", "-c", command], env=environment, check=False)
+    (alert,) = webhook.texts()
+    assert world.bare.name in alert

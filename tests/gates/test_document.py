@@ -1,4 +1,4 @@
-"""docs/gates.md: each command in it runs as it is written."""
+"""Run the commands of the git hosting guides as written."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.gates.installed import program
 from tests.real import PROJECT, require
 from tests.world import World
 
-TEXT = (PROJECT / "docs/gates.md").read_text()
+TEXT = "".join((PROJECT / f"docs/how-to/{page}.md").read_text() for page in ("git-hosts", "bare-repository"))
 BLOCKS = re.findall(r"^```sh\n(.*?)^```$", TEXT, re.MULTILINE | re.DOTALL)
 
 

@@ -30,7 +30,7 @@ from tests.host.servers import (
 )
 from tests.host.test_mariadb_upgrade import MODULE as MARIADB
 from tests.host.test_redis_snapshot import MODULE as REDIS
-from tests.house import sections
+from tests.house import recipes
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("E6")]
 
@@ -56,7 +56,7 @@ podman() {{
 def follow(module: str, server: Server, data: Path, start: Callable[[], None], podman: str = "") -> None:
     """Type the block for that module, whose directory is `data`, up to its pull."""
     unit = f"hellas.{module}.{module}"
-    (block,) = (each for each in sections("operating.md")["A database comes from a backup"] if unit in each)
+    (block,) = (each for each in recipes()["Restore a database"] if unit in each)
     script = ASKING + podman + block.replace(f"/var/lib/mesh/{module}/data", str(data))
     steps = {f"systemctl stop {unit}": server.stop, f"systemctl start {unit}": start, "gitmesh pull": str}
     pipe, path, done = subprocess.PIPE, {"PATH": "/usr/sbin:/usr/bin:/bin"}, []

@@ -20,7 +20,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh.cli.nodes.bare_machine import VENV
-from tests.house import sections
+from tests.house import recipes, sections
 from tests.lab.debian import bare_debian, offer_packages
 from tests.lab.enclosure import Done
 from tests.lab.lab import Lab, lab
@@ -108,8 +108,8 @@ def revealed(booted: Lab, node: str) -> str:
 
 
 def recipe(title: str) -> str:
-    """The lines of a section of docs/operating.md."""
-    return sections("operating.md")[title][0].removeprefix("# on your machine\n")
+    """Return the commands of a how-to recipe."""
+    return recipes()[title][0].removeprefix("# on your machine\n")
 
 
 def sign_in(booted: Lab, site: str, password: str) -> None:
@@ -134,7 +134,7 @@ def test_two_commands_end_signed_in(booted: Lab, capsys: pytest.CaptureFixture[s
 
 def test_the_laptop_looks_at_it_and_restarts_it(booted: Lab) -> None:
     """As docs/watching.md has it, for this mesh's one machine."""
-    (block,) = sections("watching.md")["Looking and doing"]
+    (block,) = sections("how-to/troubleshooting.md")["View logs and inspect a service"]
     logs, *others = re.sub("athens|sparta", SERVER, block).splitlines()
 
     def at_a_terminal(line: str) -> str:
@@ -148,7 +148,7 @@ def test_the_laptop_looks_at_it_and_restarts_it(booted: Lab) -> None:
 
 def test_a_second_machine_in_another_network_takes_the_databases_consumer(booted: Lab) -> None:
     join, add = blocks((PROJECT / "docs/start.md").read_text())[1].splitlines()
-    assert recipe("A service") == f"{add}\n"
+    assert recipe("Add an application") == f"{add}\n"
     typed(booted, f"cd example && echo y | script --quiet --return --command {shlex.quote(join)} /dev/null")
     sign_in(booted, SECOND_SITE, password_in(typed(booted, f"cd example && {add} --yes").said))
     assert booted[SECOND].shell("ls /etc/containers/systemd")
@@ -164,7 +164,7 @@ def test_another_machine_takes_its_place(booted: Lab) -> None:
     """It has nothing of the first but packages and the directories, as from a backup."""
     password = revealed(booted, SECOND)
     booted[SECOND].shell("gitmesh leave --yes && rm -rf /etc/gitmesh")
-    typed(booted, f"set -e; cd example\n{recipe('A machine is lost, and another takes its place')}")
+    typed(booted, f"set -e; cd example\n{recipe('Replace a node')}")
     typed(booted, f"cd example && gitmesh add gitea --node {SECOND}")
     sign_in(booted, SECOND_SITE, password)
 
@@ -180,7 +180,7 @@ def test_run_again_both_bring_this_gitmesh_and_commit_nothing_of_the_owners(boot
     source = f"{VENV}/lib/*/site-packages/gitmesh/fsops.py"
     booted[SERVER].shell(f"echo '# of old' | tee -a {hook} {source} > {VENV}/installed.sha256")
     booted[SECOND].shell(f"rm -r {VENV}/lib")
-    said = typed(booted, f"echo mine >> example/README.md; {unasked('gitmesh itself')}").said
+    said = typed(booted, f"echo mine >> example/README.md; {unasked('Upgrade gitmesh')}").said
     assert "each push to main is deployed" in said and "gitmesh add gitea" not in said
     assert not booted[SERVER].shell(f"grep -l '# of old' {hook} {source}", check=False)
     booted[SECOND].shell("gitmesh --version")
@@ -214,7 +214,7 @@ def pull_until_well(booted: Lab) -> None:
 def test_the_first_machine_comes_back_from_a_backup_that_is_older_than_a_secret(booted: Lab) -> None:
     """It has nothing of the one before but packages and images."""
     passwords = {SITE: revealed(booted, SERVER), SECOND_SITE: revealed(booted, SECOND)}
-    typed(booted, unasked("Back up the first machine"))
+    typed(booted, unasked("Back up the first node"))
     rotate = f"gitmesh rotate gitea@{SECOND}.internal && git add rotations.d && git commit -m later"
     typed(booted, f"cd example && {rotate} && git push")
     pull_until_well(booted)
@@ -223,7 +223,7 @@ def test_the_first_machine_comes_back_from_a_backup_that_is_older_than_a_secret(
         "/usr/local/bin/gitmesh /etc/ssh/ssh_config.d/gitmesh.conf /etc/ssh/ssh_host_* && ssh-keygen -A"
     )
     booted[SERVER].reboot()
-    typed(booted, unasked("The first machine is lost"))
+    typed(booted, unasked("Restore the first node"))
     pull_until_well(booted)
     assert booted[SERVER].shell("runuser -u git -- git -C ~git/example.git log -1 --format=%s") == "later\n"
     for site, password in passwords.items():

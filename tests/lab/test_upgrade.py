@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.house import sections
+from tests.house import recipes
 from tests.lab.image import Image
 from tests.lab.lab import lab
 from tests.lab.mesh import FIRST, REPO, House
@@ -38,7 +38,7 @@ MODULE, SERVER = "modules/postgres/module.yaml", "hellas.postgres.postgres"
 OLD, NEW = "/var/lib/mesh/postgres/data", "/var/lib/mesh/postgres/data-18"
 BEGIN, UPGRADE, FINISH = (
     each.partition("\n")[2].replace("sparta", FIRST)
-    for each in sections("operating.md")["A new major version of a database"]
+    for each in recipes()["Upgrade PostgreSQL to a new major version"]
 )
 BEFORE = """\
 CREATE ROLE gitea_a LOGIN PASSWORD 'GMCANARYa';

@@ -15,7 +15,7 @@ from gitmesh.core.model.record import Record, from_json
 from gitmesh.trust.document_bytes import from_payload, sign_document
 from gitmesh.trust.documents import Report
 from gitmesh.trust.envelope import DocumentKind, read_unverified
-from tests.house import sections
+from tests.house import recipes
 from tests.world import DAY, git
 from tests.years.beginning import Definition
 from tests.years.household import Stuck
@@ -23,7 +23,7 @@ from tests.years.played import Application
 from tests.years.year import Year
 
 pytestmark = [pytest.mark.real, pytest.mark.rule("S49")]
-SECTION = "The vault went back with the git host"
+SECTION = "Recover newer secrets"
 
 
 def notes(lived: Year, node: str) -> Application:
@@ -48,7 +48,7 @@ def pulls(lived: Year, rounds: int) -> None:
 
 
 def run(lived: Year, block: str) -> None:
-    """A block of docs/trust.md, where delphi is the controller and the vault's node."""
+    """Run a recipe in a mesh where delphi is the controller and the vault's node."""
     root = lived.world.root("delphi")
     for line in block.splitlines():
         words = line.replace("~/recovery.age", f"{root}/etc/gitmesh/recovery.age").split()
@@ -71,7 +71,7 @@ def restore(lived: Year) -> None:
         shutil.rmtree(each)
         subprocess.run(["cp", "-a", lived.world.folder / f"backup-{number}", each], check=True)
     git(lived.world.mesh, "branch", "--set-upstream-to", "origin/main")
-    run(lived, sections("trust.md")["The git host was restored from a backup"][0])
+    run(lived, recipes()["Resume deployments"][0])
 
 
 def change(lived: Year, *lines: str) -> None:
@@ -85,7 +85,7 @@ def status(lived: Year) -> str:
 
 
 def way_out(lived: Year) -> None:
-    (block,) = sections("trust.md")[SECTION]
+    (block,) = recipes()[SECTION]
     run(lived, block)
     pulls(lived, 1)
     lived.house.settle()
@@ -109,7 +109,9 @@ def test_a_node_keeps_its_key_and_the_vault_gets_it_back(lived: Year) -> None:
     pulls(lived, 1)
     assert notes(lived, "sparta").kept() == {"x"} and notes(lived, "athens").kept()
     assert secrets(lived, "sparta") == had
-    assert "try: gitmesh vault recover" in status(lived) and SECTION in status(lived)
+    assert "try: gitmesh vault recover" in status(
+        lived
+    ) and "recover-vault.md#recover-newer-secrets" in status(lived)
     way_out(lived)
     assert notes(lived, "sparta").kept() == {"x"} and notes(lived, "athens").kept()
     # The vault has it: a node that has lost all it kept gets that key.
@@ -254,7 +256,8 @@ def test_a_clone_brings_the_deploys_back_and_the_backups_main_is_not_published(l
     with pytest.raises(Stuck, match="main is the backup's"):
         run(lived, RESTORED)
     (line,) = re.findall(
-        "`(git push --atomic .*)`", (Path(__file__).parents[2] / "docs/trust.md").read_text()
+        "`(git push --atomic .*)`",
+        (Path(__file__).parents[2] / "docs/how-to/restore-git-host.md").read_text(),
     )
     run(lived, f"{line}\n{RESTORED}")
     goes_on(lived, "delphi", words)
@@ -448,7 +451,7 @@ def test_a_database_that_began_after_the_backup_of_its_machine_is_not_made_anew(
         shutil.rmtree(cluster)
         subprocess.run(["cp", "-a", saved, cluster], check=True)
     restore(lived)
-    run(lived, *sections("trust.md")[SECTION])
+    run(lived, *recipes()[SECTION])
     pulls(lived, 5)
     assert "had the database notes_sparta for it, which is gone" in status(lived)
     change(lived, "assign notes sparta --fresh database")
@@ -462,7 +465,7 @@ def test_a_key_that_only_the_vaults_machine_had_is_not_made_anew_without_a_word(
     for each in ("run", "var/lib/mesh/notes"):
         shutil.rmtree(lived.world.root("delphi") / each)
     restore(lived)
-    run(lived, *sections("trust.md")[SECTION])
+    run(lived, *recipes()[SECTION])
     pulls(lived, 3)
     said = status(lived)
     assert "made it anew after a restore" in said

@@ -9,7 +9,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.deploy.operators import ADA, BOB, appoint, approve
-from tests.house import sections
+from tests.house import recipes
 from tests.world import git
 from tests.years.beginning import Definition
 from tests.years.test_all_restored import (
@@ -66,7 +66,7 @@ def recover(lived: Year) -> None:
     """No server is played meanwhile: one may run on under the name that its machine had."""
     for node in lived.house.nodes * 2:
         lived.world.pull(node)
-    run(lived, sections("trust.md")[SECTION][0])
+    run(lived, recipes()[SECTION][0])
     for node in lived.house.nodes * 3:
         lived.world.pull(node)
     lived.house.settle()
@@ -95,7 +95,9 @@ def held_back(lived: Year, how: str, *, early: bool = False, signed: bool = Fals
     if "try: gitmesh vault recover" in status(lived):  # which can't bring a key whose id is gone
         recover(lived)
     said = " ".join(lived.house.states()[id_]["why"])
-    assert "the vault has another value than notes@sparta" in said and SECTION in said, status(lived)
+    assert "the vault has another value than notes@sparta" in said and "#recover-newer-secrets" in said, (
+        status(lived)
+    )
     assert not list(lived.world.root("delphi").glob("run/gitmesh/secrets/notes*"))
     return said
 
@@ -293,11 +295,11 @@ def test_a_key_that_was_replaced_by_mistake_comes_back(lived: Year, how: str) ->
             assert "its data may need" in house.run("hand", key, "--file", str(file))
             assert "its data may need" in house.run("plan")
             house.merge("the wrong file")
-    assert f"{key} got another value" in status(lived) and "A key was replaced by mistake" in status(lived)
+    assert f"{key} got another value" in status(lived) and "how-to/rotate-secrets.md" in status(lived)
 
     world.edit("assignments/athens/notes.yaml", ["fresh"], False)
     world.edit(module, ["requires", "key"], handed)
-    (block,) = sections("rotation.md")["A key was replaced by mistake"]
+    (block,) = recipes()["Recover a key that was replaced by mistake"]
     reveal, hand = block.splitlines()[1].replace("gitea", "notes").split(" | ")
     reveal = reveal.replace("1", "1" if how == "fresh" else "2")
     file.write_text(house.run(*reveal.split()[1:], "--root", str(world.root("delphi"))))
