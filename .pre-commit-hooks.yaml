@@ -1,4 +1,4 @@
-# For a mesh repo's .pre-commit-config.yaml (docs/gates.md). The check always runs, since a commit that only removes
+# For a mesh repo's .pre-commit-config.yaml (docs/how-to/git-hosts.md). The check always runs, since a commit that only removes
 # files names none; it reads the index, so that what is not staged neither helps nor harms. No stages are named: those
 # of pre-commit 3.2 and newer are no stages to Debian 12's.
 - id: gitmesh-check

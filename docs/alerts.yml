@@ -1,4 +1,4 @@
-# Rules for Prometheus, for the metrics that each pull leaves for node_exporter (watching.md).
+# Prometheus alerting rules for the metrics in reference/metrics.md.
 groups:
   - name: gitmesh
     rules:

@@ -1,5 +1,5 @@
 # `pre-commit install` runs the check at each commit. It runs the gitmesh of the machine it is on. To have pre-commit
-# install the one that your nodes run, put its repository and commit here instead (docs/gates.md of gitmesh).
+# install the one that your nodes run, put its repository and commit here instead (docs/how-to/git-hosts.md of gitmesh).
 repos:
   - repo: local
     hooks:

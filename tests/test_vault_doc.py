@@ -1,4 +1,4 @@
-"""The vault moves to another machine as docs/trust.md says it, whether its old one stands or is gone."""
+"""Move the vault as in docs/how-to/recover-vault.md, with and without its old node."""
 
 from __future__ import annotations
 

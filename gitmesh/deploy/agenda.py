@@ -285,7 +285,7 @@ class Reviewer(Struct, frozen=True):
         if root.roles.merges:
             raise UnsignableError(
                 "a merge approves in this mesh: the controller signs what main resolves to. To change "
-                "that, see docs/trust.md, From a merge to k of n operators",
+                "that, see docs/how-to/manage-operators.md#require-multiple-approvals",
                 "gitmesh trust show",
             )
         if not self._may_sign(root.roles.approver):

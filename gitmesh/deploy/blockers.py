@@ -153,5 +153,5 @@ def describe_lost_vault(root: Root) -> str:
     return (
         f"root {root.version} would make a machine the vault that was revoked or replaced as "
         f"{root.roles.vault.node}: name another vault, or the one that runs, in the next root, and move "
-        "the seat there (docs/trust.md, The vault is lost, or moves)"
+        "the seat there (docs/how-to/recover-vault.md)"
     )

@@ -21,7 +21,7 @@ _SEATS = {
 """What waits without the holder of a seat."""
 _FIRST = {
     _GIT: "# first restore the repository from a backup: a clone lacks the vault's secrets",
-    _CONTROLLER: "# the controller needs a new key: docs/trust.md, The controller's key is lost or stolen",
+    _CONTROLLER: "# the controller needs a new key: docs/how-to/lost-keys.md",
 }
 """What no command of a clone does."""
 
@@ -128,12 +128,14 @@ def elsewhere(loss: Loss) -> list[str]:
 
 def in_its_place(loss: Loss) -> list[str]:
     """The same for another machine under its name."""
-    page = "docs/operating.md, A machine is lost, and another takes its place"
+    page = "docs/how-to/disaster-recovery.md#replace-a-node"
     if _VAULT in loss.seats:
-        page = "docs/trust.md, The machine of genesis is gone"
+        page = "docs/how-to/disaster-recovery.md#replace-the-genesis-node"
     first = [_FIRST[each] for each in _FIRST if each in loss.seats]
     if _GIT in loss.seats:
-        first.insert(0, "# after `gitmesh start`: docs/operating.md, The first machine is lost. Otherwise:")
+        first.insert(
+            0, "# after `gitmesh start`: docs/how-to/disaster-recovery.md#restore-the-first-node. Otherwise:"
+        )
     return [*first, f"gitmesh node replace {loss.node}", f"# it says what follows; all of it: {page}"]
 
 

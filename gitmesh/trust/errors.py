@@ -50,7 +50,7 @@ class VerificationReason(StrEnum):
     """an answer outside its contract"""
 
 
-RESTORED = "docs/trust.md, The git host was restored from a backup"
+RESTORED = "docs/how-to/restore-git-host.md"
 """Where people read how a backup is told from an attack, which a rollback may be."""
 
 

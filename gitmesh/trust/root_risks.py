@@ -32,7 +32,7 @@ def readmitted_keys(earlier: Sequence[Root], root: Root, people: People) -> Iter
     if root.roles.vault != renamed and _vault_keys(root) & _vault_keys(before):
         yield (
             "the new vault keeps a key of the old one. If that was stolen, move /etc/gitmesh/vault aside on "
-            "the machine and begin again: docs/trust.md, The vault is lost, or moves"
+            "the machine and begin again: docs/how-to/recover-vault.md"
         )
 
 

@@ -245,7 +245,9 @@ def _deploy(blob: bytes | None, trusted: TrustedRoot, counters: Counters, now: i
     if deploy.root_version != root.version:
         message = f"deploy: made under root {deploy.root_version}, and {root.version} is the newest here"
         if deploy.root_version < root.version:
-            message += "; if the git host was restored or the mesh began anew, see docs/trust.md"
+            message += (
+                "; if the git host was restored or the mesh began anew, see docs/how-to/disaster-recovery.md"
+            )
         raise VerificationError(VerificationReason.ROOT, message)
     return deploy, digest
 

@@ -52,7 +52,7 @@ from gitmesh.vault.store import RECOVER, STATE, Store, StoredValue
 from gitmesh.vault.store_update import StoreUpdate
 
 KEYS = "etc/gitmesh/vault"
-_LOST = "see docs/trust.md, The vault is lost, or moves"
+_LOST = "see docs/how-to/recover-vault.md"
 _OVERTAKEN = "a newer deploy came during this pull: the vault takes it up with the next one"
 
 

@@ -131,7 +131,7 @@ def test_a_backup_has_to_have_the_repository_of_the_node_that_holds_it() -> None
     holder = "gitmesh-git@delphi"
     record = codec.decode(Record, {"assignments": {holder: {"as": "git"}}, "holders": {"mesh-git": holder}})
     text = render(loss_of("delphi", ["delphi"], record, []))
-    assert f"a backup has to have it:\n  {holder}.repo" in text and "The first machine is lost" in text
+    assert f"a backup has to have it:\n  {holder}.repo" in text and "restore-the-first-node" in text
 
 
 def test_it_answers_where_git_was_on_the_machine_that_is_gone(world: World) -> None:

@@ -52,7 +52,7 @@ def test_an_expired_root_is_called_so_until_the_next_is_published(world: World) 
 def test_a_new_controllers_key_is_told_which_step_is_next(world: World) -> None:
     key = world.root("delphi") / "etc/gitmesh/controller/deploy.key"
     key.unlink()
-    assert "docs/trust.md" in deployed(world)
+    assert "docs/how-to/lost-keys.md" in deployed(world)
     gitmesh("trust", "key", key)
     command = next(line for line in deployed(world).splitlines() if "try: " in line).split()
     assert command[1:5] == ["gitmesh", "trust", "deployer", "--set"]

@@ -100,7 +100,7 @@ def test_the_command_takes_postgresql_alone_and_only_with_its_data_in_the_new_di
     server = ContainerSpec("postgres:18", mounts={"/var/lib/postgresql/data": MountSpec("/srv/app")})
     declared = replace(NEWER, assignments={APP: AssignmentSpec("app_athens", containers={"db": server})})
     filled = fill(declared, Values()).assignments[APP]
-    assert "by hand (docs/operating.md" in refusal()
+    assert "by hand (docs/how-to/upgrade-database.md" in refusal()
     assert "set PGDATA" in refusal(PG_MAJOR="18", PGDATA="/var/lib/postgresql/18/docker")
 
 

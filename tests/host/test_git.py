@@ -415,6 +415,6 @@ def test_row_60_one_push_brings_a_node_so_much_and_no_more(granted: Granted) -> 
 def test_the_line_is_what_the_documents_show() -> None:
     from tests.real import PROJECT
 
-    shown = (PROJECT / "docs/gates.md").read_text()
+    shown = (PROJECT / "docs/how-to/bare-repository.md").read_text()
     key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIEg3N5sBGa1mnqzSZ4hSQIeWhA6XUiLAyRnh4fMLBbXM"
     assert account_line(REPO, "athens", AccountSpec(key)).replace(key, "ssh-ed25519 AAAA…") in shown

@@ -413,7 +413,7 @@ def test_the_disk_that_is_watched_is_that_of_the_data() -> None:
 
 def test_large_rows_and_history_of_mariadb_are_copied() -> None:
     """Its dump has neither unless it is asked, and the page asks for the same."""
-    page = " ".join((PROJECT / "docs/operating.md").read_text().split())
+    page = " ".join((PROJECT / "docs/how-to/restore-database.md").read_text().split())
     assert f"mariadb-dump --user=root {WHOLE_MARIADB} --databases" in page
     with served("mariadb") as it:
         for each in (it.two.old, it.two.new):

@@ -16,7 +16,7 @@ TAGS = (
 
 def test_the_table_of_the_page_is_true():
     rows = re.findall(
-        r"^\| `(\S+)` \| `(\S+)` \| `(\S+)` \|$", (PROJECT / "docs/images.md").read_text(), re.M
+        r"^\| `(\S+)` \| `(\S+)` \| `(\S+)` \|$", (PROJECT / "docs/how-to/update-images.md").read_text(), re.M
     )
     assert len(rows) == 6
     assert [(tag, newest(tag, TAGS, major_numbers(tag)), newest(tag, TAGS, 0)) for tag, *_ in rows] == rows

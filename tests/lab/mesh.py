@@ -29,7 +29,7 @@ systemctl reset-failed gitmesh.service
 timeout 15 systemctl start gitmesh.service
 """
 
-_GATES = (PROJECT / "docs/gates.md").read_text()
+_GATES = (PROJECT / "docs/how-to/bare-repository.md").read_text()
 _OPERATOR = """\
 set -e
 ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519

@@ -133,7 +133,7 @@ def test_two_commands_end_signed_in(booted: Lab, capsys: pytest.CaptureFixture[s
 
 
 def test_the_laptop_looks_at_it_and_restarts_it(booted: Lab) -> None:
-    """As docs/watching.md has it, for this mesh's one machine."""
+    """As docs/how-to/troubleshooting.md has it, for this mesh's one machine."""
     (block,) = sections("how-to/troubleshooting.md")["View logs and inspect a service"]
     logs, *others = re.sub("athens|sparta", SERVER, block).splitlines()
 

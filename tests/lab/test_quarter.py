@@ -192,7 +192,7 @@ def test_a_disk_fills_and_another_is_missing_at_a_boot(house: House, site: Site)
 
 @pytest.mark.rule("E2")
 def test_an_upgrade_of_debian_takes_its_python_and_brings_quadlet(house: House, site: Site) -> None:
-    """As docs/machine.md says it. The machines share this environment, so each sees it gone by a mount."""
+    """Follow docs/how-to/upgrade.md. The machines share this environment, so a mount hides it on each."""
     delphi, packages = house.lab[FIRST], next((PROJECT / ".venv/lib").glob("python*"))
     delphi.add_quadlet(quadlet())
     delphi.write("etc/fstab", f"tmpfs {packages} tmpfs ro 0 0\n")

@@ -42,7 +42,7 @@ def lose_delphi(world: World) -> Path:
 
 def break_glass(world: World, safe: Path, keys: dict[str, str], state: str = "revoked") -> None:
     """A root that names the vault on athens, and a commit that raises it there; what becomes of delphi (B13).
-    As docs/trust.md says it."""
+    As docs/how-to/recover-vault.md says it."""
     said = safe / "vault.json"
     said.write_text(json.dumps(keys))
     arguments = ["--node", "athens", "--public", str(said), "--key", str(safe / "root.key"), "--yes"]

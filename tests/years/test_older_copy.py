@@ -129,7 +129,9 @@ def test_an_upgrade_that_is_tried_again_does_not_start_on_the_first_try(lived: Y
     assert "17 runs on" in why(lived, "postgres@sparta") and not subprocess.run(check).returncode
     assert "`gitmesh pull --upgrade postgres` on sparta" in why(lived, "postgres@sparta")
     asked = ("pull", "--root", str(lived.world.root("sparta")), "--upgrade")
-    assert "by hand (docs/operating.md" in house.run(*asked, "postgres", expect=(1,)), "it runs no containers"
+    assert "by hand (docs/how-to/upgrade-database.md" in house.run(*asked, "postgres", expect=(1,)), (
+        "it runs no containers"
+    )
     assert "postgres" in house.run(*asked, "postgrse", expect=(2,))
     new.mkdir(exist_ok=True)
     (new / "loaded").touch()

@@ -4,7 +4,7 @@ No change waits longer than its slowest signer: it runs once as many operators a
 it was merged. Two busy weeks pass in each run; `GITMESH_YEARS=10` lets so many years pass, in each half of
 which two such weeks are followed by quiet ones, long enough for an approval to expire.
 
-And whatever goes wrong with keys in ten years, the commands of docs/trust.md mend it, and no key that was
+And whatever goes wrong with keys in ten years, the commands of the guides fix it, and no key that was
 taken from somebody counts any more. `GITMESH_YEARS` is how many such decades there are too.
 """
 

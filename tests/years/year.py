@@ -274,7 +274,7 @@ class Year(RuleBasedStateMachine):
         node = self.machine(which)
         for each in self.software:
             each.retired += each.logins.pop(node.removeprefix("new-"), [])
-        # Backups have the administrator's password of before, which a person sets anew (docs/operating.md).
+        # Backups contain the old administrator password (docs/how-to/restore-database.md).
         self.saved.clear()
         self.house.run("node", "revoke", node)
         self.house.publish(f"{node} was stolen")

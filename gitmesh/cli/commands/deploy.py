@@ -89,7 +89,7 @@ def deploy(
         except FileNotFoundError:
             raise CommandError(
                 f"{key} is not there: genesis made the controller's key on the node that holds `mesh-vault`. "
-                "If it is gone, see docs/trust.md, The controller's key is lost or stolen",
+                "If it is gone, see docs/how-to/lost-keys.md",
                 "gitmesh deploy --key FILE",
             ) from None
         if not url:

@@ -1,4 +1,4 @@
-"""`gitmesh image`: tags and digests come from registries, and nobody types them (docs/images.md)."""
+"""`gitmesh image`: look up tags and digests in registries (docs/how-to/update-images.md)."""
 
 from __future__ import annotations
 

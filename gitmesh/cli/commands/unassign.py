@@ -58,7 +58,7 @@ def _way_out(mesh: Mesh, consumer: str, name: str) -> str:
     """How a requirement gets another provider. Neither a secret nor one that names a seat can be pinned."""
     requirement = mesh.modules[mesh.assignments[consumer].module].requires.get(name)
     if requirement is not None and requirement.contract == "secret":
-        return "a secret of the vault, which can only move (docs/trust.md)"
+        return "a secret of the vault, which can only move (docs/how-to/recover-vault.md)"
     if requirement is not None and requirement.seat is not None:
         return f"give the seat `{requirement.seat}` to another assignment"
     return f"gitmesh pin {consumer} {name} PROVIDER"

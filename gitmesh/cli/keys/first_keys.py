@@ -196,8 +196,7 @@ def _agree_to_new_secrets(checkout: Checkout) -> None:
         "To keep them, answer no, and",
         "  if the vault runs on another machine, begin anew there",
         "  or, with the recovery key and a fresh clone: sudo gitmesh vault recover --key FILE --repo CLONE",
-        "If both are lost, answer yes and hand the old values over: docs/trust.md, The machine of genesis is "
-        "gone with its root key and recovery key",
+        "If both are lost, answer yes and hand the old values over: docs/how-to/reset-trust.md",
     ]
     click.echo("\n".join(lines), err=True)
     message = "nothing was written: there is no terminal to ask at. Run it in one (ssh -t), or pipe a yes"

@@ -31,7 +31,7 @@ UNDONE = f"/{ETC}/undone.tar"
 _LOCAL = (".home.arpa", ".internal", ".local")
 """For names that end so Caddy is its own certificate authority."""
 _WEB = (80, 443)
-_RESTORE = "docs/operating.md, The first machine is lost"
+_RESTORE = "docs/how-to/disaster-recovery.md#restore-the-first-node"
 
 _MORE = r"""echo "hostname $(uname -n)"
 for each in $(hostname -I); do echo "address $each"; done

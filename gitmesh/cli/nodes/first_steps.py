@@ -112,7 +112,7 @@ def wait_step(first: FirstMachine) -> ShellStep:
 
 
 def _remote(first: FirstMachine) -> Iterator[ShellStep]:
-    """The bare repository as docs/gates.md has it. Whoever is root on the machine may push."""
+    """Set up the bare repository (docs/how-to/bare-repository.md) and let root's SSH keys push."""
     lines = [
         _ACCOUNT,
         f"{_AS_GIT} mkdir -p -m 700 {GIT_HOME}/.ssh",
@@ -245,7 +245,7 @@ def _take_up(first: FirstMachine) -> Iterator[ShellStep]:
 
 
 def _restore(first: FirstMachine) -> Iterator[ShellStep]:
-    """After a backup was unpacked: what docs/trust.md says of a git host that was restored."""
+    """Resume deployments after a backup was unpacked (docs/how-to/restore-git-host.md)."""
     yield ShellStep(
         first.host,
         # The account has another number here. Until the first deploy a push is to deploy nothing.

@@ -96,6 +96,6 @@ def _replay_warning(path: str) -> Refusal:
         At(path, shown=False),
         answers=(
             Fix("hand the earlier value over anew", f"gitmesh hand {name}"),
-            Fix("if you no longer have it, see docs/rotation.md, A key was replaced by mistake"),
+            Fix("if you no longer have it, see docs/how-to/rotate-secrets.md"),
         ),
     )

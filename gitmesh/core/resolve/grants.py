@@ -152,7 +152,7 @@ def public_address_warnings(mesh: Mesh) -> Iterator[Refusal]:
             f"ports that are for the mesh alone are open to the internet: those of {', '.join(ids)}",
             mesh.nodes[name].at.child("address"),
             "a public address",
-            answers=(Fix("give it a private one, such as on WireGuard (docs/machine.md)"),),
+            answers=(Fix("give it a private one, such as on WireGuard (docs/how-to/private-network.md)"),),
         )
 
 

@@ -461,7 +461,7 @@ def _sorted_otherwise(session: PostgresSession) -> tuple[str, ...]:
         f"the indexes of the database {name} are from another base system, which sorts text otherwise: rows "
         f"are missed, or stored twice. In it: REINDEX DATABASE {quote_identifier(name)}; {refresh}"
         + (f"; then so for {others}" if others else "")
-        + " (docs/operating.md, Another base system under PostgreSQL)",
+        + " (docs/how-to/upgrade-database.md)",
     )
 
 

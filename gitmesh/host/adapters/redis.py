@@ -59,7 +59,7 @@ _FORBIDDEN = (
 )
 """Calls by which a user's commands are tested: each version of the server spells the same rules otherwise."""
 _SELECT = "+select|"
-_RESTORED = "after a restore: docs/operating.md, A database comes from a backup"
+_RESTORED = "after a restore: docs/how-to/restore-database.md"
 _NO_FILE = "not configured to use an ACL file"
 
 

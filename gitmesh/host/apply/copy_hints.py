@@ -15,7 +15,7 @@ from gitmesh.fsops import RootDir
 from gitmesh.host.fill.result import FilledDirectory, assign_command
 from gitmesh.host.node.expectations import MARKER, has_marker, holds_anything, marker_in, rename_range
 
-UPGRADE_PAGE = "docs/operating.md, A new major version of a database"
+UPGRADE_PAGE = "docs/how-to/upgrade-database.md"
 _PUT_ASIDE = "the command puts that aside, so choose another place if it is somebody else's"
 _ENTRIES = "-mindepth 1 -maxdepth 1"
 

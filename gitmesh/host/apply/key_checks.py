@@ -92,8 +92,8 @@ def _ways_out(bundle: OpenedBundle, secret: str, before: str, node: str) -> str:
     give_up = _fresh_command(bundle, secret) or f"remove /{KEYS} on {node}"
     return (
         f"the vault has another value than {before} had, which its data needs: take any move or rename "
-        f"back, let {node} pull, and run gitmesh vault recover (docs/trust.md, The vault went back with the "
-        f"git host); if no data needs the old value: {give_up}"
+        f"back, let {node} pull, and run gitmesh vault recover "
+        f"(docs/how-to/recover-vault.md#recover-newer-secrets); if no data needs the old value: {give_up}"
     )
 
 

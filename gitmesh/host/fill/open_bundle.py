@@ -46,7 +46,7 @@ _LEFT = "left/"
 assignment is not here any more. Nothing is given them; they tell whether a vault has forgotten them."""
 _KEEPS_ITS_SECRETS = (
     "the node keeps the secrets that it has. If the vault was restored: gitmesh vault recover there "
-    "(docs/trust.md, The vault went back with the git host)"
+    "(docs/how-to/recover-vault.md#recover-newer-secrets)"
 )
 _HEAD = ("approval.json", "deploy.json", "shard.json", "slice.json", "declaration.json")
 _Read = TypeVar("_Read")

@@ -51,7 +51,7 @@ def follow_roots(root: RootDir, files: Mapping[str, bytes], pinned: str, notes: 
         # Its deploys may still verify, by a key that both name, while this node goes on trusting lost ones.
         why = (
             f"origin's root {trusted.root.version} is not the one that this node trusts: if the mesh began "
-            "anew, tell this node (docs/trust.md, Too few root keys are left)"
+            "anew, tell this node (docs/how-to/reset-trust.md)"
         )
         notes.failed.append(ApplyFailure("root", why))
     trusted, counters, accepted = walk_roots(trusted, roots, before)

@@ -72,7 +72,7 @@ def _check_version(
     if known.upgrade.manual:
         raise ContainerError(
             f"{what}: let its module have an image of {old} first, and then bring it over "
-            "(docs/operating.md, A new major version of a database)"
+            "(docs/how-to/upgrade-database.md)"
         )
     raise ContainerError(f"{what}: let its module have an image of {old} or later")
 

@@ -16,7 +16,7 @@ on:
   workflow_dispatch:
     inputs:
       restored:
-        description: This repository was restored from a backup (gitmesh's docs/trust.md)
+        description: This repository was restored from a backup (gitmesh's docs/how-to/restore-git-host.md)
         type: boolean
         default: false
 
