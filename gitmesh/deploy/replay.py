@@ -7,13 +7,13 @@ else by the nodes once more; an orphan gets an id that no other had.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from gitmesh.core.model.confirmations import confirm_provider_moves
+from gitmesh.core.model.frozen_text import FIRST_DEPLOYED, find_first_deployed
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import CANNOT_RUN
@@ -24,9 +24,6 @@ from gitmesh.repo.git.log import commits, main_line
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.commit import load
 from gitmesh.trust.counters import SKIPPED
-
-_FIRST = "First deployed: "
-"""So a commit's message names the commit from which the record is made again."""
 
 
 def replayed_record(cache: Path, record: Record, since: str, commit: str) -> Record:
@@ -42,7 +39,7 @@ def says_first(cache: Path, since: str, commit: str) -> tuple[str, ...]:
     """Main's commits up to `commit`, from the one on that the latest word after `since` calls the first that
     was deployed; none where nobody said so. Raises RepoError."""
     for each in commits(cache, since, commit):
-        for prefix in re.findall(rf"^(?:\* )?{_FIRST}([0-9a-f]{{7,}})", each.message, re.MULTILINE):
+        for prefix in find_first_deployed(each.message):
             line = first_parents(cache, commit)[::-1]
             for at, one in enumerate(line):
                 if one.startswith(prefix):
@@ -71,7 +68,7 @@ def drafts_advice(cache: Path, commit: str) -> tuple[str, str] | None:
 
 
 def _saying(first: str) -> str:
-    return f"git commit --allow-empty -m '{_FIRST}{first[:12]}' && git push origin main"
+    return f"git commit --allow-empty -m '{FIRST_DEPLOYED}{first[:12]}' && git push origin main"
 
 
 def _from_beginning(cache: Path, commit: str) -> tuple[Record, list[str]]:

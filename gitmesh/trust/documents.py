@@ -11,6 +11,7 @@ from typing import Any, ClassVar
 from msgspec import Struct
 
 from gitmesh.core.model.condition import Condition
+from gitmesh.core.model.frozen_text import parse_purged, purged_message
 from gitmesh.trust.envelope import DocumentKind
 from gitmesh.trust.fields import (
     AgeRecipient,
@@ -428,25 +429,10 @@ class Report(Struct, frozen=True):
         return purged_message(orphan) in (self.remarks or ())
 
 
-def purged_message(orphan: str) -> str:
-    """How a report says that the orphan of that id is gone. Nodes of every release say it in these words, and
-    the next record goes by them, so that they stay."""
-    return f"{orphan} is purged: take it out of purges.yaml"
-
-
 def with_purge_command(remark: str) -> str:
     """A remark for a person: a `purged_message` names the command, since a purge may have its own file."""
-    id_ = remark.partition(" ")[0]
-    return (
-        f"{id_} is purged: take it out: gitmesh purge {id_} --done"
-        if remark == purged_message(id_)
-        else remark
-    )
-
-
-PURGED_IS_BACK = "was purged and is there again"
-NOBODYS_LOGIN = "may sign in there, and no assignment has it"
-"""How remarks say what a server has and the record has not; `gitmesh purge` goes by these words."""
+    id_ = parse_purged(remark)
+    return remark if id_ is None else f"{id_} is purged: take it out: gitmesh purge {id_} --done"
 
 
 class Backup(Struct, frozen=True):

@@ -140,7 +140,7 @@ class StateStore:
     def applied(self) -> AppliedState:
         """What is applied; nothing on a new node."""
         way_out = (
-            "remove it and run `gitmesh pull`: everything is checked and written anew, and files of "
+            "{remove} and run `gitmesh pull`: everything is checked and written anew, and files of "
             "assignments that left meanwhile stay behind"
         )
         return self._load(_APPLIED, AppliedState, way_out) or AppliedState()
@@ -151,7 +151,7 @@ class StateStore:
 
     def tried(self) -> dict[str, RunHistory]:
         """By assignment, what running it has shown; nothing on a new node."""
-        way_out = "remove it and run `gitmesh pull`: what did not work is then tried again"
+        way_out = "{remove} and run `gitmesh pull`: what did not work is then tried again"
         return dict((self._load(_TRIED, _RunHistories, way_out) or _RunHistories()).assignments)
 
     def save_tried(self, tried: Mapping[str, RunHistory]) -> None:
@@ -161,7 +161,7 @@ class StateStore:
 
     def purged(self) -> tuple[str, ...]:
         """The ids of orphans that were purged here, and that purges.yaml still named then."""
-        way_out = "restore it from a backup, or take every line out of purges.yaml, deploy, and remove it"
+        way_out = "restore it from a backup, or take every line out of purges.yaml, deploy, and {remove}"
         return (self._load(_PURGED, _PurgedIds, way_out) or _PurgedIds()).ids
 
     def save_purged(self, ids: Collection[str]) -> None:
@@ -171,7 +171,7 @@ class StateStore:
 
     def started_upgrades(self) -> dict[str, frozenset[str]]:
         """By identity, the images that were started here and may have migrated its data."""
-        way_out = "make sure that no deployed image is older than its data, remove it and run `gitmesh pull`"
+        way_out = "make sure that no deployed image is older than its data, {remove} and run `gitmesh pull`"
         return dict((self._load(_UPGRADES, _StartedUpgrades, way_out) or _StartedUpgrades()).images)
 
     def save_started_upgrades(self, images: Mapping[str, frozenset[str]]) -> None:
@@ -180,7 +180,7 @@ class StateStore:
 
     def keys(self) -> dict[str, KnownKey]:
         """By identity, the keys that services had here, also those that left."""
-        way_out = "remove it and run `gitmesh pull`: the keys that the vault has now are then taken"
+        way_out = "{remove} and run `gitmesh pull`: the keys that the vault has now are then taken"
         return dict((self._load(KEYS, _KnownKeys, way_out) or _KnownKeys()).keys)
 
     def save_keys(self, keys: Mapping[str, KnownKey]) -> None:
@@ -195,7 +195,7 @@ class StateStore:
 
     def answers(self) -> AcceptedAnswers:
         """The answers it goes by; none on a new node."""
-        way_out = "remove it and run `gitmesh pull`: what providers answer now is then taken"
+        way_out = "{remove} and run `gitmesh pull`: what providers answer now is then taken"
         return self._load(_ANSWERS, AcceptedAnswers, way_out) or AcceptedAnswers()
 
     def save_answers(self, taken: AcceptedAnswers) -> None:
@@ -206,7 +206,7 @@ class StateStore:
     def served(self) -> ServedConsumers:
         """Whom this node's providers made something for; nobody on a new node."""
         way_out = (
-            "remove it and run `gitmesh pull`: everybody is served anew, and logins of consumers that left "
+            "{remove} and run `gitmesh pull`: everybody is served anew, and logins of consumers that left "
             "meanwhile stay behind"
         )
         return self._load(SERVED, ServedConsumers, way_out) or ServedConsumers()
@@ -300,7 +300,7 @@ class StateStore:
 
     def _damaged(self, path: str, why: str, way_out: str) -> DamagedStateError:
         shown = self._root.shown(path)
-        return DamagedStateError(shown, why, way_out.replace("remove it", f"`rm {shlex.quote(shown)}`"))
+        return DamagedStateError(shown, why, way_out.format(remove=f"`rm {shlex.quote(shown)}`"))
 
     def _save(self, path: str, noun: object) -> None:
         self._root.update(path, _blob(codec.encode(noun)), 0o600)
