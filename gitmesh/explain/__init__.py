@@ -1,5 +1,4 @@
-"""The page of each refusal code: what it means, the smallest mesh that shows it, the ways out. And that of
-each reason in a status."""
+"""The help pages for refusal codes and status reasons."""
 
 from __future__ import annotations
 
@@ -15,7 +14,7 @@ _RULE = re.compile(r"^Rule: ([A-Z][0-9]+)$", re.MULTILINE)
 
 @cache
 def page(code: str) -> str:
-    """The page of `code`, Markdown. Raises `KeyError` for what is no code."""
+    """Return the Markdown page of a refusal code. Raises `KeyError` for an unknown code."""
     if code not in [each.value for each in Code]:
         raise KeyError(code)
     return (_FOLDER / f"{code}.md").read_text("utf-8")
@@ -23,13 +22,13 @@ def page(code: str) -> str:
 
 @cache
 def reasons() -> dict[str, str]:
-    """By the reason that `gitmesh status` may give, its page."""
+    """Return the page of each status reason: its section of reasons.md, with headings raised one level."""
     _, *sections = re.split(r"^## ", (_FOLDER / "reasons.md").read_text("utf-8"), flags=re.MULTILINE)
-    return {each.partition("\n")[0]: f"# {each.rstrip()}\n" for each in sections}
+    return {each.partition("\n")[0]: f"# {each.rstrip()}\n".replace("\n### ", "\n## ") for each in sections}
 
 
 def rule(code: str) -> str:
-    """The id of the rule that `code` enforces, as its page says it."""
+    """Return the id of the rule that `code` enforces, from the last line of its page."""
     found = _RULE.search(page(code))
     if found is None:
         raise ValueError(f"the page of {code} names no rule")
@@ -37,6 +36,6 @@ def rule(code: str) -> str:
 
 
 def summary(code: str) -> str:
-    """The first sentence of the page, on one line."""
+    """Return the first sentence of a refusal's page, on one line."""
     paragraph = page(code).split("\n\n")[1].replace("\n", " ")
     return re.split(r"(?<=[.!?]) ", paragraph)[0]

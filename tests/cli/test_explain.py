@@ -18,7 +18,7 @@ from gitmesh.report import page
 from tests.real import PROJECT
 from tests.rules import rules
 
-HEADINGS = ["## The smallest mesh that shows it", "## The ways out"]
+HEADINGS = ["## Example", "## How to fix"]
 
 
 @pytest.mark.parametrize("code", list(Code))
