@@ -231,7 +231,7 @@ class Household:
 
     def replace(self, node: str) -> None:
         """Let another machine take a node's place, with the directories of the old one, as
-        docs/how-to/restore-database.md has it; the clone then says so."""
+        docs/how-to/disaster-recovery.md has it; the clone then says so."""
         token, root = self.world.folder / "token", self.world.root(node)
         token.unlink(missing_ok=True)
         given = self.run("node", "replace", node, "--token-file", str(token))
