@@ -194,7 +194,7 @@ TEXT = "${VALUE}"
 
 
 class Cost(StrEnum):
-    """What is given up by following an answer; docs/commands.md says what each means."""
+    """The side effect of applying a fix. Each value is described in docs/reference/exit-codes.md."""
 
     LOSES_DATA = "loses-data"
     NEEDS_DATA_MOVED = "needs-data-moved"

@@ -1,0 +1,49 @@
+"""The command reference, from the Click commands."""
+
+import sys
+from collections.abc import Iterator
+
+import click
+
+from gitmesh.cli.main import COMMANDS, cli
+from tools.reference.markdown import heading_link, table
+
+_WIDTH = 88
+
+
+def blocks() -> Iterator[str]:
+    """Yield an index and the help of every command, grouped as in `gitmesh --help`."""
+    root = click.Context(cli, info_name="gitmesh", terminal_width=_WIDTH, **cli.context_settings)
+    groups = {
+        title: [context for name in names for context in _walk(root, name)]
+        for title, names in COMMANDS.items()
+    }
+    yield "# Command reference"
+    yield (
+        "`gitmesh COMMAND --help` prints the same text. "
+        "For scripting, see [exit codes and output formats](exit-codes.md)."
+    )
+    for title, contexts in groups.items():
+        rows = (
+            (heading_link(each.command_path), each.command.get_short_help_str(sys.maxsize))
+            for each in contexts
+            if each.parent is root
+        )
+        yield table((title, "Purpose"), rows)
+    for title, contexts in groups.items():
+        yield f"## {title}"
+        for context in contexts:
+            yield f"### {context.command_path}"
+            yield f"```text\n{context.get_help()}\n```"
+
+
+def _walk(parent: click.Context, name: str) -> Iterator[click.Context]:
+    """Yield the context of a command, then those of its subcommands."""
+    assert isinstance(parent.command, click.Group)
+    command = parent.command.get_command(parent, name)
+    assert command is not None
+    context = click.Context(command, parent, name, **command.context_settings)
+    yield context
+    if isinstance(command, click.Group):
+        for each in command.list_commands(context):
+            yield from _walk(context, each)

@@ -1,0 +1,129 @@
+"""The configuration reference, from the JSON Schemas of the files in a mesh repository."""
+
+import json
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from gitmesh.repo.yaml import validate
+from tools.reference.markdown import heading_link, table
+
+Schema = dict[str, Any]
+
+_SECTIONS = {
+    "moduleRequirement": "Module requirement",
+    "hostDirectory": "Directory requirement",
+    "hostVolume": "Volume requirement",
+    "hostAccess": "Access requirement",
+    "hostDevice": "Device requirement",
+    "hostPort": "Port requirement",
+    "hostMachine": "Machine requirement",
+    "hostMachines": "Machines requirement",
+    "meshRequirement": "Mesh requirement",
+    "operatorRequirement": "Operator requirement",
+    "container": "Container",
+    "env": "Environment variables",
+    "envFile": "Environment file",
+    "files": "Files",
+    "mounts": "Mounts",
+    "health": "Health check",
+    "when": "Conditional settings",
+    "job": "Job",
+    "provision": "Provided contract",
+    "adapterProvisioner": "Built-in provisioner",
+    "execProvisioner": "Exec provisioner",
+    "ask": "Parameter",
+    "field": "Field",
+    "schema": "Value type",
+}
+"""The `$defs` that have their own section. The keys of all others are listed where they are used."""
+
+_TYPE_NAMES = {"object": "map", "array": "list"}
+
+
+def blocks() -> Iterator[str]:
+    """Yield a section for each kind of file, with subsections for its larger structures."""
+    files = {
+        re.sub(r"<(\w+)>", lambda found: found[1].upper(), schema["title"]): schema
+        for schema in map(validate.schema, validate.KINDS)
+    }
+    yield "# Configuration reference"
+    yield (
+        "This page lists every key of every YAML configuration file. In a key, `*` is a name or path that "
+        "you choose. A nested key marked as required is needed only if you use its parent. For YAML rules "
+        "and references, see [the mesh repository](repository.md). `gitmesh schema KIND` prints a file's "
+        "JSON Schema, which [your editor can use](../how-to/editor.md)."
+    )
+    yield "\n".join(f"- {heading_link(title)}" for title in files)
+    remaining = dict(_SECTIONS)
+    for title, schema in files.items():
+        file = _SchemaFile(schema)
+        yield from file.section(f"## {title}", schema)
+        for name in [each for each in remaining if each in schema.get("$defs", {})]:
+            yield from file.section(f"### {remaining.pop(name)}", schema["$defs"][name])
+
+
+def _section_title(schema: Schema) -> str | None:
+    """Return the title of the section that `schema` refers to, if any."""
+    return _SECTIONS.get(schema.get("$ref", "").removeprefix("#/$defs/"))
+
+
+@dataclass(frozen=True)
+class _SchemaFile:
+    """Renders the parts of one schema file, following its references."""
+
+    root: Schema
+
+    def section(self, heading: str, schema: Schema) -> Iterator[str]:
+        yield heading
+        yield schema["description"]
+        yield table(("Key", "Type", "Description"), self._rows(schema, ""))
+
+    def _rows(self, schema: Schema | bool, prefix: str) -> Iterator[tuple[str, str, str]]:
+        for form in self._forms(schema):
+            for key, value in form.get("properties", {}).items():
+                required = " (required)" if key in form.get("required", ()) else ""
+                yield f"`{prefix}{key}`{required}", self._type(value), self._description(value)
+                yield from self._rows(value, f"{prefix}{key}.")
+            for keyword in ("additionalProperties", "items"):
+                yield from self._rows(form.get(keyword, False), f"{prefix}*.")
+
+    def _forms(self, schema: Schema | bool) -> Iterator[Schema]:
+        """Yield a schema and all its alternatives, without entering other sections."""
+        if isinstance(schema, bool):
+            return
+        yield schema
+        parts = [schema[key] for key in ("then", "else") if key in schema]
+        parts += [part for key in ("allOf", "anyOf", "oneOf") for part in schema.get(key, ())]
+        if "$ref" in schema and not _section_title(schema):
+            parts.append(self._target(schema))
+        for part in parts:
+            yield from self._forms(part)
+
+    def _type(self, schema: Schema) -> str:
+        forms = list(self._forms(schema))
+        sections = [heading_link(title) for title in map(_section_title, forms) if title]
+        names = sections or [name for form in forms for name in self._type_names(form)]
+        return ", ".join(dict.fromkeys(names)) or "any"
+
+    def _type_names(self, form: Schema) -> list[str]:
+        if values := ([form["const"]] if "const" in form else form.get("enum")):
+            return [f"`{each if isinstance(each, str) else json.dumps(each)}`" for each in values]
+        entry = form.get("additionalProperties", {})
+        if any(map(_section_title, self._forms(entry))):
+            return [f"map of {self._type(entry)}"]
+        types = [form["type"]] if isinstance(form.get("type"), str) else form.get("type", [])
+        return [_TYPE_NAMES.get(each, each) for each in types if each != "null"]
+
+    def _description(self, schema: Schema) -> str:
+        if "description" in schema:
+            return str(schema["description"])
+        inherited = self._description(self._target(schema))
+        return inherited.partition("\n\n")[0] if _section_title(schema) else inherited
+
+    def _target(self, schema: Schema) -> Schema:
+        target = self.root
+        for key in schema["$ref"].split("/")[1:]:
+            target = target[key]
+        return target

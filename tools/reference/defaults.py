@@ -1,0 +1,82 @@
+"""The reference of ports, paths, intervals and limits, from the constants and modules that define them."""
+
+from collections.abc import Iterator
+
+from gitmesh.assets import asset
+from gitmesh.core.contract.values import MADE_LENGTH
+from gitmesh.core.model import health, heartbeat, identity, wireguard
+from gitmesh.core.model.mesh import Node
+from gitmesh.core.model.refusal import At
+from gitmesh.deploy import pending, run
+from gitmesh.host.node import home
+from gitmesh.host.runtimes import images, units
+from gitmesh.repo.git import path_grammar
+from gitmesh.repo.yaml.document import read
+from gitmesh.trust import root
+from tools.reference.markdown import table
+
+_UNITS = {"year": 365 * 86400, "day": 86400, "hour": 3600, "minute": 60, "second": 1}
+
+
+def blocks() -> Iterator[str]:
+    """Yield a table for each kind of default."""
+    node = Node(name="", at=At(""), address="")
+    yield "# Defaults, ports and limits"
+    yield "The defaults of individual keys are in the [configuration reference](configuration.md)."
+    yield "## Ports"
+    yield "For the rules that a node needs, see the [firewall guide](../how-to/firewall.md)."
+    ports = [
+        ("22/tcp", "SSH, for operators and for git if the node hosts the repository"),
+        ("53/tcp+udp", "Podman's DNS server, on container networks only"),
+        (f"{node.first}-{node.last}", "Allocated to services; change with `ports` in the node file"),
+        (f"{wireguard.PORT}/udp", "WireGuard between nodes; change with `wireguard.endpoint`"),
+    ]
+    yield table(("Port", "Purpose"), ports)
+    yield "The bundled modules use these ports. A `mesh` port is published only on the private network."
+    yield table(("Module", "Requirement", "Node port", "Protocol", "Reach"), _module_ports())
+    yield "## Paths on a node"
+    paths = [
+        (f"`{node.root}`", "Service data; change with `root` in the node file"),
+        (f"`/{home.ETC}`", "The node's keys and [local settings](node-settings.md)"),
+        (f"`/{home.HOME}`", "gitmesh's state and git cache"),
+        (f"`/{units.UNITS}`", "Generated systemd units"),
+        (f"`/{units.QUADLETS}`", "Generated Quadlet files, if the node uses Quadlet"),
+    ]
+    yield table(("Path", "Contents"), paths)
+    yield "## Intervals and expiry"
+    intervals = {
+        "Default time for a container to become healthy": health.WITHIN,
+        "Time between node reports if nothing changes": heartbeat.REPORT_EVERY,
+        "Time without a report before `node-silent`": heartbeat.SILENT,
+        "Retention of unused images": images.KEPT,
+        "Validity of a deployment": run.DEPLOY_LIFE,
+        "Age at which the controller renews a deployment": run.RENEW_AFTER,
+        "Validity of an approval": pending.APPROVAL_LIFE,
+        "Warning period before an operator approval expires": pending.WARN_BEFORE,
+        "Validity of a trust root": root.LIFETIME,
+    }
+    yield table(("Interval", "Length"), ((name, _duration(each)) for name, each in intervals.items()))
+    yield "## Sizes"
+    sizes = [
+        ("Maximum size of a YAML file", f"{path_grammar.DOCUMENT_LIMIT >> 10} KiB"),
+        ("Maximum size of another file in a module", f"{path_grammar.SOURCE_LIMIT >> 10} KiB"),
+        ("Maximum length of an identity", f"{identity.LONGEST} characters"),
+        ("Default length of a generated secret", f"{MADE_LENGTH} characters"),
+        ("Size of the WireGuard network", f"/{wireguard.PREFIX}"),
+    ]
+    yield table(("Item", "Size"), sizes)
+
+
+def _module_ports() -> Iterator[tuple[str, ...]]:
+    for path in sorted(asset("mesh-repo-template").glob("modules/*/module.yaml")):
+        module, _ = read(path.name, path.read_bytes())
+        for name, port in module.get("requires", {}).items():
+            if port.get("host") == "port":
+                number = str(port.get("number", "allocated"))
+                yield module["module"], name, number, port.get("protocol", "tcp"), port.get("reach", "mesh")
+
+
+def _duration(seconds: int) -> str:
+    """Format a duration in the largest unit that divides it."""
+    count, unit = next((seconds // size, unit) for unit, size in _UNITS.items() if seconds % size == 0)
+    return f"{count} {unit}{'' if count == 1 else 's'}"
