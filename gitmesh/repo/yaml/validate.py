@@ -158,7 +158,8 @@ def _refusals(file: str, error: Violation) -> Iterator[Refusal]:
         case _:
             text = message or _plain(error)
             known = compose_value_hint(keys, error.instance) or _fillable(_answer(file, keys, error), error)
-            answer = known or (None if "expected" in text else "see its schema: gitmesh schema")
+            # A `not` rule names what is forbidden; only the schema shows what is allowed instead.
+            answer = known or ("see its schema: gitmesh schema" if error.validator == "not" else None)
             yield _refusal(file, keys, text, answer, value=True)
 
 
