@@ -3,9 +3,9 @@ site_name: gitmesh
 site_dir: build/site
 use_directory_urls: false
 theme:
-  name: readthedocs
+  name: mkdocs
   highlightjs: false  # It would be loaded from a CDN.
-  navigation_depth: 2
+  color_mode: auto
 plugins: [search]
 hooks: [tools/mkdocs_hooks.py]
 markdown_extensions:

@@ -48,8 +48,10 @@ def contract_schema(contract: Contract) -> dict[str, Json]:
         "title": f"contract {contract.name}",
         "type": "object",
         "properties": {
-            "asks": closed_object("What a consumer, or its operator, says.", asks, needed),
-            "fields": closed_object("What a consumer reads as `${requirement:field}`.", fields, fields),
+            "asks": closed_object("Parameters set by the consumer or its operator.", asks, needed),
+            "fields": closed_object(
+                "Fields that a consumer reads as `${requirement:field}`.", fields, fields
+            ),
         },
         "required": ["asks", "fields"],
         "additionalProperties": False,
@@ -59,5 +61,5 @@ def contract_schema(contract: Contract) -> dict[str, Json]:
 def _described(field: Field) -> Schema:
     if not field.secret:
         return field.schema
-    about = "A secret: it reaches a process as a file (A5)."
+    about = "A secret, which is passed to the process as a file."
     return {**field.schema, "description": field.schema.get("description", about), "writeOnly": True}

@@ -102,29 +102,29 @@ def _about(mesh: Mesh, module: Module, assignment: Assignment | None) -> dict[st
     requires = module.requires.values()
     optional = [each.name for each in requires if each.optional]
     content = _and_earlier(module, with_content(module, mesh.contracts))
-    place = closed_object("Where things lie on the node.", _places(requires), _unplaced(requires))
+    place = closed_object("Host paths and port numbers.", _places(requires), _unplaced(requires))
     sections = {
         "pins": _or_as_before(
-            module, closed_object("Which provider answers a requirement.", _pins(mesh, requires), ())
+            module, closed_object("The provider of each requirement.", _pins(mesh, requires), ())
         ),
-        "uses": _listed("Optional requirements that are used.", _and_earlier(module, optional)),
+        "uses": _listed("Optional requirements to enable.", _and_earlier(module, optional)),
         "values": _or_as_before(module, _values(mesh, module, assignment)),
         "place": _or_as_before(module, place),
         "holds": _listed("Seats that this assignment holds.", module.seats),
-        "grants": _listed("Rights beyond a container's own.", _and_earlier(module, possible_grants(module))),
+        "grants": _listed("Extra privileges for the module.", _and_earlier(module, possible_grants(module))),
     }
     return {
         **{name: _or_empty(each) for name, each in sections.items()},
         "fresh": {
-            "description": "What begins anew: all that it has, or these. It counts once.",
+            "description": "Requirements that start with empty data, or `true` for all. Applies once.",
             "if": {"type": "array"},
-            "then": _listed("Its directories and databases.", content),
+            "then": _listed("Directory and database requirements.", content),
             "else": {"type": "boolean"},
         },
         "moved": {
-            "description": "Whose data is where it is to be now. It counts once.",
+            "description": "Confirms that data is in its new location. Applies to one move.",
             "if": {"type": "array"},
-            "then": _listed("Its directories and databases.", content),
+            "then": _listed("Directory and database requirements.", content),
         },
     }
 
@@ -161,7 +161,7 @@ def _or_as_before(module: Module, general: dict[str, Json]) -> dict[str, Json]:
 def _pins(mesh: Mesh, requires: Iterable[Requirement]) -> dict[str, Json]:
     return {
         each.name: {
-            "description": f"Who answers `{each.name}`: a provider of `{each.contract}`.",
+            "description": f"The `{each.contract}` provider for the requirement `{each.name}`.",
             **_provider(mesh, each),
         }
         for each in requires
@@ -179,7 +179,7 @@ def _provider(mesh: Mesh, requirement: Requirement) -> dict[str, Json]:
 def _values(mesh: Mesh, module: Module, assignment: Assignment | None) -> dict[str, Json]:
     schemas = value_schemas(mesh, module)
     required = [key for key in schemas if _must_say(mesh, module, key, assignment)]
-    values = closed_object("Answers that the operator gives.", schemas, required)
+    values = closed_object("Values that the operator sets.", schemas, required)
     contracts = {each.contract for each in module.requires.values() if each.kind is ProviderKind.MODULE}
     # A contract whose file is refused may have asks for the operator.
     return values if contracts <= mesh.contracts.keys() else {**values, "additionalProperties": True}
