@@ -87,7 +87,7 @@ def test_update_stays_within_the_major_version_and_shows_the_plan(mesh, registry
     assert "recreate postgres" in run("image", "update", "postgres")
     assert f":17.10@{digests['17.10']}" in (mesh / "modules/postgres/module.yaml").read_text()
     said = run("image", "update", "postgres", "--major")
-    assert "17.10 -> 18.1" in said and "A new major version of a database" in said
+    assert "17.10 -> 18.1" in said and "how-to/upgrade-database.md" in said
 
 
 def test_the_version_of_data_goes_along(mesh, registry):

@@ -37,10 +37,10 @@ from gitmesh.core.resolve.upgrade_attempts import data_version, next_attempt
 
 _MOST = 8
 """Assignments whose command a refusal names at most."""
-_RECIPE = "docs/operating.md, A new major version of a database"
+_RECIPE = "docs/how-to/upgrade-database.md"
 REBUILT = (
     "another base system sorts text otherwise, so that its indexes have to be rebuilt "
-    "(docs/operating.md, Another base system under PostgreSQL)"
+    "(docs/how-to/upgrade-database.md)"
 )
 
 
