@@ -17,6 +17,9 @@ DOCS = [
     "CONTRIBUTING.md",
     "CHANGELOG.md",
     "docs/*.md",
+    "docs/tutorial/*.md",
+    "docs/how-to/*.md",
+    "docs/concepts/*.md",
     "mesh-repo-template/**/*.md",
     "gitmesh/explain/*.md",
 ]
@@ -41,7 +44,9 @@ def named_in_texts() -> Iterator[tuple[str, str]]:
             where = str(path.relative_to(PROJECT))
             if where not in NO_COMMANDS:
                 text = path.read_text()
-                yield from ((where, each) for each in [*QUOTED.findall(text), *LINE.findall(text)])
+                # A sentence can also start with "gitmesh", so only code blocks contain command lines.
+                code = "".join(text.split("```")[1::2]) if path.suffix == ".md" else text
+                yield from ((where, each) for each in [*QUOTED.findall(text), *LINE.findall(code)])
 
 
 def named_in_code() -> Iterator[tuple[str, str]]:
