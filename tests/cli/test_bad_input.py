@@ -422,6 +422,7 @@ def test_what_is_not_found_in_a_refused_mesh_may_hang_on_that(
     (tmp_path / "modules/gitea/module.yaml").write_text("module: [\n")
     done = gitmesh(capsys, *command, "--repo", tmp_path)
     assert (done.code, done.output) == (2, "")
-    first, *rest = done.errors.splitlines()
+    assert done.errors.startswith("refused[yaml-syntax]")
+    first, *rest = done.errors.splitlines()[-2:]
     assert first.endswith("; the mesh is refused now, and that may be why")
     assert rest == ["  try: gitmesh check"]

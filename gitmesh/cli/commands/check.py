@@ -50,7 +50,7 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
             "--staged is no commit, so that --revision can't be given as well", "gitmesh check --staged"
         )
     with report_errors_as(form):
-        own = open_mesh(repo, revision, staged=staged)
+        own = open_mesh(repo, revision, staged=staged, quiet=True)
         if revision is None and not staged and not own.refused:
             own = own.fetched("; origin could not be fetched")
         checkout = _merged(own) if revision is None else own

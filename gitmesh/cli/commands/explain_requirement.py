@@ -3,19 +3,28 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Collection, Iterable
 from pathlib import Path
 
 import click
 from msgspec.structs import replace
 
-from gitmesh.cli.errors import CommandError, UsageError, did_you_mean, not_found_error, unknown_name_error
+from gitmesh.cli.errors import (
+    CommandError,
+    RefusedError,
+    UsageError,
+    did_you_mean,
+    not_found_error,
+    unknown_name_error,
+)
 from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.cli.workspace.clear_passwords import passwords_in_clear
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.explanation import Explanation, FieldExplanation, asks_of, explain_requirements
 from gitmesh.report import explanations
+from gitmesh.report.json import refused
 
 
 def explain_answer(subject: str, repo: Path | None, form: str) -> None:
@@ -26,6 +35,11 @@ def explain_answer(subject: str, repo: Path | None, form: str) -> None:
     checkout = open_mesh(repo)
     resolution, refusals = checkout.resolve()
     assignment, requirement, field = _named(checkout.mesh, subject, refusals)
+    if checkout.mesh.broken:
+        # Any value may depend on a file that could not be loaded. `open_mesh` has printed the reason.
+        if form == "json":
+            click.echo(json.dumps(refused(refusals, checkout.files, checkout.commit, checkout.where)))
+        sys.exit(RefusedError.exit_code)
     found = explain_requirements(resolution, checkout.record, assignment, requirement)
     if requirement is not None and field is not None:
         parts = (*found[0].parts, *asks_of(resolution, assignment, requirement))

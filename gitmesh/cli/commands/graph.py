@@ -28,16 +28,17 @@ def graph(assignment: str | None, repo: Path | None, form: str) -> None:
     Dashed is what comes with a credential or waits for an answer. In a large picture a module on many nodes
     is one box; JSON has everything. Exit code 3: the mesh is refused, which is said instead.
     """
-    from gitmesh.cli.workspace.checkout import open_mesh
+    from gitmesh.cli.workspace.checkout import open_mesh, report_unreadable_files
     from gitmesh.report import graph as drawn
     from gitmesh.report import terminal
     from gitmesh.report.json import refused
 
     with report_errors_as(form):
-        checkout = open_mesh(repo)
+        checkout = open_mesh(repo, quiet=True)
         known = checkout.mesh.assignments
         resolution, refusals = checkout.resolve()
         if assignment is not None and assignment not in known:
+            report_unreadable_files(checkout)
             raise unknown_name_error("assignment", assignment, known, refusals)
     if refusals:
         if form == "json":

@@ -97,7 +97,7 @@ def _planned(
     from gitmesh.repo.git.approved_commit import approved_commit, newest_main
 
     say("reading head")
-    new = open_mesh(repo, head)
+    new = open_mesh(repo, head, quiet=True)
     if base and (".." in base or base in (f"origin/{new.mesh.branch}", *new.mesh.assignments)):
         message = f"`{base}` is no commit of the mesh's files; without BASE it is what the nodes run"
         raise CommandError(message, "gitmesh plan [BASE [HEAD]]")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.cli.errors import CommandError
+from gitmesh.cli.main import colourful
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
@@ -21,6 +23,8 @@ from gitmesh.repo.git.tree import open_staged, open_tree, unmerged
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.cache import Cache
 from gitmesh.repo.yaml.git_artifacts import unmerged_refusal
+
+_REPORTED = "gitmesh.reported_unreadable_files"
 
 
 class Checkout(Struct, frozen=True):
@@ -88,9 +92,15 @@ class Checkout(Struct, frozen=True):
         return replace(self, files=files, commit=None, mesh=mesh, refused=tuple(refused))
 
 
-def open_mesh(repo: Path | None, revision: str | None = None, *, staged: bool = False) -> Checkout:
+def open_mesh(
+    repo: Path | None, revision: str | None = None, *, staged: bool = False, quiet: bool = False
+) -> Checkout:
     """The mesh repo at `repo`, or around the current folder: as of `revision`, as its index has it where
-    `staged`, else as it lies there. Raises CommandError, RepoError."""
+    `staged`, else as it lies there. Raises CommandError, RepoError.
+
+    Working-tree files that cannot be loaded are reported on stderr. A command that prints all refusals itself
+    passes `quiet`.
+    """
     folder = _top(repo, revision)
     tree = open_staged(folder) if staged else open_tree(folder, revision)
     cache = Cache.of(folder)
@@ -103,7 +113,7 @@ def open_mesh(repo: Path | None, revision: str | None = None, *, staged: bool = 
         unmarked = tree.files.keys() - {each.at.file for each in refused if each.code is Code.FILE_CONFLICT}
         refused = [*refused, *map(unmerged_refusal, unmerged(folder, unmarked))]
     refusals = (*tree.refusals, *refused)
-    return Checkout(
+    checkout = Checkout(
         folder=folder,
         files=tree.files,
         commit=tree.commit,
@@ -113,6 +123,22 @@ def open_mesh(repo: Path | None, revision: str | None = None, *, staged: bool = 
         where=where,
         warnings=tree.warnings,
     )
+    if revision is None and not quiet:
+        report_unreadable_files(checkout)
+    return checkout
+
+
+def report_unreadable_files(checkout: Checkout) -> None:
+    """Print why the loader left files out of the mesh, once per command. The command continues, because it
+    may be the one that repairs the file, or be needed during an outage."""
+    ctx = click.get_current_context(silent=True)
+    if not checkout.mesh.broken or ctx is None or ctx.resilient_parsing or ctx.meta.get(_REPORTED):
+        return
+    from gitmesh.report.terminal import render  # imported late to keep startup fast
+
+    ctx.meta[_REPORTED] = True
+    refusals, colour = sort_refusals(checkout.refused), colourful(sys.stderr)
+    click.echo(render(refusals, checkout.files, colour=colour, effect="results may be incomplete"), err=True)
 
 
 def _unchecked(folder: Path, mesh: Mesh, files: Mapping[str, bytes]) -> str:

@@ -58,6 +58,7 @@ def save_and_check(
     real = checkout.differing(changes)
     after = checkout.with_files(real) if real else checkout
     notes = [*notes, *_warnings(after, real)]
+    after.with_settings()  # an edit that repairs mesh.yaml is allowed
     write(checkout, real)
     rest = _left(checkout, after, set(changes), about)
     anyway = {each.message for each in _refusals(replace(after, record=EMPTY))} if rest else set()
