@@ -85,7 +85,9 @@ def compose(resolution: Resolution) -> dict[str, Declaration]:
             spec = replace(spec, bring=bring, stamps={name: stamps[name] for name in bring if name in stamps})
         for name, source in mesh.assignments[id_].awaited.items():
             command = (
-                None if source.node in revoked else import_command(mesh.name, specs, f"{id_}.{name}", source)
+                None
+                if source.node in revoked
+                else import_command(mesh.name, specs, f"{id_}.{name}", source, resolution.formats)
             )
             there = {each: how for each, how in {**spec.bring, name: command}.items() if how is not None}
             spec = replace(spec, moving={**spec.moving, name: source.where}, bring=there)
@@ -168,13 +170,15 @@ def _bring(
     }
     # Nobody copies from a machine that was stolen.
     origins = {name: at for name, at in {**sources, **entry.data_at}.items() if node_of(at) not in revoked}
-    mesh = resolution.mesh.name
+    mesh, formats = resolution.mesh.name, resolution.formats
     outside = {
-        name: "" if source.node in revoked else import_command(mesh, specs, f"{id_}.{name}", source) or ""
+        name: ""
+        if source.node in revoked
+        else import_command(mesh, specs, f"{id_}.{name}", source, formats) or ""
         for name, source in assignment.from_.items()
         if assignment.was_copied(name) and name not in (*entry.leaving, *entry.had)
     }
-    return outside | dict.fromkeys(sources, "") | copy_commands(mesh, specs, id_, origins, stamps)
+    return outside | dict.fromkeys(sources, "") | copy_commands(mesh, specs, id_, origins, stamps, formats)
 
 
 def _moving(entry: AssignmentRecord) -> dict[str, str]:

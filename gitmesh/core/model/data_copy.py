@@ -20,23 +20,26 @@ from gitmesh.core.model.declaration import (
     StampSpec,
     sole_secret,
 )
+from gitmesh.core.model.format_versions import V0_3, can_read
 from gitmesh.core.model.mesh import SourceDatabase
 
 HALF = "gitmesh_being_brought_over"
 """The table that a database of MariaDB has while it is loaded, which nothing can do in one transaction.
 Nobody is started on one that has it."""
-WHOLE_MARIADB = (
-    "--single-transaction --routines --events --default-character-set=utf8mb4 --max-allowed-packet=1G "
+_MARIADB_CONTENT = (
+    "--routines --events --default-character-set=utf8mb4 --max-allowed-packet=1G "
     r"--loose-dump-history --where=1\ LIMIT\ 9223372036854775807"
 )
 """Else MySQL 5.7's dump writes `?` for an emoji, and MariaDB's ends at a row of 24 MB and leaves out the past
 of tables that keep theirs. `loose`: MySQL's, and its own before 10.11, only warn of that option. Without
 a `LIMIT` of its own, each table would end unsaid at the server's `sql_select_limit`."""
+WHOLE_MARIADB = f"--lock-tables {_MARIADB_CONTENT}"
+"""Options for a complete and consistent dump. `--single-transaction` would protect only InnoDB tables."""
 STAMPS = "var/lib/gitmesh/stamps"
 """Where the consumer's node has the stamp, by requirement, of what another kind of server has."""
 _PLAIN = re.compile(r"[A-Za-z0-9_./-]*", re.ASCII)
 """Text of a module that no shell reads as anything else."""
-_PG_DUMP = "pg_dump --username={login} --create --no-tablespaces {name}"
+_PG_DUMP = "pg_dump --username={login} --create --no-tablespaces{quoting} {name}"
 
 
 class _Programs(Struct, frozen=True):
@@ -56,10 +59,12 @@ _PROGRAMS = {
         stamp="psql --username={login} -d postgres -qc 'ALTER DATABASE {name} SET gitmesh.stamp = {stamp}'",
     ),
     "mariadb": _Programs(
-        dump=f"sh -c 'MYSQL_PWD={{password}} mariadb-dump --user={{login}} {WHOLE_MARIADB} "
+        dump=f"sh -c 'MYSQL_PWD={{password}} mariadb-dump --user={{login}} {{locking}} {_MARIADB_CONTENT} "
         "--databases {name}'",
+        # An import stops the writers first, so it needs no table locks. Those would fail on a view whose
+        # definer no longer exists, which the restore repairs.
         outside=r"sh -c 'MYSQL_PWD={password} \$(command -v mariadb-dump || echo mysqldump) --user={login} "
-        f"{WHOLE_MARIADB} --no-tablespaces --databases {{name}}'",
+        f"--single-transaction {_MARIADB_CONTENT} --no-tablespaces --databases {{name}}'",
         stamp="sh -c 'MYSQL_PWD={password} mariadb --user={login} "
         r"-e SET\ sql_mode=0\;ALTER\ DATABASE\ {name}\ COMMENT\ \\\"{stamp}\\\"'",
     ),
@@ -103,6 +108,7 @@ def copy_commands(
     id_: str,
     origins: Mapping[str, str],
     stamps: Mapping[str, StampSpec] | None = None,
+    formats: str = V0_3,
 ) -> dict[str, str]:
     """By requirement of an assignment, the command that brings its data from the provider in `origins`; none
     where no program of the server does that. `mesh` is the mesh's name, `specs` are all assignments. A copy
@@ -113,7 +119,7 @@ def copy_commands(
             old, new = (server_of(mesh, specs, each, contract) for each in (origin, provider))
             if old is not None and new is not None:
                 then = f" && {stamps[name].command}" if stamps and name in stamps else ""
-                dump = _inside(old, _PROGRAMS[old.adapter].dump, name=consumer.as_)
+                dump = _inside(old, _PROGRAMS[old.adapter].dump, name=consumer.as_, **_dump_options(formats))
                 found[name] = f'{dump} | ssh root@{new.node} "gitmesh restore {consumer.to} -"{then}'
     return found
 
@@ -130,7 +136,7 @@ def stamp_of(mesh: str, specs: Mapping[str, AssignmentSpec], to: str, stamp: str
 
 
 def import_command(
-    mesh: str, specs: Mapping[str, AssignmentSpec], to: str, source: SourceDatabase
+    mesh: str, specs: Mapping[str, AssignmentSpec], to: str, source: SourceDatabase, formats: str = V0_3
 ) -> str | None:
     """The command that stops what writes to `source`, copies it for the requirement `to`, and only then stops
     its server; None where no program of the server does that."""
@@ -139,7 +145,7 @@ def import_command(
             password = rf"\${source.password_in}" if source.password_in else ""
             password = rf"\$(cat {password})" if password.endswith("_FILE") else password
             dump = _PROGRAMS[new.adapter].outside.format(
-                login=source.user, password=password, name=source.database
+                login=source.user, password=password, name=source.database, **_dump_options(formats)
             )
             load = f'ssh root@{new.node} "gitmesh restore {to} - --database={source.database}"'
             steps = (
@@ -149,6 +155,14 @@ def import_command(
             )
             return " && ".join(filter(None, steps))
     return None
+
+
+def _dump_options(formats: str) -> dict[str, str]:
+    """The commands are published, so an audit must be able to reproduce those of earlier formats."""
+    if not can_read(formats, V0_3):
+        return {"quoting": "", "locking": "--single-transaction"}
+    # The target server may reserve more words than the source, such as `system_user` from PostgreSQL 16.
+    return {"quoting": " --quote-all-identifiers", "locking": "--lock-tables"}
 
 
 def _inside(server: DatabaseServer, program: str, **words: str) -> str:

@@ -118,6 +118,11 @@ class ClusterServer(Struct, frozen=True):
         statement = f"SELECT json_agg(name) FROM ({query}) AS found (name)"  # noqa: S608 - this file's own
         return set(json.loads(self.shell('sql -c "$1"', statement, database=database).strip() or "[]"))
 
+    def analyse(self) -> None:
+        """Collect planner statistics in every database. `vacuumdb` would skip partitioned tables."""
+        for database in sorted(self.names(_DATABASES)):
+            self.shell("sql -c ANALYZE", database=database)
+
     def stop(self) -> None:
         """End it, and wait until all is written."""
         podman("stop", f"--time={NO_LIMIT}", self.container, limit=NO_LIMIT)
@@ -165,7 +170,7 @@ def load_dump(old: ClusterServer, new: ClusterServer) -> Iterator[str]:
         if lacking := old.names(_TABLES, database) - new.names(_TABLES, database):
             raise ContainerError(f"the table {_listed(lacking)} of {database} did not come along")
     yield "analyses them"
-    new.shell("vacuumdb -w --all --analyze-only --quiet")
+    new.analyse()
 
 
 def settings_left_behind(old: ClusterServer, new: ClusterServer) -> Iterator[str]:

@@ -24,7 +24,8 @@ containers:
     mounts:
       /var/lib/postgresql/data: data
     publish: [sql]
-    health: {command: [pg_isready, -U, postgres], within: 60s}
+    # Check over TCP: the image's temporary initialisation server also responds on the socket.
+    health: {command: [pg_isready, -h, 127.0.0.1, -U, postgres], within: 60s}
 provides:
   postgres-database:
     # What the image brings along. A consumer that asks for another extension is told so.
