@@ -8,7 +8,7 @@ that no git host leaves one out unseen.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import groupby, pairwise
 from pathlib import Path
@@ -73,6 +73,16 @@ class SecretHistory(Struct):
             )
 
 
+class RotationRequest(Struct, frozen=True):
+    """The deploy that first requested a generation of a secret, with the secret's provider and its count
+    of `fresh` starts at that time."""
+
+    approval_seq: int
+    issued: int
+    applier: str | None
+    begun: int
+
+
 class _PastDeploy(Struct, frozen=True):
     """One deploy: its commit in the repository `cache`, its number, and under which root and approval."""
 
@@ -81,6 +91,8 @@ class _PastDeploy(Struct, frozen=True):
     seq: int
     root: int
     approval: str
+    approval_seq: int
+    issued: int
 
 
 def received_by_node(origin: Origin, names: Collection[str]) -> SecretHistory:
@@ -163,6 +175,32 @@ class DeployHistory:
     def of_node(self, name: str) -> SecretHistory:
         """As `received_by_node`."""
         return _of_node(self.roots, self._deploys, SecretHistory(), [name])
+
+    def find_requests(self, generations: Mapping[str, int]) -> dict[str, RotationRequest]:
+        """Return the request for each of `generations` that is deployed, keyed by `Record.known_as`."""
+        found, pending = dict[str, RotationRequest](), generations
+        for deploy, (slice_, record) in self._vault_slices() if pending else ():
+            requested = {}
+            for id_, entry in slice_["secrets"].items():
+                known = _known_as(record, id_)
+                if pending.get(known) == entry["generation"]:
+                    requested[known] = entry["generation"]
+                    counts = record["assignments"].get(entry["assignment"], {}).get("begun", {})
+                    begun = counts.get(id_.rpartition(".")[2], 0)
+                    found[known] = RotationRequest(
+                        deploy.approval_seq, deploy.issued, entry.get("applier"), begun
+                    )
+            if not (pending := requested):
+                break
+        return found
+
+    def _vault_slices(self) -> Iterator[tuple[_PastDeploy, tuple[Json, Json]]]:
+        """Yield each deploy that changed the vault's slice, newest first, with that slice and the record."""
+        vaults = {each.version: each.roles.vault.node for each in self.roots}
+        for node, deploys in groupby(self._deploys, lambda each: vaults.get(each.root, "")):
+            runs = groupby(_named(list(deploys), node), lambda each: each[1])
+            changes = [list(run)[-1][0] for blob, run in runs if blob is not None]
+            yield from zip(changes, _approved(changes, node), strict=True)
 
     def leaving(self, mesh: Mesh) -> list[str]:
         """The nodes of the deploy that stands which `mesh` has under no name."""
@@ -247,7 +285,15 @@ def _deploys(remote_state: RemoteState, found: SecretHistory) -> Sequence[_PastD
         payload = deploy.payload
         last, wanted, seq = wanted, payload["prev"], payload["seq"]
         deploys.append(
-            _PastDeploy(remote_state.cache, commit, seq, payload["root_version"], payload["approval_sha256"])
+            _PastDeploy(
+                cache=remote_state.cache,
+                commit=commit,
+                seq=seq,
+                root=payload["root_version"],
+                approval=payload["approval_sha256"],
+                approval_seq=payload["approval_seq"],
+                issued=payload["issued"],
+            )
         )
     if wanted:
         found.gap = f"the deploy branch lacks what was deployed before number {seq}"

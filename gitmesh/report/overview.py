@@ -32,6 +32,7 @@ _DOCTOR = Hint("gitmesh doctor", "{node}")
 _VAULT = Hint("gitmesh vault status", "{vault}")
 _HELPS: Mapping[Reason, Sequence[Hint]] = {
     Reason.NODE_REVOKED: (Hint("gitmesh what-if {node}"),),
+    Reason.CREDENTIAL_EXPOSED: (_VAULT,),
     Reason.NODE_SILENT: (_DOCTOR, Hint("gitmesh what-if {node}")),
     Reason.NODE_UNREPORTED: (_DOCTOR,),
     Reason.DISK_FULL: (Hint("df -h", "{node}"),),

@@ -101,6 +101,8 @@ class RotationProgress(Struct, frozen=True):
     waits_on: Mapping[str, str]
     silent: bool = False
     leaves: str = ""
+    exposed: bool = False
+    """whether the old value is revoked, so that the rotation cannot be abandoned"""
 
     def __str__(self) -> str:
         nodes = [f"{node} ({why})" if why else node for node, why in self.waits_on.items()]
@@ -109,6 +111,8 @@ class RotationProgress(Struct, frozen=True):
     @property
     def ways(self) -> Sequence[Hint]:
         """What a person can do who does not want to wait, each with its command."""
+        if self.exposed and not self.leaves:
+            return []
         without = Hint(
             f"gitmesh rotate {self.secret} --emergency", remark="go on without machines that are silent"
         )
@@ -119,7 +123,7 @@ class RotationProgress(Struct, frozen=True):
                 remark=f"stay with {self.leaves}",
             )
         return [
-            *([without] if self.silent else []),
+            *([without] if self.silent and not self.leaves else []),
             *([abandoned] if self.phase in (Phase.ENSURE, Phase.MOVE) else []),
         ]
 

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from gitmesh.core.model.declaration import MESH
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.rotation import (
+    MAX_AGE_SPREAD,
     Parties,
     Phase,
     RotationState,
@@ -50,6 +51,17 @@ class RotationDriver(Struct, frozen=True):
     now: int
     asked: set[str] = field(default_factory=set)
 
+    def is_forced(self, secret: str) -> bool:
+        """Return whether the current value is revoked, so that no reader may keep it alive (D3).
+
+        Any node under `cut-off` counts, because the reader may have moved since the entry was written.
+        """
+        return bool(self.orders.secrets[secret].cut_off) and secret in self.asked
+
+    def is_abandoned(self, secret: str) -> bool:
+        """Return whether the rotation is abandoned. A forced rotation cannot be."""
+        return bool(self.orders.secrets[secret].abandon) and not self.is_forced(secret)
+
     def parties(self, secret: str) -> Parties:
         """Who has to do with it by the newest approval; a reader that is revoked, has never enrolled or is
         cut off is not waited for."""
@@ -57,6 +69,8 @@ class RotationDriver(Struct, frozen=True):
         # An emergency is one rotation: the next one that begins by itself waits for everybody again.
         gone = frozenset(spec.cut_off or () if secret in self.asked else ())
         node = node_of(spec.assignment)
+        if spec.applier is not None:
+            gone -= {node}  # a provider on the reader's node still has to remove the old login
         roles = {each.node: each.role for each in spec.recipients or () if each.node not in gone}
         if spec.applier is None:
             # A registry's credential has no server in the mesh at which a node would change it.
@@ -65,6 +79,10 @@ class RotationDriver(Struct, frozen=True):
         appliers = frozenset(each for each, role in roles.items() if role is SecretRole.APPLY)
         # One node may be both: its role then is to apply.
         readers = frozenset({node} & roles.keys() & self.orders.readers().keys())
+        # After a change of provider, the reader's confirmation proves that its data has arrived (D9).
+        changes_provider = secret.rpartition(".")[2] in self.orders.record.of(spec.assignment).leaving
+        if self.is_forced(secret) and not changes_provider:
+            readers = frozenset()
         return Parties(appliers, readers, in_place=spec.rotation == "in-place")
 
     def due(self, secret: str, stored_value: StoredValue) -> str:
@@ -78,7 +96,7 @@ class RotationDriver(Struct, frozen=True):
             return ""
         if before is not None and before.by is not None and before.by != spec.applier:
             return f"{spec.applier} serves it now"
-        if spec.abandon:
+        if self.is_abandoned(secret):
             return ""
         if spec.generation > stored_value.generation:
             return f"rotation {spec.generation} was asked for"
@@ -128,7 +146,7 @@ class RotationDriver(Struct, frozen=True):
     def step(self, secret: str, state: RotationState, version: int) -> RotationState:
         """The next phase of a secret, whose current value gets the number `version` where readers go back."""
         spec, before = self.orders.secrets[secret], self.states.get(secret)
-        if spec.abandon and before is not None and before.by == spec.applier:
+        if self.is_abandoned(secret) and before is not None and before.by == spec.applier:
             state = abandon(state, version)
         moves = before is not None and before.by not in (None, spec.applier)
         if moves and spec.rotation == "never" and spec.applier is not None and state.current is not None:
@@ -186,7 +204,7 @@ def _spread(secret: str, max_age: int) -> int:
     """The age at which this secret's turn is: between nine tenths of the greatest and all of it, so that what
     was made on one day is not rotated on one day."""
     part = int.from_bytes(hashlib.sha256(secret.encode()).digest()[:2], "big") / 65536
-    return int(max_age * (1 - part / 10))
+    return int(max_age * (1 - part * MAX_AGE_SPREAD))
 
 
 def slots_to_keep(before: RotationState | None, after: RotationState) -> set[Slot]:

@@ -277,7 +277,7 @@ class StoreUpdate:
                 self.numbers.newest[secret] = kept.version
             # What was asked for and given up is not begun again; where git asks for less than before, since a
             # commit was taken back or the assignment was away, the next one that it asks for counts.
-            bound = max if approved.abandon else min
+            bound = max if self._rotation_driver.is_abandoned(secret) else min
             kept = replace(kept, generation=bound(kept.generation, approved.generation))
             slots = {**slots, state.current.slot: kept}
         if state != before:

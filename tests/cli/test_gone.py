@@ -201,7 +201,7 @@ def test_a_machine_whose_file_is_removed_is_named_until_it_is_revoked(world: Wor
     assert MOVED in (said := status(world)) and "gitmesh node revoke athens" in said
     assert MOVED in run(world, "node", "revoke", "athens")
     assert asked(world)[MOVED] == 1
-    assert "revoke" not in approved(world) + status(world)
+    assert "gitmesh node revoke" not in approved(world) + status(world)
     assert gitmesh("node", "revoke", "nowhere", "--repo", world.mesh).exit_code == 2
 
 

@@ -84,8 +84,8 @@ def test_consumers_follow_a_provider_that_moves(mesh: Path) -> None:
 @pytest.mark.rule("G8")
 def test_acts_and_handed_values_follow(mesh: Path) -> None:
     (mesh / GITEA).write_text(FILES[GITEA] + "uses: [relay]\n")
-    asked = "{0}: 3\nabandon: [{0}]\ncut-off: {{{0}: [athens]}}\n"
-    (mesh / "rotations.yaml").write_text(asked.format("gitea@athens.database"))
+    asked = "{0}: 3\nabandon: [{0}]\ncut-off: {{{0}: [{1}]}}\n"
+    (mesh / "rotations.yaml").write_text(asked.format("gitea@athens.database", "athens"))
     (mesh / "handed").mkdir()
     (mesh / "handed/gitea@athens.relay.yaml").write_text("id: ENC[x]\nvalue: ENC[y]\nsops: {}\n")
     assert gitmesh("move", "gitea@athens", "sparta").exit_code == 0

@@ -68,7 +68,7 @@ def test_what_moved_away_is_asked_for_anew_once_and_its_sessions_end(world: Worl
     assert done.exit_code == 0, done.output
     assert "may have received more" not in done.output
     first = asked(world)
-    assert (first[MOVED], first["cut-off"][MOVED]) == (1, [])
+    assert (first[MOVED], first["cut-off"][MOVED]) == (1, ["delphi"])
     assert gitmesh("check", "--repo", world.mesh).exit_code == 0
     for _ in range(2):
         deploy(world, "athens is stolen")

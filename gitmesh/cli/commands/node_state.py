@@ -158,7 +158,7 @@ def revoke(name: str, repo: Path | None, form: str) -> None:
 
     Every secret that it ever received is named, wherever that is used by now, and all of the mesh where it
     was the vault's: new values are asked for in rotations.d/ where the vault makes them; the rest is a
-    person's to change. Nothing waits for the machine that is gone.
+    person's to change. Old logins are removed without waiting for the services that use them.
 
     NAME may be a node whose file was removed, as that of a machine which is given back or sold.
     """

@@ -8,7 +8,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from gitmesh.cli.errors import CommandError, UsageError, did_you_mean, not_found_error, unknown_name_error
+from gitmesh.cli.errors import (
+    CommandError,
+    RefusedError,
+    UsageError,
+    did_you_mean,
+    not_found_error,
+    unknown_name_error,
+)
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.workspace import completers
 from gitmesh.cli.workspace.options import format_option, repo_option
@@ -49,6 +56,7 @@ def rotate(
     second login, every reader moves to it and signs in, and then the old one goes; `gitmesh status` says whom
     that waits on. One that is asked for while another runs comes after it.
     """
+    from gitmesh.cli.nodes.mesh_status import fetch_exposed_secrets
     from gitmesh.cli.workspace.behind_main import open_to_edit
 
     with report_errors_as(form):
@@ -58,6 +66,10 @@ def rotate(
         resolution, refused = checkout.resolve()
         secrets = resolution.secrets
         chosen = _chosen(secrets, names, all_of, refused)
+        exposed = sorted(fetch_exposed_secrets(checkout, resolution).intersection(chosen))
+        if abandon and exposed:
+            message = f"the rotation of {', '.join(exposed)} replaces a revoked value and cannot be abandoned"
+            raise RefusedError(message, "gitmesh explain credential-exposed")
         if abandon:
             note = f"the next one is asked for as before, and ends this: gitmesh rotate {chosen[0]}"
             _finish(checkout, {("abandon", each): True for each in chosen}, chosen, form, note)
@@ -69,6 +81,7 @@ def rotate(
         edits: dict[Keys, Json] = {(each,): next_ for each, next_ in _generations(checkout, chosen).items()}
         edits |= {("abandon", each): None for each in chosen}
         edits |= {("cut-off", each): silent.get(each, []) if emergency else None for each in chosen}
+        edits |= {("cut-off", each): [node_of(each)] for each in exposed if secrets[each].applier}
         _finish(checkout, edits, chosen, form, "once it is deployed, see whom it waits on: gitmesh status")
 
 
@@ -128,7 +141,7 @@ def _generations(checkout: Checkout, chosen: Iterable[str]) -> dict[str, int]:
 
 def _silent(repo: Path | None, chosen: Iterable[str]) -> dict[str, list[str]]:
     """By secret, the machine that reads it and of which nothing is known."""
-    from gitmesh.cli.nodes.mesh_status import collect_status  # here, since only an emergency asks nodes
+    from gitmesh.cli.nodes.mesh_status import collect_status
 
     gone = {each.node for each in collect_status(repo).nodes if each.age is None or each.silent}
     readers = {name: node_of(name) for name in chosen}

@@ -39,7 +39,7 @@ class Exposure(Struct):
     waiting: list[str] = field(default_factory=list)
     """of what is assigned nowhere, whose data is kept with it: it comes back with that"""
     at_once: set[str] = field(default_factory=set)
-    """of `made`, the logins whose open sessions may be a thief's, and that no revoked node tells"""
+    """the logins whose old value is removed, with its sessions, without waiting for their reader"""
     unknown: str = ""
     """why it may be more than this"""
 
@@ -54,7 +54,7 @@ def received_by_node(checkout: Checkout, name: str) -> Exposure:
     if node is not None and node.state != "revoked":
         vault = node_of(resolution.holders.get("mesh-vault", ""))
         current = set(resolution.secrets if name == vault else compose(resolution)[name].secrets)
-    return classify_exposure(resolution, history, current, name)
+    return classify_exposure(resolution, history, current)
 
 
 def received_by_person(checkout: Checkout, keys: Collection[str]) -> Exposure:
@@ -103,7 +103,7 @@ def _history(checkout: Checkout, read: Callable[[Origin], SecretHistory]) -> Sec
 
 
 def classify_exposure(
-    resolution: Resolution, history: SecretHistory, current: Collection[str] = (), node: str = ""
+    resolution: Resolution, history: SecretHistory, current: Collection[str] = ()
 ) -> Exposure:
     """By what has to happen with each; `current` are those that this commit gives out to the same."""
     mesh, known_as = resolution.mesh, resolution.record.known_as
@@ -126,21 +126,21 @@ def classify_exposure(
             if gone.kind is SecretKind.MADE and gone.applier is None and is_kept:
                 found.waiting.append(gone.id)
         elif secret.handed is None:
-            _sort(found, secret, generation, mesh, node)
+            _sort(found, secret, generation, mesh)
     return found
 
 
-def _sort(found: Exposure, secret: ResolvedSecret, generation: int, mesh: Mesh, node: str) -> None:
+def _sort(found: Exposure, secret: ResolvedSecret, generation: int, mesh: Mesh) -> None:
     """Put a secret of today where it belongs, of which `generation` was received."""
     if secret.rotation == "never":
         (found.issued if secret.kind == "issued" else found.kept).append(secret.id)
         return
+    if secret.applier is not None:
+        found.at_once.add(secret.id)  # even if a rotation was requested since: it may still be waiting
     requested = mesh.rotations.get(secret.id, 0)
     if requested > generation and secret.id not in mesh.abandon:
         return  # another was asked for since
     found.made[secret.id] = max(requested, generation) + 1
-    if secret.applier is not None and node_of(secret.assignment) != node:
-        found.at_once.add(secret.id)
 
 
 # --- what is written, and what is said -----------------------------------------------------------------
@@ -149,12 +149,11 @@ def _sort(found: Exposure, secret: ResolvedSecret, generation: int, mesh: Mesh, 
 def request_rotations(checkout: Checkout, exposure: Exposure) -> dict[str, bytes | None]:
     """The files with a new generation of everything that can have another value; nothing where there is
     no such thing. Raises CommandError where it can't be edited by program."""
-    if not exposure.made:
-        return {}
     edits: dict[Keys, Json] = {(id_,): generation for id_, generation in exposure.made.items()}
     edits |= {("abandon", id_): None for id_ in exposure.made}
-    edits |= {("cut-off", id_): list(checkout.mesh.cut_off.get(id_, ())) for id_ in sorted(exposure.at_once)}
-    return with_entries(checkout, "rotations", edits)
+    cut_off = checkout.mesh.cut_off
+    edits |= {("cut-off", id_): [node_of(id_)] for id_ in sorted(exposure.at_once) if not cut_off.get(id_)}
+    return with_entries(checkout, "rotations", edits) if edits else {}
 
 
 def stolen_key_advice(checkout: Checkout, keys: Collection[str]) -> list[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -12,20 +12,23 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.cli.errors import CommandError
+from gitmesh.cli.keys.exposed_credentials import find_exposed_credentials
 from gitmesh.cli.nodes.missing_inputs import find_missing_inputs, index_of
 from gitmesh.cli.nodes.unpublished import check_unpublished
 from gitmesh.cli.nodes.went_back import went_back
 from gitmesh.cli.workspace.checkout import Checkout, open_mesh
-from gitmesh.cli.workspace.clone import access_from, origin_of, remote_branch_files, scratch_repo
+from gitmesh.cli.workspace.clone import access_from, open_origin, origin_of, remote_branch_files, scratch_repo
 from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.core.model.frozen_text import has_verification_code
 from gitmesh.core.model.heartbeat import is_staggered
 from gitmesh.core.model.mesh import Node
 from gitmesh.core.model.record import EMPTY, Record
+from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.content import approved_record, approved_slice
 from gitmesh.deploy.remote_state import deployed_root, last_valid_head, newest_root
 from gitmesh.deploy.run import merge_approves
+from gitmesh.deploy.secret_history import DeployHistory
 from gitmesh.repo.git.approved_commit import approved_commit
 from gitmesh.repo.git.objects import MalformedCommitError, read_files
 from gitmesh.repo.git.run import Access, RemoteError, RepoError
@@ -56,6 +59,7 @@ from gitmesh.trust.counters import Counters
 from gitmesh.trust.declaration_bytes import read_declaration
 from gitmesh.trust.documents import NodeState, Report, Root, Slice
 from gitmesh.trust.errors import RESTORED, VerificationError, VerificationReason
+from gitmesh.trust.vault_index import VaultIndex
 from gitmesh.trust.verify import Bundle, Head, verify_report
 
 Files = Mapping[str, bytes]
@@ -107,6 +111,15 @@ class PublishedMesh(Struct, frozen=True):
     def nodes(self) -> set[str]:
         """Every node that the deploy branch has a declaration for."""
         return {path.split("/")[1] for path in self.branch if path.startswith("nodes/")}
+
+    def indexes(self) -> Iterator[tuple[Slice, VaultIndex | None]]:
+        """Yield each approved slice with its verified vault index. A revoked node's index is outdated."""
+        for of in filter(None, map(self.slice, sorted(self.nodes()))):
+            index = None
+            if of.state is not NodeState.REVOKED:
+                with suppress(VerificationError):  # reported under its node
+                    index = index_of(of, self.head, self.mail.get(f"sealed/{of.node}", {}))
+            yield of, index
 
     def answers(self, node: str) -> dict[str, bytes]:
         """What each providing node answers `node`."""
@@ -225,8 +238,20 @@ def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshSt
     if not any(each.alarm for each in nodes):
         warnings += went_back(there.checkout.folder, mesh.branch, head.deploy, there.main)
     newest = max(newest_root(there.checkout.files).root, head.trusted.root, key=lambda root: root.version)
-    expiries, rotations = list(_expiries(head, newest)), _rotations(there, nodes)
-    conditions = [*of_main, *(escalate_overdue(rotation_condition(each), now) for each in rotations)]
+    exposed = []
+    vault = there.slice(head.trusted.root.roles.vault.node)
+    if revoked or (vault and any(each.cut_off for each in vault.secrets.values())):
+        try:
+            exposed = _exposed_credentials(there, credentials)
+        except (CommandError, VerificationError, RepoError, OSError) as error:
+            warnings.append(f"could not check whether revoked credentials still work: {error}")
+    expiries = list(_expiries(head, newest))
+    rotations = _rotations(there, nodes, {each.subject for each in exposed})
+    conditions = [
+        *of_main,
+        *exposed,
+        *(escalate_overdue(rotation_condition(each), now) for each in rotations),
+    ]
     if gone := expired(expiries, now):
         message = f"has expired, and nodes keep running what they accepted: {gone.command}"
         conditions.append(Condition(gone.what, Reason.EXPIRED, message, Severity.FAILED, gone.at))
@@ -250,22 +275,39 @@ def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshSt
     )
 
 
-def _rotations(there: PublishedMesh, nodes: Sequence[NodeStatus]) -> tuple[RotationProgress, ...]:
+def fetch_exposed_secrets(checkout: Checkout, resolution: Resolution) -> set[str]:
+    """Return the secrets whose revoked value may still work, including revocations that only `checkout`
+    has. If origin cannot be read, every forced rotation counts as unfinished."""
+    forced = {id_ for id_, nodes in checkout.mesh.cut_off.items() if nodes}
+    if forced or any(each.state == "revoked" for each in checkout.mesh.nodes.values()):
+        with suppress(CommandError, VerificationError, RepoError):
+            there = _published(checkout, None, mail=True)
+            return {each.subject for each in _exposed_credentials(there, None, resolution)}
+    return forced
+
+
+def _exposed_credentials(
+    there: PublishedMesh, credentials: Path | None, resolution: Resolution | None = None
+) -> list[Condition]:
+    """Check the secrets of `resolution` (default: main's) against the deploy history and the vault."""
+    origin = open_origin(there.checkout.folder, None, credentials, there.now, restored=False)
+    with origin.in_turn():
+        main = origin.look(readers=False)
+    indexes = [index for _, index in there.indexes() if index is not None]
+    return list(find_exposed_credentials(DeployHistory(main), resolution or main.resolve()[0], indexes))
+
+
+def _rotations(
+    there: PublishedMesh, nodes: Sequence[NodeStatus], exposed: Collection[str]
+) -> tuple[RotationProgress, ...]:
     """The rotations that run, as the vault's indexes have them."""
     indexes, roles = {}, {}
-    for node in nodes:
-        of, sealed = there.slice(node.node), there.mail.get(f"sealed/{node.node}", {})
-        if of is None:
-            continue
-        roles[node.node] = {secret: each.role for secret, each in of.secrets.items()}
-        try:
-            index = index_of(of, there.head, sealed)
-        except VerificationError:
-            continue  # said under its node
+    for of, index in there.indexes():
+        roles[of.node] = {secret: each.role for secret, each in of.secrets.items()}
         if index is not None:
-            indexes[node.node] = index.secrets
+            indexes[of.node] = index.secrets
     return tuple(
-        replace(each, leaves=there.record.of(of).leaving.get(name, ""))
+        replace(each, leaves=there.record.of(of).leaving.get(name, ""), exposed=each.secret in exposed)
         for each in running_rotations(indexes, roles, nodes, there.now)
         for of, _, name in [each.secret.partition(".")]
     )

@@ -8,6 +8,7 @@ from gitmesh.cli.errors import CommandError
 from gitmesh.cli.workspace.checkout import Checkout
 from gitmesh.cli.workspace.save_edits import edit_errors
 from gitmesh.core.model.format_versions import release_to_record
+from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import At
 from gitmesh.repo.load.drop_ins import SHARED, DropInEntry, Keys, effective_entries, entries, places
@@ -89,7 +90,8 @@ def rename_in_requests(
             assignment, _, requirement = keys[-1].rpartition(".")
             name, value = names.get(assignment, assignment), each.value
             if isinstance(value, list):
-                value = [(nodes or {}).get(node, node) for node in value]
+                renamed = {node_of(assignment): node_of(name or assignment), **(nodes or {})}
+                value = list(dict.fromkeys(renamed.get(node, node) for node in value))
             if name is not None and (name, value) != (assignment, each.value):
                 edits[(*keys[:-1], f"{name}.{requirement}")] = value
             if name != assignment:

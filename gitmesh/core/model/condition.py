@@ -38,6 +38,7 @@ class Reason(StrEnum):
     order explains the others, so that the most telling come first."""
 
     NODE_REVOKED = "node-revoked"
+    CREDENTIAL_EXPOSED = "credential-exposed"
     NODE_SILENT = "node-silent"
     NODE_PAUSED = "node-paused"
     NODE_UNREPORTED = "node-unreported"

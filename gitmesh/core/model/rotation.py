@@ -4,6 +4,7 @@ A credential that a provider applies has two logins. A rotation sets the one tha
 readers to it, and retires the other once nobody has that any more: at no moment does a reader hold a login
 that does not work. Who has to confirm is told anew at each step, so that a reader who came in between is
 waited for and one who left is not; nothing moves on because time has passed.
+The exception is a rotation that replaces a revoked credential, which waits for no reader.
 docs/rotation.md tells it for operators.
 """
 
@@ -17,6 +18,9 @@ from msgspec import Struct
 
 Slot = Literal["a", "b"]
 """Which of a secret's two values, and of its two logins; one that has a single value keeps it in `a`."""
+
+MAX_AGE_SPREAD = 0.1
+"""The fraction of its `max-age` by which a secret may be rotated early."""
 
 
 class Phase(StrEnum):

@@ -1,0 +1,88 @@
+"""Find the credentials that a revoked node or key received and that may still work (D3, G14).
+
+The vault's indexes give each secret's phase but not its generation. The deploy history supplies the rest: the
+generation that a node received, and the approval that first requested a later one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from gitmesh.core.model.condition import Condition, Reason, Severity
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.rotation import MAX_AGE_SPREAD, Phase
+from gitmesh.core.resolve.bindings import ResolvedSecret
+from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.deploy.secret_history import DeployHistory, RotationRequest
+from gitmesh.trust.vault_index import VaultIndex
+
+
+def find_exposed_credentials(
+    history: DeployHistory, resolution: Resolution, indexes: Sequence[VaultIndex]
+) -> Iterator[Condition]:
+    """Yield an error for each such credential. `indexes` are those of the nodes that are not revoked.
+    Raises `VerificationError` and `RepoError`."""
+    mesh, known_as = resolution.mesh, resolution.record.known_as
+    forced = {id_ for id_ in resolution.secrets if mesh.cut_off.get(id_) and mesh.rotations.get(id_)}
+    messages = dict.fromkeys(forced, "has a revoked value that works until its provider removes it")
+    unrequested = set()
+    for node, secret, received in _received_by_revoked_nodes(history, resolution):
+        requested = mesh.rotations.get(secret.id, 0)
+        is_next = requested == received + 1 and secret.id not in forced
+        message = f"still has the value that the revoked node {node} received"
+        fix = f": gitmesh node revoke {node}"
+        if requested <= received or (is_next and secret.id in mesh.abandon):
+            unrequested.add(secret.id)
+            messages[secret.id] = message + fix
+        elif is_next:
+            messages[secret.id] = message + (fix if secret.applier else "")
+    requests = history.find_requests(
+        {known_as(id_): mesh.rotations[id_] for id_ in messages.keys() - unrequested}
+    )
+    for id_, message in sorted(messages.items()):
+        request = requests.get(known_as(id_))
+        if request is None or not _is_replaced(resolution.secrets[id_], request, resolution, indexes):
+            since = request.issued if request else 0
+            yield Condition(id_, Reason.CREDENTIAL_EXPOSED, message, Severity.FAILED, since)
+
+
+def _received_by_revoked_nodes(
+    history: DeployHistory, resolution: Resolution
+) -> Iterator[tuple[str, ResolvedSecret, int]]:
+    """Yield node, secret and the last generation received, for the secrets that the vault can rotate."""
+    for name, node in sorted(resolution.mesh.nodes.items()):
+        # `node replace` also revokes, but deliberately keeps the secrets for the machine that enrols next.
+        if node.state != "revoked" or node.enrol is not None:
+            continue
+        received = history.of_node(name).had
+        for secret in resolution.secrets.values():
+            found = received.get(resolution.record.known_as(secret.id))
+            if found and secret.handed is None and secret.rotation != "never":
+                yield name, secret, found.generation
+
+
+def _is_replaced(
+    secret: ResolvedSecret, request: RotationRequest, resolution: Resolution, indexes: Sequence[VaultIndex]
+) -> bool:
+    """Return whether the vault has completed the requested rotation."""
+    holders = (each for each in indexes if secret.id in each.secrets)
+    index = max(holders, key=lambda each: each.issued, default=None)
+    if index is None:
+        return secret.applier is None  # no service in the mesh accepts it
+    if index.approval_seq < request.approval_seq:
+        return False
+    entry = index.secrets[secret.id]
+    return entry.phase == Phase.CURRENT or _has_later_cause(secret, request, resolution, entry.since or 0)
+
+
+def _has_later_cause(
+    secret: ResolvedSecret, request: RotationRequest, resolution: Resolution, since: int
+) -> bool:
+    """Return whether the rotation in progress is due to `max-age`, `fresh` or a change of provider."""
+    if secret.max_age is not None and since - request.issued >= secret.max_age * (1 - MAX_AGE_SPREAD):
+        return True
+    provider = resolution.mesh.nodes.get(node_of(request.applier or ""))
+    if provider is not None and provider.state == "revoked":
+        return False  # the requested rotation could not finish there
+    begun = resolution.record.of(secret.assignment).begun.get(secret.id.rpartition(".")[2], 0)
+    return (secret.applier, begun) != (request.applier, request.begun)
