@@ -157,7 +157,7 @@ class StoreUpdate:
         if kept.replaced and kept.value not in kept.replaced and self._now - kept.made_at < _NOTED:
             self.made.remarks.append(
                 f"{secret} got another value, and the vault keeps the one before; if its data needs that, "
-                "see docs/rotation.md, A key was replaced by mistake"
+                "see docs/how-to/rotate-secrets.md"
             )
 
     def _replaced(self, secret: str, last: StoredValue | None) -> tuple[Secret, ...]:

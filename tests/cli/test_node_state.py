@@ -159,9 +159,9 @@ def test_who_replaces_the_machine_that_has_git_is_told_of_the_restore(world: Wor
     world.write("contracts/git-account.yaml", contract.read_text())
     places = "place: {repo: /srv/git/hellas.git, ssh: /srv/git/.ssh}"
     world.write("assignments/delphi/gitmesh-git.yaml", f"holds: [mesh-git]\n{places}\n")
-    assert "The first machine is lost" not in node(world, "replace", "athens").output
+    assert "restore-the-first-node" not in node(world, "replace", "athens").output
     done = node(world, "replace", "delphi")
-    assert done.exit_code == 0 and "The first machine is lost" in done.stderr
+    assert done.exit_code == 0 and "restore-the-first-node" in done.stderr
 
 
 def replaced(world: World, name: str) -> Path:

@@ -233,7 +233,7 @@ def replace(name: str, host: str | None, token_file: Path | None, repo: Path | N
     if any(each.node == name and "mesh-git" in each.holds for each in checkout.mesh.assignments.values()):
         click.echo(
             f"warning: {name} has the mesh's git. If that is lost too, nothing can be pushed. Then restore "
-            "its backup on a bare machine instead: docs/operating.md, The first machine is lost",
+            "its backup on a bare machine instead: docs/how-to/disaster-recovery.md#restore-the-first-node",
             err=True,
         )
     # Its epoch stands in `keys`, which stay for that until the new ones come: revoked, they count for nobody.

@@ -5,7 +5,7 @@ readers to it, and retires the other once nobody has that any more: at no moment
 that does not work. Who has to confirm is told anew at each step, so that a reader who came in between is
 waited for and one who left is not; nothing moves on because time has passed.
 The exception is a rotation that replaces a revoked credential, which waits for no reader.
-docs/rotation.md tells it for operators.
+docs/concepts/rotation.md tells it for operators.
 """
 
 from __future__ import annotations
