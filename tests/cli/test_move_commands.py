@@ -89,7 +89,7 @@ def test_acts_and_handed_values_follow(mesh: Path) -> None:
     (mesh / "handed").mkdir()
     (mesh / "handed/gitea@athens.relay.yaml").write_text("id: ENC[x]\nvalue: ENC[y]\nsops: {}\n")
     assert gitmesh("move", "gitea@athens", "sparta").exit_code == 0
-    said = asked.format("gitea@sparta.database").encode()
+    said = asked.format("gitea@sparta.database", "sparta").encode()
     assert read("x", (mesh / "rotations.yaml").read_bytes()) == read("x", said)
     assert read("x", (mesh / MOVED).read_bytes())[0]["values"]["relay"] == "gitea@athens.relay"
 
