@@ -93,7 +93,7 @@ def compose(resolution: Resolution) -> dict[str, Declaration]:
             spec = replace(spec, moving={**spec.moving, name: source.where}, bring=there)
         at = mesh.assignments[id_].node
         on_node.setdefault(at, {})[id_] = _with_guards(spec, at) if spec.bring else spec
-    declarations = {}
+    declarations, peers = {}, _wireguard_peers(mesh)
     for name, node in sorted(mesh.nodes.items()):
         assignments = on_node.get(name, {})
         bare = Declaration(
@@ -104,7 +104,7 @@ def compose(resolution: Resolution) -> dict[str, Declaration]:
             root=node.root,
             hosts=hosts,
             assignments=assignments,
-            wireguard=_wireguard(mesh, name),
+            wireguard=_wireguard(node, peers),
             renamed=renamed if can_read(resolution.formats, V0_2) else {},
             registries=registries_of(mesh, name, assignments),
             purging=_purging(resolution, name),
@@ -114,16 +114,21 @@ def compose(resolution: Resolution) -> dict[str, Declaration]:
     return declarations
 
 
-def _wireguard(mesh: Mesh, name: str) -> WireGuardSpec | None:
-    """The node's peers: all others on WireGuard that have a key which counts."""
-    if not mesh.nodes[name].wireguard:
-        return None
-    peers = {
-        other: PeerSpec(each.keys.wireguard, each.address, each.endpoint)
-        for other, each in sorted(mesh.nodes.items())
-        if other != name and each.wireguard and each.state != "revoked" and each.keys and each.keys.wireguard
+def _wireguard_peers(mesh: Mesh) -> dict[str, PeerSpec]:
+    """Return every node that uses WireGuard and has a valid key."""
+    return {
+        name: PeerSpec(each.keys.wireguard, each.address, each.endpoint)
+        for name, each in sorted(mesh.nodes.items())
+        if each.wireguard and each.state != "revoked" and each.keys and each.keys.wireguard
     }
-    return WireGuardSpec(port_of(mesh.nodes[name].endpoint), peers)
+
+
+def _wireguard(node: Node, peers: Mapping[str, PeerSpec]) -> WireGuardSpec | None:
+    if not node.wireguard:
+        return None
+    others = dict(peers)
+    others.pop(node.name, None)
+    return WireGuardSpec(port_of(node.endpoint), others)
 
 
 def _with_guards(spec: AssignmentSpec, node: str) -> AssignmentSpec:

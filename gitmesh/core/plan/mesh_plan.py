@@ -82,10 +82,11 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
     """What deploying `new` over `old` does; neither may have refusals."""
     before_all, new_nodes = compose(old), compose(new)
     before, after = _versions(old), _versions(new)
+    removed = old.mesh.nodes.keys() - new.mesh.nodes.keys()
     renamed = {
         each.was: name
         for name, each in new.mesh.nodes.items()
-        if each.was in old.mesh.nodes.keys() - new.mesh.nodes.keys() and name not in old.mesh.nodes
+        if each.was in removed and name not in old.mesh.nodes
     }
     # A renamed machine is compared with itself.
     old_nodes = {renamed.get(node, node): _with_new_ids(each, renamed) for node, each in before_all.items()}

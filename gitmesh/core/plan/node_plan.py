@@ -97,10 +97,12 @@ def plan(
     `before` and `after` are the versions that each side asks of its secrets.
     """
     old, new = old or _NO_NODE, new or _NO_NODE
-    before, after = before or {}, after or {}
+    # The versions cover the whole mesh: reading all of them for each node would be quadratic.
+    ids = old.secrets.keys() | new.secrets.keys()
+    before = {id_: before[id_] for id_ in ids if before and id_ in before}
+    after = {id_: after[id_] for id_ in ids if after and id_ in after}
     # The vault keeps its value for a lower generation, and where nothing is handed any more, so that no
     # reader of it is made anew.
-    after = dict(after)
     for id_, old_version in before.items():
         version = after.get(id_, RequestedVersion())
         if version != old_version:
@@ -159,6 +161,8 @@ def _wireguard(old: Declaration, new: Declaration) -> Iterator[Step]:
     if (before and before.port) != (after and after.port):
         yield Step(Verb.CHANGE_NODE, "wireguard", (f"at UDP port {after.port}" if after else "goes",))
     old_peers, new_peers = before.peers if before else {}, after.peers if after else {}
+    if old_peers == new_peers:
+        return
     for name in sorted(old_peers.keys() | new_peers.keys()):
         if name not in new_peers:
             yield Step(Verb.CHANGE_NODE, f"peer {name}", ("goes",))
