@@ -140,6 +140,8 @@ def deploy_once(folder: Path, log: Path) -> None:
         done = Controller(folder / "controller.git", origin, key, int(time.time())).deploy()
     if done.refusals:
         raise SystemExit("the mesh is refused")
+    if done.held:
+        raise SystemExit(done.held.message)
     with log.open("a") as file:
         file.write(json.dumps(sum(took)) + "\n")
 

@@ -14,6 +14,7 @@ from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.deploy.blockers import find_blocker
 from gitmesh.deploy.content import bound_files, content
+from gitmesh.deploy.oversized import SHRINK_HINT, describe_oversized
 from gitmesh.deploy.pending import (
     WARN_BEFORE,
     ApprovalQueue,
@@ -222,6 +223,8 @@ class Reviewer(Struct, frozen=True):
         if awaited := find_blocker(there):
             raise UnsignableError(f"main can't be approved yet: {awaited.message}", awaited.command)
         files = bound_files(content(resolution, there.tree.files))
+        if oversized := describe_oversized(files):
+            raise UnsignableError(oversized, SHRINK_HINT)
         approval = self._approval(there, base, files, there.source, waits)
         if base.says(there, approval) and not self._ends(remote_state, base):
             return None

@@ -11,13 +11,13 @@ from contextlib import suppress
 
 from msgspec import Struct
 
+from gitmesh.core.model import size_limits
 from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import CANNOT_RUN
 from gitmesh.core.resolve.resolver import resolve
 from gitmesh.deploy.content import RECORD, approved_record, content, full_record, record_in, unsigned_files
 from gitmesh.deploy.pending import SPEC, same_content
-from gitmesh.deploy.publish import LIMIT
 from gitmesh.deploy.remote_state import Origin, newest_root, without_later_roots
 from gitmesh.deploy.replay import replayed_record
 from gitmesh.repo.git.log import main_line
@@ -33,7 +33,7 @@ from gitmesh.trust.envelope import DocumentKind, read_unverified, signed_by
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.people import CONTROLLER, People
 from gitmesh.trust.sshsig import VerifyingKey, verifying_keys
-from gitmesh.trust.verify import HEAD, Bundle, Head, verify_head
+from gitmesh.trust.verify import Bundle, Head, verify_head
 
 NEWEST = 0
 """The number that stands for whichever deploy is the newest."""
@@ -68,7 +68,7 @@ def audit(origin: Origin, number: int = NEWEST) -> AuditResult:
     with origin.in_turn():
         remote_state = origin.look(readers=False)
         kept = _find(origin, number)
-        files = read_files(origin.cache, kept.commit, LIMIT)
+        files = read_files(origin.cache, kept.commit, size_limits.RECORD)
         head = _verified(files, remote_state.roots)
         keys = verifying_keys(head.trusted.root.roles.approver.keys)
         signers = signed_by(files["approval.json"], DocumentKind.APPROVAL, keys)
@@ -116,14 +116,14 @@ def before_hasty_deploy(origin: Origin, commit: str, roots: Mapping[str, bytes])
     since = before.source.commit
     if approval.seq > before.seq + SKIPPED or len(main_line(origin.cache, since, approval.source.commit)) < 2:
         return None
-    files = read_files(origin.cache, commit, LIMIT)
+    files = read_files(origin.cache, commit, size_limits.RECORD)
     return _record(origin, _DeployCommit(commit, parent), _verified(files, roots), files)[0], since
 
 
 def _approval_at(origin: Origin, commit: str) -> Approval:
     """The approval in a commit of the deploy branch, not verified: `_record` holds it to the chain."""
-    blob = read_file(origin.cache, commit, "approval.json", HEAD) or b""
-    return unverified_document(Approval, blob, HEAD)
+    blob = read_file(origin.cache, commit, "approval.json", size_limits.HEAD) or b""
+    return unverified_document(Approval, blob, size_limits.HEAD)
 
 
 def _find(origin: Origin, number: int) -> _DeployCommit:
@@ -145,7 +145,7 @@ def _find(origin: Origin, number: int) -> _DeployCommit:
 
 def _number(origin: Origin, commit: str) -> int:
     """What a commit says that its deploy's number is."""
-    blob = read_file(origin.cache, commit, "deploy.json", HEAD)
+    blob = read_file(origin.cache, commit, "deploy.json", size_limits.HEAD)
     found = None if blob is None else read_unverified(blob, DocumentKind.DEPLOY).payload.get("seq")
     if not isinstance(found, int):
         raise VerificationError(VerificationReason.MALFORMED, "deploy: it has no number")
@@ -155,7 +155,7 @@ def _number(origin: Origin, commit: str) -> int:
 def _verified(files: Mapping[str, bytes], roots: Mapping[str, bytes]) -> Head:
     """The deploy's documents as they counted when it was made, under the one of `roots` of that time."""
     blob = files.get("deploy.json", b"")
-    payload = read_unverified(blob, DocumentKind.DEPLOY, HEAD).payload
+    payload = read_unverified(blob, DocumentKind.DEPLOY, size_limits.HEAD).payload
     version, issued = payload.get("root_version"), payload.get("issued")
     if not isinstance(version, int) or not isinstance(issued, int):
         raise VerificationError(VerificationReason.MALFORMED, "deploy: it names no root or no time")
@@ -175,9 +175,9 @@ def _record(
         return EMPTY, False
     if kept.before is None:
         return full_record(record_in(files), head.approval, files), True
-    before = read_files(origin.cache, kept.before, LIMIT)
-    deploy = read_unverified(before.get("deploy.json", b""), DocumentKind.DEPLOY, HEAD)
-    approval = read_unverified(before.get("approval.json", b""), DocumentKind.APPROVAL, HEAD)
+    before = read_files(origin.cache, kept.before, size_limits.RECORD)
+    deploy = read_unverified(before.get("deploy.json", b""), DocumentKind.DEPLOY, size_limits.HEAD)
+    approval = read_unverified(before.get("approval.json", b""), DocumentKind.APPROVAL, size_limits.HEAD)
     blob = before.get(RECORD, b"")
     # A renewal carries on the approval itself, anything else says which one it was made upon.
     chained = approval.digest in (head.approval.prev, head.approval_sha256)

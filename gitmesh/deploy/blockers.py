@@ -14,6 +14,7 @@ from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.seats import awaits_root
 from gitmesh.deploy.content import approved_slice, bound_files
 from gitmesh.deploy.irreversible import describe_readmission, readmission_hint, readmitted_nodes
+from gitmesh.deploy.oversized import SHRINK_HINT, describe_oversized
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.deploy.reports import nodes_behind
 from gitmesh.deploy.revocations import vault_is_gone
@@ -45,9 +46,10 @@ def find_blocker(there: RemoteState) -> Blocker | None:
 def held_by_nodes(
     origin: Origin, there: RemoteState, formats: str, files: Mapping[str, bytes]
 ) -> Blocker | None:
-    """What the nodes' reports have against the `files` that main gives, which are in these `formats`.
-    What stands already is renewed whatever they say, so that nobody is asked for it. Raises DamagedRepoError.
-    """
+    """Return why nodes could not read main's `files`: their size, or their `formats`. Files that are already
+    deployed are renewed without reading the nodes' reports. Raises DamagedRepoError."""
+    if oversized := describe_oversized(files):
+        return Blocker(oversized, SHRINK_HINT, refused=True)
     if formats == FIRST or bound_files(files).items() <= there.seen.files.items():
         return None
     return _unread(origin, there, formats)

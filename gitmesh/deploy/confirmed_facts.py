@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
+from gitmesh.core.model import size_limits
 from gitmesh.core.model.condition import Reason
 from gitmesh.core.model.confirmations import local_moves, not_started_fact
 from gitmesh.core.model.format_versions import FIRST, V0_2, can_read
@@ -17,7 +18,7 @@ from gitmesh.deploy.reports import SILENT, active_nodes, reports
 from gitmesh.repo.git.transport import DamagedRepoError, RepoError
 from gitmesh.trust.documents import Report
 from gitmesh.trust.moved_away import may_run
-from gitmesh.trust.verify import HEAD, Head
+from gitmesh.trust.verify import Head
 
 
 def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
@@ -109,7 +110,7 @@ def _had_key(report: Report, identity: str) -> bool:
 
 def _few(confirmed: Iterable[str]) -> tuple[str, ...]:
     """As many as a deploy has room for; the others come with a later one."""
-    found, room = [], HEAD // 2
+    found, room = [], size_limits.HEAD // 2
     for each in sorted(confirmed):
         room -= len(each) + 3
         if room >= 0:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from gitmesh.core.compose.declarations import compose
+from gitmesh.core.model import size_limits
 from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import Record, from_json, to_json
 from gitmesh.core.resolve.old_record import complete_record, is_supplement, supplement_paths
 from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.deploy.publish import LIMIT
 from gitmesh.deploy.slices import shards, slices
 from gitmesh.trust import canonical
 from gitmesh.trust.declaration_bytes import declaration_blob
@@ -70,7 +70,7 @@ def shard_digests(files: Mapping[str, bytes]) -> dict[str, str]:
 
 def record_in(files: Mapping[str, bytes]) -> Record:
     """The record among a deploy's files, held against no digest."""
-    return from_json(canonical.decode(files[RECORD], LIMIT))
+    return from_json(canonical.decode(files[RECORD], size_limits.RECORD))
 
 
 def approved_record(files: Mapping[str, bytes], head: Head) -> Record:

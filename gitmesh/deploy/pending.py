@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gitmesh.core.model import size_limits
 from gitmesh.deploy.content import RECORD, shard_digests
 from gitmesh.deploy.remote_state import Origin
 from gitmesh.repo.git.objects import MalformedCommitError, read_files, write_commit
@@ -21,7 +22,6 @@ from gitmesh.trust.documents import Approval, Role, Root, SourceCommit
 from gitmesh.trust.envelope import DocumentKind, read_unverified, signed_by
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.sshsig import VerifyingKey, raw_of, verifying_keys
-from gitmesh.trust.verify import HEAD
 
 APPROVAL = "refs/gitmesh/approval"
 FILE = "approval.json"
@@ -82,7 +82,7 @@ def fetch_pending(origin: Origin, root: Root, least: int) -> ApprovalQueue:
         return ApprovalQueue()
     commit = fetch(origin.cache, origin.url, [APPROVAL], access=origin.access).get(APPROVAL, "")
     try:
-        blobs = read_files(origin.cache, commit, HEAD) if commit else {}
+        blobs = read_files(origin.cache, commit, size_limits.HEAD) if commit else {}
     except MalformedCommitError:
         return ApprovalQueue(commit)
     found = [each for blob in blobs.values() if (each := _opened(blob, root)) is not None]
@@ -105,7 +105,7 @@ def _opened(blob: bytes, root: Root) -> PendingApproval | None:
 def open_pending(blob: bytes, role: Role) -> PendingApproval | None:
     """The approval in an envelope, None where none of the approvers signed it. Raises `VerificationError`."""
     signers = signed_by(blob, DocumentKind.APPROVAL, verifying_keys(role.keys))
-    opened = read_unverified(blob, DocumentKind.APPROVAL, HEAD)
+    opened = read_unverified(blob, DocumentKind.APPROVAL, size_limits.HEAD)
     approval = from_payload(Approval, opened.payload)
     return PendingApproval(approval, opened.digest, blob, signers, role) if signers else None
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from gitmesh.core.model import size_limits
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.repo.git.objects import (
     descends,
@@ -37,8 +38,6 @@ from gitmesh.trust.documents import FRESH_REF, WHOLE_REF, node_ref, shard_ref
 
 LAST_WHOLE, LAST_MAIN = "refs/last/whole", "refs/last/main"
 """The newest deploy and main seen, in the cache of whoever saw them: a backup of origin is older."""
-LIMIT = 1 << 28
-"""The longest file of a deploy, in bytes: the record of a large mesh."""
 _ALL_REFS = ResourceLimits(seconds=1800)
 """A mesh of 10,000 nodes has as many refs, which takes git minutes."""
 _MAIN = "refs/heads/main"
@@ -87,7 +86,7 @@ def fetch_deploy_refs(
         else fetch(cache, origin, sorted(listed), _ALL_REFS, access)
     )
     tip = next((refs[ref] for ref in (WHOLE_REF, *branch) if ref in refs), None)
-    return FetchedRefs(refs, tip, {} if tip is None else read_files(cache, tip, LIMIT))
+    return FetchedRefs(refs, tip, {} if tip is None else read_files(cache, tip, size_limits.RECORD))
 
 
 def small_refs(files: Mapping[str, bytes]) -> dict[str, dict[str, bytes]]:

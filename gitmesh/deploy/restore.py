@@ -7,9 +7,10 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
+from gitmesh.core.model import size_limits
 from gitmesh.core.model.record import EMPTY
 from gitmesh.deploy.audit import before_hasty_deploy
-from gitmesh.deploy.publish import LAST_MAIN, LAST_WHOLE, LIMIT, branch_refs, publish
+from gitmesh.deploy.publish import LAST_MAIN, LAST_WHOLE, branch_refs, publish
 from gitmesh.deploy.remote_state import Origin, RemoteState
 from gitmesh.deploy.replay import drafts_advice, first_deployed_command, replayed_record, says_first
 from gitmesh.deploy.reports import active_nodes, reports
@@ -36,7 +37,7 @@ def restore_deploy(origin: Origin, remote_state: RemoteState) -> tuple[str, ...]
         remote_state.head is not None and remote_state.head.deploy.seq >= remote_state.counters.deploy.seq
     ):
         return ()
-    files = read_files(origin.cache, whole, LIMIT)
+    files = read_files(origin.cache, whole, size_limits.RECORD)
     if (
         read_unverified(files["deploy.json"], DocumentKind.DEPLOY).digest
         != remote_state.counters.deploy.digest

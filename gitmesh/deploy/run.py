@@ -26,6 +26,7 @@ from gitmesh.deploy.blockers import (
 )
 from gitmesh.deploy.confirmed_facts import revertible_upgrades, with_reports
 from gitmesh.deploy.content import RECORD, SIGNED, approved_files, bound_files, content
+from gitmesh.deploy.oversized import SHRINK_HINT, describe_oversized
 from gitmesh.deploy.pending import ApprovalQueue, approval_of, fetch_pending, same_content
 from gitmesh.deploy.publish import branch_refs, publish
 from gitmesh.deploy.rebuild_approval import (
@@ -380,7 +381,12 @@ class Controller(Struct, frozen=True):
             confirmed=(remote_state.confirmed or None) if _same_record(remote_state, files) else None,
         )
         documents = {"approval.json": blob, "deploy.json": sign_document(deploy, [self.key])}
-        pushed = self._push(remote_state, {**files, **remote_state.roots, **documents}, deploy.seq)
+        complete = {**files, **remote_state.roots, **documents}
+        # An oversized deploy of an earlier release is still renewed, or it would expire on every node.
+        is_renewal = files.items() <= remote_state.seen.files.items()
+        if oversized := describe_oversized(documents if is_renewal else complete):
+            raise RepoError(oversized, SHRINK_HINT)
+        pushed = self._push(remote_state, complete, deploy.seq)
         self._seen.keep(
             replace(
                 remote_state.last,

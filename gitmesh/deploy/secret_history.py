@@ -15,6 +15,7 @@ from pathlib import Path
 
 from msgspec import Struct, field
 
+from gitmesh.core.model import size_limits
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.deploy.content import RECORD
 from gitmesh.deploy.irreversible import slice_in
@@ -28,7 +29,6 @@ from gitmesh.trust.documents import NodeState, Root, SecretKind, shard_of
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.people import is_person_key
-from gitmesh.trust.verify import HEAD
 
 
 class ReceivedSecret(Struct, frozen=True):
@@ -277,7 +277,7 @@ def _deploys(remote_state: RemoteState, found: SecretHistory) -> Sequence[_PastD
     wanted, last, seq = remote_state.head.deploy_sha256, "", remote_state.head.deploy.seq
     deploys = []
     for commit, blob in zip(commits, blobs, strict=True):
-        deploy = read_unverified(blob or b"", DocumentKind.DEPLOY, HEAD)
+        deploy = read_unverified(blob or b"", DocumentKind.DEPLOY, size_limits.HEAD)
         if deploy.digest == last:
             continue  # somebody else's push was merged, and nothing deployed
         if deploy.digest != wanted:
@@ -338,7 +338,7 @@ def _approved(deploys: Sequence[_PastDeploy], node: str) -> Iterator[tuple[Json,
     for deployed, blob in zip(
         deploys, files_at(cache, [f"{each.commit}:approval.json" for each in deploys]), strict=True
     ):
-        opened = read_unverified(blob or b"", DocumentKind.APPROVAL, HEAD)
+        opened = read_unverified(blob or b"", DocumentKind.APPROVAL, size_limits.HEAD)
         _check(opened.digest, deployed.approval, deployed)
         approvals.append(opened.payload)
     shards = [shard_of(node, len(each["shards"])) for each in approvals]

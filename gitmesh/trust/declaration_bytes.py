@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import DecodeError, decode_document, encode_document
 from gitmesh.core.model.declaration import Declaration
 from gitmesh.trust import canonical
 from gitmesh.trust.canonical import NotCanonicalError
 from gitmesh.trust.document_bytes import check_version
 from gitmesh.trust.errors import VerificationError, VerificationReason
-from gitmesh.trust.verify import DECLARATION
 
 
 def declaration_blob(declaration: Declaration) -> bytes:
@@ -19,7 +19,7 @@ def declaration_blob(declaration: Declaration) -> bytes:
 def read_declaration(blob: bytes) -> Declaration:
     """The declaration that approved bytes say. Raises `VerificationError`: malformed, version."""
     try:
-        value = canonical.decode(blob, DECLARATION)
+        value = canonical.decode(blob, size_limits.DECLARATION)
         check_version(value, "the declaration")
         return decode_document(Declaration, value, "declaration")
     except (NotCanonicalError, DecodeError) as wrong:

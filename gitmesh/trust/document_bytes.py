@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import ClassVar, Protocol, TypeVar
 
+from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import VERSION, DecodeError, decode_document, encode_document
 from gitmesh.core.model.mesh import Json
 from gitmesh.trust import canonical
 from gitmesh.trust.canonical import NotCanonicalError
-from gitmesh.trust.documents import SLICE, Slice, Slices
+from gitmesh.trust.documents import Slice, Slices
 from gitmesh.trust.envelope import DocumentKind, open_envelope, read_unverified, sign
 from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import Signer
@@ -104,7 +105,7 @@ def unsigned_bytes(document: Slice | Slices) -> bytes:
 
 def read_slice(blob: bytes) -> Slice:
     """The slice that `blob` says. Raises `VerificationError`: malformed, version."""
-    return _read_plain(Slice, blob, "slice", SLICE)
+    return _read_plain(Slice, blob, "slice", size_limits.SLICE)
 
 
 def read_shard(blob: bytes, limit: int = canonical.LIMIT) -> Mapping[str, str]:

@@ -41,9 +41,6 @@ from gitmesh.trust.fields import (
     Word,
 )
 
-SLICE = 16 << 20
-"""The longest slice that is read, in bytes: the vault's names every secret of the mesh."""
-
 # --- root ----------------------------------------------------------------------------------------------
 
 

@@ -14,6 +14,7 @@ from msgspec.structs import asdict, replace
 
 from gitmesh import __version__
 from gitmesh.core.contract.values import check_value
+from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import DecodeError
 from gitmesh.core.model.declaration import AnswersSpec
 from gitmesh.core.model.mesh import Json
@@ -23,7 +24,6 @@ from gitmesh.trust import canonical
 from gitmesh.trust.counters import FAR, NEVER, Counters, HighWaterMark
 from gitmesh.trust.document_bytes import read_shard, read_signed, read_slice
 from gitmesh.trust.documents import (
-    SLICE,
     Answers,
     Approval,
     Deploy,
@@ -41,16 +41,10 @@ from gitmesh.trust.root import TrustedRoot, check_root, next_root, version_of
 from gitmesh.trust.sshsig import raw_key, verifying_keys
 from gitmesh.trust.vault_index import VaultIndex
 
-HEAD = 64 << 10
-"""The longest approval, deploy or shard that is read, in bytes."""
-DECLARATION = 4 << 20
-"""The longest declaration that a node reads, in bytes."""
 _APART = 86_400
 """So many seconds two clocks may be apart that agree."""
 MACHINE = 4 << 20
 """The longest document of the vault or of another node that is read."""
-_LONGEST_RECORD = 1 << 28
-"""That of a large mesh, in bytes."""
 
 
 class Bundle(Struct, frozen=True):
@@ -140,7 +134,7 @@ def verify_earlier(bundle: Bundle, trusted: TrustedRoot, node: str) -> bytes:
 
 
 def _declaration(bundle: Bundle, mine: Slice) -> bytes:
-    declaration = _present(bundle.declaration, "the declaration", DECLARATION)
+    declaration = _present(bundle.declaration, "the declaration", size_limits.DECLARATION)
     if canonical.digest(declaration) != mine.declaration_sha256:
         raise VerificationError(
             VerificationReason.DIGEST, "the declaration: not the bytes that were approved"
@@ -266,12 +260,14 @@ def _approval(
 
 def _signed_deploy(blob: bytes | None, root: Root) -> tuple[Deploy, str]:
     keys = verifying_keys(root.roles.deployer.keys)
-    return read_signed(Deploy, _present(blob, "deploy.json", HEAD), root.mesh, keys, limit=HEAD)
+    return read_signed(
+        Deploy, _present(blob, "deploy.json", size_limits.HEAD), root.mesh, keys, limit=size_limits.HEAD
+    )
 
 
 def _signed_approval(blob: bytes | None, root: Root) -> tuple[Approval, str]:
-    role, blob = root.roles.approver, _present(blob, "approval.json", HEAD)
-    return read_signed(Approval, blob, root.mesh, verifying_keys(role.keys), role.threshold, HEAD)
+    role, blob = root.roles.approver, _present(blob, "approval.json", size_limits.HEAD)
+    return read_signed(Approval, blob, root.mesh, verifying_keys(role.keys), role.threshold, size_limits.HEAD)
 
 
 def _check_age(name: str, issued: int, expires: int, most: int, now: int) -> None:
@@ -306,13 +302,13 @@ def open_slice(approval: Approval, node: str, shard: bytes | None, slice_: bytes
         raise VerificationError(
             VerificationReason.MALFORMED, "approval: its shards are not numbered from 0 up to a power of two"
         )
-    shard = _present(shard, "the shard", HEAD)
+    shard = _present(shard, "the shard", size_limits.HEAD)
     if canonical.digest(shard) != approval.shards[shard_of(node, count)]:
         raise VerificationError(VerificationReason.DIGEST, "the shard: not the bytes that were approved")
-    approved = read_shard(shard, HEAD).get(node)
+    approved = read_shard(shard, size_limits.HEAD).get(node)
     if approved is None:
         raise VerificationError(VerificationReason.NOT_IN_MESH, f"{node}: the approval does not name it")
-    slice_ = _present(slice_, "the slice", SLICE)
+    slice_ = _present(slice_, "the slice", size_limits.SLICE)
     if canonical.digest(slice_) != approved:
         raise VerificationError(VerificationReason.DIGEST, "the slice: not the bytes that were approved")
     found = read_slice(slice_)
@@ -340,7 +336,7 @@ def open_record(approval: Approval, blob: bytes | None) -> Record:
     if blob is None or canonical.digest(blob) != approval.record_sha256:
         raise VerificationError(VerificationReason.DIGEST, "record.json: not the bytes that were approved")
     try:
-        return from_json(canonical.decode(blob, _LONGEST_RECORD))
+        return from_json(canonical.decode(blob, size_limits.RECORD))
     except (canonical.NotCanonicalError, DecodeError) as wrong:
         raise VerificationError(VerificationReason.MALFORMED, f"record.json: {wrong}") from None
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import DecodeError, decode_document
 from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.declaration import Declaration
@@ -25,9 +26,6 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.keys import raw_sign
 from gitmesh.trust.root import TrustedRoot, open_root
 from gitmesh.trust.verify import Bundle, Head, open_record, open_slices, verify_head, walk_roots
-
-_LIMIT = 1 << 28
-"""The longest file beside them, in bytes: the record of a large mesh."""
 
 
 class ApprovedSecrets(Struct, frozen=True):
@@ -83,7 +81,7 @@ def read_approved_secrets(
 
     Raises `VerificationError` where that is not the deploy that `head` verified, and `RepoError`.
     """
-    files = read_files(cache, commit, _LIMIT)
+    files = read_files(cache, commit, size_limits.RECORD)
     slices = open_slices(files, head.approval)
     mine = slices.get(head.trusted.root.roles.vault.node)
     if mine is None:
@@ -103,7 +101,7 @@ def read_approved_secrets(
 
 def is_later_deploy(cache: Path, commit: str, head: Head, now: int) -> bool:
     """Whether the deploy branch's `commit` has a valid deploy that follows `head`. Raises `RepoError`."""
-    bundle = Bundle.from_files(read_files(cache, commit, _LIMIT))
+    bundle = Bundle.from_files(read_files(cache, commit, size_limits.RECORD))
     try:
         found = verify_head(bundle, head.trusted, head.counters, now)
     except VerificationError:
@@ -144,7 +142,7 @@ def store_location(root_folder: Path, files: Mapping[str, bytes]) -> Path | None
 def store_places(root_folder: Path, files: Mapping[str, bytes]) -> tuple[Path | None, Path | None]:
     """That place, and the one on the same node that the store is moving from."""
     try:
-        value = canonical.decode(files.get("declaration.json", b""), 4 << 20)
+        value = canonical.decode(files.get("declaration.json", b""), size_limits.DECLARATION)
         declaration = decode_document(Declaration, value, "declaration")
     except (canonical.NotCanonicalError, DecodeError):
         return None, None

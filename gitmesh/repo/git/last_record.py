@@ -7,14 +7,12 @@ import re
 import shlex
 from pathlib import Path
 
+from gitmesh.core.model import size_limits
 from gitmesh.core.model.codec import DecodeError
 from gitmesh.core.model.confirmations import confirm_provider_moves
 from gitmesh.core.model.record import EMPTY, Record, from_json
 from gitmesh.core.resolve.old_record import complete_record, supplement_paths
 from gitmesh.repo.git.run import OTHER_NAMES, RepoError, ask_git, refuse_foreign
-
-LIMIT = 256 << 20
-"""Bytes of a record: a mesh of ten thousand nodes stays below a tenth of it."""
 
 _BRANCH = re.compile(r"[A-Za-z0-9][A-Za-z0-9._/-]{0,99}")
 
@@ -57,8 +55,8 @@ def _lookup(repo: Path, ref: str) -> tuple[str, str] | None:
         return None
     if record[1:2] != ["blob"]:
         raise RepoError(f"{ref} has no record.json, so it is no deploy branch of gitmesh", _fetch(repo))
-    if int(record[2]) > LIMIT:
-        raise RepoError(f"the record on {ref} is larger than {LIMIT >> 20} MiB")
+    if int(record[2]) > size_limits.RECORD:
+        raise RepoError(f"the record on {ref} is larger than {size_limits.RECORD >> 20} MiB")
     return commit[0], record[0]
 
 

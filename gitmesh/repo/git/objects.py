@@ -17,15 +17,12 @@ from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
+from gitmesh.core.model import size_limits
 from gitmesh.repo.git.transport import DamagedRepoError, RepoError
 
 if TYPE_CHECKING:
     from pygit2 import Oid, Repository
 
-FILE_LIMIT = 8 << 20
-"""Bytes. Sizes are bounded before content is read: a small pack can hold a file of hundreds of megabytes."""
-TOTAL_LIMIT = 512 << 20
-"""Bytes of all files that are read of one commit: they are in memory together."""
 ENTRY_LIMIT = 1 << 20
 """Files and folders of one commit. A few trees that each name the next many times unfold into millions."""
 FOLDER_LIMIT = 8 << 20
@@ -82,24 +79,24 @@ def write_commit(
         raise _damaged(repo_path, "can't be written to", error) from error
 
 
-def read_files(repo_path: Path, commit: str, limit: int = FILE_LIMIT) -> dict[str, bytes]:
-    """All files of `commit` by path, none larger than `limit` bytes.
+def read_files(repo_path: Path, commit: str, limit: int | None = None) -> dict[str, bytes]:
+    """All files of `commit` by path, none larger than `limit` bytes (default: `size_limits.FILE`).
 
     Raises MalformedCommitError for anything that is no plain file, DamagedRepoError for a missing or broken
     object.
     """
     store = _Store(repo_path)
     files: dict[str, bytes] = {}
-    total = 0
+    total, limit = 0, size_limits.FILE if limit is None else limit
     for path, blob in store.walk(commit):
         files[path] = store.read(blob, _BLOB, limit, path)
         total += len(files[path])
-        if total > TOTAL_LIMIT:
-            raise MalformedCommitError(f"commit {commit} holds more than {TOTAL_LIMIT >> 20} MiB")
+        if total > size_limits.COMMIT:
+            raise MalformedCommitError(f"commit {commit} holds more than {size_limits.COMMIT >> 20} MiB")
     return files
 
 
-def read_file(repo_path: Path, commit: str, path: str, limit: int = FILE_LIMIT) -> bytes | None:
+def read_file(repo_path: Path, commit: str, path: str, limit: int = size_limits.FILE) -> bytes | None:
     """One file of `commit` by its exact path, or None where it has none; no other content is read.
 
     Raises MalformedCommitError where something else than a plain file of at most `limit` bytes stands there,

@@ -1,0 +1,29 @@
+"""Check a deploy's files against the size limits of their readers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from gitmesh.core.model import size_limits
+
+SHRINK_HINT = "gitmesh plan  # then revert the change, remove assignments or split the mesh"
+
+
+def describe_oversized(files: Mapping[str, bytes]) -> str:
+    """Describe the first limit that `files` exceed, or return an empty string if all fit."""
+    sizes = [(path, len(files[path]), _limit_of(path)) for path in sorted(files)]
+    sizes.append(("the deploy", sum(map(len, files.values())), size_limits.COMMIT))
+    for name, size, limit in sizes:
+        if size > limit:
+            return f"{name} would have {size:,} bytes, but its readers accept at most {limit:,}"
+    return ""
+
+
+def _limit_of(path: str) -> int:
+    match path.split("/"):
+        case ["approval.json" | "deploy.json"] | ["shards", _]:
+            return min(size_limits.HEAD, size_limits.FILE)
+        case ["nodes", _, "declaration.json"]:
+            return min(size_limits.DECLARATION, size_limits.FILE)
+        case _:
+            return size_limits.FILE

@@ -1,0 +1,75 @@
+"""A deploy publishes no document that one of its readers would reject for its size."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from gitmesh.core.model import size_limits
+from gitmesh.deploy.oversized import describe_oversized
+from gitmesh.deploy.run import RENEW_AFTER
+from gitmesh.repo.git.transport import RepoError
+from gitmesh.trust.errors import VerificationError
+from tests.world import World
+
+
+@pytest.fixture
+def deployed(tmp_path: Path) -> World:
+    """A deployed mesh whose main branch has a change that makes the largest documents larger."""
+    world = World.begin(tmp_path)
+    world.deploy()
+    for node in ("delphi", "athens"):
+        world.write(f"assignments/{node}/miniflux.yaml", f"values: {{web.name: {node}.example.org}}\n")
+    world.commit_push()
+    return world
+
+
+@pytest.mark.parametrize("limit", ["DECLARATION", "FILE", "COMMIT"])
+def test_an_oversized_change_is_refused_and_the_current_deploy_is_renewed(
+    deployed: World, monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
+    refs, files = deployed.refs(), deployed.deployed()
+    sizes = {
+        "DECLARATION": max(len(blob) for path, blob in files.items() if path.endswith("declaration.json")),
+        "FILE": max(map(len, files.values())),
+        "COMMIT": sum(map(len, files.values())) + 500,  # a renewal adds the digests of its predecessors
+    }
+    monkeypatch.setattr(size_limits, limit, sizes[limit])
+    done = deployed.deploy()
+    assert done.held is not None and done.held.refused and deployed.refs() == refs
+    assert deployed.deploy(deployed.pass_time(RENEW_AFTER)).seq == 2
+    assert deployed.deployed()["record.json"] == files["record.json"]
+    assert not any(each.stale for each in deployed.round().values())
+
+
+@pytest.mark.parametrize("limit", ["DECLARATION", "FILE"])
+def test_a_node_reads_with_the_same_limit(
+    deployed: World, monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
+    monkeypatch.setattr(size_limits, limit, len(deployed.deployed()["nodes/athens/declaration.json"]) - 1)
+    with pytest.raises((VerificationError, RepoError), match=str(getattr(size_limits, limit))):
+        deployed.pull("athens")
+
+
+def test_signed_documents_are_checked_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World.begin(tmp_path)
+    monkeypatch.setattr(size_limits, "HEAD", 400)  # room for the shard of three nodes
+    with pytest.raises(RepoError, match=r"approval\.json"):
+        world.deploy()
+    assert not world.deployed()
+
+
+@pytest.mark.parametrize(
+    ("path", "limit"),
+    [
+        ("nodes/athens/declaration.json", 4 << 20),
+        ("nodes/athens/slice.json", 8 << 20),
+        ("record.json", 8 << 20),
+        ("shards/0.json", 64 << 10),
+        ("deploy.json", 64 << 10),
+    ],
+)
+def test_limits_match_the_released_readers(path: str, limit: int) -> None:
+    assert not describe_oversized({path: bytes(limit)})
+    assert path in describe_oversized({path: bytes(limit + 1)})
