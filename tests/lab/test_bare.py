@@ -34,7 +34,7 @@ pytestmark = pytest.mark.real
 LAPTOP, SERVER, SECOND = "laptop", "delphi", "athens"
 SITE, SECOND_SITE = "gitea.example.org", f"gitea-{SECOND}.example.org"
 ACME = f"{MESH}.9"
-START, ADD = blocks((PROJECT / "README.md").read_text())[0].splitlines()[1:]
+START, ADD = blocks((PROJECT / "README.md").read_text().partition("## Quick start")[2])[0].splitlines()
 _BROWSER = PROJECT / "tests/lab/programs/sign_in.py"
 _MODULES = PROJECT / "mesh-repo-template/modules"
 
@@ -147,7 +147,7 @@ def test_the_laptop_looks_at_it_and_restarts_it(booted: Lab) -> None:
 
 
 def test_a_second_machine_in_another_network_takes_the_databases_consumer(booted: Lab) -> None:
-    join, add = blocks((PROJECT / "docs/start.md").read_text())[1].splitlines()
+    join, add = blocks((PROJECT / "docs/tutorial/second-node.md").read_text())[0].splitlines()
     assert recipe("Add an application") == f"{add}\n"
     typed(booted, f"cd example && echo y | script --quiet --return --command {shlex.quote(join)} /dev/null")
     sign_in(booted, SECOND_SITE, password_in(typed(booted, f"cd example && {add} --yes").said))

@@ -1,4 +1,4 @@
-"""The schemas: what docs/formats.md allows is taken, anything else is refused in words, at its place."""
+"""The schemas accept valid configuration and refuse anything else, with a message and a location."""
 
 from __future__ import annotations
 

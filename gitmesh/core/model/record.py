@@ -1,6 +1,6 @@
 """What must not move: input and output of a resolution (`schemas/record.json`).
 
-The format: docs/formats.md#the-record.
+The format: docs/concepts/resolution.md#the-record.
 """
 
 from __future__ import annotations
