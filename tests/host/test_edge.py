@@ -64,7 +64,7 @@ def alone(request: pytest.FixtureRequest) -> EdgeBench:
 
 @pytest.fixture
 def newer(request: pytest.FixtureRequest) -> EdgeBench:
-    """The same, of a release that tells its mark and can let streams go on."""
+    """The same, of a release that keeps streams open across a reload."""
     bench = EdgeBench(request, newer_caddy_in)
     bench.rebuild()
     return bench
@@ -231,19 +231,17 @@ def test_all_changes_are_one_request(alone: EdgeBench) -> None:
 
 @pytest.mark.real
 @pytest.mark.rule("G12")
-def test_what_somebody_changes_meanwhile_stays(newer: EdgeBench, monkeypatch: pytest.MonkeyPatch) -> None:
-    look, theirs = CaddyEdge._look, {"listen": [f"{ADDRESS}:{free_port()}"]}
+def test_what_somebody_changes_meanwhile_stays(alone: EdgeBench, monkeypatch: pytest.MonkeyPatch) -> None:
+    load, theirs = CaddyEdge._load, {"listen": [f"{ADDRESS}:{free_port()}"]}
 
-    def looked(self: CaddyEdge, backend: Backend) -> Any:
-        """Between our look and our change they make theirs."""
-        found = look(self, backend)
-        if "theirs" not in found[0]["apps"]["http"]["servers"]:
-            said(newer, "PUT", "/config/apps/http/servers/theirs", theirs)
-        return found
+    def load_after_their_change(*arguments: Any) -> Any:
+        monkeypatch.setattr(CaddyEdge, "_load", load)  # a second change would hide the loss of the first
+        said(alone, "PUT", "/config/apps/http/servers/theirs", theirs)
+        return load(*arguments)
 
-    monkeypatch.setattr(CaddyEdge, "_look", looked)
-    newer.adapter.ensure(newer.backend, newer.consumer(), None)
-    assert {"theirs", "gitmesh"} <= said(newer, "GET", "/config/apps/http/servers").keys()
+    monkeypatch.setattr(CaddyEdge, "_load", load_after_their_change)
+    alone.adapter.ensure(alone.backend, alone.consumer(), None)
+    assert {"theirs", "gitmesh"} <= said(alone, "GET", "/config/apps/http/servers").keys()
 
 
 @pytest.mark.real

@@ -150,7 +150,7 @@ class CaddyEdge:
         raise RejectedError("somebody else changes Caddy's configuration all the time")
 
     def _look(self, backend: Backend) -> tuple[Any, str]:
-        """The configuration, and the mark of what it is now, which a Caddy older than 2.8 does not tell."""
+        """Return Caddy's configuration and its ETag."""
         status, config, mark = self._ask(backend, "GET")
         if status >= 400:
             raise RejectedError(f"Caddy says: {_why(config) or status}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import socket
 from base64 import b64encode
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPConnection, HTTPException, HTTPResponse, parse_headers
 from typing import Any
 
 from gitmesh.core.model.mesh import Json
@@ -27,6 +27,15 @@ class _UnixConnection(HTTPConnection):
         self.sock = socket.socket(socket.AF_UNIX)
         self.sock.settimeout(self.timeout)
         self.sock.connect(self._address)
+
+
+class _ResponseWithTrailers(HTTPResponse):
+    """Adds the trailers to the headers once the body is read. Caddy before 2.8 sends its ETag in a trailer,
+    and `http.client` has no public way to read one."""
+
+    def _read_and_discard_trailer(self) -> None:
+        for name, value in parse_headers(self.fp).items():
+            self.headers[name] = value
 
 
 def request_json(
@@ -57,6 +66,7 @@ def request_json(
         # A socket has no host. Caddy 2.6 refuses every name there, and later ones take the empty one too.
         headers["Host"] = ""
     connection = _UnixConnection(at, limit) if isinstance(at, str) else HTTPConnection(*at, timeout=limit)
+    connection.response_class = _ResponseWithTrailers
     failure: Exception = BackendDownError(f"{server} can't be reached")
     try:
         connection.connect()
