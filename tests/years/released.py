@@ -14,6 +14,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 
 from gitmesh.cli.commands.demo_postgres import PostgresServer, find_postgres
@@ -25,9 +26,12 @@ from tests.world import World, git
 from tests.years.played import Application
 
 HERE = Path(__file__).parent
+RELEASES = sorted(each.name.removesuffix(".tar.xz") for each in HERE.glob("*.tar.xz"))
 DUMP = "postgres.sql"
 KEPT = "since the first release"
 """What gitea has kept in each of them."""
+CONFIG = "nodes/athens/var/lib/mesh/gitea/config/app.ini"
+"""gitea's container would write this file, but the demo starts no containers."""
 SUPERUSER = "run/gitmesh/secrets/postgres@sparta/postgres/run/secrets/postgres_password_file"
 LISTENS = ("127.0.0.12", 31000)
 """Where sparta's PostgreSQL is for the mesh."""
@@ -81,9 +85,13 @@ def make(revision: str) -> Path:
         site.mkdir()
         (site / "sitecustomize.py").write_text(_CANARY)
         environment = {**os.environ, "PYTHONPATH": f"{code}:{site}"}
-        demo = [sys.executable, "-P", "-m", "gitmesh", "demo", "--keep", str(hellas)]
-        subprocess.run(demo, cwd=folder, env=environment, check=True)
-        _play(hellas)
+
+        def gitmesh(*arguments: str | Path) -> None:
+            command = [sys.executable, "-P", "-m", "gitmesh", *arguments]
+            subprocess.run(command, cwd=folder, env=environment, check=True)
+
+        gitmesh("demo", "--keep", hellas)
+        _play(hellas, gitmesh)
         _shrink(hellas)
         (version,) = re.findall(r'__version__ = "(.+)"', (code / "gitmesh/__init__.py").read_text())
         archive = HERE / f"{version}.tar.xz"
@@ -93,12 +101,14 @@ def make(revision: str) -> Path:
         return archive
 
 
-def _play(hellas: Path) -> None:
-    """Let gitea keep something, and dump the server."""
+def _play(hellas: Path, gitmesh: Callable[..., None]) -> None:
+    """Write gitea's data, let the release's own `gitmesh` mark its directories, and dump the server."""
     binaries, password = find_postgres(), hellas / "nodes/sparta" / SUPERUSER
     assert binaries is not None, "no PostgreSQL is installed here (Debian: postgresql)"
     with PostgresServer(binaries, hellas / "postgres", password, *LISTENS, log=hellas / "postgres.log"):
         Application(hellas / "nodes/athens", "gitea@athens").keep(KEPT)
+        (hellas / CONFIG).touch()
+        gitmesh("pull", "--retry", "--root", hellas / "nodes/athens")  # --retry forces a full pull
         command = ["pg_dumpall", "--inserts", "-h", LISTENS[0], "-p", str(LISTENS[1]), "-U", "postgres"]
         environment = {**os.environ, "PGPASSWORD": password.read_text()}
         dumped = subprocess.run(command, env=environment, check=True, capture_output=True, text=True).stdout

@@ -9,14 +9,19 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh import __version__
 from gitmesh.cli.commands.demo_postgres import PostgresServer, find_postgres
+from gitmesh.core.model.format_versions import FIRST, GROWN
+from gitmesh.deploy.audit import audit
+from gitmesh.deploy.remote_state import Origin
 from gitmesh.host.adapters.base import RejectedError
+from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.secret import Secret
 from tests.host.servers import ADDRESS, free_port, thrown_away
 from tests.real import require
 from tests.years.household import Household, States
 from tests.years.played import QUICK, Addresses, Application
-from tests.years.released import DUMP, KEPT, LISTENS, SUPERUSER, load, unpack
+from tests.years.released import CONFIG, DUMP, KEPT, LISTENS, RELEASES, SUPERUSER, load, unpack
 
 WAITS = "caddy@delphi"
 """Nobody plays Caddy, neither in the demo nor here."""
@@ -40,12 +45,17 @@ class Released(Household):
         return Application(self.world.root(node), f"gitea@{node}")
 
 
+@pytest.fixture(params=RELEASES)
+def release(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
 @pytest.fixture
-def house(tmp_path: Path) -> Iterator[Released]:
-    """What 0.1.0 left behind."""
+def house(release: str, tmp_path: Path) -> Iterator[Released]:
+    """The mesh of a release, with its database running."""
     binaries = find_postgres()
     require(binaries, "no PostgreSQL server is installed here (Debian: postgresql)")
-    world = unpack("0.1.0", tmp_path)
+    world = unpack(release, tmp_path)
     password = world.root("sparta") / SUPERUSER
 
     def server(folder: Path) -> PostgresServer:
@@ -55,11 +65,18 @@ def house(tmp_path: Path) -> Iterator[Released]:
 
     with thrown_away(server) as sparta, Addresses({LISTENS: sparta}).played() as addresses:
         load((tmp_path / DUMP).read_text(), Secret(password.read_bytes()))
-        # Its container would have written it: that of the demo is never started.
-        (world.root("athens") / "var/lib/mesh/gitea/config/app.ini").touch()
+        (tmp_path / CONFIG).touch()  # the archive of 0.1.0 lacks it
         house = Released(world, addresses, tmp_path)
         house.fetch()
         yield house
+
+
+def test_deploy_is_in_the_formats_of_its_release_and_passes_an_audit(release: str, tmp_path: Path) -> None:
+    world = unpack(release, tmp_path)
+    assert json.loads(world.deployed()["record.json"]).get("formats", FIRST) == release
+    report = read_unverified(world.files("refs/gitmesh/report/athens")["report.json"], DocumentKind.REPORT)
+    assert report.payload["client"] == release
+    assert audit(Origin(tmp_path / "auditor.git", world.origin, world.now)).differs == ()
 
 
 @pytest.mark.real
@@ -79,7 +96,7 @@ def test_gitea_moves_and_comes_back(house: Released, named: bool) -> None:
     """Also where the mesh names no newer release, and so has no newer formats."""
     secrets = house.gitea().secrets()
     if named:
-        house.world.edit("mesh.yaml", ["gitmesh"], "0.2.0")
+        house.world.edit("mesh.yaml", ["gitmesh"], __version__)
         house.merge("the next release")
     for here, there in (("athens", "delphi"), ("delphi", "athens")):
         house.run("move", f"gitea@{here}", there)
@@ -104,11 +121,11 @@ def test_gitea_moves_to_where_its_directories_were_copied_before(house: Released
 @pytest.mark.real
 def test_it_names_the_next_release_and_rotates_a_login(house: Released) -> None:
     secrets = house.gitea().secrets()
-    house.world.edit("mesh.yaml", ["gitmesh"], "0.2.0")
+    house.world.edit("mesh.yaml", ["gitmesh"], __version__)
     house.merge("the next release")
     house.world.edit("assignments/athens/gitea.yaml", ["values", "web.name"], "code.example.org")
     house.merge("the first change in its formats")
-    assert json.loads(house.world.deployed()["record.json"])["formats"] == "0.2.0"
+    assert json.loads(house.world.deployed()["record.json"])["formats"] == GROWN[-1]
     assert house.gitea().secrets() == secrets
     assert house.gitea().kept() == {KEPT}
 

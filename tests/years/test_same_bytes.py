@@ -27,7 +27,7 @@ from gitmesh.trust.keys import SealingKey, SigningKey, read_key
 from gitmesh.trust.vault_index import VaultIndex
 from gitmesh.vault import sops, store
 from gitmesh.vault.state import VaultState
-from tests.years.released import HERE, unpack
+from tests.years.released import RELEASES, unpack
 
 HOME = "var/lib/gitmesh"
 SIGNED = {
@@ -50,7 +50,7 @@ STATE_FILES = {
 }
 
 
-@pytest.fixture(scope="module", params=[each.name.removesuffix(".tar.xz") for each in HERE.glob("*.tar.xz")])
+@pytest.fixture(scope="module", params=RELEASES)
 def world(request, tmp_path_factory):
     return unpack(request.param, tmp_path_factory.mktemp("released"))
 
