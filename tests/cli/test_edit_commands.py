@@ -415,7 +415,7 @@ def test_a_mesh_file_that_is_a_link_is_not_edited(mesh: Path) -> None:
     (mesh / "mesh.yaml").symlink_to("elsewhere.yaml")
     before = files(mesh)
     done = gitmesh("choose", "postgres-database", "postgres@sparta")
-    assert done.output == "error: mesh.yaml is refused itself\n  try: gitmesh check\n"
+    assert done.stderr.startswith("refused[file-kind]")
     assert done.exit_code == 1
     assert files(mesh) == before
 

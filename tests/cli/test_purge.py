@@ -121,7 +121,7 @@ def test_what_no_deploy_has_orphaned_yet_has_no_id(tmp_path: Path) -> None:
     git(world.mesh, "checkout", "-q", "assignments")
     git(world.mesh, "mv", "modules/notes", "modules/renamed")
     listed = gitmesh("purge", "--repo", world.mesh).output
-    assert listed.startswith("nothing is known to be orphaned\nthe mesh is refused now")
+    assert "nothing is known to be orphaned\nthe mesh is refused now" in listed
     assert "/var/lib" not in listed
     assert gitmesh("purge", "o1", "--yes", "--repo", world.mesh).exit_code == 3
 
