@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from gitmesh.composefile.choices import FOLDERS, repository_of, section
 from gitmesh.composefile.draft import ModuleDraft
-from gitmesh.composefile.ledger import Disposition, Ledger, LedgerEntry
+from gitmesh.composefile.ledger import Disposition, DraftedAs, Ledger, LedgerEntry, Topic
 from gitmesh.composefile.value import ComposeLine
 from gitmesh.composefile.words import to_module_name
 from gitmesh.core.model.image_versions import repository
@@ -55,10 +55,11 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
     at = ComposeLine(f"modules/{module['module']}/module.yaml", 1)
     new, old, standing = _services(module), _services(before), _services(current)
 
-    def tell(about: str, *, is_lost: bool, now: str = "") -> None:
+    def tell(about: str, *, is_lost: bool, values: Collection[Json] = ()) -> None:
+        now = "".join(f", as `{each}`" for each in values)
         how = "no longer have it" if is_lost else f"now say it otherwise{now}"
         do = "take it out of" if is_lost else "write it anew in"
-        again = ", and import again" if "${" in now else ""  # which requires what it reads
+        again = ", and import again" if _READ.search(str(values)) else ""  # which requires what it reads
         ledger.ask(
             at, about, f"the files {how}, and it stays in the module; if that is meant, {do} {at.file}{again}"
         )
@@ -84,8 +85,8 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
             continue
         _refuse_other_key(name, new[name][1], standing[name][1], draft.module, before)
         for what, is_lost in _carry_service(new[name], service, standing[name][1], module["requires"], ways):
-            now = _drafted_as(draft.module[new[name][0]][name], what)
-            tell(f"{new[name][0]}.{name}.{what}", is_lost=is_lost, now=now)
+            now = _slots(draft.module[new[name][0]][name]).get(("variable", what), {})
+            tell(f"{new[name][0]}.{name}.{what}", is_lost=is_lost, values=now.values())
         if not is_whole and new[name][0] == heading:
             for key in (each for each in service if each in standing[name][1] and each not in _PLACES):
                 if key not in new[name][1]:
@@ -138,7 +139,7 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
 
 def _asked_for(entry: LedgerEntry) -> set[str]:
     """The requirements that its command answers."""
-    return {*re.findall(r"(?:NODE\.|--\w+ )([a-z0-9-]+)", entry.command or "")}
+    return {each.requirement for each in entry.answers}
 
 
 def _late_passwords(module: Json, before: Json) -> list[str]:
@@ -150,11 +151,6 @@ def _late_passwords(module: Json, before: Json) -> list[str]:
         for variable in () if facts is None else facts.login.get("password", ()):
             found.update(_bindings(slots.get(("variable", variable), {})))
     return sorted(found - section(before, "requires").keys())
-
-
-def _drafted_as(service: dict[str, Json], variable: str) -> str:
-    """Its value as a clause; empty where there is no such variable."""
-    return "".join(f", as `{each}`" for each in _slots(service).get(("variable", variable), {}).values())
 
 
 def why_unseen(module: Json, before: Json, unseen: Mapping[str, str]) -> str:
@@ -197,8 +193,7 @@ def note_edits(draft: ModuleDraft, current: Json, written: Json, edited: Collect
         draft.account.ask(at, f"requires.{name}", why)
     gone = section(draft.module, "requires").keys() - section(written, "requires").keys()
     answered = [each for each in draft.account.of(Disposition.ASKS) if _asked_for(each) & gone]
-    beside = {f"{name}, beside the module" for name in edited}
-    copies = [each for each in draft.account.of(Disposition.TAKEN) if each.message in beside]
+    copies = [each for each in draft.account.of(Disposition.TAKEN) if each.drafted.copy in edited]
     for entry in dict.fromkeys((*_untrue(draft.account, draft.module, written), *answered, *copies)):
         del draft.account.entries[entry]
         draft.account.take(entry.at, entry.about, "your edit of the module stands in its place")
@@ -209,9 +204,9 @@ def note_names(draft: ModuleDraft, values: Mapping[str, Json]) -> None:
     routes = (each for each in _ways(draft.module) if f"{each}.name" in values)
     names = {_led_to(draft.module, each): values[f"{each}.name"] for each in routes}
     for entry in draft.account.of(Disposition.TAKEN):
-        if entry.message.startswith("people reach it") and (name := names.get(to_module_name(entry.about))):
+        if entry.topic is Topic.ROUTE and (name := names.get(to_module_name(entry.about))):
             del draft.account.entries[entry]
-            draft.account.take(entry.at, entry.about, f"people reach it as {name}")
+            draft.account.take(entry.at, entry.about, f"people reach it as {name}", topic=Topic.ROUTE)
 
 
 def mounts_file(module: Json, name: str) -> bool:
@@ -520,15 +515,15 @@ def _untrue(ledger: Ledger, drafted: Json, module: Json) -> list[LedgerEntry]:
     for entry in ledger.of(Disposition.TAKEN):
         parts = [entry.about[: each.start()] for each in re.finditer(r"\.|$", entry.about)]
         part = next((each for each in parts if each and to_module_name(each) in services), "")
-        is_untrue = not missing.isdisjoint(re.findall(r"`(?:\$\{)?([a-z0-9-]+)[`:]", entry.message))
+        is_untrue = not missing.isdisjoint(entry.drafted.reads)
         if part and not is_untrue:
             name, key = to_module_name(part), entry.about[len(part) + 1 :]
             if name not in has:
                 is_untrue = True
-            elif key == "ports" or (not key and entry.message.startswith("people reach it")):
+            elif key == "ports" or entry.topic is Topic.ROUTE:
                 is_untrue = not _reached(drafted, name) <= _reached(module, name)
             else:
-                is_untrue = _differs(key, entry.message, services[name][1], has[name][1])
+                is_untrue = _differs(key, entry.drafted, services[name][1], has[name][1])
         found += [entry] if is_untrue else []
     return found
 
@@ -544,20 +539,16 @@ def _reached(module: Json, name: str) -> set[str]:
     return found
 
 
-def _differs(key: str, message: str, drafted: dict[str, Json], has: dict[str, Json]) -> bool:
-    """Whether a service `has` something else than was drafted of its `key`, of which an entry has this
-    `message`."""
+def _differs(key: str, parts: DraftedAs, drafted: dict[str, Json], has: dict[str, Json]) -> bool:
+    """Return whether the service `has` differs from the `drafted` one in the `parts` written for `key`."""
     slots = _slots(has)
     other = {slot: each for slot, each in _slots(drafted).items() if slots.get(slot) != each}
     if key.startswith("environment."):
         return ("variable", _FILE.sub("", key.partition(".")[2])) in other
-    if key in ("volumes", "configs", "secrets"):
-        # Such an entry names the path, the requirement, or the file beside the module.
-        named = {*re.findall(r"[^\s`,]+", message)}
-        return any(
-            kind == "path"
-            and named & {path, *_bindings(each), *(_map(one, ()).get("from") for one in each.values())}
-            for (kind, path), each in other.items()
-        )
-    keys = {"health" if key == "healthcheck" else key, *re.findall(r"`([a-z-]+)`", message)}
-    return any(drafted[each] != has.get(each) for each in keys & drafted.keys())
+    if parts.target:
+        return ("path", parts.target) in other
+    return any(
+        path[-1] in (written := _map(drafted, path[:-1]))
+        and written[path[-1]] != _map(has, path[:-1]).get(path[-1])
+        for path in parts.keys or [(key,)]
+    )

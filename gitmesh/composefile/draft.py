@@ -13,7 +13,7 @@ from gitmesh.composefile.choices import FOLDERS, OWN_KEY, section
 from gitmesh.composefile.health import known_page, put_health
 from gitmesh.composefile.keys import DRAFTED, NEEDLESS, REFUSED, TAKES, is_usual, put_known_name
 from gitmesh.composefile.layout import format_document
-from gitmesh.composefile.ledger import Ledger, UnsupportedValueError
+from gitmesh.composefile.ledger import DraftedAs, Ledger, UnsupportedValueError
 from gitmesh.composefile.leftovers import ask_of_leftovers
 from gitmesh.composefile.load import Project
 from gitmesh.composefile.mount_sources import put_mounts, reader_of
@@ -362,11 +362,16 @@ def _take_setting(
             context.account.leave(value.at, about, _NO_JOBS)
             return
         if written:
-            context.account.take(value.at, about, how)
+            context.account.take(value.at, about, how, DraftedAs(keys=tuple(_key_paths(written))))
         elif not any(unknown_options(OF_PARTS, key, value)):
             context.account.take(value.at, about, _ANYWAY)
     for name, each in written.items():
         into[name] = {**into.get(name, {}), **each} if isinstance(each, dict) else each
+
+
+def _key_paths(settings: dict[str, Json]) -> Iterable[tuple[str, ...]]:
+    for key, value in settings.items():
+        yield from ((key, inner) for inner in value) if isinstance(value, dict) else [(key,)]
 
 
 def _image(context: ImportContext, part: str, value: ComposeValue) -> str:
@@ -422,7 +427,7 @@ def _put_health(
     if check is not None and check.map:
         try:
             how = put_health(context, part, check, into)
-            context.account.take(check.at, f"{part}.healthcheck", how)
+            context.account.take(check.at, f"{part}.healthcheck", how, DraftedAs(keys=(("health",),)))
             return
         except UnsupportedValueError as why:
             context.account.leave(check.at, f"{part}.healthcheck", str(why))

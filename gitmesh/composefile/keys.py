@@ -8,7 +8,7 @@ from fractions import Fraction
 from math import ceil
 
 from gitmesh.composefile.choices import section
-from gitmesh.composefile.ledger import UnsupportedValueError
+from gitmesh.composefile.ledger import ImportAnswer, UnsupportedValueError
 from gitmesh.composefile.options import is_off
 from gitmesh.composefile.quoting import quotable
 from gitmesh.composefile.scene import ImportContext, is_store
@@ -172,11 +172,11 @@ def _ulimits(_scene: ImportContext, _part: str, value: ComposeValue, into: Conta
 
 
 def _grant(context: ImportContext, part: str, value: ComposeValue, what: str, *grants: str) -> str:
-    context.account.ask(
+    context.account.ask_for(
         value.at,
         f"{part}.{what}",
         "reaches beyond the container: only a person grants that",
-        " ".join(f"--grant {each}" for each in grants),
+        *(ImportAnswer("grant", each) for each in grants),
     )
     return "; ".join(f"needs the grant `{each}`" for each in grants)
 

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
+from shlex import quote
+from typing import Literal
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from gitmesh.composefile.value import ComposeLine, ComposeProblem
 
@@ -30,15 +33,68 @@ class Disposition(StrEnum):
     LEFT = "left out"
 
 
+class Topic(Enum):
+    """Identifies the entries that other code looks for."""
+
+    ROUTE = auto()
+    INVALID_PORT = auto()
+    NEEDS_SHELL = auto()
+    LOST_HOSTNAME = auto()
+    DOCKER_ONLY = auto()
+
+
+class ImportAnswer(Struct, frozen=True):
+    """An option of `gitmesh assign`, or a `gitmesh hand` command, that answers a question. If `value` is
+    None, the user has to choose it."""
+
+    action: Literal["use", "set", "place", "grant", "hand"]
+    name: str
+    value: str | None = None
+
+    @property
+    def requirement(self) -> str:
+        """The requirement that `name` refers to, as in `web.name` or `device:gpu`."""
+        return self.name.rpartition(":")[2].partition(".")[0]
+
+    def __str__(self) -> str:
+        if self.action == "hand":
+            return f"gitmesh hand MODULE@NODE.{self.name}"
+        if self.action in ("use", "grant"):
+            return f"--{self.action} {self.name}"
+        placeholder = "PATH" if self.action == "place" else "NAME" if self.name.endswith(".name") else "VALUE"
+        return f"--{self.action} {quote(f'{self.name}={self.value or placeholder}')}"
+
+
+class DraftedAs(Struct, frozen=True, kw_only=True):
+    """The parts of the module that implement a setting. A repeated import checks that they survive."""
+
+    reads: tuple[str, ...] = ()
+    """Names of requirements."""
+    keys: tuple[tuple[str, ...], ...] = ()
+    """Key paths in the container, such as `("limits", "memory")`."""
+    target: str = ""
+    """The path of a mount or file inside the container."""
+    copy: str = ""
+    """The name of a file that is copied into the module's folder."""
+
+
+_NOTHING = DraftedAs()
+
+
 class LedgerEntry(Struct, frozen=True):
-    """One key of the file: where it stands, what it is (`web.ports`), and what became of it. `command` is
-    what a person types for it."""
+    """The outcome for one key of a compose file; `about` is its path, such as `web.ports`.
+
+    `message` and `command` are only displayed. Code reads `topic`, `answers` and `drafted`.
+    """
 
     outcome: Disposition
     at: ComposeLine
     about: str
     message: str
     command: str | None = None
+    topic: Topic | None = None
+    answers: tuple[ImportAnswer, ...] = ()
+    drafted: DraftedAs = _NOTHING
 
 
 class Ledger(Struct):
@@ -46,17 +102,38 @@ class Ledger(Struct):
 
     entries: dict[LedgerEntry, None] = field(default_factory=dict)
 
-    def take(self, at: ComposeLine, about: str, message: str) -> None:
-        """It is in the module, or nothing needs to be said for it."""
-        self.entries[LedgerEntry(Disposition.TAKEN, at, about, message)] = None
+    def take(
+        self,
+        at: ComposeLine,
+        about: str,
+        message: str,
+        drafted: DraftedAs = _NOTHING,
+        *,
+        topic: Topic | None = None,
+    ) -> None:
+        """Record a setting that the module implements or does not need."""
+        self.entries[LedgerEntry(Disposition.TAKEN, at, about, message, topic=topic, drafted=drafted)] = None
 
-    def ask(self, at: ComposeLine, about: str, message: str, command: str | None = None) -> None:
-        """Something that only a person knows."""
-        self.entries[LedgerEntry(Disposition.ASKS, at, about, message, command)] = None
+    def ask(
+        self,
+        at: ComposeLine,
+        about: str,
+        message: str,
+        command: str | None = None,
+        *,
+        topic: Topic | None = None,
+    ) -> None:
+        """Record a question for the user."""
+        self.entries[LedgerEntry(Disposition.ASKS, at, about, message, command, topic=topic)] = None
 
-    def leave(self, at: ComposeLine, about: str, message: str) -> None:
-        """It is not in the module, and what runs may differ for it."""
-        self.entries[LedgerEntry(Disposition.LEFT, at, about, message)] = None
+    def ask_for(self, at: ComposeLine, about: str, message: str, *answers: ImportAnswer) -> None:
+        """Record a question that is settled once the mesh contains the `answers`."""
+        command = " ".join(map(str, answers)) or None
+        self.entries[LedgerEntry(Disposition.ASKS, at, about, message, command, answers=answers)] = None
+
+    def leave(self, at: ComposeLine, about: str, message: str, *, topic: Topic | None = None) -> None:
+        """Record a setting that is not imported, so the service may behave differently."""
+        self.entries[LedgerEntry(Disposition.LEFT, at, about, message, topic=topic)] = None
 
     def leave_all(self, problems: Iterable[ComposeProblem]) -> None:
         """What could not be read is left out."""
@@ -66,7 +143,7 @@ class Ledger(Struct):
     def reworded(self, by: Callable[[str], str]) -> Ledger:
         """The same entries, with each of their texts as `by` gives it."""
         entries = (
-            LedgerEntry(e.outcome, e.at, by(e.about), by(e.message), e.command and by(e.command))
+            replace(e, about=by(e.about), message=by(e.message), command=e.command and by(e.command))
             for e in self.entries
         )
         return Ledger(dict.fromkeys(entries))

@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from gitmesh.composefile.addresses import own_words
 from gitmesh.composefile.choices import OWN_KEY
+from gitmesh.composefile.ledger import Topic
 from gitmesh.composefile.readers import contents
 from gitmesh.composefile.redis import RedisServer
 from gitmesh.composefile.scene import ImportContext, is_store
@@ -30,7 +31,6 @@ from gitmesh.composefile.words import (
 )
 from gitmesh.core.model.paths import is_at_or_below
 
-LOST_NAME = "an image or a stored setting may still say"
 _MOST = 6
 """So many files are named, and so many lines of each: a mounted folder may hold a whole program."""
 _PAIR = re.compile(
@@ -99,7 +99,9 @@ def ask_of_leftovers(context: ImportContext) -> None:
         named = re.compile(rf"(?i)(?<![0-9.])(?:{pattern})(?!\w)")
         found = [each for each in (*settings, *mounts, *built_in) if named.search(each.text)]
         if found := [each for each in found if not _is_set_at_start(context, each)]:
-            context.account.ask(parts[found[0].part].at, "Docker", change + _staying(found))
+            context.account.ask(
+                parts[found[0].part].at, "Docker", change + _staying(found), topic=Topic.DOCKER_ONLY
+            )
     _ask_of_lost_names(context, [*settings, *built_in])
     _ask_of_raw_sockets(context)
     if context.project.runs:
@@ -126,7 +128,7 @@ def _ask_of_raw_sockets(context: ImportContext) -> None:
         if service and may_need and "NET_RAW" not in has and "privileged" not in service:
             why = f"`{part}` has no raw sockets on a node, which ping, DHCP and iptables may need"
             how = "for those, list NET_RAW under its `capabilities` in the module, and grant `cap:NET_RAW`"
-            context.account.ask(value.at, "Docker", f"{why}: {how}")
+            context.account.ask(value.at, "Docker", f"{why}: {how}", topic=Topic.DOCKER_ONLY)
 
 
 def _is_set_at_start(context: ImportContext, setting: _Setting) -> bool:
@@ -139,11 +141,13 @@ def _ask_of_lost_names(context: ImportContext, settings: Sequence[_Setting]) -> 
         lost = [each for each in context.other_names(part) if each not in kept]
         if lost and name in context.containers and len(context.containers) > 1:
             now, old = (" or ".join(f"`{each}`" for each in names) for names in (kept, lost))
-            why = f"the others reach it as {now} alone: {LOST_NAME} {old}"
+            why = f"the others reach it as {now} alone: an image or a stored setting may still say {old}"
             why += f": change it there to `{name}` when the mesh takes over"
             named = re.compile(rf"(?<![\w./-])(?:\w+://)?{any_of(lost)}(?![\w.-])")
             found = [each for each in settings if named.search(each.text) and holds_host(each.variable)]
-            context.account.ask(context.project.parts[part].at, part, why + _staying(found))
+            context.account.ask(
+                context.project.parts[part].at, part, why + _staying(found), topic=Topic.LOST_HOSTNAME
+            )
 
 
 def _settings(context: ImportContext, part: str) -> Iterator[_Setting]:

@@ -17,13 +17,13 @@ from gitmesh.composefile.choices import was_directory
 from gitmesh.composefile.file_secrets import without_secrets
 from gitmesh.composefile.forms import is_near
 from gitmesh.composefile.keys import size, user_in
-from gitmesh.composefile.ledger import UnsupportedValueError
+from gitmesh.composefile.ledger import DraftedAs, ImportAnswer, UnsupportedValueError
 from gitmesh.composefile.load import given_value
 from gitmesh.composefile.mounts import LARGEST, MountSource, text_of
 from gitmesh.composefile.quoting import quotable
 from gitmesh.composefile.scene import ImportContext, image_of, is_store
 from gitmesh.composefile.sources import ServiceMount, is_project_folder
-from gitmesh.composefile.texts import answers_in, format_text
+from gitmesh.composefile.texts import answers_in, format_text, requirements_read
 from gitmesh.composefile.value import UNSET, ComposeLine, ComposeValue, blank_unset, unset_mark
 from gitmesh.composefile.variables import FILED, USER_IDS, own_paths, user_id
 from gitmesh.composefile.words import LISTS, is_cache, is_secret, to_module_name
@@ -171,7 +171,12 @@ def _put(context: ImportContext, part: str, mount: ServiceMount, into: dict[str,
             into.setdefault("mounts", {})[mount.target] = (
                 {"from": name, "read-only": True} if mount.read_only else name
             )
-            account.take(at, mount.about, f"`{name}`, {_KINDS[mount.source.kind]}")
+            account.take(
+                at,
+                mount.about,
+                f"`{name}`, {_KINDS[mount.source.kind]}",
+                DraftedAs(reads=(name,), target=mount.target),
+            )
             if mount.source.kind == "volume" and not is_cache(mount.spelling, *mount.target.split("/")):
                 how = f"if it has data that you need, make `{name}` `{{host: directory}}`"
                 account.ask(at, mount.about, f"{mount.target} is a volume, which may be lost: {how}")
@@ -231,10 +236,10 @@ def _requirement(context: ImportContext, part: str, mount: ServiceMount) -> str:
         if source.path:
             context.place[name] = source.path
         else:
-            context.account.ask(at, mount.about, f"where is `{name}`?", f"--place {name}=PATH")
+            context.account.ask_for(at, mount.about, f"where is `{name}`?", ImportAnswer("place", name))
         if source.kind == "device" or _reaches_beyond(source.path):
             text = "reaches beyond the container: only a person grants that"
-            context.account.ask(at, mount.about, text, f"--grant {source.kind}:{name}")
+            context.account.ask_for(at, mount.about, text, ImportAnswer("grant", f"{source.kind}:{name}"))
     elif source.path:
         where = Path(source.path).resolve()
         text = f"what is in {where} stays there: bring it along"
@@ -243,11 +248,11 @@ def _requirement(context: ImportContext, part: str, mount: ServiceMount) -> str:
             context.account.ask(at, mount.about, f"{text}, or {how}, since no directory may overlap {other}")
         else:
             text += f", or let `{name}` be there{becomes}"
-            context.account.ask(at, mount.about, text, f"--place {name}={where}")
+            context.account.ask_for(at, mount.about, text, ImportAnswer("place", name, str(where)))
     elif source.kind == "directory" and (mount.spelling.startswith("~") or UNSET in mount.spelling):
         # Only the shell that ran compose knew where that is.
         text = f"what is in its folder stays there: bring it along, or let `{name}` be there{becomes}"
-        context.account.ask(at, mount.about, text, f"--place {name}=PATH")
+        context.account.ask_for(at, mount.about, text, ImportAnswer("place", name))
     if source.kind in ("directory", "volume") and _is_outside(context, mount):
         access = f"`{{host: access, allow: {'read' if mount.read_only else 'write'}}}`"
         how = f"keep one module's directory, make `{name}` {access} in the others, and place it there"
@@ -397,14 +402,16 @@ def put_file(
     if _PRIVATE.search(text) or _is_secret_file(context.project.parts[part], target, text):
         key = f"secret file {path.resolve()}"
         if (name := context.sources.get(key)) is not None:
-            context.account.take(at, about, f"{target} is the secret `{name}` too")
+            context.account.take(
+                at, about, f"{target} is the secret `{name}` too", DraftedAs(reads=(name,), target=target)
+            )
         else:
             asks = {"module": "secret", "source": "operator", "lines": "many"}
             name = context.sources[key] = context.require(path.name, asks)
             context.secrets.names.add(name)
             context.handed.append(text)
-            how = f"gitmesh hand MODULE@NODE.{name}"
-            context.account.ask(at, about, f"{path} holds a key or logins: hand it over", how)
+            how = ImportAnswer("hand", name)
+            context.account.ask_for(at, about, f"{path} holds a key or logins: hand it over", how)
         files[target] = _as_readable(f"${{{name}:value}}", path)
         return
     whole = ComposeValue(text, at)
@@ -412,17 +419,23 @@ def put_file(
     hidden, original = context.reached(hidden), hidden
     if hidden != original:
         context.account.take(
-            at, about, f"in {target}, other names of containers become those that they have now"
+            at,
+            about,
+            f"in {target}, other names of containers become those that they have now",
+            DraftedAs(target=target),
         )
     if references(hidden):
         files[target] = _as_readable(format_text(hidden), path)
         context.account.take(
-            at, about, f"{target}, a file whose secrets the node fills in{answers_in(format_text(hidden))}"
+            at,
+            about,
+            f"{target}, a file whose secrets the node fills in{answers_in(format_text(hidden))}",
+            DraftedAs(reads=requirements_read(format_text(hidden)), target=target),
         )
         return
     name = _file_name(context, path, "".join(map(str, hidden)).encode())
     files[target] = {"from": name, **({"mode": "0555"} if path.stat().st_mode & 0o111 else {})}
-    context.account.take(at, about, f"{name}, beside the module")
+    context.account.take(at, about, f"{name}, beside the module", DraftedAs(target=target, copy=name))
 
 
 def _ask_of_certificate(context: ImportContext, at: ComposeLine, about: str, target: str, text: str) -> None:
@@ -499,12 +512,18 @@ def _put_granted(
         context.secrets.by_value[mark].in_file = bool(is_given)
         if file is not None and Path(file.text).is_file():
             _ask_of_certificate(context, grant.at, about, where, text_of(Path(file.text)) or "")
-        context.account.take(grant.at, about, f"the secret `{context.secrets.by_value[mark].name}`")
+        name = context.secrets.by_value[mark].name
+        context.account.take(grant.at, about, f"the secret `{name}`", DraftedAs(reads=(name,), target=where))
         return
     if content is not None:
         hidden = without_secrets(context, content, about, where, source)
         into.setdefault("files", {})[where] = format_text(context.answered(hidden, content))
-        context.account.take(grant.at, about, f"a file of the module's{answers_in(into['files'][where])}")
+        context.account.take(
+            grant.at,
+            about,
+            f"a file of the module's{answers_in(into['files'][where])}",
+            DraftedAs(reads=requirements_read(into["files"][where]), target=where),
+        )
     elif file is not None and Path(file.text).is_file():
         config = ServiceMount(
             part=part,

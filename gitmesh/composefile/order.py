@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from gitmesh.composefile.ledger import DraftedAs
 from gitmesh.composefile.names import first_free_name
 from gitmesh.composefile.once import is_awaited, named_by, stores_beside
 from gitmesh.composefile.quoting import quotable
@@ -46,7 +47,12 @@ def put_order(context: ImportContext, once: Collection[str]) -> None:
             context.account.take(at, about, how)
         else:
             has_after = "after" in context.service(part)
-            context.account.take(at, about, "`after`" if has_after else "a node waits for what it requires")
+            context.account.take(
+                at,
+                about,
+                "`after`" if has_after else "a node waits for what it requires",
+                DraftedAs(keys=(("after",),)),
+            )
 
 
 def _needed(context: ImportContext, part: str, once: Collection[str]) -> list[str]:

@@ -6,6 +6,7 @@ from collections.abc import Container
 from itertools import islice
 
 from gitmesh.composefile import proxy
+from gitmesh.composefile.ledger import DraftedAs, ImportAnswer, Topic
 from gitmesh.composefile.public import (
     PublicService,
     bound_to,
@@ -23,7 +24,6 @@ from gitmesh.composefile.value import UNSET, ComposeValue
 from gitmesh.composefile.words import PORTS
 from gitmesh.core.model.mesh import Json
 
-NO_NUMBER = "its number has no value, or is none"
 _MOST = 20
 _DNS = "53"
 _NO_ROUTE = ("traefik.enable", "traefik.docker.")
@@ -44,9 +44,11 @@ def put_ports(
     for port in value.under("ports").values():
         listens, protocol = port.map["target"].text, port.text_at("protocol", default="tcp")
         if not listens.isdecimal():
-            is_range = listens.replace("-", "", 1).isdecimal()
-            why = f"{listens}: a module can't have this range" if is_range else NO_NUMBER
-            context.account.leave(port.at, f"{part}.ports", why)
+            if listens.replace("-", "", 1).isdecimal():
+                context.account.leave(port.at, f"{part}.ports", f"{listens}: a module can't have this range")
+            else:
+                why = "its number has no value, or is none"
+                context.account.leave(port.at, f"{part}.ports", why, topic=Topic.INVALID_PORT)
             continue
         if protocol not in ("tcp", "udp"):
             why = f"{listens}/{quotable(protocol)}: a module's port is for TCP or UDP"
@@ -154,8 +156,10 @@ def _put_route(context: ImportContext, part: str, public: PublicService, into: d
     if public.private:
         context.requires[name]["optional"] = True
         why = f"{public.private}, so its route is off: the mesh's machines reach it; is it for everybody?"
-        named = f" --set {name}.name={host}" if host and _is_name(host) and not is_local_name(host) else ""
-        context.account.ask(value.at, part, why, f"--use {name}{named}")
+        answers = [ImportAnswer("use", name)]
+        if host and _is_name(host) and not is_local_name(host):
+            answers.append(ImportAnswer("set", f"{name}.name", host))
+        context.account.ask_for(value.at, part, why, *answers)
         return port
     if not was_public(value):
         why = f"its route lets everybody in; if it is for your own network, take `{name}` out of the module"
@@ -164,13 +168,18 @@ def _put_route(context: ImportContext, part: str, public: PublicService, into: d
         context.account.ask(value.at, part, why)
     if host is not None and _is_name(host):
         context.values[f"{name}.name"] = host
-        context.account.take(value.at, part, f"people reach it as {host}")
+        context.account.take(value.at, part, f"people reach it as {host}", topic=Topic.ROUTE)
     elif context.domain is not None:
         context.account.take(
-            value.at, part, f"people reach it: its assignment gets a name in {context.domain}"
+            value.at,
+            part,
+            f"people reach it: its assignment gets a name in {context.domain}",
+            topic=Topic.ROUTE,
         )
     else:
-        context.account.ask(value.at, part, "people reach it: under which name?", f"--set {name}.name=NAME")
+        context.account.ask_for(
+            value.at, part, "people reach it: under which name?", ImportAnswer("set", f"{name}.name")
+        )
     return port
 
 
@@ -217,6 +226,8 @@ def _put_port(
     name = context.require(PORTS.get(target, f"port-{target}"), entry)
     # The machine that the file ran on may have stood behind a router, and the node may not.
     is_as_before = entry.get("reach") == "local" or (context.project.runs and "reach" in entry)
-    tell = context.account.take if is_as_before else context.account.ask
-    tell(port.at, f"{part}.ports", f"`{name}`: {message}")
+    if is_as_before:
+        context.account.take(port.at, f"{part}.ports", f"`{name}`: {message}", DraftedAs(reads=(name,)))
+    else:
+        context.account.ask(port.at, f"{part}.ports", f"`{name}`: {message}")
     return name

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from gitmesh.composefile.addresses import Ingress, RouteTarget
-from gitmesh.composefile.ledger import Ledger
+from gitmesh.composefile.ledger import ImportAnswer, Ledger
 from gitmesh.composefile.load import Project
 from gitmesh.composefile.names import first_free_name
 from gitmesh.composefile.public import PublicService
@@ -178,7 +178,9 @@ class ImportContext:
         name = to_module_name(variable)
         if name not in self.requires:
             name = self.require(variable, {"operator": {"type": "string"}})
-            self.account.ask(at, variable, "no file gives this variable a value", f"--set {name}=VALUE")
+            self.account.ask_for(
+                at, variable, "no file gives this variable a value", ImportAnswer("set", name)
+            )
         return (Ref(name, "value"),)
 
 

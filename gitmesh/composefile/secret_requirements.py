@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from gitmesh.composefile.choices import section
+from gitmesh.composefile.ledger import DraftedAs, ImportAnswer
 from gitmesh.composefile.readers import contents
 from gitmesh.composefile.reuse import admin_and_server, mail_settings
 from gitmesh.composefile.scene import ImportContext
@@ -43,13 +44,20 @@ def put_secrets(context: ImportContext) -> None:
         if both := admin_and_server(secret.aliases):
             context.account.ask(secret.at, " and ".join(both), _SHARED.format(secret.name, both[0]))
         if secret.is_unset and was.get("module") == "secret" and not was.get("optional"):
-            context.account.take(secret.at, secret.variable, f"no file has its value; `{secret.name}` stays")
+            context.account.take(
+                secret.at,
+                secret.variable,
+                f"no file has its value; `{secret.name}` stays",
+                DraftedAs(reads=(secret.name,)),
+            )
         elif secret.kind is SecretOrigin.HANDED:
-            how = f"--use {secret.name}" if secret.optional else f"gitmesh hand MODULE@NODE.{secret.name}"
-            context.account.ask(secret.at, secret.variable, _why_handed(secret, untold.get(secret.name)), how)
+            how = ImportAnswer("use" if secret.optional else "hand", secret.name)
+            context.account.ask_for(
+                secret.at, secret.variable, _why_handed(secret, untold.get(secret.name)), how
+            )
         elif secret.is_unset:
-            command = f"--use {secret.name}" if secret.optional else None
-            context.account.ask(secret.at, secret.variable, _why_unset(secret), command)
+            answers = [ImportAnswer("use", secret.name)] if secret.optional else []
+            context.account.ask_for(secret.at, secret.variable, _why_unset(secret), *answers)
         else:
             is_handed = secret.name in context.secrets.handed_since
             why = (
@@ -57,7 +65,7 @@ def put_secrets(context: ImportContext) -> None:
                 if is_handed
                 else _why_made(secret, untold.get(secret.name))
             )
-            context.account.ask(secret.at, secret.variable, why, f"gitmesh hand MODULE@NODE.{secret.name}")
+            context.account.ask_for(secret.at, secret.variable, why, ImportAnswer("hand", secret.name))
 
 
 def _why_handed(secret: ComposeSecret, server: str | None) -> str:

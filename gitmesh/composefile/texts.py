@@ -50,6 +50,11 @@ def answers_in(written: str) -> str:
     return f", with {', '.join(f'`{each}`' for each in found)}" if found else ""
 
 
+def requirements_read(written: str) -> tuple[str, ...]:
+    """Return the names of the requirements that a module's text refers to."""
+    return tuple(dict.fromkeys(re.findall(r"(?<!\$)\$\{([a-z0-9-]+):[a-z]", written)))
+
+
 def fields_read(text: Text, requirement: str) -> set[str]:
     """The fields of a requirement that the text reads."""
     return {each.field for each in references(text) if each.requirement == requirement}

@@ -9,11 +9,11 @@ from itertools import pairwise
 
 from gitmesh.composefile.choices import section
 from gitmesh.composefile.embedded_secrets import ARGUMENTS, PASSWORD_OPTIONS
-from gitmesh.composefile.ledger import UnsupportedValueError
+from gitmesh.composefile.ledger import DraftedAs, Topic, UnsupportedValueError
 from gitmesh.composefile.quoting import quotable
 from gitmesh.composefile.readers import other_reader
 from gitmesh.composefile.scene import ImportContext, short_image
-from gitmesh.composefile.texts import answers_in, fields_read, format_text, join_literals
+from gitmesh.composefile.texts import answers_in, fields_read, format_text, join_literals, requirements_read
 from gitmesh.composefile.value import MARKED, UNSET, ComposeValue, unset_mark
 from gitmesh.composefile.words import (
     SecretOrigin,
@@ -33,10 +33,9 @@ from gitmesh.core.model.reference import Ref, Text, references, with_placeholder
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 _OF_FILE = re.compile(r"(?i)_+FILE$|^FILE_+")
 _SECRETS = "/run/secrets/"
-SHELL_QUESTION = "has the image `sh`?"
+_SHELL_QUESTION = "has the image `sh`?"
 """Asked wherever a module starts a shell that the service did without."""
 _SHELLS = frozenset(("sh", "bash", "ash", "/bin/sh", "/bin/bash", "/bin/ash", "/usr/bin/bash"))
-_AS_FILE = "; give it as a file"
 _IN_SINGLE_QUOTES = re.compile(r"""(?s)(?>(?:(?<!\S)#[^\n]*|\\.|'[^']*'|"(?:\\.|[^"\\])*"|[^'"\\])*)'[^']*""")
 """A script up to a place at which a shell reads no variable."""
 COPIED = "copied from the image; `gitmesh image update` says when a later one differs"
@@ -79,13 +78,11 @@ def put_variables(context: ImportContext, part: str, into: dict[str, Json]) -> N
         try:
             taken = _put(context, part, name, text, into)
         except UnwritableError as wrong:
-            context.account.leave(
-                setting.at, about, f"{str(wrong).removesuffix(_AS_FILE)}{_AS_FILE}, under `files`"
-            )
+            context.account.leave(setting.at, about, f"{wrong} (use `files` in the module)")
             continue
         if text != join_literals([setting.text]):
             taken += f"; it {'is new:' if name in more else 'becomes'} {_abridged(format_text(text))}"
-        context.account.take(setting.at, about, taken)
+        context.account.take(setting.at, about, taken, DraftedAs(reads=requirements_read(format_text(text))))
         zone = setting.text.removeprefix("Etc/") if name == "TZ" and UNSET not in setting.text else ""
         if zone not in ("", context.timezone):
             why = f"it becomes the mesh's, {context.timezone}: for another, say `timezone` in mesh.yaml"
@@ -258,14 +255,21 @@ def put_exports(context: ImportContext, part: str) -> None:
         if text == _DOCKERS_DNS and name.isidentifier() and start is not None:
             script += f"{name}=$({_NAME_SERVER}); export {name}; "
             why = "it has Docker's DNS server, and `sh` gives it the node's before the entrypoint"
-            context.account.ask(line, f"{part}.environment.{name}", f"{why}: {SHELL_QUESTION}")
+            context.account.ask(
+                line, f"{part}.environment.{name}", f"{why}: {_SHELL_QUESTION}", topic=Topic.NEEDS_SHELL
+            )
     for name, at in names.items():
         about, why = f"{part}.environment.{name}", f"no `env-file` can hold it, so it is in `{name}_FILE`"
         if start is None:
             how = "say the image's `entrypoint` and `command` in the compose file, and import again"
             context.account.leave(at, about, f"{why}; if the image does not read that, {how}")
         else:
-            context.account.ask(at, about, f"{why}, which `sh` reads before the entrypoint: {SHELL_QUESTION}")
+            context.account.ask(
+                at,
+                about,
+                f"{why}, which `sh` reads before the entrypoint: {_SHELL_QUESTION}",
+                topic=Topic.NEEDS_SHELL,
+            )
     if script and start is not None:
         if "entrypoint" not in into:
             context.account.take(line, f"{part}.entrypoint", COPIED)
@@ -355,7 +359,9 @@ def command_without_secrets(
     if first not in _SHELLS and not first.endswith(".sh"):
         how = "If not, give the value as a variable or a file"
         about = f"{part}.{'healthcheck' if literal else 'command'}"
-        context.account.ask(value.at, about, f"`sh` fills in this command: {SHELL_QUESTION} {how}")
+        context.account.ask(
+            value.at, about, f"`sh` fills in this command: {_SHELL_QUESTION} {how}", topic=Topic.NEEDS_SHELL
+        )
     line: list[str | Ref] = ["exec"]
     for text in texts:
         line += [" ", *(_by_variables(text, known, quoted=True) if any(text) else ("''",))]

@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterable, Iterator
 
 from gitmesh.composefile.choices import OWN_KEY, host_variables, repository_of, section
+from gitmesh.composefile.ledger import DraftedAs
 from gitmesh.composefile.ports import port_numbers
 from gitmesh.composefile.readers import contents
 from gitmesh.composefile.redis import CONTRACT, RedisServer, redis_logins
@@ -168,7 +169,7 @@ def _require(context: ImportContext, found: Server, contract: str, wired: dict[s
         why = "the mesh's server has another port and other logins: does anything outside use this one?"
         context.account.ask(value.map["ports"].at, f"{part}.ports", f"{port_numbers(value)}: {why}")
     message = f"`{found.requirement}`: the mesh provides {_SCHEMES.get(contract, contract)}"
-    context.account.take(value.at, part, message)
+    context.account.take(value.at, part, message, DraftedAs(reads=(found.requirement,)))
 
 
 def _official(part: ComposeValue) -> str:

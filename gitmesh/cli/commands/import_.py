@@ -44,9 +44,8 @@ from gitmesh.composefile.carry_over import (
 )
 from gitmesh.composefile.choices import section
 from gitmesh.composefile.draft import ModuleDraft, draft
-from gitmesh.composefile.ledger import Disposition, Ledger
+from gitmesh.composefile.ledger import Disposition, ImportAnswer, Ledger, Topic
 from gitmesh.composefile.load import USUAL, Project, lacking_variables, load, passed_over, usual_files
-from gitmesh.composefile.ports import NO_NUMBER
 from gitmesh.composefile.reimport import (
     KEPT,
     ComposeChange,
@@ -276,7 +275,7 @@ def _drafted(
         end_unwritten(drafted.account, module, note, form)
     if lacking := why_unseen(drafted.module, before, why):
         raise CommandError(f"{lacking}; modules/{module} stays as it is")
-    numberless = [each for each in drafted.account.of(Disposition.LEFT) if each.message == NO_NUMBER]
+    numberless = [each for each in drafted.account.of(Disposition.LEFT) if each.topic is Topic.INVALID_PORT]
     unread = [f"{each.at}: {each.message}" for each in numberless]
     unread += [f"{each.at}: {each.message}" for each in project.problems]
     if unread and (port := lost_route_port(drafted.module, before)):
@@ -397,8 +396,10 @@ def _drop_answered(checkout: Checkout, module: str, node: str | None, ledger: Le
         checkout, module, read(path, checkout.files[path])[0] if path in checkout.files else None
     )
     for entry in ledger.of(Disposition.ASKS) if standing else ():
-        secret = (entry.command or "").partition("gitmesh hand MODULE@NODE.")[2]
-        if all(_has_option(each, entry.command or "") for each in standing):
+        secret = next((each.name for each in entry.answers if each.action == "hand"), "")
+        # A route that is in use has a name, even if it is not the suggested one.
+        needed = [each for each in entry.answers if each.action == entry.answers[0].action]
+        if needed and all(_has_answer(each, answer) for each in standing for answer in needed):
             del ledger.entries[entry]
             ledger.take(entry.at, entry.about, f"its assignment has the answer to `{entry.command}`")
         elif secret and all(f"{each.id}.{secret}" in checkout.mesh.handed for each in standing):
@@ -406,19 +407,21 @@ def _drop_answered(checkout: Checkout, module: str, node: str | None, ledger: Le
             why = "it was handed over: has its value changed since?"
             if secret not in handed:
                 why = f"what was handed over is not read: say `source: operator` for `{secret}` in the module"
-            ledger.ask(entry.at, entry.about, why, entry.command if secret in handed else None)
+            ledger.ask_for(entry.at, entry.about, why, *(entry.answers if secret in handed else ()))
 
 
-def _has_option(assignment: Assignment, command: str) -> bool:
-    """Whether an assignment says what the first option of `assign` in `command` would."""
-    option, _, rest = command.partition(" ")
-    name, _, value = rest.partition("=")
-    if option == "--place":
-        return name in assignment.place and value in ("PATH", assignment.place[name])
-    if option == "--grant":
-        return all(each in assignment.grants for each in rest.split(" --grant "))
-    given = {"--use": {*assignment.uses, *assignment.pins}, "--set": assignment.values}
-    return name.partition(" ")[0] in given.get(option, ())
+def _has_answer(assignment: Assignment, answer: ImportAnswer) -> bool:
+    match answer.action:
+        case "place":
+            return answer.name in assignment.place and answer.value in (None, assignment.place[answer.name])
+        case "grant":
+            return answer.name in assignment.grants
+        case "use":
+            return answer.name in assignment.uses or answer.name in assignment.pins
+        case "set":
+            return answer.name in assignment.values
+        case "hand":
+            return False
 
 
 def _followed(checkout: Checkout, module: str, changes: dict[str, bytes | None]) -> dict[str, bytes | None]:
@@ -454,12 +457,12 @@ def _hold_against_assignments(after: Checkout, module: str, draft: ModuleDraft) 
     standing = after.assignments_of(module)
     for each in standing[:1]:
         note_names(draft, each.values)
-    for key, option in (("values", "--set"), ("place", "--place")):
+    for key in ("values", "place"):
         for name, value in draft.assignment.get(key, {}).items():
-            answer = f"{option} {shlex.quote(f'{name}={value}')}"
+            answer = ImportAnswer("place" if key == "place" else "set", name, value)
             if not standing:
                 at = ComposeLine(f"modules/{module}/module.yaml", 1)
-                draft.account.ask(at, name, "only an assignment can say it", answer)
+                draft.account.ask_for(at, name, "only an assignment can say it", answer)
             for each in (each for each in standing if getattr(each, key).get(name) != value):
                 at = ComposeLine(f"assignments/{each.node}/{module}.yaml", 1)
                 why = f"{each.id} keeps {getattr(each, key).get(name, 'none')}, and the files say {value}"

@@ -54,9 +54,10 @@ class ImportSummary(Struct, frozen=True, kw_only=True):
 
     def command(self, entry: LedgerEntry) -> str | None:
         """The whole command of an entry, which may know an option of `assign` alone."""
-        if entry.command is None or not entry.command.startswith("--"):
-            id_ = f"{self.module}@{self.node or 'NODE'}"
-            return entry.command and entry.command.replace("MODULE@NODE", id_)
+        if entry.command is None or not entry.answers:
+            return entry.command
+        if entry.answers[0].action == "hand":
+            return entry.command.replace("MODULE@NODE", f"{self.module}@{self.node or 'NODE'}")
         return f"gitmesh assign {self.module} {self.node or 'NODE'} {entry.command}"
 
 

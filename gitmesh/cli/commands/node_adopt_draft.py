@@ -9,9 +9,7 @@ from gitmesh.cli.errors import CommandError, UsageError
 from gitmesh.composefile.draft import draft
 from gitmesh.composefile.from_containers import project_of
 from gitmesh.composefile.layout import format_document
-from gitmesh.composefile.ledger import Disposition, plaintext_warning
-from gitmesh.composefile.leftovers import LOST_NAME
-from gitmesh.composefile.variables import SHELL_QUESTION
+from gitmesh.composefile.ledger import Disposition, Topic, plaintext_warning
 from gitmesh.composefile.words import to_module_name
 from gitmesh.core.adopt.assignment import insisted_ports
 from gitmesh.core.adopt.inspect_output import RunningContainer
@@ -55,7 +53,7 @@ def draft_module_file(
         "first": [
             f"{each.about}: {each.message}"
             for each in done.account.of(Disposition.ASKS)
-            if SHELL_QUESTION in each.message or LOST_NAME in each.message or each.about == "Docker"
+            if each.topic in (Topic.NEEDS_SHELL, Topic.LOST_HOSTNAME, Topic.DOCKER_ONLY)
         ],
         "left_out": [f"{each.about}: {each.message}" for each in done.account.of(Disposition.LEFT)],
     }
