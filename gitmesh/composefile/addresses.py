@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
+from functools import cache
 
 from msgspec import Struct
 
@@ -73,8 +74,12 @@ class Ingress:
             for port in part.under("ports").values()
             if "published" in port.map and port.text_at("protocol", default="tcp") == "tcp"
         }
-        self.spoken = [each for each in _spoken(parts) if each[0].host not in (*inside, *_OF_DOCKER)]
-        self.proxied = {host for part in parts.values() for _, host, _ in proxy.names(part)}
+        internal = {*inside, *_OF_DOCKER}
+        self.spoken = [each for each in _spoken(parts) if each[0].host not in internal]
+        self.proxied: dict[str, set[str]] = {}
+        for name, part in parts.items():
+            for _, host, _ in proxy.names(part):
+                self.proxied.setdefault(host, set()).add(name)
         self.plainly = set(_spoken(parts, plainly=True))
         self.own: dict[Address, set[str]] = {}
         for address, whose in self.spoken:
@@ -93,12 +98,7 @@ class Ingress:
 
     def led_to(self, address: Address, part: str, port: int) -> bool:
         """Whether an address led to this port of this service."""
-        named = {
-            name
-            for name, each in self.parts.items()
-            for _, host, _ in proxy.names(each)
-            if host == address.host
-        }
+        named = self.proxied.get(address.host)
         if named and address.port in ("", "80", "443"):
             return part in named
         if address.number in self.published:
@@ -138,6 +138,12 @@ def _spoken(parts: Mapping[str, ComposeValue], *, plainly: bool = False) -> Iter
     `plainly`: only of variables that name nothing else, as `OLLAMA_BASE_URL` does.
     """
     ours = frozenset().union(*(own_words(*each) for each in parts.items()))
+
+    @cache
+    def service_in(named: frozenset[str]) -> str:
+        # `APP_URL` is anybody's own, also beside a service that is called `app`.
+        return next((each for each in parts if words(each) <= named - {"APP", "SERVER", "WEB"}), "")
+
     for part, value in parts.items():
         own = own_words(part, value)
         for variable, setting in value.under("environment").items():
@@ -152,9 +158,7 @@ def _spoken(parts: Mapping[str, ComposeValue], *, plainly: bool = False) -> Iter
             sure = sure and (not rest or bool(rest & (ours | LISTS["outside"])))  # TILE_SERVER_URL
             if plainly and named - own - _PLACES - LISTS["outside"]:
                 continue
-            # `APP_URL` is anybody's own, also beside a service that is called `app`.
-            others = (each for each in parts if words(each) <= named - {"APP", "SERVER", "WEB"})
-            whose = next(others, "" if named & _OF_OTHERS - own else part) if sure else ""
+            whose = (service_in(named) or ("" if named & _OF_OTHERS - own else part)) if sure else ""
             if sure or setting.variables:
                 yield from ((_address(each), whose) for each in _URL.finditer(setting.text))
             if sure and _BARE.fullmatch(setting.text) and ("." in setting.text or UNSET in setting.text):

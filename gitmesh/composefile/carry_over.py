@@ -94,9 +94,10 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
                     tell(f"{heading}.{name}.{key}", is_lost=True)
     _refuse_stranger(service_images(draft.module), service_images(before), service_images(current))
     lost |= dict.fromkeys(_carry_ways(module, before, current, is_whole=is_whole), True)
+    targets = [_route_targets(each) for each in (before, current, module)]
     for name in sorted(ways):
-        went, goes = _led_to(current, name), _led_to(module, name)
-        if went and goes and went != goes and went == _led_to(before, name):
+        imported, went, goes = (each.get(name) for each in targets)
+        if went and goes and went != goes and went == imported:
             why = f"the route led to `{went}`, and leads to `{goes}` now, under the name that it has"
             ledger.ask(at, f"requires.{name}", f"{why}: is that one for everybody?")
         was_off, is_off = ("optional" in _map(each, ("requires", name)) for each in (current, module))
@@ -202,7 +203,8 @@ def note_edits(draft: ModuleDraft, current: Json, written: Json, edited: Collect
 def note_names(draft: ModuleDraft, values: Mapping[str, Json]) -> None:
     """Let the draft's account have the names that routes have by an assignment's `values`."""
     routes = (each for each in _ways(draft.module) if f"{each}.name" in values)
-    names = {_led_to(draft.module, each): values[f"{each}.name"] for each in routes}
+    targets = _route_targets(draft.module)
+    names = {targets[each]: values[f"{each}.name"] for each in routes}
     for entry in draft.account.of(Disposition.TAKEN):
         if entry.topic is Topic.ROUTE and (name := names.get(to_module_name(entry.about))):
             del draft.account.entries[entry]
@@ -216,10 +218,10 @@ def mounts_file(module: Json, name: str) -> bool:
 
 def _carry_requirements(requires: dict[str, Json], before: Json, current: Json) -> dict[str, bool]:
     """Put the old requirements back. Returns those to be listed, each with whether the files lost it."""
-    listed = {}
+    listed, present = {}, section(current, "requires")
     for name, old in section(before, "requires").items():
         new = requires.get(name)
-        if name not in section(current, "requires") or _is_way(old):
+        if name not in present or _is_way(old):
             continue
         if new is not None and _identity(current["requires"][name]) != _identity(old):
             continue  # a person has written it anew
@@ -251,11 +253,15 @@ def _routed_ports(module: Json) -> set[str]:
     return {port for route in _ways(module) for port in _upstream(module, route)}
 
 
-def _led_to(module: Json, route: str) -> str:
-    """The service that a route leads to; empty where there is none."""
-    ports = _upstream(module, route)
-    found = (name for name, (_, each) in _services(module).items() if ports & {*_published(each)})
-    return next(found, "")
+def _route_targets(module: Json) -> dict[str, str]:
+    """Map each route and port to the service behind its upstream, or to an empty string."""
+    owners = {
+        port: name for name, (_, each) in reversed(_services(module).items()) for port in _published(each)
+    }
+    return {
+        route: next((owners[port] for port in sorted(_upstream(module, route)) if port in owners), "")
+        for route in _ways(module)
+    }
 
 
 def _edited(current: Json, before: Json) -> Json:
@@ -448,12 +454,11 @@ def _refuse_other_key(
     """A key that the files no longer have, beside a new one, may be that one under another variable."""
 
     def keys(service: dict[str, Json], module: Json) -> dict[str, str]:
-        asked = section(module, "requires")
         return {
             slot[1]: each
             for slot, entries in _slots(service).items()
             for each in _bindings(entries)
-            if slot[0] == "variable" and asked.get(each, {}).get("takes") == "never"
+            if slot[0] == "variable" and _map(module, ("requires", each)).get("takes") == "never"
         }
 
     had, has, said = keys(standing, before), keys(new, drafted), _slots(standing)
@@ -511,6 +516,7 @@ def _untrue(ledger: Ledger, drafted: Json, module: Json) -> list[LedgerEntry]:
     """The entries that say of the `drafted` module what `module` does not have."""
     services, has = _services(drafted), _services(module)
     missing = section(drafted, "requires").keys() - section(module, "requires").keys()
+    was_reached, is_reached = _reached(drafted), _reached(module)
     found = []
     for entry in ledger.of(Disposition.TAKEN):
         parts = [entry.about[: each.start()] for each in re.finditer(r"\.|$", entry.about)]
@@ -521,21 +527,22 @@ def _untrue(ledger: Ledger, drafted: Json, module: Json) -> list[LedgerEntry]:
             if name not in has:
                 is_untrue = True
             elif key == "ports" or entry.topic is Topic.ROUTE:
-                is_untrue = not _reached(drafted, name) <= _reached(module, name)
+                is_untrue = not was_reached[name] <= is_reached[name]
             else:
                 is_untrue = _differs(key, entry.drafted, services[name][1], has[name][1])
         found += [entry] if is_untrue else []
     return found
 
 
-def _reached(module: Json, name: str) -> set[str]:
-    """At which ports a service is reached, and which of them a route leads to."""
-    routed = _routed_ports(module)
-    found = set()
-    for port in _published(_services(module)[name][1]):
-        entry = _map(module, ("requires", port))
-        number = f"{entry.get('listens')}/{entry.get('protocol', 'tcp')}"
-        found |= {number, f"a route to {number}"} if port in routed else {number}
+def _reached(module: Json) -> dict[str, set[tuple[str, bool]]]:
+    """Map each service to its ports. A port behind a route is listed a second time, with True."""
+    routed, services = _routed_ports(module), _services(module)
+    found: dict[str, set[tuple[str, bool]]] = {name: set() for name in services}
+    for name, (_, service) in services.items():
+        for port in _published(service):
+            entry = _map(module, ("requires", port))
+            number = f"{entry.get('listens')}/{entry.get('protocol', 'tcp')}"
+            found[name] |= {(number, False), (number, port in routed)}
     return found
 
 

@@ -21,6 +21,13 @@ def section(before: Json, key: str) -> dict[str, dict[str, Json]]:
     return {name: each for name, each in entries if isinstance(each, dict)}
 
 
+def entry_of(before: Json, key: str, name: str) -> dict[str, Json]:
+    """Return one map of a `section`, or an empty one, without copying the section."""
+    entries = (before or {}).get(key)
+    found = entries.get(name) if isinstance(entries, dict) else None
+    return found if isinstance(found, dict) else {}
+
+
 def repository_of(container: dict[str, Json]) -> str:
     """A drafted container's image, without tag and digest."""
     return repository(str(container.get("image", "")))
@@ -39,6 +46,6 @@ def host_variables(value: Json, requirement: str) -> Iterator[str]:
 
 def was_directory(before: Json, container: str, target: str) -> bool:
     """Whether a container had a directory that is kept at `target`."""
-    name = section(before, "containers").get(container, {}).get("mounts", {}).get(target)
+    name = entry_of(before, "containers", container).get("mounts", {}).get(target)
     name = name.get("from") if isinstance(name, dict) else name
-    return section(before, "requires").get(str(name), {}).get("host") == "directory"
+    return entry_of(before, "requires", str(name)).get("host") == "directory"

@@ -9,11 +9,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.composefile.addresses import Ingress, RouteTarget
-from gitmesh.composefile.choices import FOLDERS, OWN_KEY, section
+from gitmesh.composefile.choices import FOLDERS, OWN_KEY, entry_of, section
 from gitmesh.composefile.health import known_page, put_health
 from gitmesh.composefile.keys import DRAFTED, NEEDLESS, REFUSED, TAKES, is_usual, put_known_name
 from gitmesh.composefile.layout import format_document
-from gitmesh.composefile.ledger import DraftedAs, Ledger, UnsupportedValueError
+from gitmesh.composefile.ledger import Disposition, DraftedAs, Ledger, UnsupportedValueError
 from gitmesh.composefile.leftovers import ask_of_leftovers
 from gitmesh.composefile.load import Project
 from gitmesh.composefile.mount_sources import put_mounts, reader_of
@@ -123,7 +123,7 @@ def _as_before(project: Project, before: Json) -> list[str]:
 
     def may_move(part: str) -> bool:
         name, facts = to_module_name(part), facts_of(repository(image_of(project.parts[part])))
-        return name in places or not (name in section(before, "jobs") or (facts and facts.contract))
+        return name in places or not (entry_of(before, "jobs", name) or (facts and facts.contract))
 
     moved = sorted(
         filter(may_move, project.parts), key=lambda part: places.get(to_module_name(part), len(places))
@@ -235,11 +235,13 @@ def _find_public(context: ImportContext) -> dict[str, PublicService]:
     first = found[0]
     name = first.name or ways.name_of(first.part, first.port)
     is_whole = not any(each.is_syntax for each in context.project.problems)
-    public = {}
+    public, enabled = {}, _routed_before(context)
     for each in found:
         own = each.name or (name if each is first else None)
         why = why_private(parts[each.part], each.port, own)
-        if not why and (not is_whole or _may_be_guarded(context, each.part)):
+        if not why and (
+            not is_whole or (each.part not in enabled and _may_be_guarded(context.project, each.part))
+        ):
             why = "what could not be read may have kept people out"
         if not (why or own) and is_store(parts[each.part]):
             why = "it is a store, which may ask for no login"
@@ -254,14 +256,20 @@ def _find_public(context: ImportContext) -> dict[str, PublicService]:
     return public
 
 
-def _may_be_guarded(context: ImportContext, part: str) -> bool:
-    """Whether what a proxy was told may be unread. That turns no route off which the last import had on."""
-    project = context.project
-    ports = section(context.before, "containers").get(part, {}).get("publish", ())
-    upstreams = [f"${{{port}:address}}" for port in ports]
+def _routed_before(context: ImportContext) -> set[str]:
+    """Return the services whose route the last import enabled."""
     required = section(context.before, "requires").values()
-    if any(each.get("upstream") in upstreams and not each.get("optional") for each in required):
-        return False
+    upstreams = {each.get("upstream") for each in required if not each.get("optional")}
+    return {
+        part
+        for part, name in context.names.items()
+        for port in entry_of(context.before, "containers", name).get("publish", ())
+        if f"${{{port}:address}}" in upstreams
+    }
+
+
+def _may_be_guarded(project: Project, part: str) -> bool:
+    """Return whether some proxy settings of a service may not have been read."""
     return "label_file" in project.parts[part].map or any(each.hides_settings for each in project.problems)
 
 
@@ -277,11 +285,10 @@ def _known_port(context: ImportContext, value: ComposeValue) -> int | None:
 def _used(context: ImportContext, part: str, value: ComposeValue) -> Iterable[str]:
     """The services that this one waits for or names."""
     yield from value.under("depends_on")
-    by_name = {name: other for other, name in context.names.items()}
     for setting in value.under("environment").values():
-        for host, name in context.hosts.items():
-            if by_name[name] != part and f"//{host}:" in setting.text:
-                yield by_name[name]
+        for host in context.hosts.keys_in(setting.text):
+            if context.service_at[host] != part and f"//{host}:" in setting.text:
+                yield context.service_at[host]
 
 
 # --- containers and jobs ---------------------------------------------------------------------------------
@@ -464,6 +471,7 @@ def _make_job(context: ImportContext, part: str) -> None:
 
 def _tell_rest(context: ImportContext) -> None:
     """Say of every key that nothing else spoke of what became of it."""
+    left = {each.about for each in context.account.of(Disposition.LEFT)}
     for part, value in context.project.parts.items():
         if not context.service(part):
             continue  # it was told as a whole
@@ -471,7 +479,7 @@ def _tell_rest(context: ImportContext) -> None:
             if key == "working_dir" and context.config(value).get("WorkingDir") == setting.text:
                 context.account.take(setting.at, f"{part}.{key}", "its image starts there anyway")
             else:
-                _tell_key(context, f"{part}.{key}", key, setting)
+                _tell_key(context, f"{part}.{key}", key, setting, left)
     for part, value in context.project.asleep.items():
         context.account.take(
             value.at, part, "its profile is not on, so that compose does not start it either"
@@ -488,11 +496,13 @@ def _tell_rest(context: ImportContext) -> None:
                 context.account.take(setting.at, f"{heading}.{name}", "it is where it is used")
 
 
-def _tell_key(context: ImportContext, about: str, key: str, value: ComposeValue) -> None:
+def _tell_key(
+    context: ImportContext, about: str, key: str, value: ComposeValue, left: Collection[str]
+) -> None:
     """What became of a key of a service, and of its options, unless drafting it has said so."""
     if _tell_options(context, about, OF_PARTS, key, value) or key in TAKES or key in DRAFTED or key == FILED:
         return
-    if key == OWN_KEY or (key == "labels" and context.account.leaves(about)):
+    if key == OWN_KEY or (key == "labels" and about in left):
         return
     if key in NEEDLESS:
         context.account.take(value.at, about, NEEDLESS[key])

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from fractions import Fraction
 from math import ceil
 
-from gitmesh.composefile.choices import section
+from gitmesh.composefile.choices import entry_of
 from gitmesh.composefile.ledger import ImportAnswer, UnsupportedValueError
 from gitmesh.composefile.options import is_off
 from gitmesh.composefile.quoting import quotable
@@ -97,13 +97,13 @@ def put_known_name(context: ImportContext, part: str, into: Container) -> None:
     if "hostname" in into or "network" in into:
         return
     parts = context.project.parts
-    others = [value for each, value in parts.items() if each != part]
+    others = [parts[each] for each in context.possible_clients[part]]
     told = " ".join(each.text for value in others for each in value.under("environment").values())
     # A name with dots is a public one too, and would lead past the route.
     names = [each for each in context.other_names(part) if _HOSTNAME.fullmatch(each) and "." not in each]
     known = [each for each in names if re.search(rf"(?<![\w.-]){each}(?![\w.-])", told)]
-    known += names if others and is_store(parts[part]) else ()
-    if (was := section(context.before, "containers").get(context.names[part])) is not None:
+    known += names if len(parts) > 1 and is_store(parts[part]) else ()
+    if was := entry_of(context.before, "containers", context.names[part]):
         name, old = context.names[part], was.get("hostname")
         known = [old] if old and context.hosts.get(old, name) == name else []
     if known:

@@ -148,10 +148,6 @@ class Ledger(Struct):
         )
         return Ledger(dict.fromkeys(entries))
 
-    def leaves(self, about: str) -> bool:
-        """Whether something of a key is left out."""
-        return any(each.outcome is Disposition.LEFT and each.about == about for each in self.entries)
-
     def of(self, outcome: Disposition) -> list[LedgerEntry]:
         """One of the lists, in the order of the files."""
         found = [each for each in self.entries if each.outcome is outcome]

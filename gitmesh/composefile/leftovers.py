@@ -19,6 +19,7 @@ from gitmesh.composefile.readers import contents
 from gitmesh.composefile.redis import RedisServer
 from gitmesh.composefile.scene import ImportContext, is_store
 from gitmesh.composefile.servers import MYSQL, Server
+from gitmesh.composefile.texts import requirements_read
 from gitmesh.composefile.variables import image_variables
 from gitmesh.composefile.words import (
     LISTS,
@@ -136,6 +137,10 @@ def _is_set_at_start(context: ImportContext, setting: _Setting) -> bool:
 
 
 def _ask_of_lost_names(context: ImportContext, settings: Sequence[_Setting]) -> None:
+    mentions: dict[str, list[_Setting]] = {}
+    for setting in settings:
+        for part in {context.service_at[host] for host in context.hosts.keys_in(setting.text)}:
+            mentions.setdefault(part, []).append(setting)
     for part, name in context.names.items():
         kept = dict.fromkeys((name, context.service(part).get("hostname", name)))
         lost = [each for each in context.other_names(part) if each not in kept]
@@ -144,7 +149,11 @@ def _ask_of_lost_names(context: ImportContext, settings: Sequence[_Setting]) -> 
             why = f"the others reach it as {now} alone: an image or a stored setting may still say {old}"
             why += f": change it there to `{name}` when the mesh takes over"
             named = re.compile(rf"(?<![\w./-])(?:\w+://)?{any_of(lost)}(?![\w.-])")
-            found = [each for each in settings if named.search(each.text) and holds_host(each.variable)]
+            found = [
+                each
+                for each in mentions.get(part, ())
+                if named.search(each.text) and holds_host(each.variable)
+            ]
             context.account.ask(
                 context.project.parts[part].at, part, why + _staying(found), topic=Topic.LOST_HOSTNAME
             )
@@ -187,7 +196,7 @@ def _few(items: list[str], between: str) -> str:
 def _of_address(context: ImportContext) -> Callable[[_Setting], bool]:
     """Whether a setting has an old address, any that is no container's, or a name that speaks of the way."""
     ports = any_of(context.ways.published)
-    hosts = {each.host for each, _ in context.ways.spoken} | context.ways.proxied
+    hosts = {each.host for each, _ in context.ways.spoken} | context.ways.proxied.keys()
     names = any_of(hosts - {"localhost", "127.0.0.1", "0.0.0.0"})  # noqa: S104 - nothing is bound
     old = re.compile(rf"(?:localhost|127\.0\.0\.1):{ports}(?![0-9])|(?<![\w@.-]){names}(?![\w@-]|\.\w)")
     inside = re.compile(
@@ -272,6 +281,6 @@ def _ask_of_open_stores(context: ImportContext) -> None:
         service = context.containers.get(context.names[part])
         if service is None or not is_store(value) or "files" in service or part in context.public:
             continue
-        if not any(f"${{{name}:" in str(service) for name in context.secrets.used):
+        if context.secrets.used.isdisjoint(requirements_read(str(service))):
             why = "nothing gives it a password, and the node's other containers reach it: do you trust them?"
             context.account.ask(value.at, f"{part}'s network", why)

@@ -70,7 +70,7 @@ def _ask_of_nested(context: ImportContext, mount: ServiceMount) -> None:
     if context.project.runs or mount.source.kind not in ("directory", "access"):
         return
     for outer in (
-        each for each in context.mounts if each.holds(mount) and not is_project_folder(context.project, each)
+        each for each in context.mounts.around(mount) if not is_project_folder(context.project, each)
     ):
         is_apart = "directory" in (outer.source.kind, mount.source.kind) and not outer.shows(mount)
         if is_apart and (outer.is_written or mount.is_written):
@@ -218,7 +218,7 @@ def _requirement(context: ImportContext, part: str, mount: ServiceMount) -> str:
     source, at, inside = mount.source, mount.value.at, PurePosixPath(mount.target).name
     asks: dict[str, Json] = {"host": source.kind}
     if source.kind == "directory":
-        writers = (each.part for each in context.mounts if each.same == key and each.is_written)
+        writers = (each.part for each in context.mounts.by_source[key] if each.is_written)
         asks |= _ownership(context, next(writers, part))
     elif source.kind == "access":
         asks["allow"] = "read" if mount.read_only else "write"
@@ -279,12 +279,10 @@ def _is_outside(context: ImportContext, mount: ServiceMount) -> bool:
 def _overlapping(context: ImportContext, mount: ServiceMount) -> str:
     """The folder of another directory that stays in place rather than this one, or empty. Of two nested ones
     that is the outer, which has the other's files too, unless it is the project's own."""
-    for each in (each for each in context.mounts if each.source.kind == "directory" and each.source.path):
-        if mount.holds(each) and is_project_folder(context.project, mount):
-            return each.same
-        if each.holds(mount) and not is_project_folder(context.project, each):
-            return each.same
-    return ""
+    others = [each for each in context.mounts.around(mount) if not is_project_folder(context.project, each)]
+    if is_project_folder(context.project, mount):
+        others += context.mounts.inside(mount)
+    return next((each.same for each in others if each.source.kind == "directory" and each.source.path), "")
 
 
 def _reaches_beyond(path: str) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Container, Iterator, Mapping
+from itertools import count
 
 from msgspec import Struct, field
 
@@ -32,15 +33,25 @@ class NameAllocator(Struct):
     """By name, one that tells more, for where it is taken."""
     numbered: set[str] = field(default_factory=set)
     """Those of them that got a number."""
+    last_number: dict[str, int] = field(default_factory=dict)
+    """Where the search for a free number resumes, by wished name."""
+
+    def _free(self, wish: str) -> str:
+        name = stem = to_module_name(wish)
+        numbers = count(self.last_number.get(stem, 2))
+        while name in self.given:
+            self.last_number[stem] = next(numbers)
+            name = f"{stem}-{self.last_number[stem]}"
+        return name
 
     def next(self, wish: str) -> str:
         """What `new` would answer now."""
-        name = first_free_name(to_module_name(wish), self.given)
+        name = self._free(wish)
         return self.instead.get(name, name)
 
     def new(self, wish: str, fuller: str = "") -> str:
         """`wish`, or a name near it. `choose_names` puts the `fuller` one in the place of a number."""
-        name = first_free_name(to_module_name(wish), self.given)
+        name = self._free(wish)
         self.given.add(name)
         if fuller:
             self.fuller[name] = to_module_name(fuller)
@@ -61,7 +72,7 @@ def choose_names(
 ) -> dict[str, str]:
     """For the names that `naming` gave for the `current` module, those that keep what it had `before`. What
     is new gets no name that is still `in_use` for something else, and a fuller one rather than a number."""
-    given = naming.given
+    given, required, drafted = naming.given, section(before, "requires"), section(current, "requires")
     had: dict[Use, list[str]] = {}
     for use, name in _uses(before):
         had.setdefault(use, []).append(name)
@@ -73,45 +84,54 @@ def choose_names(
     instead: dict[str, str] = {
         name: folders.pop(folder) for name, folder in current.get(FOLDERS, {}).items() if folder in folders
     }
+    reused = set(instead.values())
+
+    def reuse(name: str, old: str) -> None:
+        if name not in instead and old not in reused:
+            instead[name] = old
+            reused.add(old)
+
     for use, name in _uses(current):
         for old in had.get(use, ()):
-            if _NUMBER.sub("", old) == _NUMBER.sub("", name) and old not in instead.values():
-                instead.setdefault(name, old)
+            if _NUMBER.sub("", old) == _NUMBER.sub("", name):
+                reuse(name, old)
     # A folder that was moved or is called anew has the data that it had, and a variable its secret.
     for use, name in _uses(current):
         for old in had.get(use, ()):
             kinds = {
                 asked.get("host") or asked.get("module")
-                for module, requirement in ((before, old), (current, name))
-                for asked in [section(module, "requires").get(requirement, {})]
+                for asked in (required.get(old, {}), drafted.get(name, {}))
             }
-            is_new_secret = kinds == {"secret"} and name not in section(before, "requires")
-            if (kinds == {"directory"} or is_new_secret) and old not in (*given, *instead.values()):
-                instead.setdefault(name, old)
+            is_new_secret = kinds == {"secret"} and name not in required
+            if (kinds == {"directory"} or is_new_secret) and old not in given:
+                reuse(name, old)
     # A renamed service has the secrets that the old one left when it was taken out.
     services = {each for key in ("containers", "jobs") for each in section(before, key)}
     secrets = {name for name, each in section(before, "requires").items() if each.get("module") == "secret"}
     left = {use[2:]: old for use, old in _uses(before) if old in secrets and old not in in_use}
     for use, name in _uses(current):
-        if use[1] not in services and use[2:] in left and left[use[2:]] not in instead.values():
-            instead.setdefault(name, left[use[2:]])
+        if use[1] not in services and use[2:] in left:
+            reuse(name, left[use[2:]])
     # A variable that is called otherwise has its key: a new one would not open the data.
+    held: dict[Use, set[str]] = {}
+    for use, old in _uses(before):
+        held.setdefault(use[:2], set()).update({old} & secrets)
     for use, name in _uses(current):
-        if name not in instead and name not in section(before, "requires"):
-            free = secrets - {instead.get(each, each) for each in given}
-            olds = {old for was, old in _uses(before) if was[:2] == use[:2] and old in free}
-            if same := _renamed_secret(before, olds, name, section(current, "requires").get(name, {})):
-                instead[name] = same
+        if held.get(use[:2]) and name not in instead and name not in required:
+            olds = held[use[:2]] - {instead.get(each, each) for each in given}
+            if same := _renamed_secret(before, olds, name, drafted.get(name, {})):
+                reuse(name, same)
     # A port is known by its service, wherever it stands in the list.
     ports = {(use[:3], name) for use, name in _uses(before) if use[2:3] == ("publish",)}
     for use, name in _uses(current):
-        if (use[:3], name) in ports and name not in instead.values():
-            instead.setdefault(name, name)
-    taken = given.union(section(before, "requires"))
+        if (use[:3], name) in ports:
+            reuse(name, name)
+    taken = given.union(required, instead.values())
     others = {name for names in had.values() for name in names if name in in_use} - _operators(before)
     for name in sorted((given - instead.keys()) & {*instead.values(), *others, *naming.numbered}):
         wish = naming.fuller.get(name, _NUMBER.sub("", name))
-        instead[name] = first_free_name(wish, {*taken, *instead.values()})
+        instead[name] = first_free_name(wish, taken)
+        taken.add(instead[name])
     return instead
 
 

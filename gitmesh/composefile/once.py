@@ -39,7 +39,7 @@ def find_once(context: ImportContext, public: Collection[str]) -> list[str]:
             why = "a node starts it again whenever it ends; if it is to run once, make it one of the `jobs`"
         context.account.ask(parts[part].at, part, why)
     for part in rest:
-        if len(rest) > 1 and part not in (*ending, *public) and _is_idle(context, part):
+        if len(rest) > 1 and part not in ending and part not in public and _is_idle(context, part):
             why = "nobody uses it, and no `restart` keeps it running; a node starts it again whenever it ends"
             context.account.ask(parts[part].at, part, f"{why}: if it does end, take it out of the module")
     return [part for part in parts if part in once]
@@ -68,13 +68,15 @@ def _is_idle(context: ImportContext, part: str) -> bool:
     serves = _is_kept_running(parts[part]) or is_worker(part) or is_store(parts[part])
     if signs or serves or context.project.runs:
         return False
-    return not any(
-        part in (*each.under("depends_on"), *named_by(context, name)) for name, each in parts.items()
-    )
+    return part not in context.dependents and not _is_named(context, part)
+
+
+def _is_named(context: ImportContext, part: str) -> bool:
+    return any(part in named_by(context, other) for other in context.possible_clients[part])
 
 
 def is_awaited(context: ImportContext, part: str) -> bool:
-    conditions = (each.text_at("depends_on", part, "condition") for each in context.project.parts.values())
+    conditions = (each.text_at("condition") for each in context.dependents.get(part, ()))
     return "service_completed_successfully" in conditions
 
 
@@ -112,7 +114,7 @@ def _is_errand(context: ImportContext, part: str) -> bool:
         return False
     if words(part) & LISTS["once"]:
         return True
-    serves = "healthcheck" in value.map or any(part in named_by(context, other) for other in parts)
+    serves = "healthcheck" in value.map or _is_named(context, part)
     return bool(value.map.keys() & {"command", "entrypoint"}) and not serves and not is_worker(part)
 
 
@@ -122,5 +124,5 @@ def named_by(context: ImportContext, part: str) -> list[str]:
     texts = (each.text for each in (*value.under("environment").values(), *commands(value)))
     hosts = _HOST.findall("\n".join(texts))
     hosts += [each.text for name, each in value.under("environment").items() if "HOST" in name.upper()]
-    named = {context.hosts.get(each) for each in hosts}
-    return [other for other, name in context.names.items() if name in named and other != part]
+    named = {context.service_at[each] for each in hosts if each in context.hosts}
+    return sorted(named - {part}, key=context.position.__getitem__)

@@ -36,7 +36,7 @@ def put_order(context: ImportContext, once: Collection[str]) -> None:
         if (needs := value.get("depends_on")) is None:
             continue
         at, about = needs.at, f"{part}.depends_on"
-        for each in sorted(needs.map.keys() - context.names.keys() - context.project.asleep.keys()):
+        for each in sorted(set(needs.map).difference(context.names, context.project.asleep)):
             context.account.leave(at, about, f"there is no service `{quotable(each)}`")
         jobs = [each for each in needs.map if each in once and context.service(each)]
         if late := [each for each in jobs if _comes_later(context, each, part, once)]:

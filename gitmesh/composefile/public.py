@@ -81,11 +81,13 @@ def public_parts(
     first, open_ = ranked[0], http_entry_points(parts, stores)
     is_front = own_words(first, parts[first]) & _FRONTS
     led = ways.by_port() | ways.by_name()
-    meant = [name for name in open_ if name in (ways.by_port() if is_front else led)]
+    reached = ways.by_port() if is_front else led
+    meant = [name for name in open_ if name in reached]
     if meant and first not in led and (first in open_ or not is_front):
         first = max(meant, key=ranks.__getitem__)
     could = [name for name in ranked if not is_worker(name) and any(map(is_web, _targets(parts[name])))]
-    rivals = tuple(name for name in parts if name != first and name in (*open_, *could))
+    candidates = {*open_, *could}
+    rivals = tuple(name for name in parts if name != first and name in candidates)
     return [replace(_public(first, parts[first], known.get(first)), rivals=rivals)]
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import cached_property
 
 from gitmesh.composefile.addresses import Ingress, RouteTarget
 from gitmesh.composefile.ledger import ImportAnswer, Ledger
@@ -13,9 +14,17 @@ from gitmesh.composefile.names import first_free_name
 from gitmesh.composefile.public import PublicService
 from gitmesh.composefile.sensitive import Secrets
 from gitmesh.composefile.servers import Server
-from gitmesh.composefile.sources import ServiceMount, mounts_of
+from gitmesh.composefile.sources import MountIndex, ServiceMount, mounts_of
+from gitmesh.composefile.substrings import SubstringDict
 from gitmesh.composefile.texts import replace_matches
-from gitmesh.composefile.value import MARKED, ComposeLine, ComposeValue, blank_unset, unset_mark
+from gitmesh.composefile.value import (
+    MARKED,
+    ComposeLine,
+    ComposeValue,
+    blank_unset,
+    scalars,
+    unset_mark,
+)
 from gitmesh.composefile.words import (
     LISTS,
     SecretOrigin,
@@ -33,7 +42,7 @@ from gitmesh.images import ImageFacts, facts_of
 from gitmesh.images.registry import Images, RemoteImage, full_image_name
 
 
-@dataclass(slots=True)
+@dataclass
 class ImportContext:
     """A project on its way to being a module.
 
@@ -49,7 +58,7 @@ class ImportContext:
     account: Ledger
     secrets: Secrets
     names: dict[str, str]
-    hosts: dict[str, str]
+    hosts: SubstringDict[str]
     says_owners: bool = False
     """Whether each directory has to say its owner, as for nodes that can't find it in the image."""
     domain: str | None = None
@@ -79,13 +88,42 @@ class ImportContext:
     handed: list[str] = field(default_factory=list)
     """The texts of the files that are handed over whole."""
 
-    other_hosts: re.Pattern[str] | None = field(init=False)
-    mounts: list[ServiceMount] = field(init=False)
+    mounts: MountIndex = field(init=False)
+    service_at: dict[str, str] = field(init=False)
+    """The service that each of `hosts` belongs to."""
+    _hosts_by_name: dict[str, list[str]] = field(init=False, default_factory=dict)
 
     def __post_init__(self) -> None:
         self.mounts = mounts_of(self.project)
-        others = [host for host, name in self.hosts.items() if host != name]
-        self.other_hosts = as_host(others) if others else None
+        services = {name: part for part, name in self.names.items()}
+        self.service_at = {host: services[name] for host, name in self.hosts.items()}
+        for host, name in self.hosts.items():
+            self._hosts_by_name.setdefault(name, []).append(host)
+
+    @cached_property
+    def position(self) -> dict[str, int]:
+        """The index of each service in the compose files."""
+        return {part: index for index, part in enumerate(self.project.parts)}
+
+    @cached_property
+    def dependents(self) -> dict[str, list[ComposeValue]]:
+        """The `depends_on` entries that refer to each service."""
+        found: dict[str, list[ComposeValue]] = {}
+        for value in self.project.parts.values():
+            for part, entry in value.under("depends_on").items():
+                found.setdefault(part, []).append(entry)
+        return found
+
+    @cached_property
+    def possible_clients(self) -> dict[str, list[str]]:
+        """For each service, the other services whose settings contain one of its host names, in file order.
+        This is a substring match that narrows the search; callers apply their exact pattern."""
+        found: dict[str, list[str]] = {part: [] for part in self.project.parts}
+        for part, value in self.project.parts.items():
+            hosts = self.hosts.keys_in("\n".join(each.text for each in scalars(value)))
+            for server in {self.service_at[each] for each in hosts} - {part}:
+                found[server].append(part)
+        return found
 
     def facts(self, part: ComposeValue) -> ImageFacts | None:
         """What is known of a service's image."""
@@ -113,11 +151,11 @@ class ImportContext:
 
     def mounted(self, part: str) -> list[ServiceMount]:
         """The volumes and devices of a service."""
-        return [each for each in self.mounts if each.part == part]
+        return self.mounts.by_service[part]
 
     def hosts_of(self, part: str) -> list[str]:
         """All names by which a service was reached."""
-        return [host for host, name in self.hosts.items() if name == self.names[part]]
+        return self._hosts_by_name.get(self.names[part], [])
 
     def service(self, part: str) -> dict[str, Json]:
         """The container or job of a service; empty where it has none."""
@@ -152,13 +190,15 @@ class ImportContext:
 
     def reached(self, text: Text, variable: str = "") -> Text:
         """The text with the containers' names for every other that they had."""
-        if self.other_hosts is None:
+        hosts = self.hosts.keys_in("\0".join(each for each in text if isinstance(each, str)))
+        renamed = [each for each in hosts if self.hosts[each] != each]
+        if not renamed:
             return text
         if variable and len(text) == 1 and text[0] in self.hosts:
             # A container is often called as its user, its database or its kind is.
             is_host = says_host(variable) and holds_host(variable)
             return (self.hosts[str(text[0])],) if is_host else text
-        return replace_matches(text, self.other_hosts, self._host)
+        return replace_matches(text, as_host(renamed), self._host)
 
     def _host(self, found: re.Match[str]) -> Text | None:
         """A name with dots is a public one too, which is what a setting or a mail address means."""
@@ -209,9 +249,9 @@ def is_store(part: ComposeValue) -> bool:
     return short_image(part) in LISTS["stores"]
 
 
-def host_names(parts: Mapping[str, ComposeValue], names: Mapping[str, str]) -> dict[str, str]:
+def host_names(parts: Mapping[str, ComposeValue], names: Mapping[str, str]) -> SubstringDict[str]:
     """Every name by which one container reaches another, and what the other is called now."""
-    found: dict[str, str] = {}
+    found: SubstringDict[str] = SubstringDict()
     for part, value in parts.items():
         more = [value.text_at("container_name"), value.text_at("hostname")]
         for network in value.under("networks").values():
@@ -229,6 +269,8 @@ def host_names(parts: Mapping[str, ComposeValue], names: Mapping[str, str]) -> d
 def container_names(parts: Iterable[str]) -> dict[str, str]:
     """What the container of each service is called: as the service, where a module can say that."""
     found: dict[str, str] = {}
+    taken: set[str] = set()
     for part in parts:
-        found[part] = first_free_name(to_module_name(part), found.values())
+        found[part] = first_free_name(to_module_name(part), taken)
+        taken.add(found[part])
     return found

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gitmesh.composefile.choices import section
+from gitmesh.composefile.choices import entry_of
 from gitmesh.composefile.ledger import DraftedAs, ImportAnswer
 from gitmesh.composefile.readers import contents
 from gitmesh.composefile.reuse import admin_and_server, mail_settings
@@ -35,7 +35,7 @@ def put_secrets(context: ImportContext) -> None:
     for secret in context.secrets.by_value.values():
         if secret.name not in context.secrets.used or secret.name in context.requires:
             continue
-        was = section(context.before, "requires").get(secret.name, {})
+        was = entry_of(context.before, "requires", secret.name)
         if secret.kind is secret_origin(secret.variable) is SecretOrigin.HANDED:
             untold.pop(secret.name, None)  # its name says better whose it is
         if secret.name in untold:

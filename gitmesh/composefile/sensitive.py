@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -17,6 +17,7 @@ from gitmesh.composefile.names import NameAllocator
 from gitmesh.composefile.possible_secrets import suspected_secrets
 from gitmesh.composefile.reuse import reused_by_others
 from gitmesh.composefile.secret import ComposeSecret, unset_variable
+from gitmesh.composefile.substrings import SubstringDict
 from gitmesh.composefile.texts import replace_matches
 from gitmesh.composefile.value import (
     END,
@@ -104,12 +105,13 @@ class Secrets:
 
     plain: Collection[str] = ()
     naming: NameAllocator = field(default_factory=NameAllocator)
-    by_value: dict[str, ComposeSecret] = field(default_factory=dict)
+    by_value: SubstringDict[ComposeSecret] = field(default_factory=SubstringDict)
+    by_name: dict[str, ComposeSecret] = field(default_factory=dict)
     names: set[str] = field(default_factory=set)
     used: set[str] = field(default_factory=set)
     in_use: bool = False
     """Whether data may depend on any of them, so that all are handed over as they are."""
-    doubts: dict[str, tuple[str, ComposeLine]] = field(default_factory=dict)
+    doubts: SubstringDict[tuple[str, ComposeLine]] = field(default_factory=SubstringDict)
     """The values that may be secret, each with its variable and place."""
     called: str = ""
     """The names of the project, its images and its variables, in lower case."""
@@ -138,7 +140,7 @@ class Secrets:
         if found is None:
             name = self.naming.new(unset_variable(value) or variable)
             self.names.add(name)
-            found = self.by_value[value] = ComposeSecret(name, variable, value, who, at)
+            found = self.by_value[value] = self.by_name[name] = ComposeSecret(name, variable, value, who, at)
         elif who is SecretOrigin.MADE:
             found.kind = who
         found.aliases.add(variable)
@@ -161,7 +163,7 @@ class Secrets:
             name = self.naming.new(variable)
             self.names.add(name)
             secret = ComposeSecret(name, variable, value, SecretOrigin.HANDED, at, aliases={variable})
-            self.by_value[f"{END}{variable}{END}{value}"] = secret
+            self.by_value[f"{END}{variable}{END}{value}"] = self.by_name[name] = secret
 
     def read(self, secret: ComposeSecret) -> Text:
         """What stands for the secret, which is a requirement from now on."""
@@ -179,17 +181,20 @@ class Secrets:
 
     def keep(self, text: str) -> None:
         """Let the secrets keep their values that stand in `text`, which is handed over as it is."""
-        for value, secret in self.by_value.items():
+        for value in self.by_value.keys_in(text):
             if re.search(rf"(?<!\w){re.escape(value)}(?!\w)", text):
-                secret.kind = SecretOrigin.HANDED
+                self.by_value[value].kind = SecretOrigin.HANDED
 
     def without_words(self, text: Text, shortest: int) -> Text:
         """The text without the passwords that are plain words, of `shortest` letters or more, where one
         stands alone. One that means something else in the project stays: it is known by its place."""
-        for known in self.by_value:
+        for known in self._known_in(text):
             if known.isalpha() and len(known) >= shortest and self._means_nothing_else(known):
                 text = self._without(text, known, r"[^\s\"';]")
         return text
+
+    def _known_in(self, text: Text) -> list[str]:
+        return self.by_value.keys_in("\0".join(each for each in text if isinstance(each, str)))
 
     def _means_nothing_else(self, known: str) -> bool:
         return known not in self.plain and not is_usual(known) and known.lower() not in self.called
@@ -204,7 +209,7 @@ class Secrets:
         at = value.at
         own = {variables.get(each) for each in value.variables if is_secret(each, variables.get(each, ""))}
         text: Text = (value.text,)
-        for known in sorted(self.by_value, key=len, reverse=True):
+        for known in sorted(self._known_in(text), key=len, reverse=True):
             # The patterns below would cut it in two, and leave the rest standing.
             if _DELIMITER.search(known) and (known in own or self._is_distinctive(known)):
                 text = self._without(text, known)
@@ -223,7 +228,7 @@ class Secrets:
         for pattern in embedded_secrets.WHOLE:
             text = replace_matches(text, pattern, partial(self._setting, variable, at))
         text = replace_matches(text, _OPTION, lambda found: self._option(found, at))
-        for known in sorted(self.by_value, key=len, reverse=True):
+        for known in sorted(self._known_in(text), key=len, reverse=True):
             if known in own or self._is_distinctive(known):
                 text = self._without(text, known)
         if variable and any(each in self.plain for each in re.findall(r"[\w.-]+", value.text)):
@@ -231,9 +236,9 @@ class Secrets:
             text = replace_matches(text, _FIELD, self._in_login)
         for pattern in embedded_secrets.WORDS:
             text = replace_matches(text, pattern, partial(self._setting, variable, at))
-        for doubted in sorted(self.doubts, key=len, reverse=True):
+        for doubted in sorted(self.doubts.keys_in(value.text), key=len, reverse=True):
             # Before its drawn stretch is cut out, which would leave the rest standing.
-            if doubted in value.text and _has_drawn_stretch(doubted):
+            if _has_drawn_stretch(doubted):
                 text = replace_matches(text, re.compile(re.escape(doubted)), self._in_doubt)
         text = self._without_drawn(text, _SCRAMBLED, variable, at)
         return self.without_sure(text, at)
@@ -251,16 +256,16 @@ class Secrets:
 
     def without_sure(self, text: Text, at: ComposeLine) -> Text:
         """The text without the values that are known, or look drawn."""
-        for known in sorted(filter(self._is_distinctive, self.by_value), key=len, reverse=True):
+        for known in sorted(filter(self._is_distinctive, self._known_in(text)), key=len, reverse=True):
             text = self._without(text, known)
         return self._without_drawn(self.without_words(text, 8), _TOKEN, "", at)
 
     def without_doubts(self, text: Text, of: ComposeValue) -> Text:
         """What is left `of` a value, without what may be secret. It comes last: a text in which something
         else became an answer can't be handed over as it was."""
-        for value in sorted(self.doubts, key=len, reverse=True):
+        for value in sorted(self.doubts.keys_in(of.text), key=len, reverse=True):
             is_own = value == of.text or any(value in each for _, each in of.apart)
-            if value in of.text and (is_own or self._is_distinctive(value)):
+            if is_own or self._is_distinctive(value):
                 text = replace_matches(text, re.compile(re.escape(value)), self._in_doubt)
         return text
 
@@ -359,7 +364,11 @@ class Secrets:
 
     def written_in(self, blob: bytes) -> str:
         """The line of a secret whose value stands in what is to be written; empty where none does."""
-        for each in self.by_value.values():
+        secrets = self.by_value.values()
+        present = set(
+            SubstringDict((each.value, None) for each in secrets).keys_in(blob.decode(errors="replace"))
+        )
+        for each in (each for each in secrets if each.value in present):
             is_sure = not each.in_doubt and self._is_distinctive(each.value) and UNSET not in each.value
             whole = rb"(?<![A-Za-z0-9])%s(?![A-Za-z0-9])" % re.escape(each.value.encode())
             if is_sure and re.search(whole, blob):
@@ -416,40 +425,46 @@ def collect_secrets(project: Project, plain: Collection[str], naming: NameAlloca
             found.by_value[text].variable = name
     everywhere = "\n".join(each.text for part in parts.values() for each in scalars(part))
     settings = project.settings
-    alone = Counter(value.text for _, value in settings)
     needed = {value.text for name, value in settings if value.insists or _STARTS_SERVER.fullmatch(name)}
     needed |= {unset_mark(name) for name in project.sections.get("secrets", {})}
-    given = [(part.map["image"].text, list(scalars(part))) for part in parts.values() if "image" in part.map]
+    receivers, embedded = _receivers(found, project), _embedded_values(found, project)
     ours = project.own_names
     outside = {each["value"] for each in _ADDRESS.finditer(everywhere) if found.maker(each)}
     # No module can encode a secret for an address, so both forms keep their values.
     encoded = [each for each in found.by_value if unquote(each) != each and unquote(each) in found.by_value]
     for secret in found.by_value.values():
         secret.has_two_forms = secret.value in (*encoded, *map(unquote, encoded))
-        secret.images = _receivers(secret.value, given)
+        secret.images = set(receivers.get(secret.value, {}).values())
         is_issued = UNSET not in secret.value and all(is_others_key(each, ours) for each in secret.aliases)
         is_reused = any((each, secret.value) in reused for each in secret.aliases)
         halves = {each.replace("SECRET_KEY", "PUBLIC_KEY") for each in secret.aliases} - secret.aliases
         is_address = any(_is_unset_address(each, secret.value) for each in secret.aliases)
         if (is_issued and len(secret.images) < 2) or secret.value in outside or is_address:
             secret.kind, secret.is_own = SecretOrigin.HANDED, False
-        if secret.has_two_forms or is_reused or halves & found.variables:
+        if secret.has_two_forms or is_reused or any(each in found.variables for each in halves):
             secret.kind = SecretOrigin.HANDED
         may_lack = secret.is_unset and secret.value not in needed
-        secret.optional = may_lack and everywhere.count(secret.value) == alone[secret.value]
+        secret.optional = may_lack and secret.value not in embedded
     _join_files(found, project)
     return found
 
 
-def _receivers(secret: str, given: Iterable[tuple[str, list[ComposeValue]]]) -> set[str]:
-    """The images that are told a secret, each on a line of its own. One line that all of them get, of an
-    `env_file` or an anchor, does not show that more than one reads it."""
-    first: dict[ComposeLine, str] = {}
-    for image, values in given:
-        for each in values:
-            if secret in each.text:
-                first.setdefault(each.at, image)
-    return set(first.values())
+def _receivers(secrets: Secrets, project: Project) -> dict[str, dict[ComposeLine, str]]:
+    """Map each secret to the lines that contain it, each with the first image that receives the line. A line
+    shared through an `env_file` or an anchor does not show that several images read the secret."""
+    found: dict[str, dict[ComposeLine, str]] = {}
+    for part in project.parts.values():
+        for each in scalars(part) if "image" in part.map else ():
+            for value in secrets.by_value.keys_in(each.text):
+                found.setdefault(value, {}).setdefault(each.at, part.text_at("image"))
+    return found
+
+
+def _embedded_values(secrets: Secrets, project: Project) -> set[str]:
+    """Return the secrets that occur other than as the whole value of an environment variable."""
+    texts = Counter(each.text for part in project.parts.values() for each in scalars(part))
+    texts -= Counter(value.text for _, value in project.settings)
+    return {value for text in texts for value in secrets.by_value.keys_in(text)}
 
 
 def _names(project: Project) -> Iterator[str]:
@@ -462,11 +477,11 @@ def _names(project: Project) -> Iterator[str]:
 def _join_files(found: Secrets, project: Project) -> None:
     """Let what one of `secrets` holds be the same secret wherever else it stands. One that is read as
     a user's name or another setting is handed over: the vault would draw one that nothing else knows."""
+    read = {each.text for _, each in project.settings}
     for name, entry in project.sections.get("secrets", {}).items():
         file, mark = Path(entry.text_at("file")), unset_mark(name)
         value = (text_of(file) or "").strip() if file.is_file() else given_value(project, entry)
-        readers = [variable for variable, each in project.settings if each.text == mark]
-        if readers and mark not in found.by_value:
+        if mark in read and mark not in found.by_value:
             found.add(name, mark, entry.at, None if is_secret(name, "x") else SecretOrigin.HANDED)
         if value and value not in found.plain:
             secret = found.by_value.get(value) or found.known_or_added(name, mark, entry.at)
@@ -476,7 +491,9 @@ def _join_files(found: Secrets, project: Project) -> None:
             found.by_value[value] = found.by_value[mark] = secret
 
 
-def find_suspected_secrets(project: Project, plain: Collection[str]) -> dict[str, tuple[str, ComposeLine]]:
+def find_suspected_secrets(
+    project: Project, plain: Collection[str]
+) -> SubstringDict[tuple[str, ComposeLine]]:
     """What may be secret besides, as `Secrets.doubts` has it."""
     parts = project.parts.values()
     images = (part.map["image"] for part in parts if "image" in part.map)
@@ -484,7 +501,7 @@ def find_suspected_secrets(project: Project, plain: Collection[str]) -> dict[str
     settings = project.settings + [("", each) for part in parts for each in commands(part, "healthcheck")]
     configs = project.sections.get("configs", {}).values()
     settings += [("", each.map["content"]) for each in configs if "content" in each.map]
-    found: dict[str, tuple[str, ComposeLine]] = {}
+    found: SubstringDict[tuple[str, ComposeLine]] = SubstringDict()
     for variable, value in settings:
         for name, text in value.apart or ([(variable, value.text)] if variable else []):
             for each in suspected_secrets(name, text, plain, is_apart=bool(value.apart)):

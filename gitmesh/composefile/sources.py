@@ -4,7 +4,8 @@ folder that one service writes is no configuration for another."""
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path, PurePosixPath
 
 from msgspec import Struct
@@ -54,17 +55,47 @@ class ServiceMount(Struct, frozen=True):
         )
 
 
-def mounts_of(project: Project) -> list[ServiceMount]:
+class MountIndex:
+    """A project's mounts, indexed by service, by source and by the folders above each source."""
+
+    def __init__(self, mounts: Iterable[ServiceMount]) -> None:
+        self._mounts = list(mounts)
+        self.by_service: dict[str, list[ServiceMount]] = defaultdict(list)
+        self.by_source: dict[str, list[ServiceMount]] = defaultdict(list)
+        self._at: dict[PurePosixPath, list[int]] = defaultdict(list)
+        self._below: dict[PurePosixPath, list[ServiceMount]] = defaultdict(list)
+        for position, each in enumerate(self._mounts):
+            self.by_service[each.part].append(each)
+            self.by_source[each.same].append(each)
+            self._at[PurePosixPath(each.same)].append(position)
+            for parent in PurePosixPath(each.same).parents[:-1]:
+                self._below[parent].append(each)
+
+    def __iter__(self) -> Iterator[ServiceMount]:
+        return iter(self._mounts)
+
+    def inside(self, mount: ServiceMount) -> list[ServiceMount]:
+        """Return the mounts whose source is inside the source of `mount`."""
+        return self._below[PurePosixPath(mount.same)]
+
+    def around(self, mount: ServiceMount) -> list[ServiceMount]:
+        """Return the mounts whose source contains the source of `mount`, in file order."""
+        positions = (each for parent in PurePosixPath(mount.same).parents[:-1] for each in self._at[parent])
+        return [self._mounts[each] for each in sorted(positions)]
+
+
+def mounts_of(project: Project) -> MountIndex:
     """The volumes and devices of all services."""
-    found = [each for part, value in project.parts.items() for each in _own(part, value, runs=project.runs)]
+    own = MountIndex(
+        each for part, value in project.parts.items() for each in _own(part, value, runs=project.runs)
+    )
     if project.runs:
-        return found
-    by_source: dict[str, list[ServiceMount]] = {}
-    for each in found:
-        by_source.setdefault(each.same, []).append(each)
-    found = [replace(each, source=_shared(each, by_source[each.same])) for each in found]
-    written = [each for each in found if each.is_written and not is_project_folder(project, each)]
-    return [replace(each, source=_around(project, each, found) or _beside(each, written)) for each in found]
+        return own
+    found = MountIndex(replace(each, source=_shared(each, own.by_source[each.same])) for each in own)
+    written = MountIndex(each for each in found if each.is_written and not is_project_folder(project, each))
+    return MountIndex(
+        replace(each, source=_around(project, each, found) or _beside(each, written)) for each in found
+    )
 
 
 def is_project_folder(project: Project, mount: ServiceMount) -> bool:
@@ -110,9 +141,11 @@ def _shared(mount: ServiceMount, same: Sequence[ServiceMount]) -> MountSource:
     """What is kept for one is kept for all."""
     if mount.source.kind not in ("folder", "missing", "volume", *_KEPT):
         return mount.source
-    kept = [each for each in same if each.source.kind in _KEPT]
-    if kept:
-        return min(kept, key=lambda each: each.read_only).source
+    kept = (
+        each for ro in (False, True) for each in same if each.read_only is ro and each.source.kind in _KEPT
+    )
+    if first := next(kept, None):
+        return first.source
     # Who says `ro` for one service and not for another means that one to write.
     writers, readers = ({each.part for each in same if each.read_only is ro} for ro in (False, True))
     if mount.source.kind == "folder" and readers and writers - readers:
@@ -120,11 +153,11 @@ def _shared(mount: ServiceMount, same: Sequence[ServiceMount]) -> MountSource:
     return mount.source
 
 
-def _around(project: Project, mount: ServiceMount, mounts: Sequence[ServiceMount]) -> MountSource | None:
+def _around(project: Project, mount: ServiceMount, mounts: MountIndex) -> MountSource | None:
     """A folder around a person's own is that person's too: a node sets a directory's owner, and a purge
     removes all that is in it."""
     is_outside = not Path(mount.same).is_relative_to(project.folder.resolve())
-    inner = (each.same.removeprefix(mount.same) for each in mounts if mount.holds(each))
+    inner = (each.same.removeprefix(mount.same) for each in mounts.inside(mount))
     is_around = any(words(each) & LISTS["shared"] for each in inner)
     is_persons = mount.source.kind == "directory" and is_outside and is_around
     if not is_persons or is_project_folder(project, mount):
@@ -137,12 +170,12 @@ def _is_known(path: str) -> bool:
     return UNSET not in path and not path.startswith("~")
 
 
-def _beside(mount: ServiceMount, written: Sequence[ServiceMount]) -> MountSource:
+def _beside(mount: ServiceMount, written: MountIndex) -> MountSource:
     """No copy is made of what lies inside or around a folder that is written."""
     source = mount.source
     # Where the folder's own mount has it at the same place, it comes along with that.
-    written = [each for each in written if not each.shows(mount)]
-    if source.kind not in ("folder", "file") or not any(e.holds(mount) or mount.holds(e) for e in written):
+    outer = (each for each in written.around(mount) if not each.shows(mount))
+    if source.kind not in ("folder", "file") or not (written.inside(mount) or any(outer)):
         return source
     return (
         MountSource("directory", source.path)

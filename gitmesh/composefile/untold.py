@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 
 from gitmesh.composefile.scene import ImportContext, image_of, is_store, short_image
 from gitmesh.composefile.stems import Stems, stem
+from gitmesh.composefile.texts import requirements_read
 from gitmesh.composefile.value import ComposeValue, command_line, scalars
 from gitmesh.composefile.words import (
     any_of,
@@ -28,23 +29,24 @@ _HOST = re.compile(r"(?i)(.+?)_*(?:HOST|HOSTNAME|SERVER|ADDR|ADDRESS|URL|URI|END
 def outside_logins(context: ImportContext) -> dict[str, str]:
     """The secrets that each service which has them says to somebody outside the project, and what tells."""
     found: dict[str, list[str]] = {}
+    own_names = context.project.own_names
     for service, part in context.project.parts.items():
         variables = part.under("environment")
-        for secret in context.secrets.by_value:
+        for secret in context.secrets.by_value.keys_in("\0".join(each.text for each in scalars(part))):
             names = [name for name, each in variables.items() if each.text == secret]
-            if names or any(secret in each.text for each in scalars(part)):
-                found.setdefault(secret, []).append(_why_outside(context, service, names))
+            found.setdefault(secret, []).append(_why_outside(context, service, names, own_names))
     return {secret: reasons[0] for secret, reasons in found.items() if all(reasons)}
 
 
-def _why_outside(context: ImportContext, service: str, names: list[str]) -> str:
+def _why_outside(context: ImportContext, service: str, names: list[str], own_names: str) -> str:
     """What tells that a service says the secret in these variables to somebody outside; else empty."""
     part = context.project.parts[service]
     variables = part.under("environment")
     if is_store(part) or any(is_first_users(each) and not names_server(each) for each in names):
         return ""
-    hosts = [host for name in names for host in _hosts_of(name, variables, context.project.own_names)]
-    ours = re.compile(rf"(?:^|//|[@,(]){any_of(context.hosts)}(?![\w.-]|://)")
+    hosts = [host for name in names for host in _hosts_of(name, variables, own_names)]
+    named = context.hosts.keys_in("\0".join(variables[each].text for each in hosts))
+    ours = re.compile(rf"(?:^|//|[@,(]){any_of(named)}(?![\w.-]|://)")
     if any(ours.search(variables[each].text) for each in hosts):
         return ""
     if hosts:
@@ -73,18 +75,44 @@ def untold_logins(context: ImportContext) -> dict[str, str]:
     parts = {name: each for name, each in context.project.parts.items() if context.service(name)}
     found: dict[str, str] = {}
     guessed: dict[str, str] = {}
-    for server in parts:
-        own = re.findall(r"\$\{[\w-]+:", repr(context.service(server)))
-        makers = [job for job in context.jobs.values() if any(each in repr(job) for each in own)]
-        for client in (each for name, each in parts.items() if name != server):
+    reads = {name: set(requirements_read(repr(context.service(name)))) for name in parts}
+    images: dict[str, set[str]] = {}
+    job_reads: dict[str, set[str]] = {}
+    for name, requirements in reads.items():
+        for each in requirements:
+            images.setdefault(each, set()).add(image_of(parts[name]))
+            if context.names[name] in context.jobs:
+                job_reads.setdefault(each, set()).update(requirements)
+    for server, clients in _possible_logins(context, parts).items():
+        given = reads[server].union(*(job_reads.get(each, ()) for each in reads[server]))
+        for client in (parts[name] for name in clients if name != server and name in parts):
             for password, is_sure in _passwords(context, client, server):
                 secret = context.secrets.by_value.get(password)
+                if secret is None or secret.is_unset or secret.name in given:
+                    continue
+                if is_sure:
+                    found[secret.name] = server
                 # One that another program has too is more likely for that one.
-                others = [name for name in parts if not is_sure and image_of(parts[name]) != image_of(client)]
-                given = repr((*map(context.service, (server, *others)), makers))
-                if secret is not None and not secret.is_unset and f"${{{secret.name}:" not in given:
-                    (found if is_sure else guessed)[secret.name] = server
+                elif images.get(secret.name, set()) <= {image_of(client)}:
+                    guessed[secret.name] = server
     return guessed | found
+
+
+def _possible_logins(context: ImportContext, parts: Mapping[str, ComposeValue]) -> dict[str, set[str]]:
+    """Map each service to the services that may log in to it: they mention its host name, depend on it, or
+    have a password variable that is named after its image."""
+    clients = {server: set(context.possible_clients[server]) for server in parts}
+    by_word: dict[str, set[str]] = {}
+    for name, part in parts.items():
+        for server in part.under("depends_on").keys() & parts.keys():
+            clients[server].add(name)
+        for variable in filter(is_password, part.under("environment")):
+            for word in stem(variable):
+                by_word.setdefault(word, set()).add(name)
+    for server, part in parts.items():
+        if is_store(part):
+            clients[server].update(*(by_word.get(each, ()) for each in words(short_image(part))))
+    return clients
 
 
 def _passwords(context: ImportContext, client: ComposeValue, server: str) -> Iterator[tuple[str, bool]]:
@@ -97,8 +125,8 @@ def _passwords(context: ImportContext, client: ComposeValue, server: str) -> Ite
             yield password, True
     script = command_line(client)
     if is_store(service) and re.search(rf"(?://|-h *|--host[= ]){hosts}(?![\w.-])", script):
-        for password, secret in context.secrets.by_value.items():
-            if password in script and is_password(secret.variable):
+        for password in context.secrets.by_value.keys_in(script):
+            if is_password(context.secrets.by_value[password].variable):
                 yield password, False
     host = re.compile(rf"(?:\S*(?://|@))?{hosts}(?:[:/]\S*)?")
     ours = [name for name, each in variables.items() if says_host(name) and host.fullmatch(each.text)]

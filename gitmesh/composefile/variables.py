@@ -210,7 +210,7 @@ def _put_in_environment(into: dict[str, Json], name: str, text: str, reason: str
 
 def _fits_env_file(context: ImportContext, name: str, text: Text) -> bool:
     """Whether a node can write the text there, with the values that will be handed over."""
-    secrets = context.secrets.by_value.values()
+    secrets = filter(None, (context.secrets.by_name.get(each.requirement) for each in references(text)))
     handed = {
         each.name: each.value
         for each in secrets
@@ -286,8 +286,7 @@ def _optional(context: ImportContext, text: Text) -> str | None:
     """The requirement that the text reads alone, where it is optional."""
     if len(text) != 1 or not isinstance(text[0], Ref):
         return None
-    named = {each.name: each for each in context.secrets.by_value.values()}
-    secret = named.get(text[0].requirement)
+    secret = context.secrets.by_name.get(text[0].requirement)
     return secret.name if secret is not None and secret.optional else None
 
 

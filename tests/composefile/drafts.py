@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import shutil
+from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
+
+from click.testing import Result
 
 from gitmesh.assets import asset
 from gitmesh.cli.workspace.checkout import Checkout, open_mesh
@@ -12,6 +17,7 @@ from gitmesh.composefile.draft import ModuleDraft, draft
 from gitmesh.composefile.ledger import Disposition
 from gitmesh.composefile.load import load
 from gitmesh.images.registry import RemoteImage
+from tests.cli.begun import gitmesh
 
 DIGEST = f"sha256:{'0' * 64}"
 
@@ -67,3 +73,18 @@ def refused(of: ModuleDraft, **assignment: Any) -> list[str]:
         f"{each.code.value} {each.subject}: {each.message}"
         for each in template().with_files(there).resolve()[1]
     ]
+
+
+def run_import(folder: Path, *options: str) -> Result:
+    """Import `folder` as `app@athens` into `folder/mesh`, which is created from the template if needed."""
+
+    def inspect(names: Iterable[str], _registries: object) -> tuple[dict[str, RemoteImage], dict[str, str]]:
+        return {name: Everything().get(name) for name in names}, {}
+
+    mesh = folder / "mesh"
+    if not mesh.exists():
+        shutil.copytree(asset("mesh-repo-template"), mesh)
+    with patch("gitmesh.cli.commands.import_.inspect_images", inspect):
+        return gitmesh(
+            "import", "compose", folder, "--repo", mesh, "--name", "app", "--node", "athens", *options
+        )

@@ -121,4 +121,4 @@ def test_an_env_file_has_one_name_by_whatever_way_it_is_reached(folder):
 @pytest.mark.parametrize(("own", "is_left"), [("/app", False), ("/srv", True)])
 def test_the_folder_that_its_image_starts_in_anyway_is_not_left_out(folder, own, is_left):
     done = with_image(folder, project("working_dir: /app"), {"WorkingDir": own})
-    assert done.account.leaves("web.working_dir") == is_left
+    assert ("web.working_dir" in said(done, Disposition.LEFT)) == is_left

@@ -501,9 +501,8 @@ def _assigned(
     if standing is None and module in draft.checkout.mesh.modules:
         add_assignment_headings(draft, draft.checkout.mesh.modules[module])
     for key, values in drafted.assignment.items():
-        for name, value in values.items():
-            if standing is None or name not in getattr(standing, key):
-                draft.put([key, name], value)
+        present = () if standing is None else getattr(standing, key)
+        draft.put_each(key, {name: value for name, value in values.items() if name not in present})
     name_routes(draft, f"{module}@{node}")
     if standing is None:
         pin_all(draft, f"{module}@{node}")

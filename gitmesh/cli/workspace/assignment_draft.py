@@ -18,7 +18,7 @@ from gitmesh.core.resolve.grants import possible_grants
 from gitmesh.core.resolve.public_names import default_names
 from gitmesh.repo.load.assignments import PLACED
 from gitmesh.repo.yaml.document import read
-from gitmesh.repo.yaml.edit import add, drop, put, put_apart
+from gitmesh.repo.yaml.edit import add, drop, put, put_apart, put_below_headings
 from gitmesh.repo.yaml.strict import PASTED
 
 _APART = ("pins", "values", "place")
@@ -51,8 +51,11 @@ class AssignmentDraft(Struct):
         """Say `value` at `key`: of a section each entry in its own place. Raises CommandError as `put`
         does."""
         if key in _APART:
+            with edit_errors(self.path):
+                self.blob, added = put_below_headings(self.blob, key, value)
             for name, each in value.items():
-                self.put([key, name], each)
+                if name not in added or self._earlier([key, name]):
+                    self.put([key, name], each)
         elif key in ("uses", "holds", "grants"):
             for each in value:
                 self.add(key, each)
@@ -340,9 +343,13 @@ def pin_all(draft: AssignmentDraft, id_: str) -> None:
     """Write who answers each requirement as a pin (B4), but where a named seat or the mesh's `choose` says
     it: those are said once, for everybody, and a pin would take this assignment out of them."""
     resolution, _ = draft.after().resolve()
-    for (consumer, name), binding in resolution.bindings.items():
-        if consumer == id_ and is_pinnable(binding.requirement) and binding.rule != FOR_MESH:
-            draft.put(["pins", name], binding.by)
+    pins = {
+        name: binding.by
+        for (consumer, name), binding in resolution.bindings.items()
+        if consumer == id_ and is_pinnable(binding.requirement) and binding.rule != FOR_MESH
+    }
+    if pins:
+        draft.put_each("pins", pins)
 
 
 def spread_notes(draft: AssignmentDraft, id_: str) -> list[str]:

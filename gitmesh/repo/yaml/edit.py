@@ -8,7 +8,7 @@ not all). Every result is read again, and is returned only if it says just what 
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 
 from gitmesh.core.model.mesh import Json
@@ -98,12 +98,45 @@ def with_headings(blob: bytes, keys: Sequence[str], names: Mapping[str, str]) ->
     """
     for depth in range(1, len(keys) + 1):
         blob = _as_block(_with_section(blob, keys[:depth]), keys[:depth])
-    for name, about in names.items():
-        text, document = _opened(blob)
-        if (headed := _with_heading(text, keys, name, f"# {name} ({about})")) != text:
-            # Without its end, the last line would change when another is put below it.
-            blob = _closed(blob, headed if headed.endswith("\n") else headed + _eol(text), document)
-    return blob
+    if not names:
+        return blob
+    text, document = _opened(blob)
+    headed = _with_headings(text, keys, {name: f"# {name} ({about})" for name, about in names.items()})
+    if headed == text:
+        return blob
+    # Without its end, the last line would change when another is put below it.
+    return _closed(blob, headed if headed.endswith("\n") else headed + _eol(text), document)
+
+
+def put_below_headings(blob: bytes, section: str, values: Mapping[str, Json]) -> tuple[bytes, set[str]]:
+    """Add the new entries of `values` that have a heading in the map `section`, parsing the file only once.
+
+    Return the file and the keys that were added. Raises `UneditableError` as `put` does.
+    """
+    text, document = _opened(blob)
+    key, node = _at(text, [section])
+    if node is None or not (node.empty or node.kind == "map"):
+        return blob, set()
+    present = document[section] or {}
+    places = {each.name: each for each in reversed(headings(text, key, node))}
+    added = {name: value for name, value in values.items() if name in places and name not in present}
+    if not added:
+        return blob, set()
+    eol = _eol(text)
+    lines = (
+        (places[name].end, f"{eol}{' ' * places[name].indent}{_scalar(name)}: {render(value)}")
+        for name, value in added.items()
+    )
+    return _closed(blob, _spliced(text, lines), {**document, section: present | added}), set(added)
+
+
+def _spliced(text: str, insertions: Iterable[tuple[int, str]]) -> str:
+    """Return `text` with each string inserted at its index. Strings at one index keep their order."""
+    pieces, start = [], 0
+    for index, inserted in sorted(insertions, key=lambda each: each[0]):
+        pieces += [text[start:index], inserted]
+        start = index
+    return "".join((*pieces, text[start:]))
 
 
 def _with_section(blob: bytes, keys: Sequence[str]) -> bytes:
@@ -120,27 +153,32 @@ def _with_section(blob: bytes, keys: Sequence[str]) -> bytes:
     return _closed(blob, text, _with(document, tuple(keys), None))
 
 
-def _with_heading(text: str, keys: Sequence[str], name: str, line: str) -> str:
+def _with_headings(text: str, keys: Sequence[str], lines: Mapping[str, str]) -> str:
     key, node = _at(text, keys)
     if key is None and not keys and (node is None or node.empty):
-        return text if line in text.splitlines() else _ended(text, [line])
+        missing = [line for line in lines.values() if line not in text.splitlines()]
+        return _ended(text, missing) if missing else text
     if node is None or node.flow or (node.kind == "scalar" and not node.empty):
         return text
-    if _below(text, key, node, name):
-        return text
-    indent = _indent(text, key, node)
-    named = (each for each in (*node.items, *(first for first, _ in node.entries)) if each.value == name)
-    if (entry := next(named, None)) is None:
-        return _line_after(text, end_of(text, node, indent), indent, line)
-    start = text.rfind("\n", 0, entry.start) + 1
-    # A person's comment stays beside its entry.
-    while key is not None and text.startswith(
-        f"{' ' * indent}#", above := text.rfind("\n", 0, start - 1) + 1
-    ):
-        if any(above < each.end < start for each in headings(text, key, node)):
-            break
-        start = above
-    return f"{text[:start]}{' ' * indent}{line}{_eol(text)}{text[start:]}"
+    present = headings(text, key, node)
+    headed = {each.name for each in present}
+    heading_starts = {text.rfind("\n", 0, each.end) + 1 for each in present}
+    indent, eol = " " * _indent(text, key, node), _eol(text)
+    end = end_of(text, node, len(indent))
+    entries = {each.value: each for each in reversed((*node.items, *(first for first, _ in node.entries)))}
+
+    def insertion(name: str) -> tuple[int, str]:
+        if name not in entries:
+            return end, f"{eol}{indent}{lines[name]}"
+        start = text.rfind("\n", 0, entries[name].start) + 1
+        # A person's comment stays beside its entry.
+        while key is not None and text.startswith(f"{indent}#", above := text.rfind("\n", 0, start - 1) + 1):
+            if above in heading_starts:
+                break
+            start = above
+        return start, f"{indent}{lines[name]}{eol}"
+
+    return _spliced(text, (insertion(name) for name in lines if name not in headed))
 
 
 @lru_cache(maxsize=16)  # one edit looks at the same text several times
