@@ -13,11 +13,15 @@ from typing import Any
 
 from gitmesh.composefile.quoting import quotable
 from gitmesh.composefile.value import ComposeProblem, ComposeSyntaxError, ComposeValue, at_keys, plain
+from gitmesh.composefile.yaml import false_space_problem
 from gitmesh.core.model.wording import nearest
 
 _TEXTS = frozenset(("environment", "labels", "annotations", "sysctls", "extra_hosts"))
 _OF_PARTS = frozenset(("image", "build", "extends"))
 _OF_SETTINGS = frozenset(("environment", "env_file", "labels", "label_file", "extends"))
+_BOOLEANS = dict.fromkeys(("true", "yes", "y", "on"), True) | dict.fromkeys(
+    ("false", "no", "n", "off"), False
+)
 Keys = tuple[str | int, ...]
 
 
@@ -50,7 +54,35 @@ def validate_document(document: ComposeValue, problems: list[ComposeProblem]) ->
         hides = len(keys) > 2 and keys[0] == "services" and keys[2] in _OF_SETTINGS
         problems.append(ComposeProblem(at, f"`{path}`: {message}", answer, hides_settings=hides))
         document = _without(document, keys)
-    return document
+    return _with_booleans(document, [schema()])
+
+
+def _with_booleans(value: ComposeValue, rules: Iterable[dict[str, Any]]) -> ComposeValue:
+    """Convert strings such as `yes` and `False` at the keys that the schema's `rules` define as switches."""
+    forms = [form for rule in rules for form in _alternatives(rule)]
+    if value.items:
+        inner = [form["items"] for form in forms if "items" in form]
+        return value.of([_with_booleans(each, inner) for each in value.items])
+    if value.map:
+        return value.of({key: _with_booleans(each, _rules_of(key, forms)) for key, each in value.map.items()})
+    # Free text, such as an environment variable, may be a boolean too, but may also be a number.
+    types = [form.get("type", ()) for form in forms]
+    is_switch = any("boolean" in each and "number" not in each for each in types)
+    return value.of(_BOOLEANS.get(value.text.lower(), value.content)) if is_switch else value
+
+
+def _alternatives(rule: dict[str, Any]) -> list[dict[str, Any]]:
+    if "$ref" in rule:
+        return _alternatives(schema()["definitions"][rule["$ref"].rpartition("/")[2]])
+    return [form for each in rule["oneOf"] for form in _alternatives(each)] if "oneOf" in rule else [rule]
+
+
+def _rules_of(key: str, forms: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+    for form in forms:
+        if key in form.get("properties", ()):
+            yield form["properties"][key]
+        else:
+            yield from form.get("patternProperties", {}).values()
 
 
 def _with_services_key(document: ComposeValue) -> ComposeValue:
@@ -112,7 +144,9 @@ def _nearer(value: ComposeValue, path: Keys) -> list[Keys]:
 
 
 def _right_form(document: ComposeValue, keys: Keys) -> str:
-    """How an item is written that YAML has read as a map for its `: `; empty for any other fault."""
+    """Return the fix if a missing or extra space made YAML read another type, or an empty string."""
+    if problem := false_space_problem(at_keys(document, keys).text):
+        return problem
     if not isinstance(keys[-1], int) or len(at_keys(document, keys).map) != 1:
         return ""
     return (

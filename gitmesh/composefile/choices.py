@@ -10,6 +10,8 @@ from gitmesh.core.model.mesh import Json
 
 OWN_KEY = "x-gitmesh"
 """Of a service: with the value `container`, a person says that it stays one."""
+EMPTY_PASSWORDS = "empty-passwords"
+"""Beside a remembered module: the variables whose empty password was replaced by a generated one."""
 FOLDERS = "folders"
 """Beside a remembered module: by directory, a digest of the volume or folder that it stands for."""
 

@@ -35,9 +35,13 @@ def read_variables(
         start, end = position, _line_end(text, position)
         position = end + 1
         stripped = text[start:end].strip()
+        at = ComposeLine(file, line)
+        if "\r" in stripped:
+            why = "a carriage return (CR) alone does not end a line, so the variables here are not read"
+            bad.append(ComposeProblem(at, why, "save the file with LF or CRLF line endings"))
+            continue
         if not stripped or stripped.startswith("#"):
             continue
-        at = ComposeLine(file, line)
         head = _LINE.match(text, start)
         if head is None or _NAME.fullmatch(head[1]) is None:
             bad.append(ComposeProblem(at, OPEN_MERGE) if CONFLICT.match(stripped) else _no_variable(at))

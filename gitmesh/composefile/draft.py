@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterable, Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.composefile.addresses import Ingress, RouteTarget
-from gitmesh.composefile.choices import FOLDERS, OWN_KEY, entry_of, section
+from gitmesh.composefile.choices import EMPTY_PASSWORDS, FOLDERS, OWN_KEY, entry_of, section
+from gitmesh.composefile.database_passwords import separate_superuser_passwords, with_required_passwords
 from gitmesh.composefile.health import known_page, put_health
 from gitmesh.composefile.keys import DRAFTED, NEEDLESS, REFUSED, TAKES, is_usual, put_known_name
 from gitmesh.composefile.layout import format_document
@@ -18,16 +17,24 @@ from gitmesh.composefile.leftovers import ask_of_leftovers
 from gitmesh.composefile.load import Project
 from gitmesh.composefile.mount_sources import put_mounts, reader_of
 from gitmesh.composefile.names import NameAllocator, choose_names
-from gitmesh.composefile.once import find_once, is_awaited, is_passing
-from gitmesh.composefile.options import OF_PARTS, OF_SECTIONS, KnownOptions, unknown_options
+from gitmesh.composefile.once import find_once, is_awaited
+from gitmesh.composefile.options import ALWAYS_RESTARTS, OF_PARTS, OF_SECTIONS, KnownOptions, unknown_options
 from gitmesh.composefile.order import name_jobs, put_order
 from gitmesh.composefile.ports import note_dropped_names, port_numbers, put_ports
-from gitmesh.composefile.public import PublicService, http_entry_points, is_web, public_parts, why_private
-from gitmesh.composefile.scene import ImportContext, container_names, host_names, image_of, is_store
+from gitmesh.composefile.public import PublicService
+from gitmesh.composefile.routes import find_routes
+from gitmesh.composefile.scene import (
+    IMAGE_NAME,
+    ImportContext,
+    container_names,
+    host_names,
+    image_of,
+)
 from gitmesh.composefile.secret_requirements import put_secrets
 from gitmesh.composefile.sensitive import collect_secrets, find_suspected_secrets
-from gitmesh.composefile.unset import as_written, drop_unset_settings, without_unset_paths
+from gitmesh.composefile.unset import as_written, drop_unset_settings, without_invalid_paths
 from gitmesh.composefile.untold import outside_logins
+from gitmesh.composefile.validation import schema_problem
 from gitmesh.composefile.value import ComposeValue, unset_variables
 from gitmesh.composefile.variables import (
     COPIED,
@@ -42,7 +49,6 @@ from gitmesh.composefile.variables import (
 from gitmesh.composefile.wiring import find_servers
 from gitmesh.composefile.words import (
     ends_as_secret,
-    is_worker,
     looks_generated,
     may_hold_login,
     to_module_name,
@@ -64,7 +70,8 @@ _ORDER = (
     "capabilities", "privileged",
 )  # fmt: skip
 """How a container's keys are ordered: what runs, what it is told, what it has, who reaches it."""
-_IMAGE = re.compile(r"[][A-Za-z0-9_./:@-]+")
+_USUAL_RESTART = ("always", "unless-stopped", "no", "")
+"""`find_once` asks about services with `no`."""
 _ANYWAY = "a mesh does so anyway"
 _NO_JOBS = "only a job that is `like` a container has that"
 _NONE: Mapping[str, str] = {}
@@ -83,13 +90,14 @@ class ModuleDraft(Struct, frozen=True):
     tells_secret: str = ""
     folders: Mapping[str, str] = {}
     env_files: tuple[str, ...] = ()
+    empty_passwords: tuple[str, ...] = ()
     project: str = ""
     """as compose writes it into the labels of containers"""
 
     @property
     def remembered(self) -> dict[str, Json]:
         """What a later import is given as `before`."""
-        return {**self.module, FOLDERS: dict(self.folders)}
+        return {**self.module, FOLDERS: dict(self.folders), EMPTY_PASSWORDS: list(self.empty_passwords)}
 
 
 def draft(
@@ -142,12 +150,17 @@ def _draft(
     handed: Collection[str],
 ) -> ModuleDraft:
     ledger = Ledger()
-    parts = {part: without_unset_paths(part, each, ledger) for part, each in project.parts.items()}
+    parts = {part: without_invalid_paths(part, each, ledger) for part, each in project.parts.items()}
     project = replace(project, parts={part: with_secrets_named(each) for part, each in parts.items()})
+    superusers: set[tuple[str, str]] = set()
+    empty_passwords: tuple[str, ...] = ()
+    if not project.runs:
+        project, empty_passwords = with_required_passwords(project, before)
+        superusers = separate_superuser_passwords(project, before, ledger)
     names = container_names(project.parts)
     hosts = host_names(project.parts, names)
     plain = {*hosts, *names.values(), *_plain(project)}
-    secrets = collect_secrets(project, plain, naming)
+    secrets = collect_secrets(project, plain, naming, superusers)
     for secret in secrets.by_value.values():
         # What runs with a key must not lose it because its value has left the files.
         was = ((before or {}).get("requires") or {}).get(secret.name) or {}
@@ -177,7 +190,7 @@ def _draft(
     # What runs goes on as it is: its database where its data lies, and its ports where people reach them.
     if not project.runs:
         find_servers(context, mesh)
-        context.public = _find_public(context)
+        context.public = find_routes(context)
     once = find_once(context, context.public)
     name_jobs(context, once)
     for part, value in project.parts.items():
@@ -191,7 +204,7 @@ def _draft(
     ask_of_leftovers(context)
     _tell_rest(context)
     put_secrets(context)
-    return _drafted(context, name)
+    return replace(_drafted(context, name), empty_passwords=empty_passwords)
 
 
 def _keep_values(context: ImportContext) -> None:
@@ -214,83 +227,6 @@ def _plain(project: Project) -> Iterable[str]:
             yield from () if looks_generated(setting.text) else (setting.text,)
 
 
-# --- who is reached --------------------------------------------------------------------------------------
-
-
-def _find_public(context: ImportContext) -> dict[str, PublicService]:
-    parts = context.project.parts
-    known = {name: port for name, value in parts.items() if (port := _known_port(context, value)) is not None}
-    stores = {name for name, value in parts.items() if is_store(value) or name in context.servers}
-    passing = {name for name in parts if is_passing(context, name)}
-    # Where nothing else runs on, a store is what the project is there for.
-    stores = passing | (set(context.servers) if stores | passing >= set(parts) else stores)
-    working = stores | {name for name in parts if is_worker(name)}
-    used = {
-        each for name, value in parts.items() if name not in working for each in _used(context, name, value)
-    }
-    ways = context.ways = Ingress(parts, http_entry_points(parts, stores), context.hosts)
-    found = public_parts(parts, stores, used, known, context.project.name, ways)
-    if not found:
-        return {}
-    first = found[0]
-    name = first.name or ways.name_of(first.part, first.port)
-    is_whole = not any(each.is_syntax for each in context.project.problems)
-    public, enabled = {}, _routed_before(context)
-    for each in found:
-        own = each.name or (name if each is first else None)
-        why = why_private(parts[each.part], each.port, own)
-        if not why and (
-            not is_whole or (each.part not in enabled and _may_be_guarded(context.project, each.part))
-        ):
-            why = "what could not be read may have kept people out"
-        if not (why or own) and is_store(parts[each.part]):
-            why = "it is a store, which may ask for no login"
-        public[each.part] = replace(each, name=own, private=why)
-    # Nothing may read the name of a route that is off or left out, so variables keep the one that they have.
-    if not public[first.part].private and _IMAGE.fullmatch(image_of(parts[first.part])):
-        context.routed = RouteTarget(ways, first.part, first.port, name or "")
-        if name and "." in name and not first.name and all(each.host != name for each, _ in ways.plainly):
-            how = "If not, give it the label `caddy: NAME` with its own, and import again with --yes"
-            why = f"its route's name is from a variable that may mean another server: is it its own? {how}"
-            context.account.ask(parts[first.part].at, first.part, why)
-    return public
-
-
-def _routed_before(context: ImportContext) -> set[str]:
-    """Return the services whose route the last import enabled."""
-    required = section(context.before, "requires").values()
-    upstreams = {each.get("upstream") for each in required if not each.get("optional")}
-    return {
-        part
-        for part, name in context.names.items()
-        for port in entry_of(context.before, "containers", name).get("publish", ())
-        if f"${{{port}:address}}" in upstreams
-    }
-
-
-def _may_be_guarded(project: Project, part: str) -> bool:
-    """Return whether some proxy settings of a service may not have been read."""
-    return "label_file" in project.parts[part].map or any(each.hides_settings for each in project.problems)
-
-
-def _known_port(context: ImportContext, value: ComposeValue) -> int | None:
-    """The port that its image is known, or says, to answer at."""
-    facts, seen = context.facts(value), context.seen(value)
-    if facts is not None and facts.port is not None:
-        return facts.port
-    ports = [] if seen is None else sorted(seen.ports, key=lambda port: (not is_web(port), port))
-    return ports[0] if ports else None
-
-
-def _used(context: ImportContext, part: str, value: ComposeValue) -> Iterable[str]:
-    """The services that this one waits for or names."""
-    yield from value.under("depends_on")
-    for setting in value.under("environment").values():
-        for host in context.hosts.keys_in(setting.text):
-            if context.service_at[host] != part and f"//{host}:" in setting.text:
-                yield context.service_at[host]
-
-
 # --- containers and jobs ---------------------------------------------------------------------------------
 
 
@@ -305,7 +241,7 @@ def _put_container(
         )
         context.account.leave(value.at, part, why)
         return
-    if not _IMAGE.fullmatch(image_of(value)):
+    if not IMAGE_NAME.fullmatch(image_of(value)):
         why = "no image is called so: look for curly quotes or a blank in its name"
         context.account.leave(value.map["image"].at, part, why)
         return
@@ -359,8 +295,14 @@ def _take_setting(
     written: dict[str, Json] = {}
     try:
         how = "" if is_usual(key, value) else TAKES[key](context, part, value, written)
+        unsupported = ""
     except UnsupportedValueError as why:
-        context.account.leave(value.at, about, str(why))
+        how, unsupported = "", str(why)
+    if written and (problem := schema_problem(written)):
+        context.account.leave(value.at, about, problem)
+        return
+    if unsupported:
+        context.account.leave(value.at, about, unsupported)
     else:
         if once and "tty" in written:
             context.account.take(value.at, about, "nobody types into a job")
@@ -478,6 +420,15 @@ def _tell_rest(context: ImportContext) -> None:
         for key, setting in value.map.items():
             if key == "working_dir" and context.config(value).get("WorkingDir") == setting.text:
                 context.account.take(setting.at, f"{part}.{key}", "its image starts there anyway")
+            elif (
+                key == "restart"
+                and setting.text not in _USUAL_RESTART
+                and context.names[part] in context.containers
+            ):
+                context.account.leave(setting.at, f"{part}.{key}", ALWAYS_RESTARTS)
+            elif key == "platform" and setting.text:
+                why = "a node pulls the image for its own architecture: check that the image is built for it"
+                context.account.ask(setting.at, f"{part}.{key}", why)
             else:
                 _tell_key(context, f"{part}.{key}", key, setting, left)
     for part, value in context.project.asleep.items():
@@ -485,6 +436,9 @@ def _tell_rest(context: ImportContext) -> None:
             value.at, part, "its profile is not on, so that compose does not start it either"
         )
     for key, setting in context.project.rest.items():
+        if key in REFUSED and setting.map:
+            context.account.leave(setting.at, key, REFUSED[key])
+            continue
         context.account.take(
             setting.at,
             key,
@@ -502,7 +456,7 @@ def _tell_key(
     """What became of a key of a service, and of its options, unless drafting it has said so."""
     if _tell_options(context, about, OF_PARTS, key, value) or key in TAKES or key in DRAFTED or key == FILED:
         return
-    if key == OWN_KEY or (key == "labels" and about in left):
+    if key == OWN_KEY or (key in NEEDLESS and about in left):
         return
     if key in NEEDLESS:
         context.account.take(value.at, about, NEEDLESS[key])

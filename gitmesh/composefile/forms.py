@@ -18,6 +18,7 @@ from gitmesh.composefile.value import (
     blank_unset,
     scalars,
 )
+from gitmesh.composefile.words import is_port
 
 Problems = list[ComposeProblem]
 _PORT = re.compile(
@@ -172,6 +173,12 @@ def _ports(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue
         ports = [each] if "target" in each.map else list(_port(each, problems))
         for port in ports:
             fields = {key: port.map[key].text for key in port.map}
+            if fields.get("published") == "0":  # asks for any free port, as omitting it does
+                port = port.of({key: port.map[key] for key in fields if key != "published"})
+            numbers = (port.text_at(key) for key in ("target", "published"))
+            if any(number.isdecimal() and not is_port(number) for number in numbers):
+                problems.append(ComposeProblem(port.at, "a port number must be between 1 and 65535"))
+                continue
             outside = f"{fields.get('host_ip', '')}:{fields.get('published', '')}"
             found[f"{outside}:{fields.get('target')}/{fields.get('protocol', 'tcp')}"] = port
     return value.of(found)
@@ -227,6 +234,9 @@ def _volumes(value: ComposeValue, base: Path, problems: Problems) -> ComposeValu
             continue
         source, target = volume.get("source"), volume.get("target")
         if target is None:
+            problems.append(
+                ComposeProblem(each.at, "the volume has no `target`", "add its path in the container")
+            )
             continue
         if source is not None and volume.map["type"].text == "bind":
             near = source.of(not blank_unset(source.text).startswith(("/", "~")))
@@ -263,6 +273,8 @@ def _volume(value: ComposeValue) -> ComposeValue:
         entry["read_only"] = value.of(True)
     if mode and (shared := re.search("r?(?:shared|slave)", mode[0])):
         entry["bind"] = value.of({"propagation": value.of(shared[0])})
+    if mode and "nocopy" in mode[0].split(","):
+        entry["volume"] = value.of({"nocopy": value.of(True)})
     return value.of(entry)
 
 
@@ -273,11 +285,14 @@ def _below(base: Path, path: str) -> str:
     return str(base / path)
 
 
-def _granted(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
+def _granted(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue:
     """The configs or secrets that a service has, by where they are in it."""
     found = {}
     for each in value.items:
         grant = each if each.map else each.of({"source": each})
+        if not grant.text_at("source"):
+            problems.append(ComposeProblem(each.at, "the entry has no `source`", "name a config or secret"))
+            continue
         found[grant.text_at("target", default=grant.text_at("source"))] = grant
     return value.of(found)
 
@@ -296,9 +311,13 @@ def _env_files(value: ComposeValue, base: Path, _problems: Problems) -> ComposeV
 def _devices(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
     found = {}
     for each in value.items:
-        source, _, rest = each.text.partition(":")
-        entry = each if each.map else each.of({"source": each.of(source), "target": each.of(rest or source)})
-        found[entry.text_at("target", default=source)] = entry
+        source, *rest = each.text.split(":")
+        fields = {"source": source}
+        if rest and re.fullmatch("[rwm]+", rest[-1]):
+            fields["permissions"] = rest.pop()
+        fields["target"] = ":".join(rest) or source
+        entry = each if each.map else each.of({key: each.of(text) for key, text in fields.items()})
+        found[entry.text_at("target") or entry.text_at("source")] = entry
     return value.of(found)
 
 

@@ -33,21 +33,29 @@ def put_health(context: ImportContext, part: str, value: ComposeValue, into: dic
         if value.text_at(key)
     }
     retries = value.text_at("retries")
+    if retries and not retries.isdecimal():
+        context.account.leave(
+            value.at, f"{part}.healthcheck", "`retries` is not a whole number, so 3 is used"
+        )
     tries = int(retries) if retries.isdecimal() else 3
     patience = max(
         60, times.get("start_period", 0) + tries * (times.get("interval", 30) + times.get("timeout", 0))
     )
     if test is None or not test.items:
         into["health"] = "image"
+        if times or retries:
+            why = "the image's health check is used without these timings; add `test` to import them"
+            context.account.leave(value.at, f"{part}.healthcheck", why)
         return "`health`, the image's own"
     within = f"{min(patience, 3600)}s"
+    timing = f"; its timings only set the startup deadline, {within}" if times or retries else ""
     if asked := _asked(context, into, test):
         into["health"] = {"http": asked, "within": within}
-        return f"`health`; the node asks for {asked['path']}, from outside the container"
+        return f"`health`; the node asks for {asked['path']}, from outside the container{timing}"
     command = _command(test)
     written = command_without_secrets(context, part, command, into, literal=True)
     into["health"] = {"command": written, "within": within}
-    return "`health`" + command_becomes(command, written)
+    return "`health`" + command_becomes(command, written) + timing
 
 
 def known_page(context: ImportContext, part: ComposeValue, port: int) -> str | None:

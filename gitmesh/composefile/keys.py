@@ -12,6 +12,7 @@ from gitmesh.composefile.ledger import ImportAnswer, UnsupportedValueError
 from gitmesh.composefile.options import is_off
 from gitmesh.composefile.quoting import quotable
 from gitmesh.composefile.scene import ImportContext, is_store
+from gitmesh.composefile.validation import schema_problem
 from gitmesh.composefile.value import MARKED, ComposeValue
 from gitmesh.composefile.variables import command_without_secrets, needs_shell
 from gitmesh.core.model.mesh import Json
@@ -21,12 +22,14 @@ KeyHandler = Callable[[ImportContext, str, ComposeValue, Container], str]
 """Puts a value into the container, and says what became of it. Raises UnsupportedValueError."""
 
 
-_HOSTNAME = re.compile(r"[a-z0-9]([a-z0-9_.-]{0,61}[a-z0-9])?")
+_HOSTNAME = re.compile(r"(?!.*(?:\.[._-]|[_-]\.))[a-z0-9]([a-z0-9_.-]{0,61}[a-z0-9])?")
 _AMOUNT = r"([0-9]*\.?[0-9]+)"
 _DURATION = re.compile(
-    rf"(?:{_AMOUNT}h)?(?:{_AMOUNT}m(?!s))?(?:{_AMOUNT}s)?(?:{_AMOUNT}ms)?(?:[0-9.]+[un]s)?"
+    rf"(?:{_AMOUNT}h)?(?:{_AMOUNT}m(?!s))?(?:{_AMOUNT}s)?(?:{_AMOUNT}ms)?(?:[0-9.]+[uµn]s)?"
 )
 _SIZE = re.compile(rf"{_AMOUNT}\s*([bkmgt]?)i?b?")
+_TMPFS_DEFAULTS = frozenset(("", "rw", "exec", "nosuid", "nodev"))
+"""Mount options that podman applies anyway."""
 _SMALLER = {"t": "g", "g": "m", "m": "k", "k": "b"}
 
 
@@ -53,6 +56,10 @@ def size(text: str) -> Json:
 
 def _command(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
     if not value.items:
+        if "entrypoint" not in into and not context.project.runs:
+            raise UnsupportedValueError(
+                "the image's default command still runs; set `entrypoint` to replace it"
+            )
         return "`command`"
     entrypoint = _entrypoint_of(context, part)
     if not needs_shell(context, part, value) or "-c" in entrypoint:
@@ -168,6 +175,10 @@ def _ulimits(_scene: ImportContext, _part: str, value: ComposeValue, into: Conta
         into.setdefault("limits", {})["nofile"] = int(hard.text)
     if rest:
         raise UnsupportedValueError(f"a module has no limit of {', '.join(map(quotable, rest))}")
+    if nofile is not None and nofile.text_at("soft") != nofile.text_at("hard"):
+        raise UnsupportedValueError(
+            "`nofile.soft` is raised to the hard limit, because a module has one value for both"
+        )
     return "`limits: {nofile}`"
 
 
@@ -189,8 +200,8 @@ def _privileged(context: ImportContext, part: str, value: ComposeValue, into: Co
 
 
 def _capabilities(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
-    names = [each.upper().removeprefix("CAP_") for each in value.map]
-    if not all(map(str.isidentifier, names)):
+    names = list(dict.fromkeys(each.upper().removeprefix("CAP_") for each in value.map))
+    if schema_problem({"capabilities": names}):
         raise UnsupportedValueError("one of these is no capability")
     into["capabilities"] = names
     return _grant(context, part, value, "cap_add", *(f"cap:{each}" for each in names))
@@ -214,18 +225,28 @@ def _pid(context: ImportContext, part: str, value: ComposeValue, into: Container
 
 
 def _tmpfs(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+    dropped: set[str] = set()
     for each in value.map:
         path, _, options = each.partition(":")
         if not path.startswith("/"):
             raise UnsupportedValueError(
                 "one of them is no path: in `[…]` a comma ends an entry, so quote each"
             )
-        found = re.search(r"size=([0-9]+[kmgKMG]?)", options)
-        into.setdefault("tmpfs", {})[path] = size(found[1]) if found else "256m"
-    if any(re.search(r"[:,](?:uid|gid|mode)=", each) for each in value.map):
+        into.setdefault("tmpfs", {})[path] = "256m"
+        for option in options.split(","):
+            name, _, amount = option.partition("=")
+            if name == "size" and _SIZE.fullmatch(amount.lower()):
+                into["tmpfs"][path] = size(amount)
+            elif option not in _TMPFS_DEFAULTS:
+                dropped.add(name)
+    if dropped & {"uid", "gid", "mode"}:
         raise UnsupportedValueError(
             "its `tmpfs` is there, but is root's, with the mode of the image's folder or else 1777: where "
             "that won't do, mount a directory with `owner` and `mode` in its place"
+        )
+    if dropped:
+        raise UnsupportedValueError(
+            f"the tmpfs is mounted without these options: {', '.join(map(quotable, sorted(dropped)))}"
         )
     return f"`tmpfs`, of the size {', '.join(map(str, into['tmpfs'].values()))}"
 
@@ -286,11 +307,6 @@ NEEDLESS: Mapping[str, str] = {
     "build": "the image is taken as it is",
     "develop": "it is for who writes the software",
     "attach": "it is for who watches it in a terminal",
-    "mem_reservation": "it is a wish, and no limit",
-    "memswap_limit": "the limit of memory holds",
-    "mem_swappiness": "it is the machine's to say",
-    "cpu_shares": "it is a wish, and no limit",
-    "oom_score_adj": "it is the machine's to say",
 }
 """What makes no difference to what runs."""
 
@@ -305,6 +321,10 @@ REFUSED: Mapping[str, str] = {
         "write `limits: {cpus: …}`",
     ),
     **dict.fromkeys(("blkio_config", "oom_kill_disable", "storage_opt"), "a module has no such limit"),
+    **dict.fromkeys(
+        ("mem_reservation", "memswap_limit", "mem_swappiness", "cpu_shares", "oom_score_adj"),
+        "a module cannot set reservations, priorities or swap limits",
+    ),
     "pids_limit": "the node's containers.conf says it for all: 2048 unless that is changed",
     **dict.fromkeys(("post_start", "pre_stop"), "write a job `in` the container"),
     **dict.fromkeys(("cap_drop", "security_opt"), "a container has the engine's usual confinement"),

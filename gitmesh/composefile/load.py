@@ -184,7 +184,9 @@ def _text(path: Path) -> str:
     with path.open("rb") as file:
         blob = file.read(_LARGEST + 1)
     if len(blob) > _LARGEST:
-        raise ComposeSyntaxError(ComposeLine(str(path), 1), "too large to be a compose file")
+        raise ComposeSyntaxError(
+            ComposeLine(str(path), 1), f"the file is larger than the limit of {_LARGEST >> 20} MiB"
+        )
     try:
         # Windows PowerShell writes UTF-16 for `>`.
         return blob.decode("utf-16" if blob.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8")
@@ -268,6 +270,8 @@ def _included(
         for file in (
             [below / ".env"] if named is None else [base / one.text for one in named.items or [named]]
         ):
+            if named is not None and not file.is_file():
+                problems.append(ComposeProblem(named.at, f"`include`: {file} does not exist"))
             known = _variables(file, known, problems)
         layers = (_file(file, below, known, problems, (*opened, file.resolve())) for file in files)
         yield reduce(merge_values, layers)

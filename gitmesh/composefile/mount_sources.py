@@ -6,7 +6,6 @@ import os
 import re
 import stat
 from collections.abc import Iterator
-from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path, PurePosixPath
 
@@ -193,8 +192,10 @@ def _is_inside_mount(context: ImportContext, part: str, target: str) -> bool:
 def _put_tmpfs(context: ImportContext, mount: ServiceMount, into: dict[str, Json]) -> None:
     sizes = into.setdefault("tmpfs", {})
     sizes[mount.target] = "256m"
-    with suppress(UnsupportedValueError):
-        sizes[mount.target] = size(mount.value.text_at("tmpfs", "size"))
+    try:
+        sizes[mount.target] = size(mount.value.text_at("tmpfs", "size", default=sizes[mount.target]))
+    except UnsupportedValueError as why:
+        context.account.leave(mount.value.at, mount.about, f"`tmpfs.size`: {why}")
     context.account.take(mount.value.at, mount.about, f"`tmpfs`, of the size {sizes[mount.target]}")
 
 

@@ -74,7 +74,7 @@ def choose_names(
     is new gets no name that is still `in_use` for something else, and a fuller one rather than a number."""
     given, required, drafted = naming.given, section(before, "requires"), section(current, "requires")
     had: dict[Use, list[str]] = {}
-    for use, name in _uses(before):
+    for use, name in requirement_uses(before):
         had.setdefault(use, []).append(name)
         if use[2:4] == ("env-file", "env"):
             # A new value may need a file. There is no way back, since the vault may have such a value.
@@ -91,12 +91,12 @@ def choose_names(
             instead[name] = old
             reused.add(old)
 
-    for use, name in _uses(current):
+    for use, name in requirement_uses(current):
         for old in had.get(use, ()):
             if _NUMBER.sub("", old) == _NUMBER.sub("", name):
                 reuse(name, old)
     # A folder that was moved or is called anew has the data that it had, and a variable its secret.
-    for use, name in _uses(current):
+    for use, name in requirement_uses(current):
         for old in had.get(use, ()):
             kinds = {
                 asked.get("host") or asked.get("module")
@@ -108,22 +108,22 @@ def choose_names(
     # A renamed service has the secrets that the old one left when it was taken out.
     services = {each for key in ("containers", "jobs") for each in section(before, key)}
     secrets = {name for name, each in section(before, "requires").items() if each.get("module") == "secret"}
-    left = {use[2:]: old for use, old in _uses(before) if old in secrets and old not in in_use}
-    for use, name in _uses(current):
+    left = {use[2:]: old for use, old in requirement_uses(before) if old in secrets and old not in in_use}
+    for use, name in requirement_uses(current):
         if use[1] not in services and use[2:] in left:
             reuse(name, left[use[2:]])
     # A variable that is called otherwise has its key: a new one would not open the data.
     held: dict[Use, set[str]] = {}
-    for use, old in _uses(before):
+    for use, old in requirement_uses(before):
         held.setdefault(use[:2], set()).update({old} & secrets)
-    for use, name in _uses(current):
+    for use, name in requirement_uses(current):
         if held.get(use[:2]) and name not in instead and name not in required:
             olds = held[use[:2]] - {instead.get(each, each) for each in given}
             if same := _renamed_secret(before, olds, name, drafted.get(name, {})):
                 reuse(name, same)
     # A port is known by its service, wherever it stands in the list.
-    ports = {(use[:3], name) for use, name in _uses(before) if use[2:3] == ("publish",)}
-    for use, name in _uses(current):
+    ports = {(use[:3], name) for use, name in requirement_uses(before) if use[2:3] == ("publish",)}
+    for use, name in requirement_uses(current):
         if (use[:3], name) in ports:
             reuse(name, name)
     taken = given.union(required, instead.values())
@@ -151,14 +151,14 @@ def _operators(module: Json) -> set[str]:
     }
 
 
-def _uses(value: Json, keys: Use = ()) -> Iterator[tuple[Use, str]]:
+def requirement_uses(value: Json, keys: Use = ()) -> Iterator[tuple[Use, str]]:
     """Each place of a module that mounts, publishes or reads a requirement, with its name."""
     if isinstance(value, dict | list):
         for key, each in value.items() if isinstance(value, dict) else enumerate(value):
             if keys[2:] == ("when",):
-                yield from _uses(each, keys[:2])
+                yield from requirement_uses(each, keys[:2])
             else:
-                yield from _uses(each, keys if key in ("from", "text") else (*keys, str(key)))
+                yield from requirement_uses(each, keys if key in ("from", "text") else (*keys, str(key)))
     elif isinstance(value, str) and keys[2:3] in (("mounts",), ("publish",)):
         yield keys, value
     elif isinstance(value, str):

@@ -16,29 +16,44 @@ KnownOptions = Mapping[str, str]
 """By key, the paths below it, with blanks between them: `a/b` with all below it, `a=x` with that value."""
 
 OF_PARTS: KnownOptions = {
-    "deploy": "replicas=1 mode=replicated restart_policy update_config rollback_config endpoint_mode "
-    "resources/limits/memory resources/limits/cpus resources/reservations/memory resources/reservations/cpus",
+    # With one replica, batches and load balancing have no effect.
+    "deploy": "replicas=1 mode=replicated endpoint_mode restart_policy/condition=any "
+    "*_config/parallelism *_config/delay *_config/order=stop-first "
+    "resources/limits/memory resources/limits/cpus",
+    "depends_on": "*/condition */required=true",
+    "devices": "*/source */target */permissions=rwm",
+    "env_file": "*/path */required */format=raw",
+    "healthcheck": "test disable interval timeout retries start_period",
     # `proxy` answers for each label of a proxy.
     "labels": "traefik.* caddy caddy[._]* com.github.nginx-proxy.* com.github.jrcs.* org.opencontainers.*",
-    "logging": "driver=json-file driver=local driver=journald driver=none options/max-* options/compress",
+    "logging": "driver=json-file driver=local driver=journald options/max-* options/compress",
     "networks": "*/aliases */priority",
     "ports": "*/target */published */host_ip */protocol */mode */name */app_protocol",
     "volumes": f"*/type */source */target */read_only */{NEAR} */consistency */tmpfs/size "
-    "*/bind/create_host_path */bind/selinux */bind/propagation=*private */volume/nocopy",
+    "*/bind/create_host_path=true */bind/selinux */bind/propagation=*private */volume/nocopy=false",
     "configs": "*/source */target",
     "secrets": "*/source */target",
 }
 OF_SECTIONS: KnownOptions = {
-    "networks": "name labels attachable driver=bridge driver=overlay",
+    "networks": "name labels attachable enable_ipv4=true driver=bridge driver=overlay",
     "volumes": "name labels external driver=local",
+    "configs": "name labels external file content environment",
+    "secrets": "name labels external file environment",
 }
+_ON_BY_DEFAULT = frozenset(("required", "create_host_path", "enable_ipv4"))
 
+ALWAYS_RESTARTS = "a node restarts a container whenever it exits, even after success"
 _SEVERAL = "a module has one of each container: assign it to several nodes"
 _DRIVER = "a driver mounts it: let the node do that, and place the directory there"
 _INSTEAD = {
     "deploy.replicas": _SEVERAL,
     "deploy.mode": "one on each machine: a file in `spreads/` does that",
-    "deploy.resources.reservations.devices": "require `{host: device}`, and mount it",
+    "deploy.resources.reservations": "nothing is reserved; for a device, require `{host: device}`",
+    **dict.fromkeys(
+        ("deploy.update_config.order", "deploy.rollback_config.order"),
+        "a node stops the old container before it starts the new one, so the service is briefly unavailable",
+    ),
+    "deploy.restart_policy.condition": ALWAYS_RESTARTS,
     "labels": "a module's containers have no labels, so a program that read it will miss it",
     "logging": "the node's journal has what a container says",
     "networks": "a module's containers share one ordinary network of their own: does it run without this?",
@@ -62,7 +77,7 @@ def _unknown(
 ) -> Iterator[tuple[tuple[str, ...], ComposeValue]]:
     for name, option in value.map.items():
         fitting = [path for path in paths if _fits(path[0], name, option)]
-        if is_off(option) or any(len(path) == 1 for path in fitting):
+        if (is_off(option) and name not in _ON_BY_DEFAULT) or any(len(path) == 1 for path in fitting):
             continue
         if not fitting:
             yield (*way, name), option

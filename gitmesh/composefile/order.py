@@ -4,6 +4,7 @@ first that need no container, and each kind in the order of their names."""
 from __future__ import annotations
 
 from collections.abc import Collection
+from graphlib import CycleError, TopologicalSorter
 
 from gitmesh.composefile.ledger import DraftedAs
 from gitmesh.composefile.names import first_free_name
@@ -32,7 +33,11 @@ def put_order(context: ImportContext, once: Collection[str]) -> None:
         names = (context.names[each] for one in chain for each in _needed(context, one, once))
         if after := [each for each in dict.fromkeys(names) if each in context.containers]:
             context.service(part)["after"] = after
+    _break_cycles(context)
     for part, value in parts.items():
+        for link, entry in value.under("links").items():
+            if (other := link.partition(":")[0]) not in context.names:
+                context.account.leave(entry.at, f"{part}.links", f"there is no service `{quotable(other)}`")
         if (needs := value.get("depends_on")) is None:
             continue
         at, about = needs.at, f"{part}.depends_on"
@@ -53,6 +58,26 @@ def put_order(context: ImportContext, once: Collection[str]) -> None:
                 "`after`" if has_after else "a node waits for what it requires",
                 DraftedAs(keys=(("after",),)),
             )
+
+
+def _break_cycles(context: ImportContext) -> None:
+    """Leave out one dependency of each cycle among the containers, which a module would be refused for."""
+    services = {name: part for part, name in context.names.items()}
+    while True:
+        try:
+            TopologicalSorter(
+                {name: each.get("after", ()) for name, each in context.containers.items()}
+            ).prepare()
+        except CycleError as error:
+            first, then = error.args[1][:2]
+        else:
+            return
+        container, part = context.containers[then], services[then]
+        container["after"].remove(first)
+        if not container["after"]:
+            del container["after"]
+        why = f"the dependency on `{services[first]}` is part of a cycle"
+        context.account.leave(context.project.parts[part].at, f"{part}.depends_on", why)
 
 
 def _needed(context: ImportContext, part: str, once: Collection[str]) -> list[str]:

@@ -152,13 +152,20 @@ def _put_route(context: ImportContext, part: str, public: PublicService, into: d
             "give each that people reach the label `caddy: NAME`, with its name, and import again with --yes"
         )
         context.account.ask(value.at, part, f"it has the route, though {others} could be meant; if so, {how}")
-    host = public.name
+    host = public.name.lower() if public.name and not public.name_owner else None
+    if public.name_owner:
+        why = (
+            f"{public.name} is routed to `{public.name_owner}` only, because routes cannot share a host name"
+        )
+        context.account.leave(value.at, f"{part}.labels", f"{why}; `{name}` needs another name")
     if public.private:
         context.requires[name]["optional"] = True
         why = f"{public.private}, so its route is off: the mesh's machines reach it; is it for everybody?"
         answers = [ImportAnswer("use", name)]
         if host and _is_name(host) and not is_local_name(host):
             answers.append(ImportAnswer("set", f"{name}.name", host))
+        elif context.domain is None:
+            answers.append(ImportAnswer("set", f"{name}.name"))
         context.account.ask_for(value.at, part, why, *answers)
         return port
     if not was_public(value):
@@ -198,6 +205,9 @@ def _put_port(
     entry: dict[str, Json] = {"host": "port", "listens": target}
     if protocols != {"tcp"}:
         entry["protocol"] = "tcp+udp" if len(protocols) > 1 else "udp"
+    if "-" in number:
+        why = "a module cannot choose a host port from a range; set `number` to one port"
+        context.account.leave(port.at, f"{part}.ports", why)
     address = bound_to(port)
     value = context.project.parts[part]
     seems_private = is_web(target) or is_store(value) or context.contract(value) is not None

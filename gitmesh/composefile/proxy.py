@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from gitmesh.composefile.quoting import quotable
 from gitmesh.composefile.value import UNSET, ComposeValue, blank_unset
+from gitmesh.composefile.words import is_port
 
 NO_HTTP = ("traefik.tcp.", "traefik.udp.")
 """How the labels begin that tell nothing of a route."""
@@ -113,6 +114,6 @@ def upstream(part: ComposeValue) -> tuple[str, str]:
             scheme, port = scheme or found[1] or "", port or found[2] or ""
         elif name.endswith((".server.scheme", "VIRTUAL_PROTO")) and value.text in ("http", "https", "h2c"):
             scheme = scheme or value.text
-        elif name.endswith(("loadbalancer.server.port", "VIRTUAL_PORT")) and value.text.isdecimal():
+        elif name.endswith(("loadbalancer.server.port", "VIRTUAL_PORT")) and is_port(value.text):
             port = port or value.text
     return scheme, port

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from gitmesh.composefile import proxy
 from gitmesh.composefile.addresses import Ingress, own_words
 from gitmesh.composefile.value import ComposeValue
-from gitmesh.composefile.words import PORTS, holds_public_name, is_worker, words
+from gitmesh.composefile.words import PORTS, holds_public_name, is_port, is_worker, words
 
 _USUAL_ENTRANCE = re.compile(r"(?i)(?<![\w-])(?:web|web-?secure|https?)(?![\w-])")
 _AT_HOME = re.compile(r"(?i)\.(?:lan|local|localhost|localdomain|home|internal|fritz\.box|ts\.net)(?:\.|$)")
@@ -35,6 +35,8 @@ class PublicService(Struct, frozen=True):
     private: str = ""
     rivals: tuple[str, ...] = ()
     """The services that could be the public one as well."""
+    name_owner: str = ""
+    """Another service that had the same host name and keeps it."""
 
 
 def public_parts(
@@ -245,9 +247,7 @@ def _targets(part: ComposeValue) -> list[int]:
         for port in part.under("ports").values()
         if port.map["target"].text.isdecimal() and port.text_at("protocol", default="tcp") == "tcp"
     ]
-    return found + [
-        int(each.split("/")[0]) for each in part.under("expose") if each.split("/")[0].isdecimal()
-    ]
+    return found + [int(each.split("/")[0]) for each in part.under("expose") if is_port(each.split("/")[0])]
 
 
 def _public(name: str, part: ComposeValue, known: int | None) -> PublicService:
@@ -268,7 +268,7 @@ def _port(part: ComposeValue, known: int | None) -> tuple[int, bool]:
     if fetched is not None:
         return fetched, True
     setting = part.text_at("environment", "PORT")
-    return (int(setting), True) if setting.isdecimal() else (80, False)
+    return (int(setting), True) if is_port(setting) else (80, False)
 
 
 def _fetched_port(part: ComposeValue) -> int | None:

@@ -5,12 +5,14 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 
+from gitmesh.composefile.load import Project
 from gitmesh.composefile.mounts import text_of
 from gitmesh.composefile.scene import ImportContext, short_image
+from gitmesh.composefile.sources import ServiceMount
 from gitmesh.composefile.value import scalars
 
 _MOST_FILES = 300
@@ -47,14 +49,19 @@ def other_reader(context: ImportContext, part: str, variable: str) -> str:
 
 def contents(context: ImportContext, part: str) -> Iterator[tuple[str, str]]:
     """The small texts that a service has mounted, each behind its path in the container."""
+    return mounted_texts(context.project, part, context.mounted(part))
+
+
+def mounted_texts(project: Project, part: str, mounts: Iterable[ServiceMount]) -> Iterator[tuple[str, str]]:
+    """Yield the container path and the text of each small file in a service's `mounts` and configs."""
     paths = [
         (each.target, each.source.path)
-        for each in context.mounted(part)
+        for each in mounts
         if each.source.path and each.source.kind != "device"
         if each.source.kind != "access" or os.path.isfile(each.source.path)  # noqa: PTH113 - never raises
     ]
-    for target, grant in context.project.parts[part].under("configs").items():
-        config = context.project.sections.get("configs", {}).get(grant.text_at("source") or target)
+    for target, grant in project.parts[part].under("configs").items():
+        config = project.sections.get("configs", {}).get(grant.text_at("source") or target)
         if config is not None and "content" in config.map:
             yield target, config.map["content"].text
         elif config is not None and "file" in config.map:

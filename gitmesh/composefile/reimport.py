@@ -14,7 +14,7 @@ from itertools import product
 from msgspec import Struct
 
 from gitmesh.composefile.carry_over import likeness, mounts_file
-from gitmesh.composefile.choices import FOLDERS, section
+from gitmesh.composefile.choices import EMPTY_PASSWORDS, FOLDERS, section
 from gitmesh.composefile.draft import ModuleDraft
 from gitmesh.composefile.layout import BLOCKS, format_document, put_laid_out
 from gitmesh.composefile.load import Project
@@ -64,6 +64,7 @@ def kept(draft: ModuleDraft, staying: Mapping[str, str] | None = None) -> bytes:
     files = dict(sorted({**(staying or {}), **files}.items()))
     folders = {FOLDERS: dict(draft.folders)} if draft.folders else {}
     sources = {_ENV_FILES: list(draft.env_files)} if draft.env_files else {}
+    sources |= {EMPTY_PASSWORDS: list(draft.empty_passwords)} if draft.empty_passwords else {}
     return _HEAD + format_document(
         {"project": draft.project, "drafted": draft.module, "beside": files, **folders, **sources}
     )
@@ -76,7 +77,12 @@ def previous_draft(blob: bytes) -> Json:
     if not isinstance(drafted, dict) or not isinstance(drafted.get("containers"), dict):
         return None
     known = folders.items() if isinstance(folders, dict) else ()
-    return {**drafted, FOLDERS: {name: str(each) for name, each in known}}
+    empty = _at(whole, (EMPTY_PASSWORDS,))
+    return {
+        **drafted,
+        FOLDERS: {name: str(each) for name, each in known},
+        EMPTY_PASSWORDS: empty if isinstance(empty, list) else [],
+    }
 
 
 def with_renames(blob: bytes, current: Json, services: Collection[str]) -> bytes:

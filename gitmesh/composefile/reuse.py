@@ -18,7 +18,7 @@ from gitmesh.composefile.words import (
     words,
 )
 
-_OF_SERVER = re.compile(r"(?i)db|database|postgres|sql|maria|(?<![a-z])pg|schema|datasource|redis|valkey")
+OF_SERVER = re.compile(r"(?i)db|database|postgres|sql|maria|(?<![a-z])pg|schema|datasource|redis|valkey")
 _OF_MAIL = re.compile(r"(?i)mail|smtp|imap|postfix")
 _MAIL_LOGIN = re.compile(r"""(?i)(?:mail|smtp|imap)[\w.-]{0,30}pass\w{0,4}["']?[ \t:=>]+(\S+)""")
 
@@ -31,7 +31,7 @@ def mail_settings(text: str) -> str:
 def admin_and_server(variables: Collection[str]) -> tuple[str, ...]:
     """Of variables with one value, that of a person's login and that of a server's; none without both."""
     passwords = sorted(filter(is_password, variables))
-    servers = [each for each in passwords if _OF_SERVER.search(each)]
+    servers = [each for each in passwords if OF_SERVER.search(each)]
     people = [each for each in passwords if each not in servers and is_first_users(each)]
     return (people[0], servers[0]) if people and servers else ()
 
@@ -50,11 +50,11 @@ def reused_by_others(project: Project) -> set[tuple[str, str]]:
 
     def is_issued(name: str) -> bool:
         is_others = secret_origin(name) is SecretOrigin.HANDED or is_others_key(name, ours)
-        return is_others and not _OF_SERVER.search(name)
+        return is_others and not OF_SERVER.search(name)
 
     def may_issue(part: str, own: str, name: str) -> bool:
         called = f"{part} {images.get(part, '')}".lower()
-        if _OF_SERVER.search(own) or (_OF_MAIL.search(name) and not _OF_MAIL.search(called)):
+        if OF_SERVER.search(own) or (_OF_MAIL.search(name) and not _OF_MAIL.search(called)):
             return False
         is_user = name in project.parts[part].under("environment")
         return not is_user or any(len(each) > 3 and each.lower() in called for each in words(own))

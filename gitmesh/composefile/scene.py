@@ -41,6 +41,8 @@ from gitmesh.core.model.reference import Ref, Text
 from gitmesh.images import ImageFacts, facts_of
 from gitmesh.images.registry import Images, RemoteImage, full_image_name
 
+IMAGE_NAME = re.compile(r"[][A-Za-z0-9_./:@-]+")
+
 
 @dataclass
 class ImportContext:

@@ -154,15 +154,16 @@ class Secrets:
         return self.by_value.get(value) or self.add(variable, value, at, who)
 
     def apart(self, variable: str, value: str) -> ComposeSecret | None:
-        """The secret that others issued for a variable, where one of the project's own has its value too."""
+        """Return the variable's own secret, if it was separated from another secret with the same value."""
         return self.by_value.get(f"{END}{variable}{END}{value}")
 
-    def add_apart(self, variable: str, value: str, at: ComposeLine) -> None:
+    def add_apart(self, variable: str, value: str, at: ComposeLine, origin: SecretOrigin) -> None:
         """Let it be one that no text is searched for: it is known by its variable alone."""
         if self.apart(variable, value) is None:
             name = self.naming.new(variable)
             self.names.add(name)
-            secret = ComposeSecret(name, variable, value, SecretOrigin.HANDED, at, aliases={variable})
+            secret = ComposeSecret(name, variable, value, origin, at, aliases={variable})
+            secret.is_own = origin is SecretOrigin.MADE
             self.by_value[f"{END}{variable}{END}{value}"] = self.by_name[name] = secret
 
     def read(self, secret: ComposeSecret) -> Text:
@@ -398,16 +399,24 @@ def holds_password(text: str) -> bool:
     return any(references(Secrets().hidden(ComposeValue(text, ComposeLine("", 1)), variable="value")))
 
 
-def collect_secrets(project: Project, plain: Collection[str], naming: NameAllocator) -> Secrets:
-    """The secrets that variables are named for, or that look drawn."""
+def collect_secrets(
+    project: Project,
+    plain: Collection[str],
+    naming: NameAllocator,
+    separate: Collection[tuple[str, str]] = (),
+) -> Secrets:
+    """The secrets that variables are named for, or that look drawn. Each variable and value in `separate`
+    gets its own generated secret."""
     parts, variables = project.parts, project.variables
     found = Secrets(plain, naming, in_use=project.runs, called=" ".join(_names(project)).lower())
     found.variables = {name for name, _ in project.settings}
     reused = set() if project.runs else reused_by_others(project)
     for part in parts.values():
         for variable, value in part.under("environment").items():
-            if (variable, value.text) in reused and UNSET not in value.text:
-                found.add_apart(variable, value.text, value.at)
+            if (variable, value.text) in separate:
+                found.add_apart(variable, value.text, value.at, SecretOrigin.MADE)
+            elif (variable, value.text) in reused and UNSET not in value.text:
+                found.add_apart(variable, value.text, value.at, SecretOrigin.HANDED)
             elif _is_unset_address(variable, value.text):
                 found.add(variable, value.text, value.at, SecretOrigin.HANDED)
             elif "://" not in value.text and (is_secret(variable, value.text) or looks_generated(value.text)):
@@ -421,7 +430,7 @@ def collect_secrets(project: Project, plain: Collection[str], naming: NameAlloca
                 if text != value.text and (is_secret(each, text) or looks_generated(text)):
                     found.add(each, text, value.at)
     for name, text in variables.items():
-        if is_secret(name, text) and text in found.by_value:
+        if is_secret(name, text) and text in found.by_value and (name, text) not in separate:
             found.by_value[text].variable = name
     everywhere = "\n".join(each.text for part in parts.values() for each in scalars(part))
     settings = project.settings
@@ -463,8 +472,13 @@ def _receivers(secrets: Secrets, project: Project) -> dict[str, dict[ComposeLine
 def _embedded_values(secrets: Secrets, project: Project) -> set[str]:
     """Return the secrets that occur other than as the whole value of an environment variable."""
     texts = Counter(each.text for part in project.parts.values() for each in scalars(part))
-    texts -= Counter(value.text for _, value in project.settings)
-    return {value for text in texts for value in secrets.by_value.keys_in(text)}
+    variables = Counter(value.text for _, value in project.settings)
+    return {
+        value
+        for text in texts
+        for value in secrets.by_value.keys_in(text)
+        if value != text or texts[text] > variables[text]
+    }
 
 
 def _names(project: Project) -> Iterator[str]:

@@ -130,7 +130,7 @@ def _own(part: str, value: ComposeValue, *, runs: bool) -> Iterator[ServiceMount
             part=part,
             key="devices",
             value=device,
-            target=target.partition(":")[0],
+            target=target,
             spelling=path,
             source=MountSource("device", path if _is_known(path) else ""),
             same=path,

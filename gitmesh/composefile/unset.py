@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 
 from gitmesh.composefile.ledger import Ledger
+from gitmesh.composefile.validation import schema_problem
 from gitmesh.composefile.value import MARKED, ComposeValue
 from gitmesh.core.model.mesh import Json
 
@@ -15,17 +16,29 @@ _BY_PATH = ("volumes", "devices", "tmpfs", "configs", "secrets")
 """The keys of a service whose entries are known by their path in the container."""
 
 
-def without_unset_paths(part: str, service: ComposeValue, ledger: Ledger) -> ComposeValue:
-    """A service without what it mounts at such a path, so that nothing is required for that."""
+def without_invalid_paths(part: str, service: ComposeValue, ledger: Ledger) -> ComposeValue:
+    """Drop the mounts whose path has an unset variable or is not valid in a module, so that nothing is
+    required for them."""
     kept = dict(service.map)
     for key in (each for each in _BY_PATH if each in kept):
+        valid = {}
         for path, entry in kept[key].map.items():
             if found := MARKED.search(path):
                 ledger.leave(entry.at, f"{part}.{key}", _why(found[1], "its path in the container"))
-        kept[key] = kept[key].of(
-            {path: each for path, each in kept[key].map.items() if not MARKED.search(path)}
-        )
+            elif problem := _path_problem(key, path):
+                ledger.leave(entry.at, f"{part}.{key}", problem)
+            else:
+                valid[path] = entry
+        kept[key] = kept[key].of(valid)
     return service.of(kept)
+
+
+def _path_problem(key: str, path: str) -> str:
+    if key == "tmpfs":
+        return ""  # the entry includes options, and is validated after those are parsed
+    if key in ("configs", "secrets"):
+        path = "/" + path.removeprefix("/")
+    return schema_problem({"image-paths": [path]})
 
 
 def drop_unset_settings(part: str, service: ComposeValue, container: dict[str, Json], ledger: Ledger) -> None:

@@ -328,6 +328,11 @@ def holds_user(name: str) -> bool:
     return bool(terms & {"USER", "USERNAME", "LOGIN", "UID", "ROLE"}) or name.upper().endswith("USER")
 
 
+def is_port(text: str) -> bool:
+    """Return whether `text` is a valid TCP or UDP port number."""
+    return text.isdecimal() and len(text) <= 5 and 0 < int(text) <= 65535
+
+
 def holds_port(name: str) -> bool:
     """Whether a variable is a port's number."""
     return name.upper().endswith("PORT")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import unicodedata
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import pairwise
@@ -15,10 +16,12 @@ from ruamel.yaml import YAML
 from ruamel.yaml.error import MarkedYAMLError, YAMLError
 from ruamel.yaml.events import AliasEvent, NodeEvent
 from ruamel.yaml.nodes import MappingNode, ScalarNode, SequenceNode
+from ruamel.yaml.reader import ReaderError
 from ruamel.yaml.scanner import Scanner
 
 from gitmesh.composefile.quoting import quotable
 from gitmesh.composefile.value import ComposeLine, ComposeProblem, ComposeSyntaxError, ComposeValue, Scalar
+from gitmesh.repo.yaml.strict import PASTED
 
 _MOST = 100_000
 """Values that aliases may multiply a file to, as compose has it."""
@@ -31,6 +34,10 @@ _PART = re.compile(r"""( +)["']?([\w.-]+)["']?:\s*(?:$|[#&*{])""")
 _KEY = re.compile(r"([ \t]+)([a-z_]+|x-[\w.-]*|<<):(?:\s|$)")
 _IMAGE = re.compile(r""" +image: +(["']?)\w[\w./:@-]*\w\1(?:\s+#.*)?\s*""")
 _NEXT_ITEM = re.compile(r"\n\s*[-\u2013\u2014\u2022][ \t]")
+_FALSE_SPACES = "".join(each for each, meant in PASTED.items() if meant == " ")
+_FALSE_SPACE = re.compile(rf"""(?: *-)? *(?:["']?[\w.-]+["']?:)?([{_FALSE_SPACES}])""")
+"""A character that only looks like a space, used as indentation or after a `-` or a key."""
+_TOO_DEEP = f"the file is nested more than {_DEPTH} levels deep"
 CONFLICT = re.compile(r"<{7} |={7}\s*$|>{7} ")
 OPEN_MERGE = "git has left two versions here: finish the merge"
 
@@ -43,8 +50,25 @@ def documents(text: str, file: str, problems: list[ComposeProblem]) -> Iterator[
                 yield _Reader(file, problems).value(node, _line(node), 0)
     except MarkedYAMLError as error:
         raise ComposeSyntaxError(*_fault(error, text.split("\n"), file)) from None
-    except (YAMLError, ValueError, LookupError, TypeError, AttributeError, RecursionError):
+    except RecursionError:
+        raise ComposeSyntaxError(ComposeLine(file, 1), _TOO_DEEP) from None
+    except ReaderError as error:
+        at = ComposeLine(file, text.count("\n", 0, error.position) + 1)
+        raise ComposeSyntaxError(
+            at, f"YAML does not allow the character U+{error.character:04X}", "remove it"
+        ) from None
+    except (YAMLError, ValueError, LookupError, TypeError, AttributeError):
         raise ComposeSyntaxError(ComposeLine(file, 1), "this is no YAML") from None
+
+
+def false_space_problem(line: str) -> str:
+    """Describe a pasted character at a place in `line` that needs a space. Return "" if there is none."""
+    found = _FALSE_SPACE.match(line)
+    return (
+        f"U+{ord(found[1]):04X} ({unicodedata.name(found[1]).lower()}) must be replaced with a plain space"
+        if found
+        else ""
+    )
 
 
 class _WithTabs(Scanner):
@@ -126,6 +150,8 @@ def _by_keys(
         return None
     indent = next((len(found[1]) for _, found in keys if "\t" not in found[1]), 0)
     heads = [(index, found[2]) for index, found in keys if len(found[1]) <= indent]
+    if heads and false_space_problem(lines[heads[0][0]]):
+        return None  # YAML reads the whole service as one string
     kept, faults, known = lines[:1], {}, anchors
     for (start, key), (end, _) in pairwise(((1, ""), *heads, (len(lines), ""))):
         try:
@@ -173,10 +199,8 @@ def _fault(error: MarkedYAMLError, lines: list[str], file: str, before: int = 0)
     for number, line in enumerate(lines, before + 1):
         if CONFLICT.match(line):
             return ComposeLine(file, number), OPEN_MERGE
-        if line.lstrip(" ").startswith("\u00a0"):
-            return ComposeLine(
-                file, number
-            ), "a no-break space, as from a web page, where only spaces may stand"
+        if problem := false_space_problem(line):
+            return ComposeLine(file, number), problem
         if re.match(r" *[\u2013\u2014\u2022] ", line):
             return ComposeLine(file, number), "a long dash or a bullet, as from a web page: write `-`"
     return ComposeLine(file, before + _line_of(error)), _error_message(error)
@@ -215,8 +239,12 @@ class _Reader(Struct):
         """The value of `node`, which was written, or named by an alias, on `line`."""
         self.count += 1
         at = ComposeLine(self.file, line)
-        if self.count > _MOST or depth > _DEPTH:
-            raise ComposeSyntaxError(at, "too much, or too deep, to be a compose file")
+        if depth > _DEPTH:
+            raise ComposeSyntaxError(at, _TOO_DEEP)
+        if self.count > _MOST:
+            raise ComposeSyntaxError(
+                at, f"the file has more than {_MOST:,} values once its aliases are expanded"
+            )
         tag = node.tag[1:] if node.tag in ("!reset", "!override") else ""
         if isinstance(node, ScalarNode):
             return ComposeValue(None if tag == "reset" else _scalar(node), at, tag)

@@ -40,6 +40,8 @@ class ImageFacts(Struct, frozen=True):
     - `own_redis`: why the mesh's Redis would not do for it, though it takes a key prefix.
     - `extensions`: those of PostgreSQL that it needs.
     - `raw_sockets`: it needs NET_RAW, which Docker gives to all, so that compose files don't say it.
+    - `open_setup`: the first visitor of a new installation can become its administrator, unless all of
+      `setup_variables` are set.
     """
 
     images: tuple[str, ...]
@@ -60,6 +62,8 @@ class ImageFacts(Struct, frozen=True):
     own_redis: str | None = None
     extensions: tuple[str, ...] = ()
     raw_sockets: bool = False
+    open_setup: bool = False
+    setup_variables: tuple[str, ...] = ()
 
     def content_of(self, image: str) -> tuple[str, ...]:
         """The folders with content in `image`. A tag without a version is of the latest."""

@@ -3,3 +3,4 @@ source: 'jellyfin/jellyfin-packaging: docker/Dockerfile'
 port: 8096
 health: '/health'
 content: [/config]
+open-setup: true

@@ -3,3 +3,4 @@ source: 'mattermost/docker: docker-compose.yml, env.example; mattermost/mattermo
 port: 8065
 health: '/api/v4/system/ping'
 user: '2000:2000'
+open-setup: true

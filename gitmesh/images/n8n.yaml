@@ -17,3 +17,4 @@ wants:
     QUEUE_BULL_REDIS_DB: '{db}'
     QUEUE_BULL_PREFIX: '{prefix}bull'
     N8N_REDIS_KEY_PREFIX: '{prefix}n8n'
+open-setup: true

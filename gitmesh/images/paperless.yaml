@@ -10,3 +10,5 @@ wants:
   mariadb-database: {PAPERLESS_DBPORT: '{port}', PAPERLESS_DBNAME: '{database}', PAPERLESS_DBUSER: '{user}', PAPERLESS_DBPASS: '{password}'}
 content: [/usr/src/paperless/data, /usr/src/paperless/media]
 own-redis: its Celery subscribes to channels by a pattern, which the mesh's Redis lets nobody do
+open-setup: true
+setup-variables: [PAPERLESS_ADMIN_USER, PAPERLESS_ADMIN_PASSWORD]

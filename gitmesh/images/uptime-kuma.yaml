@@ -4,3 +4,4 @@ port: 3001
 takes-file: [UPTIME_KUMA_DB_USERNAME, UPTIME_KUMA_DB_PASSWORD]
 content: [/app/data]
 raw-sockets: true
+open-setup: true

@@ -5,3 +5,4 @@ health: '/healthz'
 wants:
   postgres-database: {DB_PORT: '{port}'}
   mariadb-database: {DB_PORT: '{port}'}
+open-setup: true

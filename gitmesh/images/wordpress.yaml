@@ -10,3 +10,4 @@ wants:
   mariadb-database: {WORDPRESS_DB_HOST: '{host}:{port}', WORDPRESS_DB_NAME: '{database}', WORDPRESS_DB_USER: '{user}', WORDPRESS_DB_PASSWORD: '{password}'}
 rereads-login: true
 content: [/var/www/html]
+open-setup: true

@@ -4,3 +4,4 @@ port: 8080
 owner: '1000:1000'
 wants:
   postgres-database: {POSTGRESQL_PORT: '{port}'}
+open-setup: true

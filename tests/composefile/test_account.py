@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
-import pytest
+from copy import deepcopy
 
-from gitmesh.composefile.ledger import Disposition
+import pytest
+from msgspec.structs import replace
+
+from gitmesh.composefile.carry_over import note_edits
+from gitmesh.composefile.ledger import Disposition, Ledger
 from tests.composefile.drafts import drafted, said
 from tests.composefile.test_homelab import project
 
@@ -18,6 +22,10 @@ def folder(tmp_path_factory):
     "keys",
     [
         "init: true",
+        "deploy: {update_config: {order: start-first}}",
+        "tmpfs: ['/run:size=10%']",
+        "tmpfs: ['/run:noexec']",
+        "command: []",
         "cap_drop: [ALL]",
         "security_opt: ['no-new-privileges:true']",
         "hostname: My_Host",
@@ -50,6 +58,8 @@ def test_what_a_mesh_does_anyway_is_not_left_out(folder, keys):
     [
         ("volumes: [{type: volume, source: d, target: /d, volume: {subpath: a}}]", "volume.subpath"),
         ("volumes: ['/mnt/a:/a:rw,rshared']", "bind.propagation"),
+        ("volumes: ['d:/a:nocopy']", "volume.nocopy"),
+        ("devices: ['/dev/a:/dev/a:r']", "permissions"),
         ("secrets: [{source: s, uid: '33'}]", "uid"),
     ],
 )
@@ -87,3 +97,20 @@ def test_what_a_job_can_not_have_is_not_taken_over(folder):
     )
     assert said(done, Disposition.LEFT).keys() == {"migrate.mem_limit", "migrate.privileged"}
     assert not {"migrate.mem_limit", "migrate.privileged"} & said(done, Disposition.TAKEN).keys()
+
+
+def test_a_switch_may_be_a_string_and_an_environment_variable_stays_one(folder):
+    web = drafted(folder, project("tty: 'no', environment: {tty: 'no'}")).module["containers"]["web"]
+    assert "tty" not in web and web["env"] == {"tty": "no"}
+
+
+def test_edits_are_recognised_however_the_entries_are_worded(folder):
+    keys = "mem_limit: 1g, cpus: 2, volumes: ['./a.conf:/etc/a.conf:ro'], labels: {caddy: shop.net}"
+    done = drafted(folder, project(keys), a__conf="a = 1\n")
+    done = replace(done, account=Ledger({replace(each, message=""): None for each in done.account.entries}))
+    edited = deepcopy(done.module)
+    edited["containers"]["web"]["limits"]["memory"] = "2g"
+    del edited["requires"]["web"]
+    note_edits(done, edited, edited, ["a.conf"])
+    corrected = {each.about for each in done.account.entries if each.message}
+    assert corrected == {"web", "web.ports", "web.mem_limit", "web.volumes"}

@@ -47,7 +47,7 @@ BROKEN = [
     ("- a\n", "compose.yaml:1: this is no compose file; one begins with a map, such as `services:`"),
     ("a: 1\nb: c: d\n", "compose.yaml:2: a `: ` where no key can stand: quote the text that holds it"),
     ("services:\n  a: *b\n", "compose.yaml:2: an alias (`*`) of what no anchor (`&`) names before it"),
-    (MANY, "too much, or too deep"),
+    (MANY, "100,000"),
 ]
 
 

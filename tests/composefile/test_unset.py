@@ -221,3 +221,9 @@ def test_a_mount_at_a_path_that_is_not_whole_is_left_out(folder):
     assert (
         done.module["containers"]["app"]["mounts"] == {"/data": "data"} and refused(done, values=NAME) == []
     )
+
+
+def test_an_unset_password_that_is_also_part_of_an_address_is_not_optional(tmp_path):
+    variables = "APP_PASSWORD: '${PW}', PEER: 'http://ann:${PW}@app/'"
+    done = drafted(tmp_path, f"services: {{app: {{image: a/b:1, environment: {{{variables}}}}}}}")
+    assert "optional" not in done.module["requires"]["pw"]

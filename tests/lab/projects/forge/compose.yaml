@@ -9,6 +9,7 @@ services:
       - GITEA__database__USER=gitea
       - GITEA__database__PASSWD=${DB_PASSWORD}
       - GITEA__security__INSTALL_LOCK=true
+      - GITEA__service__DISABLE_REGISTRATION=true
       - GITEA__server__ROOT_URL=https://forge.hellas.net/
     volumes:
       - data:/var/lib/gitea
