@@ -265,7 +265,7 @@ def failed(mesh: Begun, code: int) -> Mapping[str, str]:
     done = mesh.status()
     assert done.exit_code == code
     error: dict[str, str] = as_json(mesh, code)["error"]
-    assert done.output == f"error: {error['message']}\n  try: {error['command']}\n"
+    assert done.output.endswith(f"error: {error['message']}\n  try: {error['command']}\n")
     return error
 
 

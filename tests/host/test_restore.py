@@ -435,7 +435,8 @@ def test_large_rows_and_history_of_mariadb_are_copied() -> None:
         made = f"CREATE TABLE t (n int, {columns}) WITH SYSTEM VERSIONING"
         it.ask("DROP TABLE large", made, "INSERT INTO t (n) VALUES (7)", at=it.two.old)
         assert "transaction-precise history" in it.two.copy().stderr
-        (option,) = re.findall(r"take `(\S+)` out of the command", page)
+        option = "--loose-dump-history"
+        assert f"`{option}`" in (PROJECT / "docs/how-to/move-service.md").read_text()
         command = copy_commands("hellas", it.two.specs, APP, it.two.specs[APP].moving)["database"]
         assert it.two.run(command.replace(option, "")).returncode == 0
         assert it.ask("SELECT n FROM t") == [[7]]

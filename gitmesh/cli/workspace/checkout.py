@@ -137,7 +137,7 @@ def report_unreadable_files(checkout: Checkout) -> None:
     from gitmesh.report.terminal import render  # imported late to keep startup fast
 
     ctx.meta[_REPORTED] = True
-    refusals, colour = sort_refusals(checkout.refused), colourful(sys.stderr)
+    refusals, colour = sort_refusals([*checkout.refused]), colourful(sys.stderr)
     click.echo(render(refusals, checkout.files, colour=colour, effect="results may be incomplete"), err=True)
 
 

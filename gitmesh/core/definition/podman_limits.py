@@ -117,7 +117,7 @@ def _check_limits(container: Container) -> Iterator[_Problem]:
 def _check_overflows(container: Container) -> Iterator[_Problem]:
     plain = container.plain
     health = container.health if isinstance(container.health, dict) and "command" in container.health else {}
-    sizes = {
+    sizes: dict[tuple[str, ...], int | str | None] = {
         ("shm",): plain.get("shm"),
         ("limits", "memory"): plain.get("limits", {}).get("memory"),
         **{("tmpfs", path): size for path, size in plain.get("tmpfs", {}).items()},
