@@ -58,7 +58,7 @@ _OF_DOCKER = {
     r"docker\.sock": "Docker's socket knows none of the containers that a node runs: do without it",
     r"/etc/hosts": (
         "unlike Docker's, /etc/hosts is read-only and lacks its own name; what is mounted there hides the "
-        "mesh's machines, and with them its providers (docs/runtimes.md)"
+        "mesh's machines, and with them its providers (docs/reference/runtimes.md)"
     ),
     r"/\.dockerenv": "a node has not Docker's /.dockerenv: give it one under `files`",
 }

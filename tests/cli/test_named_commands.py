@@ -20,6 +20,7 @@ DOCS = [
     "docs/tutorial/*.md",
     "docs/how-to/*.md",
     "docs/concepts/*.md",
+    *(f"docs/reference/{page}.md" for page in ("repository", "adapters", "runtimes", "compose-support")),
     "mesh-repo-template/**/*.md",
     "gitmesh/explain/*.md",
 ]

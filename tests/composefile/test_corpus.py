@@ -1,5 +1,5 @@
 """Public compose files by the hundred: how many become modules, and how many of those resolve once a person
-has answered what only a person can know. docs/compose.md says the figures."""
+has answered what only a person can know. The figures are in docs/development/import-corpus.md."""
 
 from __future__ import annotations
 
@@ -31,22 +31,19 @@ from tests.composefile.drafts import Everything, template
 from tests.composefile.official import PROGRAM, Refused, official, ours
 from tests.real import PROJECT, require, shared, slow
 
-DOC = PROJECT / "docs/compose.md"
+DOC = PROJECT / "docs/development/import-corpus.md"
 SENTENCE = """\
-Of {all} public application templates {whole} become modules with all of their services, and {resolve} resolve
-once places, grants and the like are given. The service that people reach is found in {found} of {public}.
-
+Of {all} public application templates, {whole} import with all services, and {resolve} resolve
+after paths, grants and other operator input are supplied. The public service is found in {found} of {public}.
 """
 OF_PROJECTS = """\
-Of {all} compose files of public projects the official parser takes {taken} without their other files.
-{built} of those build an image that has no name, which you have to push and name. Then {whole} become modules
-with all of their services, and {resolve} resolve.
-
+Of {all} Compose files from public projects, the official parser accepts {taken} without additional files.
+After naming the locally built images in {built} of them, {whole} import with all services and {resolve} \
+resolve.
 """
 OF_ROUTES = """\
-A language model labelled the service that people reach by HTTP in each of the {taken}, from the file alone.
-The import agrees in {found}: in {found_one} of the {one} that have such a service, and in {found_none}
-of the {none} that have none.
+The public HTTP service of these {taken} files is model-labelled. The importer agrees on {found}:
+{found_one} of the {one} with such a service, and {found_none} of the {none} without one.
 """
 LABELS = Path(__file__).with_name("model-labelled.txt")
 MISSED = ["ac-wasmedge-kafka-mysql", "hx-crowdsec", "komodo-periphery"]

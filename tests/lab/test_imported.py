@@ -1,4 +1,4 @@
-"""Five compose projects of real applications run in one mesh as their files say (docs/compose.md).
+"""Five imported Compose projects of real applications run in one mesh.
 
 Three have run by Docker Compose on the same machine, and go on with their data; two begin empty. Each test
 goes on where the one before it ended, and does what gitmesh has said.

@@ -546,5 +546,5 @@ def _next(mesh: Mesh, node: str, adopted: Sequence[Adoption], take_over: str | N
     for module in copied:
         yield (
             f"once {module}@{node} is deployed, `gitmesh status` has the one command that stops what ran "
-            "before and copies its database (docs/compose.md)"
+            "before and copies its database (docs/how-to/adopt-databases.md)"
         )
