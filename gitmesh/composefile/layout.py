@@ -14,13 +14,17 @@ BLOCKS = frozenset(("requires", "containers", "jobs", "env", "files", "mounts", 
 """Maps of entries by name. They stand on lines of their own even where one line would hold them."""
 
 
+class UnwritableModuleError(ValueError):
+    """A drafted module exceeds the limits of a mesh file, or would not be read back unchanged."""
+
+
 def format_document(document: dict[str, Json]) -> bytes:
-    """The document as a file. Raises ValueError where it would not be read as it is."""
+    """The document as a file. Raises UnwritableModuleError where it would not be read as it is."""
     blob = ("\n".join(_map(document, 0)) + "\n").encode()
     parsed, refusals = read("module.yaml", blob)
     if refusals or parsed != document:
-        raise ValueError(
-            f"this can't be written: {refusals[0].message if refusals else 'it reads as another'}"
+        raise UnwritableModuleError(
+            f"the module cannot be written: {refusals[0].message if refusals else 'it reads as another'}"
         )
     return blob
 

@@ -10,7 +10,7 @@ import pytest
 from gitmesh.assets import asset
 from gitmesh.composefile.ledger import Disposition
 from tests.cli.begun import gitmesh
-from tests.composefile.drafts import drafted, said
+from tests.composefile.drafts import drafted, run_import, said
 
 
 @pytest.fixture
@@ -48,3 +48,11 @@ def test_where_no_service_can_be_taken_the_lists_say_why_and_nothing_is_written(
     told = json.loads(gitmesh(*command, "--format", "json").stdout)
     assert ([each["line"] for each in told["lists"]["left"]], told["result"]) == ([line], "failed")
     assert not list(mesh.rglob("app*"))
+
+
+def test_a_module_above_the_file_size_limit_is_an_error_and_is_not_written(folder):
+    variables = "".join(f", V{each}: *text" for each in range(70))
+    service = f"{{image: a/b:1, environment: {{V: &text {'lorem ipsum ' * 330}{variables}}}}}"
+    (folder / "compose.yaml").write_text(f"services: {{web: {service}}}")
+    assert json.loads(run_import(folder, "--format", "json").stdout)["result"] == "failed"
+    assert not (folder / "mesh/modules/app").exists()

@@ -257,3 +257,9 @@ def test_what_is_read_of_the_suite_is_what_it_says() -> None:
         assert strictly_equal(value, wanted), name
         read += 1
     assert read > 100
+
+
+def test_only_brackets_that_may_nest_need_the_slow_reader() -> None:
+    assert is_safe_for_fast_reader("- {a: b}\n- [c]\n" * 1000)
+    for level in ("[", "[[a], ", "[']', ", "[a #]\n,"):
+        assert not is_safe_for_fast_reader(level * 2000 + "a" + "]" * 2000 + "\n")

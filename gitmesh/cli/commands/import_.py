@@ -6,8 +6,8 @@ import fnmatch
 import re
 import shlex
 import sys
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import click
@@ -44,6 +44,7 @@ from gitmesh.composefile.carry_over import (
 )
 from gitmesh.composefile.choices import section
 from gitmesh.composefile.draft import ModuleDraft, draft
+from gitmesh.composefile.layout import UnwritableModuleError
 from gitmesh.composefile.ledger import Disposition, ImportAnswer, Ledger, Topic
 from gitmesh.composefile.load import USUAL, Project, lacking_variables, load, passed_over, usual_files
 from gitmesh.composefile.reimport import (
@@ -106,7 +107,7 @@ def compose(
     Once more, it shows what the files say otherwise, and writes that with --yes; what you edited stays,
     and so does what the files no longer have.
     """
-    with report_errors_as(form):
+    with report_errors_as(form), _report_unwritable_module():
         checkout = open_to_edit(repo).with_settings()
         if node is not None:
             known_node(checkout.mesh, node)
@@ -163,6 +164,14 @@ def compose(
             tell_person(checkout, changes, shown)
     if waits or draft.account.of(Disposition.LEFT):
         sys.exit(1)
+
+
+@contextmanager
+def _report_unwritable_module() -> Iterator[None]:
+    try:
+        yield
+    except UnwritableModuleError as error:
+        raise CommandError(str(error)) from None
 
 
 def _project(files: Sequence[Path], profiles: Iterable[str], form: str) -> Project:

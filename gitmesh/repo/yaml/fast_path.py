@@ -9,6 +9,9 @@ from gitmesh.repo.yaml.strict import AMBIGUOUS_FORMS, INTEGER, PASTED, ambiguous
 
 _MAX_BRACKETS = 1_000
 """ryaml's time grows with the square of flow nesting, so text with more is read by the slow reader first."""
+_CLOSED_PAIR = r"""\[[^][{}'"#!\n]*\]|\{[^][{}'"#!\n]*\}"""
+"""Brackets with no quote, comment or tag between them that could hide the closing one. Any number of these
+adds only one level of nesting."""
 
 _ANY_FORM = "|".join(form for _, form in AMBIGUOUS_FORMS)
 _DOUBTFUL = (
@@ -66,11 +69,16 @@ _PASTED = rf"(?m)(?:^|[\[{{,:?-])[ \t]*[{_MARKS}]|[{_SPACES}]|[ \t][{_MARKS}][^ 
 def is_safe_for_fast_reader(text: str) -> bool:
     """Whether both readers read this text alike, whatever they make of it, and ryaml in linear time."""
     return (
-        text.count("[") + text.count("{") <= _MAX_BRACKETS
+        not _may_nest_deeply(text)
         and not (_suspicious(text) and re.search(_DOUBTFUL, _QUOTED_VALUE.sub(r"\1'", text)))
         and not (_has_open_flow(text) and _has_open_flow(_BLOCK_SCALAR.sub("", text)))
         and (text.isascii() or not (re.search(_INVISIBLE, text) or re.search(_PASTED, text)))
     )
+
+
+def _may_nest_deeply(text: str) -> bool:
+    excess = text.count("[") + text.count("{") - _MAX_BRACKETS
+    return excess > 0 and excess > len(re.findall(_CLOSED_PAIR, text))
 
 
 def _suspicious(text: str) -> bool:
