@@ -1,4 +1,4 @@
-"""`gitmesh import`: what people run already becomes a module (docs/compose.md)."""
+"""`gitmesh import`: what people run already becomes a module (docs/how-to/import-compose.md)."""
 
 from __future__ import annotations
 
