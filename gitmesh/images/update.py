@@ -1,4 +1,4 @@
-"""The images that a mesh's own modules name, and what each is to become (docs/images.md)."""
+"""The images that a mesh's own modules name, and what each is to become (docs/how-to/update-images.md)."""
 
 from __future__ import annotations
 
