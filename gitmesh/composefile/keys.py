@@ -108,7 +108,7 @@ def put_known_name(context: ImportContext, part: str, into: Container) -> None:
     told = " ".join(each.text for value in others for each in value.under("environment").values())
     # A name with dots is a public one too, and would lead past the route.
     names = [each for each in context.other_names(part) if _HOSTNAME.fullmatch(each) and "." not in each]
-    known = [each for each in names if re.search(rf"(?<![\w.-]){each}(?![\w.-])", told)]
+    known = [each for each in names if each in re.findall(r"[\w.-]+", told)]
     known += names if len(parts) > 1 and is_store(parts[part]) else ()
     if was := entry_of(context.before, "containers", context.names[part]):
         name, old = context.names[part], was.get("hostname")

@@ -148,11 +148,13 @@ def _ask_of_lost_names(context: ImportContext, settings: Sequence[_Setting]) -> 
             now, old = (" or ".join(f"`{each}`" for each in names) for names in (kept, lost))
             why = f"the others reach it as {now} alone: an image or a stored setting may still say {old}"
             why += f": change it there to `{name}` when the mesh takes over"
-            named = re.compile(rf"(?<![\w./-])(?:\w+://)?{any_of(lost)}(?![\w.-])")
+            named = rf"(?<![\w./-])(?:\w+://)?{any_of(lost)}(?![\w.-])"
             found = [
                 each
                 for each in mentions.get(part, ())
-                if named.search(each.text) and holds_host(each.variable)
+                if any(host in each.text for host in lost)
+                and re.search(named, each.text)
+                and holds_host(each.variable)
             ]
             context.account.ask(
                 context.project.parts[part].at, part, why + _staying(found), topic=Topic.LOST_HOSTNAME

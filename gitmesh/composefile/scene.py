@@ -165,8 +165,12 @@ class ImportContext:
 
     def other_names(self, part: str) -> list[str]:
         """The names by which a service was reached besides its container's, but for one that compose made."""
-        name, made = self.names[part], rf"(?:.+[-_])?{re.escape(part)}[-_][0-9]+"
-        return [host for host in self.hosts_of(part) if host != name and not re.fullmatch(made, host)]
+
+        def is_generated(host: str) -> bool:
+            numbered = re.fullmatch(r"(.+)[-_][0-9]+", host)
+            return numbered is not None and f"-{numbered[1]}".endswith((f"-{part}", f"_{part}"))
+
+        return [host for host in self.hosts_of(part) if host != self.names[part] and not is_generated(host)]
 
     def is_mounted(self, part: str, path: str) -> bool:
         """Whether a service has the file at `path` where it lies, and no copy of it."""

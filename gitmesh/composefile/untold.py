@@ -120,7 +120,7 @@ def _passwords(context: ImportContext, client: ComposeValue, server: str) -> Ite
     To a store that it uses it may say any but that of its own first user."""
     service, variables = context.project.parts[server], client.under("environment")
     hosts = any_of(context.hosts_of(server))
-    for each in scalars(client):
+    for each in (each for each in scalars(client) if "@" in each.text):
         for password in re.findall(rf"://[^:/@\s]*:(\S+?)@{hosts}(?![\w.-])", each.text):
             yield password, True
     script = command_line(client)
