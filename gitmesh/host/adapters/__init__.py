@@ -22,7 +22,9 @@ ADAPTERS: Mapping[str, str] = {
 def adapter(name: str) -> Adapter:
     """The adapter called `name`. Raises `NoAdapterError`."""
     if name not in ADAPTERS:
-        raise NoAdapterError(f"this version of gitmesh has no adapter {name!r}; it has {', '.join(ADAPTERS)}")
+        raise NoAdapterError(
+            f"this version of gitmesh has no adapter {name!r}; available adapters: {', '.join(ADAPTERS)}"
+        )
     module, _, class_name = ADAPTERS[name].partition(":")
     instance: Adapter = getattr(import_module(f"{__name__}.{module}"), class_name)()
     return instance

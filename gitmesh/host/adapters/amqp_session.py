@@ -31,7 +31,7 @@ def sign_in(
     try:
         password = secret.text()
     except ValueError:
-        raise RejectedError(f"{login}: the password is no text") from None
+        raise RejectedError(f"{login}: the password is not valid text") from None
     taken = False
 
     def framing(connection: amqp.Connection, then: Callable[..., Any]) -> Any:
@@ -54,21 +54,21 @@ def sign_in(
         failure = (SessionLimitError if _FULL.search(reply) else RejectedError)(f"{login}: {reply}")
     except TimeoutError:
         failure = (
-            BackendTimeoutError("the broker gave no answer within the limit")
+            BackendTimeoutError("the broker did not respond in time")
             if taken
             else BackendDownError(_UNREACHED)
         )
     except OSError:
-        failure = BackendDownError("the connection to the broker broke" if taken else _UNREACHED)
+        failure = BackendDownError("the connection to the broker was lost" if taken else _UNREACHED)
     except Exception:  # a server of another kind makes the client fail in any way
-        failure = RejectedError(f"{login}: what answers there does not speak AMQP")
+        failure = RejectedError(f"{login}: the server is not an AMQP broker")
     else:
         return connection
     connection.collect()
     raise failure
 
 
-_UNREACHED = "the broker can't be reached"
+_UNREACHED = "the broker is unreachable"
 _FULL = re.compile(r"connection limit \([1-9]")
 """Of a virtual host, a user or the whole broker, which looks at them once it has taken the password. A limit
 of 0 is no crowd: it lets nobody in."""

@@ -289,7 +289,9 @@ class ServerAdapter(ABC):
 def require_credential(consumer: Consumer, credential: Credential | None) -> Credential:
     """The credential, for an adapter that gives nothing without one. Raises `RejectedError`."""
     if credential is None:
-        raise RejectedError(f"{consumer.to}: its contract has no credential, and this adapter gives logins")
+        raise RejectedError(
+            f"{consumer.to}: the contract defines no credential, but this adapter requires one"
+        )
     return credential
 
 
@@ -297,9 +299,9 @@ def server_address(adapter: str, backend: Backend) -> tuple[str, int]:
     """The address and the port of a server that an adapter reaches over the network. Raises `RejectedError`
     and `BackendDownError`."""
     if backend.address is None or backend.port is None:
-        raise RejectedError(f"the adapter {adapter} needs `at:`, a port requirement")
+        raise RejectedError(f"the adapter {adapter} needs `at:` set to a port requirement")
     if not may_reach(backend.address):
-        raise BackendDownError("this node is a folder, and connects to no other machine")
+        raise BackendDownError("this node is simulated in a folder and cannot connect to other machines")
     return backend.address, backend.port
 
 
@@ -314,7 +316,9 @@ def own_login(server: str, consumer: Consumer, credential: Credential) -> str:
     """The login that `credential` is for. Raises `RejectedError` where its module puts text around it."""
     login = login_of(consumer, credential.slot)
     if credential.login != login:
-        raise RejectedError(f"{consumer.to}: a login of {server} is plainly {login}, no text around it")
+        raise RejectedError(
+            f"{consumer.to}: the {server} login must be exactly {login}, without a prefix or suffix"
+        )
     return login
 
 
@@ -331,8 +335,8 @@ def parse_login(name: str) -> Login | None:
 
 def foreign_user(consumer: Consumer, login: str, removal: str) -> RejectedError:
     """That somebody else's user has the name of a consumer's `login`; `removal` is the command for that."""
-    there = f"the user {login} is there already and is no login of {consumer.as_}; it stays"
-    return RejectedError(f"{there}. If nobody else needs it: {removal} {login}")
+    there = f"the user {login} already exists and is not a login of {consumer.as_}"
+    return RejectedError(f"{there}; if the user is no longer needed, run: {removal} {login}")
 
 
 def redact(secrets: tuple[Secret | None, ...], text: str) -> str:

@@ -128,7 +128,7 @@ class CaddyEdge:
 
     def apply(self, backend: Backend, value: Secret) -> None:
         """Caddy's admin API has no administrator: always `RejectedError`."""
-        raise RejectedError("the adapter edge has no administrator; leave `admin` out")
+        raise RejectedError("the adapter edge has no administrator; remove `admin` from the provisioner")
 
     # --- Caddy's configuration -------------------------------------------------------------------------
 
@@ -146,14 +146,14 @@ class CaddyEdge:
             if status < 400:
                 return https_port(config)
             if status != _CHANGED:
-                raise RejectedError(f"Caddy says: {why}{_way_out(why)}")
-        raise RejectedError("somebody else changes Caddy's configuration all the time")
+                raise RejectedError(f"Caddy returned an error: {why}{_way_out(why)}")
+        raise RejectedError("another client keeps changing Caddy's configuration")
 
     def _look(self, backend: Backend) -> tuple[Any, str]:
         """Return Caddy's configuration and its ETag."""
         status, config, mark = self._ask(backend, "GET")
         if status >= 400:
-            raise RejectedError(f"Caddy says: {_why(config) or status}")
+            raise RejectedError(f"Caddy returned an error: {_why(config) or status}")
         return config, mark
 
     def _load(self, backend: Backend, config: Json, mark: str) -> tuple[int, str]:
@@ -192,15 +192,15 @@ class CaddyEdge:
             raise NotReadyError(f"the certificate of {name}") from None
         except OSError:
             raise RejectedError(
-                f"{consumer.to}: nothing takes HTTPS at port {port} of this machine"
+                f"{consumer.to}: no server accepts HTTPS connections on port {port} of this machine"
             ) from None
         # Caddy goes on handing out one that it could not renew.
         if shown.not_valid_after_utc < datetime.now(UTC):
             ended = f"{shown.not_valid_after_utc:%Y-%m-%d}"
-            raise NotReadyError(f"the certificate of {name} to be renewed, which expired on {ended}")
+            raise NotReadyError(f"the certificate of {name} to be renewed (expired on {ended})")
         # One from a file, of a person's own site for every name, is shown in the place of its own.
         if not _is_for(shown, name):
-            raise NotReadyError(f"the certificate of {name}, for which Caddy shows that of another name")
+            raise NotReadyError(f"the certificate of {name} (Caddy serves a certificate for another name)")
 
 
 def _is_for(certificate: x509.Certificate, name: str) -> bool:
@@ -234,7 +234,7 @@ def _api_address(backend: Backend) -> Iterator[tuple[str, int] | str]:
         except OSError as error:
             if error.errno in (errno.ELOOP, errno.EACCES):
                 raise RejectedError(f"{error.filename}: {error.strerror}") from None
-            raise BackendDownError("Caddy can't be reached") from None
+            raise BackendDownError("Caddy is unreachable") from None
         yield address
 
 
@@ -257,7 +257,10 @@ def _why(body: Any) -> str:
 def _way_out(why: str) -> str:
     """What to do about a refusal, where Caddy does not say it."""
     if found := _UNREADABLE.search(why):
-        return f"; for a new one, remove the folder {found[1]} below caddy/certificates of its data"
+        return (
+            f"; to get a new certificate, remove the folder {found[1]} under caddy/certificates in Caddy's "
+            "data directory"
+        )
     return ""
 
 
@@ -271,16 +274,16 @@ def route_of(backend: Backend, consumer: Consumer) -> dict[str, Json]:
     found = _UPSTREAM.fullmatch(upstream) if isinstance(upstream, str) else None
     if found is None or not _NAME.fullmatch(name):
         raise RejectedError(
-            f"{consumer.to}: a route needs `name`, a public name, and `upstream`, an address and port"
+            f"{consumer.to}: a route needs `name` (a public host name) and `upstream` (an address and port)"
         )
     host, port = found.groups()
     if backend.hosts.get(host, host) != consumer.address:
         raise RejectedError(
-            f"{consumer.to}: `upstream` is {host}, and a route leads to its consumer's own machine"
+            f"{consumer.to}: `upstream` is {host}, but a route must point to the consumer's own machine"
         )
     scheme = consumer.asks.get("scheme", "http")
     if not isinstance(scheme, str) or scheme not in _TRANSPORTS:
-        raise RejectedError(f"{consumer.to}: `scheme` is none of {', '.join(_TRANSPORTS)}")
+        raise RejectedError(f"{consumer.to}: `scheme` must be one of {', '.join(_TRANSPORTS)}")
     at = f"[{consumer.address}]" if ":" in consumer.address else consumer.address
     proxy = {
         "handler": "reverse_proxy",

@@ -59,8 +59,8 @@ LOCKED_OUT = 77
 
 _LONGEST = 1 << 16
 """Of one answer, in bytes."""
-_HUNG = "its program did not end within the limit"
-_NO_TIME = "this pull has no time left for it"
+_HUNG = "the provisioner program timed out"
+_NO_TIME = "this pull has no time left to run the provisioner program"
 _SHOWN = 200
 """Characters of the program's last line that go into a message."""
 _DEEPEST = 8
@@ -115,7 +115,7 @@ class Exec:
         answers = dict(ensured.answers)
         secret = answers.pop(consumer.issues, None)
         if not isinstance(secret, str) or not secret:
-            raise RejectedError(f"{consumer.to}: its program wrote no answer/{consumer.issues}")
+            raise RejectedError(f"{consumer.to}: the provisioner program wrote no answer/{consumer.issues}")
         return IssuedSecret(Secret(secret), answers, ensured.made)
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
@@ -141,9 +141,9 @@ class Exec:
     def _call(self, backend: Backend, verb: str, given: _Given) -> Answers:
         container, command = backend.options.get("in"), backend.options.get("command")
         if backend.enter is None:
-            raise BackendDownError("no containers run here")
+            raise BackendDownError("this node does not run containers")
         if not isinstance(container, str) or not isinstance(command, list) or not command:
-            raise RejectedError("the adapter exec needs `in:`, a container, and `command:`")
+            raise RejectedError("the adapter exec needs `in:` (a container) and `command:`")
         try:
             with backend.enter(container) as inside:
                 call = _Call(inside, backend.reads_as, self._limit, self._once)
@@ -214,8 +214,8 @@ class _Call(Struct, frozen=True):
         if done.returncode:
             detail = _last_line(redact(secrets, done.stderr.decode(errors="replace")))
             if verb == "ensure" and done.returncode == LOST:
-                raise ResourceGoneError(detail or "something")
-            why = f"{verb} ended with {done.returncode}" + (f": {detail}" if detail else "")
+                raise ResourceGoneError(detail or "a resource")
+            why = f"{verb} exited with status {done.returncode}" + (f": {detail}" if detail else "")
             raise _ERRORS.get(done.returncode, RejectedError)(why)
 
 
@@ -255,7 +255,7 @@ def _answers(root: RootDir, folder: str) -> Answers:
             answers[name.removesuffix(".json")] = json.loads(text) if name.endswith(".json") else text
         except (ValueError, RecursionError):
             raise RejectedError(
-                f"its program wrote something to answer/{name} that is not what it is called"
+                f"the provisioner program wrote invalid text or JSON to answer/{name}"
             ) from None
     return answers
 

@@ -42,7 +42,8 @@ def grant(root: RootDir, repo: str, accounts: AccountsSpec, hook: bytes) -> bool
     _check_keys(accounts)
     if not root.exists(f"{repo}/HEAD"):
         raise RejectedError(
-            f"there is no bare repository at {repo}; make it: git init --bare --object-format=sha1 {repo}"
+            f"there is no bare repository at {repo}; create it with: git init --bare --object-format=sha1 "
+            f"{repo}"
         )
     changed = _put_hook(root, f"{repo}/{HOOKS}/pre-receive", hook)
     return _put_lines(root, accounts.keys, lines) or changed
@@ -51,10 +52,11 @@ def grant(root: RootDir, repo: str, accounts: AccountsSpec, hook: bytes) -> bool
 def account_line(repo: str, node: str, account: AccountSpec) -> str:
     """The line of authorized_keys that is the node's account on `repo`. Raises `RejectedError`."""
     if not _NODE.fullmatch(node):
-        raise RejectedError(f"{node!a} is not the name of a node")
+        raise RejectedError(f"{node!a} is not a valid node name")
     if not _PATH.fullmatch(repo):
         raise RejectedError(
-            f"the path {repo!a} can't stand in a command; place the repository at a plainer one"
+            f"the path {repo!a} is not safe in a shell command; use a repository path without special "
+            "characters"
         )
     hooks = f"{repo}/{HOOKS}"
     limit = VAULT_LIMIT if account.vault else PUSH_LIMIT
@@ -76,9 +78,11 @@ def _key(node: str, account: AccountSpec) -> SshKey:
     try:
         key = SshKey.parse(account.key)
     except InvalidKeyError:
-        raise RejectedError(f"the git key of {node} is no key of OpenSSH; enrol it anew") from None
+        raise RejectedError(f"the git key of {node} is not an OpenSSH key; enrol the node again") from None
     if key.type != PLAIN:
-        raise RejectedError(f"the git key of {node} waits for a touch, which no node gives; enrol it anew")
+        raise RejectedError(
+            f"the git key of {node} is a hardware key that requires a touch; enrol the node again"
+        )
     return key
 
 
@@ -88,7 +92,7 @@ def _check_keys(accounts: AccountsSpec) -> None:
     for node, account in sorted(accounts.nodes.items()):
         first = owners.setdefault(_key(node, account).raw, node)
         if first != node:
-            raise RejectedError(f"{first} and {node} have one git key; enrol one of them anew")
+            raise RejectedError(f"{first} and {node} have the same git key; enrol one of them again")
 
 
 def _put_hook(root: RootDir, path: str, hook: bytes) -> bool:
@@ -104,10 +108,13 @@ def _put_lines(root: RootDir, folder: str, lines: list[str]) -> bool:
     above, found = root.stat(folder), root.stat(file)
     if above is None:
         raise RejectedError(
-            f"there is no folder {folder}; make it, mode 0700, for the account that has the repository"
+            f"the folder {folder} does not exist; create it with mode 0700 for the user that owns the "
+            "repository"
         )
     if found is not None and (not stat.S_ISREG(found.st_mode) or found.st_nlink != 1):
-        raise RejectedError(f"{file} is no plain file, or has a second name; put a plain one there")
+        raise RejectedError(
+            f"{file} is not a regular file or has several hard links; replace it with a regular file"
+        )
     before = b"" if found is None else root.read(file, _LIMIT)
     content = _with_block(file, before, lines)
     if content == before:
@@ -115,7 +122,7 @@ def _put_lines(root: RootDir, folder: str, lines: list[str]) -> bool:
     like = found or above
     mode = 0o600 if found is None else (found.st_mode & 0o644) | 0o600
     if not root.write(file, content, mode, (like.st_uid, like.st_gid)):
-        raise RejectedError(f"{file} was written, and its owner could not be set: pull as root")
+        raise RejectedError(f"{file} was written, but its owner could not be set; pull as the root user")
     return True
 
 
@@ -131,5 +138,7 @@ def _with_block(file: str, content: bytes, lines: list[str]) -> bytes:
         elif not inside:
             kept.append(line)
     if inside:
-        raise RejectedError(f"{file}: gitmesh's block has no end; write this line after it: {ACCOUNTS_END}")
+        raise RejectedError(
+            f"{file}: gitmesh's block has no end marker; add this line after the block: {ACCOUNTS_END}"
+        )
     return "".join(f"{line}\n" for line in (ACCOUNTS_BEGIN, *lines, ACCOUNTS_END)).encode() + b"".join(kept)

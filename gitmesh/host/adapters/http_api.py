@@ -67,14 +67,14 @@ def request_json(
         headers["Host"] = ""
     connection = _UnixConnection(at, limit) if isinstance(at, str) else HTTPConnection(*at, timeout=limit)
     connection.response_class = _ResponseWithTrailers
-    failure: Exception = BackendDownError(f"{server} can't be reached")
+    failure: Exception = BackendDownError(f"{server} is unreachable")
     try:
         connection.connect()
-        failure = BackendDownError(f"the connection to {server} broke")
+        failure = BackendDownError(f"the connection to {server} was lost")
         connection.request(method, path, None if value is None else json.dumps(value), headers)
         response = connection.getresponse()
         content = response.read(_LONGEST)
-        failure = RejectedError(f"what answers there is no API of {server}")
+        failure = RejectedError(f"the response is not from the {server} API")
         return (
             response.status,
             json.loads(content) if content.strip() else None,
@@ -82,7 +82,7 @@ def request_json(
         )
     except TimeoutError:
         if connection.sock is not None:
-            failure = BackendTimeoutError(f"{server} gave no answer within the limit")
+            failure = BackendTimeoutError(f"{server} did not respond in time")
     except (HTTPException, OSError, ValueError):
         pass
     finally:

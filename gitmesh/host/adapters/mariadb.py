@@ -65,7 +65,9 @@ class MariaDB(ServerAdapter):
             frozenset(each for each, (locked, busy) in found.items() if locked and busy),
             frozenset(each.as_ for each in found) & databases,
             remarks=remarks,
-            failures=tuple(f"it takes no writes, since {name} is {value}" for name, value in read_only),
+            failures=tuple(
+                f"the server rejects writes because {name} is {value}" for name, value in read_only
+            ),
         )
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
@@ -112,14 +114,18 @@ class MariaDB(ServerAdapter):
             definers = _definers(session, consumer)
         its_own = f"GRANT ALL PRIVILEGES ON {_pattern(consumer)} TO"
         if not any(each.startswith(its_own) for each in granted):
-            raise RejectedError(f"{login} signs in, but has not all rights to the database {consumer.as_}")
+            raise RejectedError(
+                f"{login} can sign in, but lacks some privileges on the database {consumer.as_}"
+            )
         if expires:
-            raise BrokenResourceError(f"the password of {login} would expire")
+            raise BrokenResourceError(f"the password of {login} is set to expire")
         for each in granted:
             right, to, _ = each.partition(f" TO `{login}`@")
             if to and not each.startswith((its_own, "GRANT USAGE ON *.*")):
                 taken = f"REVOKE {right.removeprefix('GRANT ')} FROM {login}"
-                raise BrokenResourceError(f"it reaches what is not its own; take that back: {taken}")
+                raise BrokenResourceError(
+                    f"the consumer has access beyond its own data; revoke it with: {taken}"
+                )
         if others := definers - {f"{login}@%"}:
             self._check_definers(backend, consumer, others)
 
@@ -134,8 +140,8 @@ class MariaDB(ServerAdapter):
         for needs_tls, has_no_room in bars:
             if needs_tls or has_no_room:
                 lift = "REQUIRE NONE" if needs_tls else "WITH MAX_USER_CONNECTIONS 0"
-                why = "is let in by TLS alone" if needs_tls else "may have no session"
-                raise RejectedError(f"{login} {why}; lift that: ALTER USER {login} {lift}")
+                why = "can only connect with TLS" if needs_tls else "is not allowed any connections"
+                raise RejectedError(f"{login} {why}; remove the restriction with: ALTER USER {login} {lift}")
 
     def _check_definers(self, backend: Backend, consumer: Consumer, definers: Collection[str]) -> None:
         """`BrokenResourceError` where one of them is no user any more, if the administrator is let in. The
@@ -150,8 +156,9 @@ class MariaDB(ServerAdapter):
             if user and user not in users:
                 account = "@".join(f"`{part.replace('`', '``')}`" for part in (user, host))
                 raise BrokenResourceError(
-                    f"a view, trigger, routine or event runs as {each}, who is gone; drop that, or run: "
-                    f"CREATE USER {account} ACCOUNT LOCK; GRANT ALL ON {_pattern(consumer)} TO {account}"
+                    f"a view, trigger, routine or event runs as the missing user {each}; drop the object, "
+                    f"or run: CREATE USER {account} ACCOUNT LOCK; GRANT ALL ON {_pattern(consumer)} TO "
+                    f"{account}"
                 )
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
@@ -251,7 +258,7 @@ def _everybodys(session: MariadbSession) -> tuple[str, ...]:
     """Names the rights of PUBLIC, which the server lists among those of whoever asks."""
     granted = (re.match("GRANT (.*) TO PUBLIC", str(row[0])) for row in session.run("SHOW GRANTS"))
     return tuple(
-        f"all of its users have a right that nobody declared; take that back: REVOKE {each[1]} FROM PUBLIC"
+        f"all users of the server have an undeclared privilege; revoke it with: REVOKE {each[1]} FROM PUBLIC"
         for each in granted
         if each and each[1] != "USAGE ON *.*"
     )
@@ -261,8 +268,11 @@ def _cuts_dumps(session: MariadbSession) -> tuple[str, ...]:
     ((limit,),) = session.run("SELECT @@GLOBAL.sql_select_limit")
     if limit == _NO_LIMIT:
         return ()
-    cut = f"its dumps are cut short unsaid: gitmesh's copy at {limit} tables, others also at as many rows"
-    return (f"{cut}; end that: SET GLOBAL sql_select_limit = DEFAULT",)
+    cut = (
+        f"the server silently truncates dumps: gitmesh's copy at {limit} tables, and other dumps also at "
+        "that many rows"
+    )
+    return (f"{cut}; remove the limit with: SET GLOBAL sql_select_limit = DEFAULT",)
 
 
 def _definers(session: MariadbSession, consumer: Consumer) -> set[str]:
@@ -330,4 +340,4 @@ def _escaped(consumer: Consumer) -> str:
 
 def _check(consumer: Consumer) -> None:
     if not IDENTITY.fullmatch(consumer.as_) or consumer.as_ in _OWN_DATABASES:
-        raise RejectedError(f"{consumer.to}: MariaDB can't call a database by its identity")
+        raise RejectedError(f"{consumer.to}: the identity is invalid or reserved as a MariaDB database name")

@@ -54,7 +54,9 @@ class _CleartextPlugin:
 
     def authenticate(self, packet: object) -> NoReturn:
         """Tell nothing."""
-        raise pymysql.OperationalError(0, "the server asks for the password itself, which nobody is told")
+        raise pymysql.OperationalError(
+            0, "the server requested the password in clear text, which is never sent"
+        )
 
 
 _NOT_TOLD: dict[str, Callable[[pymysql.Connection[Any]], Any]] = dict.fromkeys(
@@ -143,9 +145,9 @@ class MariadbSession:
         if isinstance(error, TimeoutError) or isinstance(error.__context__, TimeoutError):
             # The driver says 2003 of an address that takes no connection, and only of that.
             down = error.args[:1] == (2003,)
-            return BackendDownError("the server can't be reached") if down else BackendTimeoutError(_SILENT)
+            return BackendDownError("the server is unreachable") if down else BackendTimeoutError(_SILENT)
         if not isinstance(error, pymysql.MySQLError) or len(error.args) != 2:
-            return RejectedError(f"{self._login}: what answers there does not speak as MariaDB does")
+            return RejectedError(f"{self._login}: the server does not use the MariaDB protocol")
         number, text = error.args
         text = redact((self._secret,), str(text))
         if number in _FULL:
@@ -159,7 +161,7 @@ class MariadbSession:
         if number in _TOOK_LONG:
             return BackendTimeoutError(text)
         if number in _UNREACHED:
-            return BackendDownError("the server can't be reached")
+            return BackendDownError("the server is unreachable")
         if number in (*_NOT_READY, _ALL_TAKEN):
             return BackendFullError(text) if number == _ALL_TAKEN else BackendBusyError(text)
         return RejectedError(f"{self._login}: {text}")
@@ -175,7 +177,7 @@ _UNCHECKED = """BEGIN NOT ATOMIC
   {};
   SET GLOBAL strict_password_validation = ON;
 END"""
-_SILENT = "the server gave no answer within the limit"
+_SILENT = "the server did not respond in time"
 
 
 def digest(secret: Secret) -> str:

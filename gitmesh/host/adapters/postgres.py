@@ -139,7 +139,9 @@ class Postgres(ServerAdapter):
         except RejectedError:
             return
         if closed:
-            raise RejectedError(f"a limit lets no session in; lift it: ALTER {closed} CONNECTION LIMIT -1")
+            raise RejectedError(
+                f"a connection limit blocks all sessions; remove it with: ALTER {closed} CONNECTION LIMIT -1"
+            )
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
         """As `Adapter.retire`. The role itself goes once it has no sessions; what it made is the owner's."""
@@ -165,7 +167,9 @@ class Postgres(ServerAdapter):
         name = quote_identifier(consumer.as_)
         with self._administration(backend, "postgres") as session:
             if _owner_of_database(session, consumer.as_) not in (None, consumer.as_):
-                raise RejectedError(f"the database {consumer.as_} belongs to another role; it stays")
+                raise RejectedError(
+                    f"the database {consumer.as_} belongs to another role and was not dropped"
+                )
             session.run(f"DROP DATABASE IF EXISTS {name} WITH (FORCE)")
             for each in session.run(_SET_ASIDE, name=consumer.as_):
                 session.run(f"DROP DATABASE IF EXISTS {quote_identifier(str(each[0]))} WITH (FORCE)")
@@ -232,13 +236,17 @@ def _without_password(session: PostgresSession) -> tuple[str, ...]:
     ((file, wrong, trusts, unread),) = session.run(_RULES)
     if trusts:
         why = (
-            f"it asks for no password, by line {trusts} of {file} in its container: give each role that "
-            "signs in its password (the superuser's is in the vault), and write scram-sha-256 for trust there"
+            f"the server requires no password because of line {trusts} of {file} in its container; set a "
+            "password for each login role (the superuser's is in the vault), replace trust with "
+            "scram-sha-256 in that file"
         )
     elif wrong:
-        why = f"line {wrong} of {file} in its container is wrong, and it would not start with that: mend it"
+        why = (
+            f"line {wrong} of {file} in the container is invalid and would prevent the server from "
+            "starting; fix the line"
+        )
     elif unread:
-        why = f"it has not read {file} in its container since that was changed: see that it is right"
+        why = f"the server has not reloaded {file} in its container since the file changed; check the file"
     else:
         return ()
     return (f"{why}, then run: SELECT pg_reload_conf()",)
@@ -254,13 +262,17 @@ SELECT current_setting('synchronous_standby_names') <> ''
 def _read_only(session: PostgresSession) -> tuple[str, ...]:
     """Why it takes no writes, if so."""
     if session.one("SELECT pg_is_in_recovery()"):
-        return ("it takes no writes, as a standby or in recovery; to end that for good: SELECT pg_promote()",)
+        return (
+            "the server rejects writes because it is a standby or in recovery; to promote it permanently, "
+            "run: SELECT pg_promote()",
+        )
     if session.one("SHOW default_transaction_read_only") == "on":
-        return ("it takes no writes, since default_transaction_read_only is on",)
+        return ("the server rejects writes because default_transaction_read_only is on",)
     if session.one(_LACKS_STANDBY):
         return (
-            "it takes no writes, since each commit waits for a standby and none is connected; to go on "
-            "without: ALTER SYSTEM SET synchronous_standby_names = '', then SELECT pg_reload_conf()",
+            "the server blocks writes because each commit waits for a standby and none is connected; to "
+            "continue without a standby, run: ALTER SYSTEM SET synchronous_standby_names = '', then SELECT "
+            "pg_reload_conf()",
         )
     return ()
 
@@ -288,10 +300,10 @@ def _ensure_owner(session: PostgresSession, consumer: Consumer) -> None:
     if not (consumer.begins or consumer.arrives):
         return  # whatever it may do by now, it is this consumer's; `confirm` names what is too much
     if found.powerful:
-        raise RejectedError(f"the role {owner} has rights over the whole server; no consumer is given it")
+        raise RejectedError(f"the role {owner} has server-wide privileges and cannot be given to a consumer")
     if found.signs_in and found.member_of:
         raise RejectedError(
-            f"the role {owner} is a login of {found.member_of[0]}; no other consumer is given it"
+            f"the role {owner} is a login of {found.member_of[0]} and cannot be given to another consumer"
         )
 
 
@@ -301,7 +313,7 @@ def _ensure_login(session: PostgresSession, consumer: Consumer, login: str, secr
     other = login_of(consumer, "a" if login == login_of(consumer, "b") else "b")
     if found is not None and not _is_login_of(found, owner):
         raise RejectedError(
-            f"the role {login} is there already and is no login of {owner}; {_claim(login, owner)}"
+            f"the role {login} already exists and is not a login of {owner}; {_claim(login, owner)}"
         )
     session.run("BEGIN")
     if found is None:
@@ -357,7 +369,9 @@ def _close_login(session: PostgresSession, owner: str, login: str, at_once: bool
     if found is None:
         return False
     if not _is_login_of(found, owner):
-        raise RejectedError(f"the role {login} is no login of {owner}; it stays; {_claim(login, owner)}")
+        raise RejectedError(
+            f"the role {login} is not a login of {owner} and was left unchanged; {_claim(login, owner)}"
+        )
     session.run(f"ALTER ROLE {quote_identifier(login)} NOLOGIN PASSWORD NULL")
     if at_once:
         session.run(
@@ -384,7 +398,10 @@ def _is_login_of(found: _Role, owner: str) -> bool:
 
 def _claim(login: str, owner: str) -> str:
     """How a person says that a role which somebody changed is that consumer's login after all."""
-    return f"if it is one: ALTER ROLE {quote_identifier(login)} SET role = {quote_identifier(owner)}"
+    return (
+        f"if it does belong to this consumer, run: ALTER ROLE {quote_identifier(login)} SET role = "
+        f"{quote_identifier(owner)}"
+    )
 
 
 def _role(session: PostgresSession, name: str) -> _Role | None:
@@ -458,9 +475,10 @@ def _sorted_otherwise(session: PostgresSession) -> tuple[str, ...]:
         " WHERE datname = current_database()"
     )
     return (
-        f"the indexes of the database {name} are from another base system, which sorts text otherwise: rows "
-        f"are missed, or stored twice. In it: REINDEX DATABASE {quote_identifier(name)}; {refresh}"
-        + (f"; then so for {others}" if others else "")
+        f"the indexes of the database {name} were built on a base system that sorts text differently, so "
+        "rows may be missed or duplicated; in that database, run: REINDEX DATABASE "
+        f"{quote_identifier(name)}; {refresh}"
+        + (f"; then repeat for {others}" if others else "")
         + " (docs/how-to/upgrade-database.md)",
     )
 
@@ -480,8 +498,8 @@ def _ensure_database(session: PostgresSession, consumer: Consumer) -> bool:
     elif current != owner:
         mend = f"ALTER DATABASE {quote_identifier(owner)} OWNER TO {quote_identifier(owner)}"
         if consumer.begins or consumer.arrives:
-            before = f"the database {owner} was there before, and belongs to {current}"
-            raise RejectedError(f"{before}; if it is this consumer's, with all that is in it: {mend}")
+            before = f"the database {owner} already exists and belongs to {current}"
+            raise RejectedError(f"{before}; to give it and all its contents to this consumer, run: {mend}")
         session.run(mend)  # whoever restored it
     session.run(f"REVOKE ALL ON DATABASE {quote_identifier(owner)} FROM PUBLIC")
     session.run(f"GRANT ALL ON DATABASE {quote_identifier(owner)} TO {quote_identifier(owner)}")
@@ -524,7 +542,9 @@ def _owner_of_database(session: PostgresSession, name: str) -> Json:
 def _check_identity(consumer: Consumer) -> None:
     name = consumer.as_
     if not IDENTITY.fullmatch(name) or name in _OWN_DATABASES or name.startswith("pg_"):
-        raise RejectedError(f"{consumer.to}: PostgreSQL can't call a database by its identity")
+        raise RejectedError(
+            f"{consumer.to}: the identity is invalid or reserved as a PostgreSQL database name"
+        )
 
 
 def _extensions(consumer: Consumer) -> list[str]:

@@ -102,25 +102,29 @@ def inspect_database(session: PostgresSession, login: str, owner: str) -> None:
     (row,) = session.run(_LOOK, owner=owner)
     acts_as, is_set, powerful, reaches, its_owner, is_open, strange, old, read_only = row
     if acts_as != owner and not is_set:
-        raise RejectedError(f"{login} signs in, but acts as {acts_as} and not as {owner}")
+        raise RejectedError(f"{login} can sign in, but acts as {acts_as} instead of {owner}")
     if powerful:
         rights = "NOSUPERUSER NOCREATEROLE NOCREATEDB NOREPLICATION NOBYPASSRLS"
         taken = f"ALTER ROLE {quote_identifier(str(powerful))} {rights}"
-        raise BrokenResourceError(f"{powerful} has rights over the whole server; take them back: {taken}")
+        raise BrokenResourceError(f"{powerful} has server-wide privileges; revoke them with: {taken}")
     if reaches:
-        raise BrokenResourceError(f"it reaches what is not its own; take that back: REVOKE {reaches}")
+        raise BrokenResourceError(
+            f"the consumer has access beyond its own data; revoke it with: REVOKE {reaches}"
+        )
     if set_for := _SET_FOR.get(str(read_only)):
         what = set_for.format(owner=quote_identifier(owner), login=quote_identifier(login))
         reset = f"ALTER {what} RESET default_transaction_read_only"
-        raise BrokenResourceError(f"its database takes no writes; end that in the database postgres: {reset}")
+        raise BrokenResourceError(
+            f"the consumer's database is read-only; in the database postgres, run: {reset}"
+        )
     if its_owner != owner:
         raise BrokenResourceError(f"the database {owner} belongs to {its_owner}")
     if is_open:
-        raise BrokenResourceError(f"everybody on the server may connect to the database {owner}")
+        raise BrokenResourceError(f"every role on the server can connect to the database {owner}")
     if strange:
-        raise BrokenResourceError(f"not everything in the database {owner} belongs to it")
+        raise BrokenResourceError(f"some objects in the database {owner} belong to another role")
     if old:
-        raise BrokenResourceError(f"the extension {old} is older than the server's")
+        raise BrokenResourceError(f"the extension {old} is older than the server's default version")
 
 
 NOT_ITS_OWN = f"""{_STRANGE}

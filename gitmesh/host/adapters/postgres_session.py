@@ -138,7 +138,7 @@ def _tls(wanted: str) -> ssl.SSLContext | Literal[False]:
             encrypted.verify_mode = ssl.CERT_NONE
             return encrypted
         case _:
-            raise RejectedError("`tls` is neither `disable` nor `require`")
+            raise RejectedError("`tls` must be `disable` or `require`")
 
 
 def _translate(error: Exception, secret: Secret) -> Exception:
@@ -161,15 +161,15 @@ def _translate(error: Exception, secret: Secret) -> Exception:
             return BackendBusyError(text)
         return BackendTimeoutError(text) if state in _TOOK_LONG else RejectedError(text)
     if "Can't create a connection" in str(error):
-        return BackendDownError("the server can't be reached")
+        return BackendDownError("the server is unreachable")
     causes = _causes(error)
     if any(isinstance(each, TimeoutError) for each in causes):
-        return BackendTimeoutError("the server gave no answer within the limit")
+        return BackendTimeoutError("the server did not respond in time")
     if "SSL" in str(error) or any(isinstance(each, ssl.SSLError) for each in causes):
-        return RejectedError("the server offers no TLS that gitmesh can use, and `tls: require` asks for it")
+        return RejectedError("`tls: require` is set, but the server offers no compatible TLS")
     if isinstance(error, ScramException):
         return RejectedError("the server failed to prove that it knows the password")
-    return BackendDownError("the connection to the server broke")
+    return BackendDownError("the connection to the server was lost")
 
 
 def _causes(error: BaseException) -> list[BaseException]:

@@ -67,7 +67,7 @@ class RabbitMQ(ServerAdapter):
             frozenset(found[True]),
             frozenset(found[False]),
             frozenset(resources),
-            failures=tuple(f"it takes no messages until it has more free {each}" for each in lacks),
+            failures=tuple(f"the broker blocks messages until it has more free {each}" for each in lacks),
         )
 
     def ensure(self, backend: Backend, consumer: Consumer, credential: Credential | None) -> EnsureResult:
@@ -93,9 +93,11 @@ class RabbitMQ(ServerAdapter):
         except RejectedError:
             tags, granted = [], {consumer.as_: _ALL}
         if granted.pop(consumer.as_, None) != _ALL:
-            raise BrokenResourceError(f"{login} may not do everything in the virtual host {consumer.as_}")
+            raise BrokenResourceError(f"{login} lacks full permissions on the virtual host {consumer.as_}")
         if not serves.get("port", "").isdecimal() or "host" not in serves:
-            raise RejectedError(f"{consumer.to}: serve `host` and `port`, where RabbitMQ takes AMQP")
+            raise RejectedError(
+                f"{consumer.to}: the provider must serve the `host` and `port` of RabbitMQ's AMQP listener"
+            )
         address = backend.hosts.get(serves["host"], serves["host"])
         at = address, int(serves["port"])
         sign_in(*at, login, credential.secret, consumer.as_, limit=self._limit).close()
@@ -103,7 +105,7 @@ class RabbitMQ(ServerAdapter):
             raise BrokenResourceError(f"{login} has the tag {tags[0]}")
         if granted:
             taken = shlex.join(["rabbitmqctl", "clear_permissions", "-p", min(granted), login])
-            raise BrokenResourceError(f"it reaches what is not its own; take that back: {taken}")
+            raise BrokenResourceError(f"the consumer has access beyond its own data; revoke it with: {taken}")
 
     def retire(self, backend: Backend, consumer: Consumer, slot: Slot, *, at_once: bool = True) -> None:
         """As `Adapter.retire`; the server ends the sessions of a user that is gone, and so one whose sessions
@@ -140,7 +142,7 @@ class RabbitMQ(ServerAdapter):
         """Whether there is such a user; `RejectedError` for one that has rights, and none in the consumer's
         virtual host."""
         if not IDENTITY.fullmatch(consumer.as_):
-            raise RejectedError(f"{consumer.to}: RabbitMQ can't call a virtual host by its identity")
+            raise RejectedError(f"{consumer.to}: the identity is invalid as a RabbitMQ virtual host name")
         rights = self._rights(backend, login)
         if rights is None:
             return False
@@ -161,7 +163,7 @@ class RabbitMQ(ServerAdapter):
         """One of the lists that every management API has."""
         reply = self._ask(backend, "GET", what)
         if not isinstance(reply, list):
-            raise RejectedError("what answers at the port that `at` names is no management API of RabbitMQ")
+            raise RejectedError("the port named by `at` does not serve the RabbitMQ management API")
         return reply
 
     def _ask(
@@ -183,7 +185,7 @@ class RabbitMQ(ServerAdapter):
             why = reply.get("reason") if isinstance(reply, dict) else None
             # It says 401 also to a user who is no administrator, whose password is right.
             error = SignInError if status == 401 and not str(why).endswith(" user") else RejectedError
-            raise error(f"RabbitMQ says to {login}: {str(why or status)[:300]}")
+            raise error(f"RabbitMQ rejected a request from {login}: {str(why or status)[:300]}")
         return reply
 
 

@@ -59,7 +59,7 @@ _FORBIDDEN = (
 )
 """Calls by which a user's commands are tested: each version of the server spells the same rules otherwise."""
 _SELECT = "+select|"
-_RESTORED = "after a restore: docs/how-to/restore-database.md"
+_RESTORED = "after a restore, see docs/how-to/restore-database.md"
 _NO_FILE = "not configured to use an ACL file"
 
 
@@ -209,8 +209,8 @@ def _without_password(session: RedisSession, consumers: Collection[str]) -> tupl
     """Names the users as whom anybody reaches keys. Those of `consumers` are put right."""
     users = (str(line).split()[1:] for line in session.run("ACL", "LIST"))
     return tuple(
-        f"its user {login} needs no password; give it one (the administrator's is in the vault), and run "
-        f"ACL SAVE after: ACL SETUSER {login} >PASSWORD"
+        f"the user {login} needs no password; set one (the administrator's is in the vault) with this "
+        f"command, followed by ACL SAVE: ACL SETUSER {login} >PASSWORD"
         for login, *rules in users
         if login not in consumers and {"on", "nopass"} <= {*rules} and any(each[0] in "~%" for each in rules)
     )
@@ -233,7 +233,7 @@ def _check_keys(consumer: Consumer, login: str, rules: list[str]) -> None:
     own = f"~{consumer.as_}:*"
     if any(each[0] in "~%(" and each != own for each in rules):
         taken = f"ACL SETUSER {login} clearselectors resetkeys {own}"
-        raise BrokenResourceError(f"it reaches what is not its own; take that back: {taken}")
+        raise BrokenResourceError(f"the consumer has access beyond its own data; revoke it with: {taken}")
 
 
 def _check_rules(session: RedisSession, consumer: Consumer, credential: Credential) -> None:
@@ -242,19 +242,19 @@ def _check_rules(session: RedisSession, consumer: Consumer, credential: Credenti
     rules = _rules(session, login) or []
     _check_keys(consumer, login, rules)
     if [each for each in rules if each.startswith("#")] != [_digest(credential.secret)]:
-        raise BrokenResourceError(f"{login} may sign in without its own password")
+        raise BrokenResourceError(f"{login} can sign in without its own password")
     for each in _FORBIDDEN:
         if _may(session, login, each):
-            raise BrokenResourceError(f"{login} may do what concerns everybody: {each}")
+            raise BrokenResourceError(f"{login} can run a command that affects all consumers: {each}")
     number = _number(rules)
     if number is None:
-        raise BrokenResourceError(f"{login} is not held to one database")
+        raise BrokenResourceError(f"{login} is not restricted to one database")
     if not _has_database(session, number):
         raise BrokenResourceError(
-            f"the server has no database {number}: start it with `databases {number + 1}` or more"
+            f"the server has no database {number}; start it with `databases {number + 1}` or more"
         )
     if not _may(session, login, f"SET {consumer.as_}: x"):
-        raise BrokenResourceError(f"{login} may not write its keys")
+        raise BrokenResourceError(f"{login} cannot write its own keys")
 
 
 def _may(session: RedisSession, login: str, call: str) -> bool:
@@ -305,8 +305,9 @@ def _emptied(lost: Mapping[str, int]) -> str:
     find, so nothing is gained by holding back their logins."""
     pairs = " ".join(f"{as_} {number}" for as_, number in lost.items())
     return (
-        f"it has lost the keys of {', '.join(lost)}, as after FLUSHALL, or only their numbers in database 0: "
-        f"restore its data; if they are there or that was meant, run there: HSET {NUMBERS} {pairs}"
+        f"the server has lost the keys of {', '.join(lost)} (as after FLUSHALL), or only their database "
+        "numbers in database 0; restore its data, or if the keys still exist or were deleted on purpose, "
+        f"run in database 0: HSET {NUMBERS} {pairs}"
     )
 
 
@@ -315,7 +316,7 @@ def _refuses_writes(session: RedisSession) -> tuple[str, ...]:
     try:
         session.run("SET", f"{NUMBERS}:none", "", "XX")  # only if there is that key, so nothing changes
     except RejectedError as rejected:
-        return (f"it takes no writes: {str(rejected).partition(': ')[2]}",)
+        return (f"the server rejects writes: {str(rejected).partition(': ')[2]}",)
     return ()
 
 
@@ -386,10 +387,10 @@ def _scan(session: RedisSession, consumer: Consumer) -> Iterator[list[bytes]]:
 
 def _check(consumer: Consumer) -> None:
     if not IDENTITY.fullmatch(consumer.as_):
-        raise RejectedError(f"{consumer.to}: Redis can't call a user by its identity")
+        raise RejectedError(f"{consumer.to}: the identity is invalid as a Redis user name")
     prefix = consumer.serves.get("prefix")
     if prefix is not None and not prefix.startswith(f"{consumer.as_}:"):
         raise RejectedError(
-            f"{consumer.to}: its keys begin with `{consumer.as_}:`, and another `prefix` is served; "
-            "serve '${consumer:as}:'"
+            f"{consumer.to}: keys must start with `{consumer.as_}:`, but the provider serves a different "
+            f"`prefix`; serve '${{consumer:as}}:'"
         )

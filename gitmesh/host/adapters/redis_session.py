@@ -36,7 +36,7 @@ class RedisSession:
         try:
             password = secret.text()
         except ValueError:
-            raise RejectedError(f"{login}: the password is no text") from None
+            raise RejectedError(f"{login}: the password is not valid text") from None
         self._login, self._secret = login, secret
         self._client = redis.Redis(
             host=address,
@@ -81,8 +81,8 @@ class RedisSession:
         match error:
             case redis.TimeoutError() | TimeoutError():
                 if "connecting" in text:
-                    return BackendDownError("the server can't be reached")
-                return BackendTimeoutError("the server gave no answer within the limit")
+                    return BackendDownError("the server is unreachable")
+                return BackendTimeoutError("the server did not respond in time")
             case redis.ResponseError() if text.startswith("BUSY "):
                 return BackendBusyError(text)
             case redis.ConnectionError() if "max number of clients" in text:
@@ -92,6 +92,6 @@ class RedisSession:
             case redis.ResponseError():
                 return RejectedError(f"{self._login}: {text}")
             case redis.BusyLoadingError():
-                return BackendBusyError("the server is reading its data")
+                return BackendBusyError("the server is loading its data")
             case _:
-                return BackendDownError("the server can't be reached")
+                return BackendDownError("the server is unreachable")

@@ -116,11 +116,11 @@ def _made(subject: str, check: Check, context: DoctorContext) -> Iterator[Findin
     except VerificationError as why:
         yield wrong(subject, str(why), "gitmesh pull")
     except PermissionError as why:
-        yield doubtful(subject, f"{why.filename}: only root may look there", "sudo gitmesh doctor")
+        yield doubtful(subject, f"{why.filename}: only the root user has access", "sudo gitmesh doctor")
     except OSError as why:
         yield wrong(subject, f"{why.filename or 'the machine'}: {why.strerror or why}")
     except Exception as why:  # whatever is broken here, the rest is still to be looked at
-        yield wrong(subject, f"could not be looked at: {type(why).__name__}: {why}")
+        yield wrong(subject, f"could not be checked: {type(why).__name__}: {why}")
 
 
 def run_query(*arguments: str) -> ProgramOutput:

@@ -38,27 +38,29 @@ def check_time(_: DoctorContext) -> Iterator[Finding]:
     """Whether somebody keeps the clock right."""
     reply = run_query("timedatectl", "show", "--property=NTPSynchronized", "--value")
     if reply.code != 0:
-        yield doubtful("time", "systemd does not say whether the clock is kept right", "timedatectl")
+        yield doubtful("time", "systemd does not report whether the clock is synchronised", "timedatectl")
     elif reply.out == "yes":
-        yield ok("time", "the clock is kept right over the network")
+        yield ok("time", "the clock is synchronised over the network")
     else:
-        yield doubtful("time", "nobody keeps the clock right", "sudo timedatectl set-ntp true")
+        yield doubtful("time", "the clock is not synchronised", "sudo timedatectl set-ntp true")
 
 
 def check_timer(context: DoctorContext) -> Iterator[Finding]:
     """Whether pulls run by themselves, and how the last one ended."""
     timer = _shown(TIMER, "LoadState", "ActiveState", "UnitFileState", "LastTriggerUSec")
     if timer is None:
-        yield wrong("timer", "systemd does not answer, so that nothing pulls by itself", "systemctl status")
+        yield wrong(
+            "timer", "systemd is not responding, so pulls do not run automatically", "systemctl status"
+        )
         return
     if timer["LoadState"] != "loaded":
-        yield wrong("timer", f"there is no {TIMER}, so that nothing pulls by itself", _ANEW)
+        yield wrong("timer", f"{TIMER} is not installed, so pulls do not run automatically", _ANEW)
         return
     if timer["ActiveState"] != "active" or timer["UnitFileState"] != "enabled":
         state = f"{timer['ActiveState']} and {timer['UnitFileState'] or 'not enabled'}"
         yield wrong("timer", f"{TIMER} is {state}", f"sudo systemctl enable --now {TIMER}")
         return
-    yield ok("timer", f"it pulls each minute, last {timer['LastTriggerUSec'] or 'not yet'}")
+    yield ok("timer", f"pulls run every minute; last run: {timer['LastTriggerUSec'] or 'not yet'}")
     yield from _last_pull()
     yield from _own_units(context)
 
@@ -70,10 +72,10 @@ def _own_units(context: DoctorContext) -> Iterator[Finding]:
     if program_in(texts[SERVICE]) != program_in(ours[SERVICE]):
         program = program_in(texts[SERVICE])
         yield doubtful(
-            "timer", f"it starts another gitmesh than the one you ask: {program}", f"{program} doctor"
+            "timer", f"the timer runs a different gitmesh installation: {program}", f"{program} doctor"
         )
     elif texts != ours:
-        yield doubtful("timer", "its units were changed, or are of an older gitmesh", _ANEW)
+        yield doubtful("timer", "the units were edited or come from an older gitmesh version", _ANEW)
 
 
 def _last_pull() -> Iterator[Finding]:
@@ -86,12 +88,12 @@ def _last_pull() -> Iterator[Finding]:
         why = run_query(
             "journalctl", "--quiet", "--boot", "--lines=1", "--output=cat", "--identifier=gitmesh"
         ).out
-        how = f"it failed ({last['Result']}, exit code {status}), {when}"
+        how = f"failed ({last['Result']}, exit code {status}), {when}"
         yield wrong("last pull", f"{how}: {why}" if why else how, log)
     elif status != "0":
-        yield doubtful("last pull", f"it took nothing new (exit code {status}), {when}", log)
+        yield doubtful("last pull", f"accepted no new deploy (exit code {status}), {when}", log)
     else:
-        yield ok("last pull", f"it ended well, {when}")
+        yield ok("last pull", f"succeeded, {when}")
 
 
 def _shown(unit: str, *properties: str) -> Mapping[str, str] | None:
@@ -120,7 +122,7 @@ def check_units(context: DoctorContext) -> Iterator[Finding]:
         if unit != SERVICE:  # which has its own line
             yield wrong("units", f"{unit} failed", f"journalctl -u {unit} -n 20")
     if not failed:
-        yield ok("units", "none of the mesh's has failed")
+        yield ok("units", "no unit of the mesh has failed")
 
 
 def check_podman(context: DoctorContext) -> Iterator[Finding]:
@@ -129,21 +131,19 @@ def check_podman(context: DoctorContext) -> Iterator[Finding]:
     wanted = declaration is not None and any(each.containers for each in declaration.assignments.values())
     if shutil.which("podman") is None:
         if wanted:
-            yield wrong(
-                "podman", "it is not on this machine, and containers are declared", "apt-get install podman"
-            )
+            yield wrong("podman", "not installed, but containers are declared", "apt-get install podman")
         else:
-            yield ok("podman", "it is not on this machine, and no container is declared")
+            yield ok("podman", "not installed, and no container is declared")
         return
     reply = run_query("podman", "version", "--format", "{{.Client.Version}}")
     version = re.match(r"(\d+)\.(\d+)", reply.out)
     if reply.code != 0 or version is None:
-        yield wrong("podman", f"it does not start: {reply.error.rpartition(chr(10))[2]}", "podman version")
+        yield wrong("podman", f"fails to start: {reply.error.rpartition(chr(10))[2]}", "podman version")
         return
     quadlet = any(each.exists() for each in GENERATORS)
-    how = "with Quadlet" if quadlet else "without Quadlet, so that containers run as plain units"
+    how = "with Quadlet" if quadlet else "without Quadlet, so containers run as plain units"
     if (int(version[1]), int(version[2])) < _OLDEST:
-        yield wrong("podman", f"{reply.out} is too old: 4.3 is the least", "apt-get install podman")
+        yield wrong("podman", f"{reply.out} is too old; 4.3 or later is required", "apt-get install podman")
     else:
         yield ok("podman", f"{reply.out}, {how}")
 
@@ -158,22 +158,27 @@ def check_firewall(context: DoctorContext) -> Iterator[Finding]:
     for each in found:
         if each.cuts_off and specs:
             yield wrong(
-                "firewall", f"{each.whose} stands between containers and other machines", each.command
+                "firewall", f"{each.whose} blocks traffic between containers and other machines", each.command
             )
         elif not each.traffic:
-            message = f"{each.whose} drops by default, and no rule is sure to let others in to podman's ports"
+            message = (
+                f"{each.whose} drops traffic by default, and no rule clearly allows incoming traffic to "
+                "podman's ports"
+            )
             yield doubtful("firewall", message, each.command)
         elif each.by:
             # The mesh's own ports may well be reached by another interface.
             how = wrong if any(port.reach == "public" for port in ports) else doubtful
             yield how(
-                "firewall", f"{each.whose} drops what comes by {each.by} for podman's ports", each.command
+                "firewall",
+                f"{each.whose} drops incoming traffic on {each.by} to podman's ports",
+                each.command,
             )
         else:
-            message = f"{each.whose} drops what other machines send to podman's ports"
+            message = f"{each.whose} drops incoming traffic to podman's ports"
             yield say("firewall", message, each.command)
     if not found:
-        yield ok("firewall", "no rule is sure to drop what other machines send to podman's ports")
+        yield ok("firewall", "no rule clearly drops incoming traffic to podman's ports")
 
 
 def check_name_server(context: DoctorContext) -> Iterator[Finding]:
@@ -184,30 +189,36 @@ def check_name_server(context: DoctorContext) -> Iterator[Finding]:
     running = [each for each in podman_state.containers(declaration.mesh) if each.runs]
     found = failed_lookups(podman_state.lookups(running, podman_state.inspect_containers(running)).values())
     if not podman_state.has_name_server():
-        message = "podman has none, so that no container finds another by its name"
+        message = "podman has no DNS server, so containers cannot resolve each other's names"
         yield (wrong if found else doubtful)("name server", message, _NAME_SERVER)
     elif DnsFailure.FOREIGN in found.values():
-        message = "another program answers at port 53 of podman's networks: let it listen elsewhere"
+        message = "another program listens on port 53 of podman's networks; bind it to another address"
         yield wrong("name server", message, f"ss -ulpn 'sport = :53'  # afterwards: sudo {_RELOAD}")
     elif found and run_query("pgrep", "-x", "aardvark-dns").code == 1:
-        yield wrong("name server", "podman's has ended, or can't have port 53", f"sudo {_RELOAD}")
+        yield wrong("name server", "podman's DNS server has exited or cannot bind port 53", f"sudo {_RELOAD}")
     elif found:
-        yield wrong("name server", "the firewall drops what containers ask podman's", allow_dns_command())
+        yield wrong(
+            "name server",
+            "the firewall drops queries from containers to podman's DNS server",
+            allow_dns_command(),
+        )
     else:
-        yield ok("name server", "containers find names")
+        yield ok("name server", "containers can resolve names")
 
 
 def check_boot(_: DoctorContext) -> Iterator[Finding]:
     """Whether a boot can bring the secrets back without gitmesh (`runtimes.boot_secrets`)."""
     if shutil.which("openssl") is None:
-        message = "without openssl no copy of the secrets is kept for a boot at which gitmesh does not start"
+        message = (
+            "openssl is not installed, so there is no fallback copy of the secrets if gitmesh fails at boot"
+        )
         yield doubtful("boot", message, "sudo apt-get install openssl")
 
 
 def check_selinux(_: DoctorContext) -> Iterator[Finding]:
     """Debian has none. It would need a label on all that is mounted, which nothing sets."""
     if _text(SELINUX).strip() == "1":
-        message = "it is enforced, and keeps containers from their files: gitmesh is made for Debian"
+        message = "enforcing mode denies containers access to their files; gitmesh is designed for Debian"
         yield wrong("SELinux", message, "sudo setenforce permissive")
 
 
@@ -223,12 +234,12 @@ def check_limits(_: DoctorContext) -> Iterator[Finding]:
     if lacking:
         yield doubtful(
             "limits",
-            f"the kernel has no cgroup controller for {', '.join(lacking)}: such limits hold nothing, or "
-            "keep their container from starting",
-            "cat /proc/cmdline  # cgroup_enable=memory has to be there on some boards",
+            f"the kernel has no cgroup controller for {', '.join(lacking)}, so these limits are ignored or "
+            "prevent containers from starting",
+            "cat /proc/cmdline  # some boards need cgroup_enable=memory",
         )
     else:
-        yield ok("limits", "the kernel holds containers to their cpu, memory and tasks")
+        yield ok("limits", "the kernel enforces cpu, memory and task limits")
 
 
 def check_names(context: DoctorContext) -> Iterator[Finding]:
@@ -237,11 +248,11 @@ def check_names(context: DoctorContext) -> Iterator[Finding]:
     if declaration is None:
         return
     if is_local_address(declaration.address):
-        yield ok("address", f"{declaration.address} is this machine's")
+        yield ok("address", f"{declaration.address} belongs to this machine")
     else:
         yield wrong(
             "address",
-            f"{declaration.address} is no address of this machine, so that no port can be bound to it",
+            f"{declaration.address} is not an address of this machine, so no port can be bound to it",
             "ip -brief address",
         )
     others = {
@@ -249,10 +260,12 @@ def check_names(context: DoctorContext) -> Iterator[Finding]:
     }
     for name, address in others.items():
         yield doubtful(
-            "names", f"{name} is {_address(name)} here, and {address} in the mesh", f"getent hosts {name}"
+            "names",
+            f"{name} resolves to {_address(name)} on this machine, but to {address} in the mesh",
+            f"getent hosts {name}",
         )
     if not others:
-        yield ok("names", "containers are given the mesh's names, and none means another machine here")
+        yield ok("names", "containers get the mesh's host names, and no conflict with local names was found")
 
 
 def check_wireguard(context: DoctorContext) -> Iterator[Finding]:
@@ -263,12 +276,12 @@ def check_wireguard(context: DoctorContext) -> Iterator[Finding]:
     if package := wireguard.missing_package():
         yield wrong("WireGuard", f"{package} is not installed", f"sudo apt-get install {package}")
     elif (heard := wireguard.heard_peers(context.now)) is None:
-        yield wrong("WireGuard", "its interface is not up", f"sudo journalctl --unit {wireguard.SERVICE}")
+        yield wrong("WireGuard", "the interface is not up", f"sudo journalctl --unit {wireguard.SERVICE}")
     elif silent := list(wireguard.silent_tunnels(declaration.node, spec, heard)):
         look = f"sudo wg show {wireguard.INTERFACE}"
         yield from (wrong("WireGuard", f"{each.subject} {each.message}", look) for each in silent)
     else:
-        yield ok("WireGuard", f"it listens at UDP port {spec.port}, and no peer is silent")
+        yield ok("WireGuard", f"listening on UDP port {spec.port}, with no unresponsive peers")
 
 
 def _some_names(declaration: Declaration) -> dict[str, str]:

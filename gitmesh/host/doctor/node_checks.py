@@ -40,14 +40,14 @@ _LITTLE, _LEAST = 1 << 30, 100 << 20
 def check_enrolled(context: DoctorContext) -> Iterator[Finding]:
     """Which node this is."""
     installation = read_installation(context.root)
-    yield ok("enrolled", f"this is {installation.node}, of {without_credentials(installation.origin)}")
+    yield ok("enrolled", f"this is node {installation.node} of {without_credentials(installation.origin)}")
 
 
 def check_own_files(context: DoctorContext) -> Iterator[Finding]:
     """What its administrator wrote for it."""
     read_policy(context.root)
     read_settings(context.root)
-    yield ok("settings", "policy and settings can be read, where there are any")
+    yield ok("settings", "the policy and settings files, if any, are valid")
 
 
 def check_keys(context: DoctorContext) -> Iterator[Finding]:
@@ -60,27 +60,29 @@ def check_keys(context: DoctorContext) -> Iterator[Finding]:
             fsops.read_private(context.root / GIT_KEY)
         except fsops.ExposedFileError:
             path = context.root / GIT_KEY
-            yield wrong(
-                "keys", f"{path}: others may read it, so that ssh does not use it", f"chmod 600 {path}"
-            )
+            yield wrong("keys", f"{path} is readable by other users, so ssh ignores it", f"chmod 600 {path}")
             return
         except FileNotFoundError:
-            yield doubtful("keys", "sign and seal are there; git is reached with whatever key root's ssh has")
+            yield doubtful(
+                "keys",
+                "the sign and seal keys exist, but the git key is missing, so git uses the root user's ssh "
+                "keys",
+            )
             return
-    yield ok("keys", "all are there, and only their owner reads them")
+    yield ok("keys", "all keys exist and are readable only by their owner")
 
 
 def check_clock(context: DoctorContext) -> Iterator[Finding]:
     """A clock that is behind what was signed last; one that is ahead lets documents expire early."""
     accepted = context.accepted()
     if "deploy.json" not in accepted:
-        yield ok("clock", "nothing was accepted yet that it could be held against")
+        yield ok("clock", "there is no accepted deploy to compare the clock with yet")
         return
     issued = read_unverified(accepted["deploy.json"], DocumentKind.DEPLOY).payload["issued"]
     if why := clock_behind_message(context.now, int(issued)):
         yield wrong("clock", why, "sudo timedatectl set-ntp true")
     else:
-        yield ok("clock", "it is not behind what was signed last")
+        yield ok("clock", "the clock is not behind the last accepted deploy")
 
 
 def check_disk(context: DoctorContext) -> Iterator[Finding]:
@@ -120,14 +122,14 @@ def check_secrets(context: DoctorContext) -> Iterator[Finding]:
         yield ok("secrets", f"{path} is kept in memory")
     else:
         yield doubtful(
-            "secrets", f"{path} lies on a disk, and what is in it stays there", "mount -t tmpfs tmpfs /run"
+            "secrets", f"{path} is on a disk, so secrets persist there", "mount -t tmpfs tmpfs /run"
         )
 
 
 def check_remotes(context: DoctorContext) -> Iterator[Finding]:
     """Git, as a pull reaches it."""
     if shutil.which("git") is None:
-        yield wrong("git", "git is not on this machine", "apt-get install git")
+        yield wrong("git", "git is not installed", "apt-get install git")
         return
     installation = read_installation(context.root)
     for name, url in {"origin": installation.origin, "mailbox": installation.mailbox}.items():
@@ -140,9 +142,9 @@ def check_remotes(context: DoctorContext) -> Iterator[Finding]:
             yield wrong(name, why.message, why.command or "")
             continue
         if name == "origin" and not refs:
-            yield doubtful(name, f"{shown} is reached, and nothing was deployed yet", "gitmesh deploy")
+            yield doubtful(name, f"{shown} is reachable, but nothing has been deployed yet", "gitmesh deploy")
         else:
-            yield ok(name, f"{shown} is reached")
+            yield ok(name, f"{shown} is reachable")
 
 
 def check_name(context: DoctorContext) -> Iterator[Finding]:
@@ -159,14 +161,14 @@ def check_name(context: DoctorContext) -> Iterator[Finding]:
     elif name != installation.node:
         yield wrong("name", *other_name_hint(context.accepted(), name))
     else:
-        yield ok("name", f"the mesh calls it {name} too")
+        yield ok("name", f"the mesh also calls this node {name}")
 
 
 def check_accepted(context: DoctorContext) -> Iterator[Finding]:
     """What it goes by, and for how long."""
     accepted = context.accepted()
     if not accepted:
-        yield doubtful("declaration", "nothing was accepted for this node yet", "gitmesh pull")
+        yield doubtful("declaration", "this node has not accepted a deploy yet", "gitmesh pull")
         return
     read_declaration(accepted["declaration.json"])
     deploy = read_unverified(accepted["deploy.json"], DocumentKind.DEPLOY).payload
@@ -174,11 +176,12 @@ def check_accepted(context: DoctorContext) -> Iterator[Finding]:
     if left <= 0:
         yield wrong(
             "declaration",
-            f"deploy {deploy['seq']} has expired, and runs on; {clock_ahead_hint(context.now)}",
+            f"deploy {deploy['seq']} has expired, but its services keep running; "
+            f"{clock_ahead_hint(context.now)}",
             "gitmesh pull",
         )
     else:
-        yield ok("declaration", f"deploy {deploy['seq']}, good for {left // _DAY} more days")
+        yield ok("declaration", f"deploy {deploy['seq']}, valid for {left // _DAY} more days")
 
 
 def check_release(context: DoctorContext) -> Iterator[Finding]:
@@ -207,7 +210,7 @@ def check_vault(context: DoctorContext) -> Iterator[Finding]:
     vault = Vault.of(context.root, root)
     place = store_location(context.root, context.accepted())
     if place is None:
-        yield doubtful("vault", "the approval gives it no store on this node", "gitmesh vault status")
+        yield doubtful("vault", "the approval declares no vault store on this node", "gitmesh vault status")
         return
     store = Store(place, vault.age_file, (root.roles.vault.age, *root.recovery.age))
     try:
@@ -217,7 +220,9 @@ def check_vault(context: DoctorContext) -> Iterator[Finding]:
     for each in damaged:
         yield wrong("vault", each, "gitmesh vault recover --help")
     if not damaged:
-        yield ok("vault", f"its store in {place} opens; {len(store.nodes())} nodes have secrets there")
+        yield ok(
+            "vault", f"the store in {place} can be decrypted and has secrets for {len(store.nodes())} nodes"
+        )
 
 
 CHECKS: Mapping[str, Check] = {

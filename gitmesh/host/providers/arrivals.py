@@ -42,8 +42,8 @@ def copied_before(root: RootDir, declaration: Declaration, id_: str, names: Iter
         by = _provider(declaration, id_, name)
         if _arrival(root, declaration, id_, name) == (by, _stamp(spec, name)):
             found[name] = (
-                f"it is stopped until it has a login at {by}, where it has worked since its data was copied: "
-                "copy nothing; it starts by itself"
+                f"the service is stopped until it has a login at {by}, which it has used since its data was "
+                "copied; copy nothing, it starts automatically"
             )
     return found
 
@@ -57,9 +57,9 @@ def why_outdated(root: RootDir, declaration: Declaration, id_: str, name: str) -
         return ""
     vouch = guarded_by(node_of(id_), f'ssh root@{node_of(id_)} "rm /{_ARRIVED}/{id_}.{name}"')
     return (
-        f"it is stopped, since it has worked with {last} after {by}, and nothing shows that its data came "
-        f"back; if you copied it since, or the older is meant: {vouch}; else "
-        f"{copy_instructions(spec, name)}; then run the first"
+        f"the service is stopped because it used {last} after {by}, and there is no evidence that its data "
+        f"was copied back; if you have copied it or want the older data, run: {vouch}; otherwise "
+        f"{copy_instructions(spec, name)}; then run the first command"
     )
 
 

@@ -25,7 +25,7 @@ def adapter_of(provision: ProvisionSpec, enter: AssignmentShellOpener | None) ->
     """The adapter of a provision. Raises `NoAdapterError`, also for one that needs containers where none
     run."""
     if provision.adapter == "exec" and enter is None:
-        raise NoAdapterError("no containers run here")
+        raise NoAdapterError("this node does not run containers")
     return adapter(provision.adapter or "")
 
 
@@ -116,13 +116,13 @@ def describe_backend(provision: ProvisionSpec) -> str:
 def way_in(admin: str | None, error: Exception) -> str:
     """What a person can do where it is its administrator's secret that a backend refuses."""
     is_password = admin is not None and isinstance(error, SignInError)
-    return f"; what `gitmesh reveal {admin}` {ADMIN_PASSWORD_REJECTED}" if is_password else ""
+    return f"; the value that `gitmesh reveal {admin}` {ADMIN_PASSWORD_REJECTED}" if is_password else ""
 
 
 def why_closed(spec: ProvisionSpec, rejected: RejectedError) -> str:
     """Why nothing can be done at a backend. Without a place or a login the adapter has sent no password."""
     if advice := way_in(spec.admin, rejected):
-        return f"{describe_backend(spec)} refuses its administrator: {rejected}{advice}"
+        return f"{describe_backend(spec)} rejected the administrator login: {rejected}{advice}"
     if spec.admin is not None and None in (spec.address, spec.port, spec.login):
-        return f"{spec.adapter} was not asked: {rejected}"
-    return f"{describe_backend(spec)} refuses gitmesh: {rejected}"
+        return f"{spec.adapter} was not contacted: {rejected}"
+    return f"{describe_backend(spec)} rejected the request: {rejected}"

@@ -76,7 +76,10 @@ class Deprovisioner(Struct, frozen=True):
             # Its backend ended with it. On its data it has them all again, should it come back.
             if not before.left:
                 what = f"the login of {each.to}" if each.login else each.to
-                self.provided.did.append(f"{provider}: left with {what}, which goes if it comes back")
+                self.provided.did.append(
+                    f"{provider}: was unassigned but still has {what}, which will be removed if the "
+                    "provider returns"
+                )
             return each
         if each.closed:
             self._close_again(key, each)
@@ -107,11 +110,14 @@ class Deprovisioner(Struct, frozen=True):
         if found is None:
             return
         if any(login.as_ == as_ for login in found.logins):
-            what = f"removed the login of {each.to} again, which had come back"
+            what = f"removed the login of {each.to} again after it reappeared"
             self._do(what, provider, contract, Consumer(each.to, as_), _remove)
         if each.purged and as_ in found.resources:
             message = f"{as_} of {each.to} {PURGED_IS_BACK}, with its data"
-            ways = f"assign its module again, or remove it there{self._by_hand(provider, contract, as_)}"
+            ways = (
+                "assign its module again, or remove it from the "
+                f"server{self._by_hand(provider, contract, as_)}"
+            )
             self.provided.remarks.append(f"{provider}: {message}: {ways}")
 
     def _by_hand(self, provider: str, contract: str, as_: str) -> str:
@@ -126,7 +132,7 @@ class Deprovisioner(Struct, frozen=True):
         names = {key.rpartition("/")[2] for key in known}
         for (provider, contract), found in self.provided.found.items():
             for as_ in sorted({login.as_ for login in found.logins} - names):
-                message = f"{as_} {NOBODYS_LOGIN}: remove it if nobody needs it or its data"
+                message = f"{as_} {NOBODYS_LOGIN}; remove the login if it and its data are no longer needed"
                 self.provided.remarks.append(f"{provider}: {message}{self._by_hand(provider, contract, as_)}")
 
     def _purge(
@@ -162,7 +168,7 @@ class Deprovisioner(Struct, frozen=True):
             if backend is None:
                 return False
             if provider in self.down:
-                raise BackendDownError("it does not run")
+                raise BackendDownError("the provider is not running")
             verb(adapter, backend, who)
         except NoAdapterError:
             return True
@@ -187,7 +193,7 @@ def _serves(spec: AssignmentSpec, provision: ProvisionSpec, as_: str) -> bool:
 
 
 def _removed(each: ServedRequirement) -> str:
-    return f"removed the login of {each.to}, whose data stays" if each.login else f"removed {each.to}"
+    return f"removed the login of {each.to} (the data is kept)" if each.login else f"removed {each.to}"
 
 
 def _remove(adapter: Adapter, backend: Backend, who: Consumer) -> None:

@@ -39,8 +39,8 @@ def grant_accounts(root: RootDir, declaration: Declaration, running: Collection[
             try:
                 changed = grant(root, provision.location, provision.accounts, hook)
             except (RejectedError, OSError, ValueError) as wrong:
-                granted.failed.append((id_, f"the accounts of nodes stay as they were: {wrong}"))
+                granted.failed.append((id_, f"could not update the nodes' git accounts: {wrong}"))
                 continue
             if changed:
-                granted.did.append(f"{id_}: {len(provision.accounts.nodes)} nodes have an account on git")
+                granted.did.append(f"{id_}: {len(provision.accounts.nodes)} nodes have a git account")
     return granted

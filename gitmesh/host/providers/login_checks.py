@@ -46,7 +46,7 @@ def authenticate(
         raise MissingStampError
     host, hosts = fields.get("host"), hosts or {}
     if check in LOGIN_CHECKS and check != "none" and host and not may_reach(hosts.get(host, host)):
-        raise BackendDownError("this node is a folder, and connects to no other machine")
+        raise BackendDownError("this node is simulated in a folder and cannot connect to other machines")
     match check:
         case "none":
             return
@@ -60,7 +60,7 @@ def authenticate(
             _amqp(fields, secret, login, hosts, limit)
         case _:
             raise NoCheckError(
-                f"this version of gitmesh has no check {check!r}; it has {', '.join(LOGIN_CHECKS)}"
+                f"this version of gitmesh has no check {check!r}; available checks: {', '.join(LOGIN_CHECKS)}"
             )
 
 
@@ -97,7 +97,7 @@ def _mariadb(
     address, port, login = _where("mariadb", fields, hosts, login, "database")
     with MariadbSession(address, port, login, secret, fields["database"], limit=limit) as session:
         if session.run(f"SHOW TABLES LIKE '{HALF}'"):
-            raise ResourceGoneError(f"the database {fields['database']} is half a copy")
+            raise ResourceGoneError(f"the database {fields['database']} is an incomplete copy")
         comment = "SELECT SCHEMA_COMMENT FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = DATABASE()"
         if stamp is not None and [row[0] for row in session.run(comment)] != [stamp]:
             raise MissingStampError

@@ -111,7 +111,8 @@ def provide(
                 adapter = adapter_of(provision, enter)
             except NoAdapterError:
                 provision_result.not_run.append(
-                    f"{id_}: skipped, since this node can't run it: adapter {provision.adapter} of {contract}"
+                    f"{id_}: skipped because this node cannot run it: adapter {provision.adapter} of "
+                    f"{contract}"
                 )
                 continue
             backend = backend_of(declaration, id_, provision, applying, enter, root)
@@ -183,9 +184,12 @@ def _change_administrators(
             except BackendDownError:
                 provision_result.waiting.append(Dependency(id_, describe_backend(provision), name))
             except (BackendTimeoutError, RejectedError) as wrong:
-                message = str(wrong) or "it did not answer in time"
+                message = str(wrong) or "the server did not respond in time"
                 provision_result.confirms[name] = Confirm(value.slot, value.version, wrong=message[:LONGEST])
-                message = f"{provision.adapter} did not take its new {name}: {message}{way_in(name, wrong)}"
+                message = (
+                    f"{provision.adapter} did not accept the new value of {name}: "
+                    f"{message}{way_in(name, wrong)}"
+                )
                 provision_result.failed.append((id_, message))
     return found
 
@@ -262,7 +266,9 @@ class _Provision(Struct):
         if isinstance(error, BackendBusyError):
             self.provided.busy[self.id] = str(error)
         if isinstance(error, BackendFullError):
-            self.provided.failed.append((self.id, f"{describe_backend(self.spec)} is full: {error}"))
+            self.provided.failed.append(
+                (self.id, f"{describe_backend(self.spec)} has no free connections: {error}")
+            )
 
 
 class _ProvisionedConsumer(Struct, frozen=True):
@@ -302,7 +308,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
             return
         try:
             if self.at.silent:
-                raise BackendDownError("it was silent before")
+                raise BackendDownError("the server did not respond earlier in this pull")
             if issued:
                 self._have_issued(who)
             elif self.value is None:
@@ -314,11 +320,11 @@ class _ProvisionedConsumer(Struct, frozen=True):
             if self.at.silent or self.at.closed or not self.at.is_reachable():
                 self._wait()
             else:
-                self._fail(f"has trouble with it: {down}")
+                self._fail(f"failed to provision this consumer: {down}")
         except BackendTimeoutError as slow:
             self._stands()
             if not isinstance(slow, HungBeforeError) and self.at.is_reachable():
-                self._fail(f"did not get done with it in time: {slow}")
+                self._fail(f"timed out provisioning this consumer: {slow}")
             else:
                 self.at.provided.add_timeout(self.at.id, describe_backend(self.at.spec))
         except NotReadyError as unfinished:
@@ -330,7 +336,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
         except ResourceGoneError as gone:
             self._miss(str(gone))
         except RejectedError as rejected:
-            self._fail(f"refused {'it' if self.secret is None else 'its login'}: {rejected}")
+            self._fail(f"refused {'this consumer' if self.secret is None else 'the login'}: {rejected}")
             if self.value is not None and self.value.phase is not Phase.CURRENT:
                 wrong = Confirm(self.value.slot, self.value.version, wrong=str(rejected)[:LONGEST])
                 self.at.provided.confirms[who.to] = wrong
@@ -352,13 +358,13 @@ class _ProvisionedConsumer(Struct, frozen=True):
         since, arrives = known.gone or self.now, self.consumer.moved and not known.mark
         self.at.provided.served[self._key()] = replace(known, gone=since)
         assignment, _, requirement = self.consumer.to.rpartition(".")
-        how = f" by gitmesh restore {self.consumer.to} DUMP" if self.at.spec.adapter in COPIED else ""
+        how = f" with gitmesh restore {self.consumer.to} DUMP" if self.at.spec.adapter in COPIED else ""
         anew = assign_command(assignment, f"--fresh {requirement}")
-        ways = f"restore it{how}, or let it begin anew: {anew}"
+        ways = f"restore the data{how}, or start empty: {anew}"
         if arrives:
-            self._fail(f"lacks {what}, which a commit says moved there: copy or {ways}")
+            self._fail(f"lacks {what}, although a commit marks the data as moved there; copy or {ways}")
         else:
-            self._fail(f"had {what} for it, which is gone since {in_utc(since)}: {ways}")
+            self._fail(f"has lost {what} (missing since {in_utc(since)}); {ways}")
 
     def _known(self) -> ServedRequirement:
         """What this node remembers of it."""
@@ -402,7 +408,9 @@ class _ProvisionedConsumer(Struct, frozen=True):
         if there or (value.phase is Phase.RETIRE and not stopped):
             self.at.adapter.retire(self.at.backend, who, other, at_once=self.urgent)
             if stopped:
-                self.at.provided.did.append(f"{self.at.id}: closed an old login of {who.to}, which was back")
+                self.at.provided.did.append(
+                    f"{self.at.id}: disabled an old login of {who.to} that had reappeared"
+                )
         elif self.at.found is not None and Login(who.as_, other) in self.at.found.lingering:
             self._let_end(who, other)
         elif isinstance(self.at.adapter, OpaqueAdapter) and value.version > 1 and two:
@@ -415,7 +423,9 @@ class _ProvisionedConsumer(Struct, frozen=True):
         try:
             adapter.now_and_then().retire(self.at.backend, who, slot)
         except RejectedError as wrong:
-            self.at.provided.remarks.append(f"{self.at.id}: an old login of {who.to} may be back: {wrong}")
+            self.at.provided.remarks.append(
+                f"{self.at.id}: an old login of {who.to} may have reappeared: {wrong}"
+            )
 
     def _let_end(self, who: Consumer, slot: Slot) -> None:
         """Give the sessions of a login that was retired their time; what it was for is done with it then."""
@@ -437,10 +447,10 @@ class _ProvisionedConsumer(Struct, frozen=True):
         wrong = self._wrong(who, credential) if known else None
         if not known or wrong is not None:
             if self.at.closed:
-                raise BackendDownError("nobody can make it")
+                raise BackendDownError("the resource cannot be created without administrator access")
             try:
                 if self._make(who, credential) and wrong is not None:
-                    self.at.provided.did.append(f"{self.at.id}: put {who.to} right: {wrong}")
+                    self.at.provided.did.append(f"{self.at.id}: repaired {who.to}: {wrong}")
             except ResourceGoneError:
                 if not self.consumer.awaits:
                     raise  # else its login is there, and the rest comes with its data
@@ -450,7 +460,7 @@ class _ProvisionedConsumer(Struct, frozen=True):
     def _wrong(self, who: Consumer, credential: Credential | None) -> str | None:
         """What is not as it is to be; None where all is."""
         if credential is not None and self.at.lets_in(who, credential.slot) is False:
-            return f"{credential.login} might not sign in"
+            return f"{credential.login} was not allowed to sign in"
         try:
             self.at.adapter.confirm(self.at.backend, who, credential)
         except SessionLimitError as full:
@@ -483,12 +493,12 @@ class _ProvisionedConsumer(Struct, frozen=True):
         except RejectedError as rejected:
             raise trouble or rejected from None
         if trouble is not None:
-            self._fail(f"serves it, and has trouble: {trouble}")
+            self._fail(f"serves this consumer, but found a problem: {trouble}")
         return trouble is None
 
     def _record(self, who: Consumer, ensured: EnsureResult | IssuedSecret) -> None:
         if ensured.made:
-            self.at.provided.did.append(f"{self.at.id}: made {who.as_} for {who.to}")
+            self.at.provided.did.append(f"{self.at.id}: created {who.as_} for {who.to}")
         if ensured.answers:
             self.at.provided.answers[who.to] = dict(ensured.answers)
         self.at.provided.served[self._key()] = self._served()
@@ -559,13 +569,13 @@ class _ProvisionedConsumer(Struct, frozen=True):
                     self._let_go(who, value)
                 return
         if not isinstance(adapter, IssuingAdapter):
-            raise RejectedError("its backend issues no secrets")
+            raise RejectedError("the provider's adapter cannot issue secrets")
         issued = adapter.issue(backend, who, slot, login)
         self._record(who, issued)
         try:
             sealed = self.to_vault(who.to, issued.secret)
         except ValueError:
-            raise RejectedError("its backend issued a value that is too long") from None
+            raise RejectedError("the provider issued a value that is too long") from None
         confirms[who.to] = Confirm(slot, version, issued=sealed)
 
 

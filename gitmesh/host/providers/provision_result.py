@@ -49,7 +49,7 @@ class ProvisionResult(Struct):
 
     def add_timeout(self, provider: str, backend: str) -> None:
         """Record a backend timeout once, however many consumers it affects."""
-        failure = (provider, f"{backend} did not answer in time")
+        failure = (provider, f"{backend} did not respond in time")
         if failure not in self.timed_out:
             self.timed_out.add(failure)
             self.failed.append(failure)

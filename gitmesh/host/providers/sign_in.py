@@ -76,7 +76,7 @@ def sign_in_all(
                 _sign_in(filler, id_, check, value)
             except NoCheckError:
                 provision_result.not_run.append(
-                    f"{id_}: skipped, since this node can't run it: check {check.check}"
+                    f"{id_}: skipped because this node cannot run it: check {check.check}"
                 )
             except BackendDownError:
                 on = declaration.secrets[check.secret].by or VAULT
@@ -140,7 +140,7 @@ def hold_until_copied(
             ) as wrong:
                 if isinstance(wrong, SessionLimitError) and stamp is None:
                     continue  # it was let in, which is all that there is to see
-                message = f"it is stopped until it can see that {by} has its data: {wrong}"
+                message = f"the service is stopped until the node can verify that {by} has its data: {wrong}"
                 resting.setdefault(id_, {})[name] = message
             else:
                 note_arrival(root, declaration, id_, name)
@@ -162,9 +162,9 @@ def _moved_before(
             continue
         if _has_signed_in(last, value):
             found[name] = (
-                f"it is stopped, since the mesh has its data at {spec.moving[name]}, while it has worked "
-                f"with {by}: copy nothing. If the git host was restored, and forgot that move, say so: "
-                f"{assign_command(id_, f'--moved {name}')}"
+                f"the service is stopped because the mesh records its data at {spec.moving[name]}, but it "
+                f"has already used {by}; copy nothing. If the git host was restored from before that move, "
+                f"confirm the move again: {assign_command(id_, f'--moved {name}')}"
             )
     return found
 
@@ -177,8 +177,11 @@ def _has_signed_in(last: Confirm | None, value: SecretValue) -> bool:
 def _if_gone(spec: AssignmentSpec, name: str) -> str:
     """What helps where the resource is not there: a commit may have said `moved` before it was copied."""
     if name in spec.bring:
-        return f"if its data was not copied yet, {copy_instructions(spec, name)}; then it signs in by itself"
-    return "`gitmesh status` has since when"
+        return (
+            f"if the data was not copied yet, {copy_instructions(spec, name)}; then the service signs in "
+            "automatically"
+        )
+    return "`gitmesh status` shows when the data went missing"
 
 
 def _sign_in(

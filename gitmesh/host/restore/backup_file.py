@@ -39,14 +39,14 @@ def open_backup(file: IO[bytes], on_read: Callable[[int], None]) -> tuple[bytes,
     head, whole = _with_head(file, on_read)
     for magic, program in _UNPACKED_BY.items():
         if head.startswith(magic):
-            raise RestoreError("it has to be unpacked", f"{program} FILE | gitmesh restore NAME -")
+            raise RestoreError("the file must be unpacked first", f"{program} FILE | gitmesh restore NAME -")
     for magic, unpack in _COMPRESSED.items():
         if head.startswith(magic):
             head, whole = _with_head(unpack(whole), lambda _: None)
     if head.startswith(b"ustar", 257) and not head.startswith(b"toc.dat"):
-        raise RestoreError("it has to be unpacked", "tar -xOf FILE MEMBER | gitmesh restore NAME -")
+        raise RestoreError("the file must be unpacked first", "tar -xOf FILE MEMBER | gitmesh restore NAME -")
     if not head:
-        raise RestoreError("it is empty")
+        raise RestoreError("the file is empty")
     return head, whole
 
 
@@ -71,9 +71,9 @@ def _read(file: IO[bytes], size: int) -> bytes:
     try:
         return file.read(size)
     except EOFError:
-        raise RestoreError("it is cut short") from None
+        raise RestoreError("the file is truncated") from None
     except (OSError, zlib.error, lzma.LZMAError) as wrong:
-        raise RestoreError(f"it can't be read: {wrong}") from None
+        raise RestoreError(f"the file cannot be read: {wrong}") from None
 
 
 class _Rewound(io.RawIOBase):

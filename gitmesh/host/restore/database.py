@@ -93,8 +93,10 @@ class Restore(Struct, frozen=True, kw_only=True):
         names = sorted(found)
         meant = names[0] if len(names) == 1 and names[0].isidentifier() else "NAME"
         return RestoreError(
-            f"it is a dump of {', '.join(names) or 'no database'}, and not of {self.source}",
-            f"gitmesh restore {self.database.to} … --database {meant}  # if that is meant" if names else None,
+            f"the file is a dump of {', '.join(names) or 'no database'}, not of {self.source}",
+            f"gitmesh restore {self.database.to} … --database {meant}  # to load that database"
+            if names
+            else None,
         )
 
 
@@ -112,7 +114,7 @@ def lacking_tables(had: Collection[str], has: Collection[str]) -> tuple[str, ...
     """The remark on the tables that a database `had`, and the dump lacks. Raises `RestoreError` where it
     `has` none: that is a dump of another database, such as the administrator's own."""
     if had and not has:
-        raise RestoreError("it has no table at all")
+        raise RestoreError("the file contains no tables")
     return lacking("tables", had, has)
 
 
@@ -120,7 +122,7 @@ def lacking(things: str, had: Collection[str], has: Collection[str]) -> tuple[st
     """The remark on the `things` that a database `had`, and the dump lacks."""
     gone = sorted(set(had) - set(has))
     named = ", ".join(gone[:5]) + (", …" if gone[5:] else "")
-    return (f"the dump lacks {len(gone)} of the {things} that were there: {named}",) if gone else ()
+    return (f"the dump lacks {len(gone)} of the previous {things}: {named}",) if gone else ()
 
 
 def run_sql(server: DatabaseServer, client: Iterable[str], sql: Iterable[bytes], end: str) -> list[str]:
@@ -128,7 +130,7 @@ def run_sql(server: DatabaseServer, client: Iterable[str], sql: Iterable[bytes],
     the last: `podman exec` ends well also when it is stopped. Raises `RestoreError`."""
     printed = os.fsdecode(run_inside(server, *client, feed=chain(sql, [b"SELECT 'all done';\n"]))).split(end)
     if printed[-2:] != ["all done", ""]:
-        raise RestoreError("the server's client was stopped")
+        raise RestoreError("the database client was stopped")
     return printed[:-2]
 
 
@@ -197,7 +199,7 @@ def _started(
 
 def _complaint(said: str) -> str:
     """A client's words from its error on: MariaDB's prints the statement before, which may be a megabyte."""
-    lines = said.strip().splitlines() or ["the server's program was killed"]
+    lines = said.strip().splitlines() or ["the program in the server's container was killed"]
     first = next((number for number, each in enumerate(lines) if "error" in each[:40].lower()), 0)
     where = [each for each in lines[first + 6 :] if each.startswith("CONTEXT: ")]
     return "\n  ".join(each[:300] for each in (*lines[first : first + 6], *where[:1]))

@@ -59,7 +59,7 @@ def restore_mariadb(restore: Restore, head: bytes, backup: IO[bytes]) -> Restore
     is a `DroppedError`."""
     server, name = restore.database.server, restore.database.name
     if b"\0" in head or b"-- PostgreSQL database " in head:
-        raise RestoreError("it is nothing that mariadb-dump or mysqldump wrote")
+        raise RestoreError("the file was not recognised as mariadb-dump or mysqldump output")
     users = _ask(server, "SELECT CONCAT(user, '@', host) FROM mysql.user")
     if f"{name}_a@%" not in users:
         raise RestoreError(f"the server has no user {name}_a yet", "sudo gitmesh pull")
@@ -73,8 +73,9 @@ def restore_mariadb(restore: Restore, head: bytes, backup: IO[bytes]) -> Restore
             return Restored(len(dump.tables), dump.remarks())
         if _ask(server, "SELECT @@GLOBAL.sql_select_limit <> ~0") == ["1"]:
             raise RestoreError(
-                f"what {name} has now can't be kept: the server's limit may cut a dump short, unsaid. "
-                "End that: SET GLOBAL sql_select_limit = DEFAULT"
+                f"cannot back up the current contents of {name}: the server's row limit may silently "
+                "truncate a dump\n"
+                "remove the limit with: SET GLOBAL sql_select_limit = DEFAULT"
             )
         remarks = (*lacking_tables(had, dump.tables), *dump.remarks())
         _load(restore, name + BESIDE, options, for_a_trial(contents, name, name + BESIDE))
@@ -99,8 +100,8 @@ def _replace(restore: Restore, kept: str, options: str, contents: Iterable[bytes
             with watched(restore.scratch, disk_alone=True) as end_watch:
                 _load(replace(restore, end_watch=end_watch), database.name, options, contents)
         except (RestoreError, StoppedError, KeyboardInterrupt) as wrong:
-            gone = f"{database.name} is gone until a dump is loaded; what it had is kept"
-            back = f"{way_back}  # on {database.server.node}, to go back"
+            gone = f"{database.name} is missing until a dump is loaded; its previous contents are backed up"
+            back = f"{way_back}  # on {database.server.node}, to roll back"
             raise DroppedError(f"{str(wrong) or 'interrupted'}\n{gone}", back) from None
     return way_back
 
@@ -114,7 +115,9 @@ def _spooled(restore: Restore, contents: Iterable[bytes]) -> Iterator[IO[bytes]]
             file.seek(0)
             yield file
     except OSError as wrong:
-        raise RestoreError(f"{restore.scratch} has to take the dump meanwhile: {wrong.strerror}") from None
+        raise RestoreError(
+            f"cannot store a temporary copy of the dump in {restore.scratch}: {wrong.strerror}"
+        ) from None
 
 
 def _collation(server: DatabaseServer, name: str, dump: MariadbDump) -> str:
@@ -127,7 +130,7 @@ def _collation(server: DatabaseServer, name: str, dump: MariadbDump) -> str:
 def _load(restore: Restore, database: str, options: str, contents: Iterable[bytes]) -> None:
     """Make `database` anew. Until it is whole it has the table `HALF`; of a load that fails nothing stays."""
     server = restore.database.server
-    restore.doing(f"loading it as {database}")
+    restore.doing(f"loading the dump into {database}")
     try:
         (usual,) = _ask(
             server,
@@ -152,7 +155,7 @@ def _keep(restore: Restore, kept: str, growth: int) -> str:
     """Dump the database into the folder of a new one that is called `kept`, and leave room for its `growth`;
     returns the file."""
     server, name = restore.database.server, restore.database.name
-    restore.doing(f"keeping what {name} has now")
+    restore.doing(f"backing up the current contents of {name}")
     (folder,) = _ask(server, f"CREATE DATABASE `{kept}`", "SELECT @@datadir")
     file = f"{folder}{kept}/dump.BAK"  # the server removes a file with that ending as it drops the database
     options = (*shlex.split(WHOLE_MARIADB), f"--result-file={file}", "--databases", name)
@@ -162,14 +165,17 @@ def _keep(restore: Restore, kept: str, growth: int) -> str:
     try:
         run_inside(server, *limited, *_as_root(server, "mariadb-dump"), *options)
         if b"Dump completed" not in run_inside(server, "sh", "-c", 'sync "$0" && tail -n 1 "$0"', file):
-            raise RestoreError("its dump broke off")
+            raise RestoreError("the backup was interrupted")
     except KeyboardInterrupt:
         _ask(server, f"DROP DATABASE `{kept}`")
         raise
     except RestoreError as wrong:
         _ask(server, f"DROP DATABASE `{kept}`")
-        way_out = "mend that (errno 27 is too little room), or drop the database if it is lost anyway"
-        raise RestoreError(f"what {name} has now can't be kept: {wrong}\n{way_out}") from None
+        way_out = (
+            "fix that error (errno 27 means too little disk space), or drop the database if its data is "
+            "already lost"
+        )
+        raise RestoreError(f"cannot back up the current contents of {name}: {wrong}\n{way_out}") from None
     return file
 
 

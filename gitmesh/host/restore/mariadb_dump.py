@@ -85,22 +85,23 @@ class MariadbDump:
             kept = self._take(statement)
             if _ELSEWHERE.match(kept):
                 raise RestoreError(
-                    "it names its tables with their database, as mysqlpump does: load it into a throwaway "
-                    "server, and dump it from there"
+                    "the file qualifies table names with their database, as mysqlpump does\n"
+                    "load it into a temporary server and dump it again from there"
                 )
             yield fsencode(kept or "\n" * statement.count("\n"))
         if self._names and self._restore.source not in self._names:
             raise self._restore.other_database(self._names)
         if not self._is_whole and self._has_header:
-            raise RestoreError("it is cut short")
+            raise RestoreError("the file is truncated")
         if not self._is_whole:
             raise RestoreError(
-                "it lacks the last line of mariadb-dump and mysqldump: it may be cut short, or be no dump",
-                f"(cat FILE; echo; echo '-- Dump completed') | gitmesh restore {self._restore.database.to} -"
-                "  # if you know it to be whole SQL; unpack it first",
+                "the file lacks the last line that mariadb-dump and mysqldump write, so it may be "
+                "truncated or not a dump",
+                f"(cat FILE; echo; echo '-- Dump completed') | gitmesh restore {self._restore.database.to} "
+                "-  # only if the SQL is complete; unpack the file first",
             )
         if self.tables and not self._has_rows:
-            raise RestoreError("it was made without its data, as by --no-data")
+            raise RestoreError("the file was created without data, for example with --no-data")
 
     def _take(self, statement: str) -> str:
         """What is run of a statement."""
@@ -131,7 +132,7 @@ class MariadbDump:
     def _note(self, line: str) -> None:
         if found := _HEADER.match(line):
             if self._has_header and not self._is_whole:
-                raise RestoreError("it is cut short, and another dump follows")
+                raise RestoreError("the file contains a truncated dump followed by another dump")
             self._has_header, self._is_whole, self._is_preamble = True, False, True
             self._enter(found[1])
         elif re.match(r"-- Server version\s", line):  # other programs write a colon, and end otherwise
@@ -176,11 +177,14 @@ class MariadbDump:
         """What will not work as it did."""
         source, remarks = self._restore.source, []
         if self._spells_its_name and self._restore.is_foreign:
-            remarks.append(f"a trigger, routine or event spells out `{source}.`: make it anew without that")
+            remarks.append(
+                f"a trigger, routine or event refers to `{source}.`; recreate it without that prefix"
+            )
         if self._floats:
             named = ", ".join(self._floats[:5]) + (", …" if self._floats[5:] else "")
             remarks.append(
-                f"a dump has six digits of a FLOAT, and all of a DOUBLE; these are rounded: {named}"
+                "a dump keeps only six digits of a FLOAT (but all digits of a DOUBLE), so these columns "
+                f"are rounded: {named}"
             )
         return tuple(remarks)
 

@@ -35,8 +35,9 @@ _EXTENSIONS = "SELECT extname FROM pg_extension"
 _ALLOWS_CONNECTIONS = "SELECT datallowconn FROM pg_database WHERE datname = '{}'"
 """No row where the database is gone."""
 _UNDESCRIBED = (
-    "neither the dump nor what was there tells the database's locale and settings, such as a search path: "
-    "it has the server's. psql's `\\l` and `\\drds` show those of the one that is kept"
+    "the database uses the server's default locale and settings (such as the search path), because they "
+    "could not be read from the dump or the previous database; psql's `\\l` and `\\drds` show those of the "
+    "kept database"
 )
 _END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = '{}'"
 
@@ -46,7 +47,9 @@ def restore_postgres(restore: Restore, head: bytes, backup: IO[bytes]) -> Restor
     server, name = restore.database.server, restore.database.name
     is_archive = head.startswith((b"PGDMP", b"toc.dat"))
     if not is_archive and b"-- PostgreSQL database " not in head:
-        raise RestoreError("it is nothing that pg_dump or pg_dumpall wrote; other SQL is for psql to load")
+        raise RestoreError(
+            "the file was not recognised as pg_dump or pg_dumpall output\nload other SQL files with psql"
+        )
     roles = _ask(server, "postgres", _ROLES)
     if name not in roles:
         raise RestoreError(f"the server has no role {name} yet", "sudo gitmesh pull")
@@ -54,7 +57,8 @@ def restore_postgres(restore: Restore, head: bytes, backup: IO[bytes]) -> Restor
     if allows == ["f"]:
         opens = shlex.quote(f'ALTER DATABASE "{name}" ALLOW_CONNECTIONS true')
         raise RestoreError(
-            f"{name} takes no connections, so what it has is not known; a restore ends its sessions itself",
+            f"{name} does not allow connections, so its contents cannot be checked\n"
+            "allow connections again; the restore closes open sessions itself",
             f"podman exec {server.container} psql --username={server.login} postgres -c {opens}",
         )
     dump = PostgresDump(restore, roles)
@@ -88,8 +92,8 @@ def _compare(restore: Restore, has: Collection[str]) -> tuple[str, ...]:
         had, extensions = _ask(server, name, _TABLES), _ask(server, name, _EXTENSIONS)
     except RestoreError as wrong:  # that may be why a backup is needed
         if not has:
-            raise RestoreError("it has no table at all") from None
-        return (f"what was there can't be read, so nobody knows what the dump lacks of it: {wrong}",)
+            raise RestoreError("the file contains no tables") from None
+        return (f"the previous database cannot be read, so it was not compared with the dump: {wrong}",)
     loaded = _ask(server, name + BESIDE, _EXTENSIONS)
     return (*lacking_tables(had, has), *lacking("extensions", extensions, loaded))
 
@@ -117,7 +121,7 @@ def _load(restore: Restore, dump: PostgresDump, lines: Iterable[bytes]) -> bool:
         why = f"\n{NO_EXTENSIONS}" if dump.lacks_extensions and "does not exist" in str(wrong) else ""
         way_out = wrong.command or _with_a_search_path(restore, str(wrong))
         raise RestoreError(f"{wrong}{why}", way_out) from None
-    restore.doing(f"giving it to {restore.database.to}")
+    restore.doing(f"transferring ownership to {restore.database.to}")
     found = iter(_ask(server, new, NOT_ITS_OWN.replace(":owner", f"'{name}'")))
     given = (giving(kind, thing, name) for kind, thing in zip(found, found, strict=True))
     with suppress(RestoreError):  # a pull goes on past what is refused, and says it

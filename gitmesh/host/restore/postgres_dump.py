@@ -38,8 +38,8 @@ filled under the policies for its owner."""
 _PUBLIC = re.compile(r'CREATE SCHEMA "?public"?;')
 """Each database has that schema, and only a dump that was asked for it by name makes it."""
 NO_EXTENSIONS = (
-    "it was made with --schema, which leaves out extensions; for each that is needed, pass its SQL through "
-    "sed '/^CREATE SCHEMA /a CREATE EXTENSION IF NOT EXISTS \"NAME\";'"
+    "the dump was created with --schema, which omits extensions; for each required extension, pipe the SQL "
+    "through sed '/^CREATE SCHEMA /a CREATE EXTENSION IF NOT EXISTS \"NAME\";'"
 )
 _BETWEEN = ("--", "\\", "pg_dump: ", "pg_dumpall: ", "WARNING: ", "DETAIL: ", "HINT: ")
 """A line that is no part of a statement; a terminal mixes the program's warnings in."""
@@ -113,7 +113,7 @@ class PostgresDump:
         elif line == "-- PostgreSQL database dump":
             self._dumps += 1
             if self._is_alone and self._dumps > 1:
-                raise RestoreError("it has several dumps, one after the other")
+                raise RestoreError("the file contains several concatenated dumps")
         elif line == "-- PostgreSQL database dump complete":
             self._is_whole, self._is_inside = self._is_whole or self._is_inside, False
         elif line.startswith("-- Data for Name: "):
@@ -163,9 +163,9 @@ class PostgresDump:
         elif self._application in self._restore.database.neighbours - {self._restore.source}:
             raise self._restore.other_database([self._application])
         if not self._is_whole:
-            raise RestoreError("it is cut short")
+            raise RestoreError("the file is truncated")
         if self._has_tables and not self._has_rows:
-            raise RestoreError("it was made without its data, as by --schema-only")
+            raise RestoreError("the file was created without data, for example with --schema-only")
 
     @property
     def _application(self) -> str:
@@ -199,11 +199,12 @@ class PostgresDump:
         """What did not come along, or may not work as it did."""
         remarks = [NO_EXTENSIONS] if self.lacks_extensions else []
         if roles := ", ".join(sorted(self._unknown - set(self._owners))):
-            remarks.append(f"grants and settings are left out for roles that are not here: {roles}")
+            remarks.append(f"skipped grants and settings for roles that do not exist on this server: {roles}")
         if self._has_row_security and self._restore.is_foreign:
             remarks.append(
-                "it has row security, and the consumer is the tables' owner and no superuser: policies hide "
-                "rows from it exactly where a table has FORCE ROW LEVEL SECURITY; see that this is meant"
+                "the database uses row security, and the consumer owns the tables but is not a superuser, "
+                "so policies apply to it only on tables with FORCE ROW LEVEL SECURITY; check that this is "
+                "intended"
             )
         return tuple(remarks)
 

@@ -31,10 +31,10 @@ def watched(folder: Path, *, disk_alone: bool = False) -> Iterator[Callable[[], 
 
     def look(*_: object) -> None:
         if output.poll(0):
-            raise StoppedError("nobody waits for it any more")
+            raise StoppedError("the calling process has disconnected")
         # PostgreSQL ends at a full disk, for all its consumers.
         if shutil.disk_usage(folder).free < spared:
-            raise StoppedError(f"it would fill the disk of {folder}; make room there")
+            raise StoppedError(f"the restore would fill the disk of {folder}; free up space there")
         signal.setitimer(signal.ITIMER_REAL, _EVERY)
 
     def end() -> None:

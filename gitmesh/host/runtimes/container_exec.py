@@ -53,12 +53,12 @@ def enter_container(name: str, podman: Sequence[str] = ("podman",)) -> Iterator[
     try:
         root = RootDir(Path(f"/proc/{number}/root"))
     except OSError:
-        raise NotRunningError(f"the container {name} has just ended") from None
+        raise NotRunningError(f"the container {name} has just exited") from None
     with root:
         # A number is given anew once its program ended. What was opened before it is still the container's
         # now was the container's, and no stranger's.
         if _number(name, podman) != number:
-            raise NotRunningError(f"the container {name} has just been made anew")
+            raise NotRunningError(f"the container {name} has just been recreated")
         yield ContainerShell(
             root,
             (*podman, "exec", f"--env={STARTED_BY}={name}", name),
@@ -74,8 +74,8 @@ def _number(name: str, podman: Sequence[str]) -> str:
             command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=_LIMIT, check=False
         )
     except (OSError, subprocess.TimeoutExpired):
-        raise NotRunningError("podman can't be asked") from None
+        raise NotRunningError("podman could not be queried") from None
     number = done.stdout.strip()
     if done.returncode or not number.isdigit() or number == "0":
-        raise NotRunningError(f"the container {name} does not run")
+        raise NotRunningError(f"the container {name} is not running")
     return number

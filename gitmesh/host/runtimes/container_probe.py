@@ -39,9 +39,9 @@ def probe(check: HttpCheck | TcpCheck, address: str, limit: float = LIMIT) -> He
                 return Health(HealthState.HEALTHY)
             return _ask(check, connection, deadline)
     except TimeoutError:
-        return _unhealthy(f"port {check.port} did not answer within {limit:g} s")
+        return _unhealthy(f"port {check.port} did not respond within {limit:g} s")
     except OSError as wrong:
-        return _unhealthy(f"port {check.port}: {wrong.strerror or 'it does not speak TLS as expected'}")
+        return _unhealthy(f"port {check.port}: {wrong.strerror or 'the TLS connection failed'}")
 
 
 def still_responds(tried: ProbeResult) -> bool:
@@ -65,7 +65,7 @@ def _ask(check: HttpCheck, connection: socket.socket, deadline: float) -> Health
         connection.sendall(request.encode())
         status = _STATUS.match(_first_line(connection, deadline))
     if status is None:
-        return _unhealthy(f"port {check.port} does not speak HTTP")
+        return _unhealthy(f"port {check.port} did not return an HTTP response")
     if int(status[1]) >= 400:
         return _unhealthy(f"HTTP {int(status[1])} at {check.path}")
     return Health(HealthState.HEALTHY)

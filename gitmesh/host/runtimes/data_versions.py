@@ -68,13 +68,13 @@ def _check_version(
     old, new = (version_in(each, known.upgrade) for each in (text, variables[known.version]))
     if old is None or new is None or can_read_data(old, new, known.upgrade):
         return
-    what = f"the data in {root.shown(folder)} is of {known.name} {old}, which {new} can't read"
+    what = f"the data in {root.shown(folder)} is from {known.name} {old}, which version {new} cannot read"
     if known.upgrade.manual:
         raise ContainerError(
-            f"{what}: let its module have an image of {old} first, and then bring it over "
+            f"{what}; set the module's image to version {old} first, then upgrade the data "
             "(docs/how-to/upgrade-database.md)"
         )
-    raise ContainerError(f"{what}: let its module have an image of {old} or later")
+    raise ContainerError(f"{what}; set the module's image to version {old} or later")
 
 
 def _check_folder(
@@ -97,8 +97,9 @@ def _check_folder(
     for name, found in _data_in_directories(root, filled, container, known.sign, folder):
         there = f"outside its directories, in {path}" if folder is None else f"in {root.shown(folder)}"
         raise ContainerError(
-            f"it would begin empty {there}, beside the data in {root.shown(found)}: let {known.folder} and "
-            f"its mount lead to that again, or stop it and move the data; {_anew(filled, name)}"
+            f"the server would start empty {there}, ignoring the data in {root.shown(found)}; point "
+            f"{known.folder} and its mount at that data again, or stop the server and move the data; "
+            f"{_anew(filled, name)}"
         )
 
 
@@ -182,11 +183,9 @@ def cluster_versions(root: RootDir, location: str) -> set[str]:
 
 def _anew(filled: FilledAssignment, name: str) -> str:
     say = (
-        f", or say so: {assign_command(filled.id, f'--fresh {name}')}"
-        if filled.directories[name].fresh
-        else ""
+        f", or run: {assign_command(filled.id, f'--fresh {name}')}" if filled.directories[name].fresh else ""
     )
-    return f"if it is to begin anew, move that data out of the directory{say}"
+    return f"to start empty, move that data out of the directory{say}"
 
 
 def _check_snapshot(root: RootDir, filled: FilledAssignment, container: str) -> None:
@@ -200,8 +199,8 @@ def _check_snapshot(root: RootDir, filled: FilledAssignment, container: str) -> 
         return
     if not any(root.exists(f"{folder}/{each}") for each in APPEND_ONLY):
         raise ContainerError(
-            f"it would ignore the snapshot {root.shown(folder)}/{SNAPSHOT}, and write over it: let its "
-            "module load that first (docs/how-to/adopt-databases.md)"
+            f"the server would ignore the snapshot {root.shown(folder)}/{SNAPSHOT} and overwrite it; "
+            "configure the module to load the snapshot first (docs/how-to/adopt-databases.md)"
         )
 
 
@@ -226,8 +225,8 @@ def _check_server_name(
     if found and not any(root.exists(f"{folder}/{each}/msg_stores") for each in own):
         above, _, old = found[0][1].rpartition("/")
         raise ContainerError(
-            f"it would begin empty as {name}, beside the data of {old} in {root.shown(above)}: give it that "
-            "name and folder again in its module, by `hostname` (not with `network: host`) or "
+            f"the server would start empty as {name}, ignoring the data of {old} in {root.shown(above)}; "
+            "restore that name and folder in the module with `hostname` (not with `network: host`) or "
             f"RABBITMQ_NODENAME; {_anew(filled, found[0][0])}"
         )
 

@@ -67,7 +67,7 @@ def _socket_of(pid: int) -> socket.socket:
         for each in (own, target):
             stack.callback(os.close, each)
         if libc.setns(target, _NEW_NETWORK):
-            raise OSError(ctypes.get_errno(), "its network can't be entered")
+            raise OSError(ctypes.get_errno(), "cannot enter the container's network namespace")
         stack.callback(libc.setns, own, _NEW_NETWORK)
         return socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 

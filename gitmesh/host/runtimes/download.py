@@ -74,5 +74,5 @@ def _begin(root: RootDir, unit: str, files: str, image: str, login: bytes) -> No
 
 def _keep_why(root: RootDir, unit: str, files: str) -> None:
     output = (root.read_if_there(f"{files}.said") or b"").decode(errors="replace")
-    root.write(f"{files}.why", (last_line(output) or "it was ended").encode())
+    root.write(f"{files}.why", (last_line(output) or "the download was stopped").encode())
     systemctl("reset-failed", unit)

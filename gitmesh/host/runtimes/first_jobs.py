@@ -28,11 +28,9 @@ def run_first_job(root: RootDir, job: str, unit: str, digest: str, fresh: set[st
         raise kind(job_running_message(job), Reason.AWAITS_JOB)
     root.remove(begun)
     if state != "active":
-        raise ContainerError(
-            f"a job that comes first failed; see `journalctl --unit={unit}`", Reason.START_FAILED
-        )
+        raise ContainerError(f"an init job failed; see `journalctl --unit={unit}`", Reason.START_FAILED)
 
 
 def job_running_message(job: str) -> str:
     """Why a container has not started."""
-    return f"{job} comes first, and still runs"
+    return f"the init job {job} is still running"

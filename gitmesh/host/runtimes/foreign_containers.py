@@ -70,15 +70,17 @@ def second_writers(
         units = {name: unit for name in filled.containers if (unit := unit_of(filled.id, name))}
         twins = [each for other in others if (each := _as_twin(filled, units, other))]
         if twins:
-            shared = ", ".join(f"{each.location} with {each.it.name} of {each.it.engine}" for each in twins)
+            shared = ", ".join(
+                f"{each.location} with the {each.it.engine} container {each.it.name}" for each in twins
+            )
             rest = _rest_of_project(filled, [each.it for each in twins], others)
             # All in one command: a restart beside any of them would be one more start on shared files.
             ends = " && ".join((*map(_end_twin, twins), *(_end_command(each) for each in rest)))
             message = (
-                f"shares {shared}, and two on the same files ruin them. If both ran, what the other wrote "
-                f"may be lost: make a dump first if you can, and check the data afterwards. Take it out of "
-                f"its compose file, and end it in no other way than this, on the machine: "
-                f"{ends} && gitmesh restart {filled.id}"
+                f"shares {shared}, and two containers writing the same files corrupt them. If both ran, the "
+                "other container's writes may be lost, so take a dump first if possible and check the data "
+                "afterwards. Remove the other container from its compose file, and stop it only with this "
+                f"command on the node: {ends} && gitmesh restart {filled.id}"
             )
             yield Condition(filled.id, Reason.APPLY_FAILED, message)
 
@@ -91,7 +93,7 @@ def refuse_second_writer(
     alone = replace(filled, containers={container: filled.containers[container]})
     if any(second_writers([alone], default_root, unit_of)):
         for each in second_writers([filled], default_root, unit_of):
-            raise ContainerError(f"it {each.message}", each.reason)
+            raise ContainerError(f"the service {each.message}", each.reason)
 
 
 class _Twin(Struct, frozen=True):
@@ -160,8 +162,8 @@ class ForeignContainers:
             if each.id not in load_takeovers(self._root):
                 is_clash = _is_clash(filled, container, each, resource)
                 raise ContainerError(
-                    f"{each.name} of {each.engine}, which is not gitmesh's, has {resource}; if this is to "
-                    f"take its place: {self._command(filled, each)}",
+                    f"the unmanaged {each.engine} container {each.name} uses {resource}; to replace that "
+                    f"container, run: {self._command(filled, each)}",
                     Reason.PORT_TAKEN if is_clash else Reason.AWAITS_TAKE_OVER,
                 )
 
@@ -190,11 +192,11 @@ class ForeignContainers:
         """Where what runs has all of the assignment's directories, it was adopted."""
         ours, command = {each.location for each in filled.directories.values()}, self._command(filled, same)
         if ours and ours <= {one for each in self._running for one in _held(filled, container, each)}:
-            return f"the project {same.project} of {same.engine} still runs; to take its place: {command}"
+            return f"the {same.engine} project {same.project} is still running; to replace it, run: {command}"
         return (
-            f"{same.name} of {same.engine} runs the same, and this may begin without its data; to go on with "
-            f"that, in the mesh's repository: gitmesh node adopt {filled.id.partition('@')[2]}; "
-            f"if that is done, or nothing is to be kept: {command}"
+            f"the {same.engine} container {same.name} runs the same software, and this service may start "
+            "without its data; to keep the data, run in the mesh repository: gitmesh node adopt "
+            f"{filled.id.partition('@')[2]}; if that is done or the data is not needed, run: {command}"
         )
 
     def _command(self, filled: FilledAssignment, first: RunningContainer) -> str:
@@ -241,7 +243,7 @@ def _stop(root: RootDir, container: RunningContainer) -> None:
         run("docker", "update", "--restart=no", container.id)
     done = run(container.engine, "stop", container.id)
     if done.returncode:
-        raise ContainerError(f"{container.name} of {container.engine} could not be stopped")
+        raise ContainerError(f"the {container.engine} container {container.name} could not be stopped")
 
 
 def _remove(engine: str, id_: str) -> None:

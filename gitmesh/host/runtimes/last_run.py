@@ -84,18 +84,21 @@ def ended(entries: Sequence[Entry], unit: str) -> Health:
     errors = [each.removeprefix(ERROR) for each in own if each.startswith(ERROR)]
     if errors and (lacking := _NO_ADDRESS.search(errors[-1])):
         return Health(
-            HealthState.UNHEALTHY, f"its node lacks the address {lacking[1]}", Reason.ADDRESS_MISSING
+            HealthState.UNHEALTHY, f"the node lacks the address {lacking[1]}", Reason.ADDRESS_MISSING
         )
     if errors and _NO_CONTROLLER.search(errors[-1]):
-        why = f"the kernel can't hold its `limits`: take them out, or see `gitmesh doctor`: {errors[-1]}"
+        why = (
+            "the kernel cannot enforce the container's `limits`; remove them or run `gitmesh doctor`: "
+            f"{errors[-1]}"
+        )
         return Health(HealthState.UNHEALTHY, why, Reason.START_FAILED)
     if errors:
         return Health(HealthState.UNHEALTHY, errors[-1], _reason_of(errors[-1]))
     if any(_id(each) == _EXITED and each.get("COMMAND") == "ExecStartPre" for each in last):
-        why = "a job that comes first has not run well, or is still running"
+        why = "an init job has failed or is still running"
         return Health(HealthState.UNHEALTHY, why, Reason.START_FAILED)
     lines = _lines(each for each in last if "CONTAINER_NAME" in each)
-    why = f"ended {_how(last)}" if last else f"does not run; see `journalctl --unit={unit}`"
+    why = f"exited {_how(last)}" if last else f"is not running; see `journalctl --unit={unit}`"
     return Health(HealthState.UNHEALTHY, why, Reason.CONTAINER_ENDED, lines)
 
 
@@ -122,14 +125,14 @@ def _reason_of(error: str) -> Reason:
 
 def _how(last: Sequence[Entry]) -> str:
     if _NO_MEMORY in map(_id, last):
-        return "for lack of memory"
+        return "after running out of memory"
     exits = [each for each in last if _id(each) == _EXITED]
     if not exits:
         # systemd says no status where that counts as success: 0, and 137 and 143 as the unit has it.
-        return "by itself, or was killed"
+        return "normally or was killed"
     status = str(exits[0].get("EXIT_STATUS", ""))
     if exits[0].get("EXIT_CODE") != "exited":
-        return f"by signal {status}"
+        return f"on signal {status}"
     with suppress(ValueError):
         return f"with status {status} ({signal.Signals(int(status) - 128).name})"
     return f"with status {status}"

@@ -28,22 +28,25 @@ def blocking_override(root: RootDir, unit: str, known: UnitState) -> str:
     Raises OSError and `ContainerError`."""
     if known.masked:
         record_resume(root, unit)  # the stop came with the mask, and ends with it
-        return f"somebody has masked {unit}; to let it run: systemctl unmask {unit}"
+        return f"{unit} was masked manually; to resume, run: systemctl unmask {unit}"
     # Started by that, a container would never be as declared, and each pull would make it anew.
     other = [each for each in known.drop_ins if _starts_another(root, each)]
     if other or _is_replaced(root, unit, known):
         file = other[0] if other else known.fragment
-        return f"somebody's {file} says how it starts; to go by gitmesh's unit: systemctl revert {unit}"
+        return (
+            f"{file} overrides how the service starts; to restore gitmesh's unit, run: systemctl revert "
+            f"{unit}"
+        )
     if _is_stopped(root, unit, known):
-        return f"somebody has stopped {unit}; to let it run: systemctl start {unit}"
+        return f"{unit} was stopped manually; to resume, run: systemctl start {unit}"
     return ""
 
 
 def manual_additions(root: RootDir, unit: str, known: UnitState) -> Iterator[str]:
     """What a person has changed of a unit that runs all the same."""
-    yield from (f"somebody's {each} adds to {unit}" for each in known.drop_ins)
+    yield from (f"the drop-in {each} extends {unit}" for each in known.drop_ins)
     if _is_replaced(root, unit, known):
-        yield f"somebody's {known.fragment} stands in the place of gitmesh's: systemctl revert {unit}"
+        yield f"{known.fragment} replaces gitmesh's unit; to restore the unit, run: systemctl revert {unit}"
 
 
 def record_own_stop(root: RootDir, unit: str) -> None:

@@ -73,7 +73,7 @@ def _step(*command: str) -> None:
     done = run(*command)
     if done.returncode:
         why = done.stderr.strip().rpartition(": ")[2]
-        raise ContainerError(f"what its image has there could not be copied: {why}")
+        raise ContainerError(f"the directory's initial contents could not be copied from the image: {why}")
 
 
 @contextmanager
@@ -115,4 +115,4 @@ def _entry(image: RootDir, file: str, name: str) -> tuple[int, int]:
                     return int(number), int(group) if group.isdecimal() else 0
     if name.isdecimal() or name == "root":
         return (0 if name == "root" else int(name)), 0
-    raise ContainerError(f"its image has no `{name}` in /{file}: say `owner` and `mode` in the module")
+    raise ContainerError(f"the image has no `{name}` in /{file}; set `owner` and `mode` in the module")

@@ -200,7 +200,7 @@ class PodmanRuntime:
         """As podman and systemd tell (`manual_changes`)."""
         for each in self._look():
             if each.assignment == assignment and each.paused:
-                return f"somebody has paused {each.name}; to let it run: podman unpause {each.name}"
+                return f"{each.name} was paused manually; to resume, run: podman unpause {each.name}"
         return self._units.overruled(assignment)
 
     def resume(self, assignment: str) -> None:
@@ -327,7 +327,7 @@ class PodmanRuntime:
             try:
                 for each in started_before(filled, filled.jobs[job].container):
                     if (patient and self.awaits_job(filled, each)) or not self._comes_up(filled, each):
-                        why = f"the job {job} comes first, and waits for {each}, which is not healthy yet"
+                        why = f"the init job {job} is waiting for {each}, which is not healthy yet"
                         raise JobPendingError(why, Reason.START_FAILED)
                 run_first_job(self._root, job, unit, filled.digest, self._fresh)
             except ContainerError as failed:
@@ -432,13 +432,13 @@ class PodmanRuntime:
         self.refresh(filled, container)
         there = self._find(filled.id, container)
         if there is None:
-            raise ContainerError("it does not run")
+            raise ContainerError("the container is not running")
         if "signal" in how:
             podman("kill", f"--signal={how['signal']}", there.id)
         else:
             done = run("podman", "exec", there.id, *map(str, how["command"]))
             if done.returncode:
-                raise ContainerError(f"its reload command ended with {done.returncode}")
+                raise ContainerError(f"the reload command exited with status {done.returncode}")
         self._root.write(f"{_RELOADED}/{there.id}", filled.containers[container].identity.encode())
 
     # --- health ----------------------------------------------------------------------------------------
@@ -469,7 +469,7 @@ class PodmanRuntime:
         health = self._own_health(spec, there, up, restarts)
         if health.works:
             dead = ", ".join(f"{address}:{port}" for address, port in self._blocked(spec, there))
-            why = f"{dead} does not lead to it"
+            why = f"traffic to {dead} does not reach the container"
             return Health(HealthState.UNHEALTHY, why, Reason.PORT_BLOCKED) if dead else health
         if restarts and up < SETTLED:
             return last_run(unit)  # it keeps ending, and this look fell between two ends
@@ -486,7 +486,7 @@ class PodmanRuntime:
             self._answered.append(ProbeResult(address, check.port, *how))
             return probe(check, address)
         if there.tried:
-            why = "its check fails" if there.tried == HealthState.UNHEALTHY else ""
+            why = "the health check is failing" if there.tried == HealthState.UNHEALTHY else ""
             return Health(HealthState(there.tried), why)
         return health_from_uptime(up, restarts, health_timeout(spec))
 
@@ -498,14 +498,18 @@ class PodmanRuntime:
             timer, how = f"{unit.removesuffix('.service')}.timer", failure_result(self._root, unit)
             if self._units.is_broken(timer):
                 zone = (
-                    f": the machine may lack the zone {zone_of(at)} (package tzdata)" if zone_of(at) else ""
+                    f": the machine may lack the time zone {zone_of(at)} (package tzdata)"
+                    if zone_of(at)
+                    else ""
                 )
-                found[name] = f"it never runs{zone}; see `systemctl status {timer}`"
+                found[name] = f"the job never runs{zone}; see `systemctl status {timer}`"
             elif how == TIMEOUT:
                 limit = job_timeout(at, job.spec.spec.plain)
-                found[name] = f"it was ended after {limit}, its `within`; see `journalctl --unit={unit}`"
+                found[name] = (
+                    f"the job was stopped at its `within` limit of {limit}; see `journalctl --unit={unit}`"
+                )
             elif how is not None or self._units.has_failed(unit):
-                found[name] = f"it failed; see `journalctl --unit={unit}`"
+                found[name] = f"the job failed; see `journalctl --unit={unit}`"
         return found
 
     def keep_trying(self, filled: FilledAssignment) -> None:
@@ -525,8 +529,8 @@ class PodmanRuntime:
             there = self._find(filled.id, name) if container.spec.health == "image" else None
             if there is not None and not self._inspected().get(there.id, ContainerDetails()).has_check:
                 yield (
-                    f"nothing checks {name}: its image has no HEALTHCHECK, or is in OCI format, of which "
-                    "podman reads none; write the check in its module's `health`"
+                    f"{name} has no health check, because its image has no HEALTHCHECK or is in OCI format, "
+                    "where podman ignores it; define a check under `health` in the module"
                 )
 
     def obstacles(self, running: Collection[FilledAssignment]) -> Iterator[Condition]:
@@ -536,7 +540,9 @@ class PodmanRuntime:
         nameless = sorted(self._without_names().keys() & {each.id for each in running})
         if nameless:
             server, why = self._lookups()[nameless[0]].server, self._without_names()[nameless[0]]
-            message = f"has containers that find no names, such as those of {nameless[0]}: {server}:53 {why}"
+            message = (
+                f"has containers that cannot resolve names, such as those of {nameless[0]}: {server}:53 {why}"
+            )
             yield Condition(node, Reason.NAMES_UNRESOLVED, message)
         specs = [(each.id, one.spec) for each in running for one in each.containers.values()]
         bridged = [(id_, spec) for id_, spec in specs if not spec.in_host_network]

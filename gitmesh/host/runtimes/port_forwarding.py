@@ -49,9 +49,15 @@ def firewall_drops(node: str, public: Sequence[str]) -> Iterator[Condition]:
     outbound = [each.whose for each in blocking if each.cuts_off]
     if public and inbound:
         whose = " and ".join(each.whose for each in inbound)
-        by = f" by {inbound[0].by}" if all(each.by for each in inbound) else ""
-        message = f"lets nobody in{by} to {', '.join(public)}: {whose} drops what comes for its public ports"
+        by = f" on {inbound[0].by}" if all(each.by for each in inbound) else ""
+        message = (
+            f"blocks incoming connections{by} to {', '.join(public)}: {whose} drops traffic to the public "
+            "ports"
+        )
         yield Condition(node, Reason.FIREWALL_DROPS, message)
     elif outbound:
-        message = f"lets no container reach another machine: {' and '.join(outbound)} drops that"
+        message = (
+            f"blocks connections from containers to other machines: {' and '.join(outbound)} drops that "
+            "traffic"
+        )
         yield Condition(node, Reason.FIREWALL_DROPS, message)

@@ -68,8 +68,8 @@ UNION SELECT format('%s SET %s', CASE setdatabase WHEN 0 THEN 'ALTER ROLE ALL' E
 """What a server has in no dump and no file of settings. A setting's value may be a password."""
 _MD5_LOGINS = "SELECT rolname FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'md5%'"
 _SETTINGS = {
-    "postgresql.auto.conf": "what ALTER SYSTEM wrote",
-    **dict.fromkeys(("postgresql.conf", "pg_hba.conf", "pg_ident.conf"), "what was changed"),
+    "postgresql.auto.conf": "ALTER SYSTEM settings",
+    **dict.fromkeys(("postgresql.conf", "pg_hba.conf", "pg_ident.conf"), "custom settings"),
 }
 
 
@@ -97,10 +97,12 @@ class ClusterServer(Struct, frozen=True):
             if podman("inspect", "--format={{.State.Running}}", self.container).strip() != "true":
                 said = run("podman", "logs", "--tail=20", self.container)
                 raise ContainerError(
-                    f"the server on {self.root.shown(self.cluster)} ended: {_why(said.stdout + said.stderr)}"
+                    f"the server on {self.root.shown(self.cluster)} exited: {_why(said.stdout + said.stderr)}"
                 )
             time.sleep(0.2)
-        raise ContainerError(f"no server got ready on {self.root.shown(self.cluster)} within {_STARTS} s")
+        raise ContainerError(
+            f"the server on {self.root.shown(self.cluster)} was not ready within {_STARTS} s"
+        )
 
     def shell(self, script: str, *arguments: str, database: str = "postgres") -> str:
         """What lines of bash print in its container, where PostgreSQL's programs reach it as superuser."""
@@ -110,7 +112,10 @@ class ClusterServer(Struct, frozen=True):
         program = ("bash", "-eo", "pipefail", "-c", f"{_SIGN_IN}{script}\necho {_DONE}", "bash", *arguments)
         done = run("podman", "exec", *user, *variables, self.container, *program, limit=NO_LIMIT)
         if done.returncode or not done.stdout.endswith(f"{_DONE}\n"):
-            raise ContainerError(_why(done.stderr) or f"a program in it broke off, with {done.returncode}")
+            raise ContainerError(
+                _why(done.stderr)
+                or f"a program in the container was interrupted (exit status {done.returncode})"
+            )
         return done.stdout.removesuffix(f"{_DONE}\n")
 
     def names(self, query: str, database: str = "postgres") -> set[str]:
@@ -134,24 +139,26 @@ def check_dump(old: ClusterServer, new: ClusterServer) -> None:
     """Raises `ContainerError` where a dump of `old` would not be whole, or not work in `new`."""
     if closed := old.names(f"{_DATABASES} AND NOT datallowconn"):
         raise ContainerError(
-            f"a dump would leave out {_listed(closed)}, which allows no connections: drop it, or "
+            f"a dump would omit {_listed(closed)}, which allows no connections; drop the database, or run "
             "ALTER DATABASE … ALLOW_CONNECTIONS true"
         )
     superuser = new.names("SELECT current_user")
     if not superuser <= old.names("SELECT rolname FROM pg_roles WHERE rolsuper"):
-        raise ContainerError(f"the old server has no superuser {_listed(superuser)}: keep `POSTGRES_USER`")
+        raise ContainerError(
+            f"the old server has no superuser {_listed(superuser)}; keep `POSTGRES_USER` unchanged"
+        )
     # Up to version 13 the image stores passwords so and lets them in; later ones want SCRAM.
     if _accepts_md5(old) and not _accepts_md5(new) and (locked_out := old.names(_MD5_LOGINS)):
         raise ContainerError(
-            f"the new server would refuse the password of {_listed(locked_out)}, which is stored as MD5: "
-            "give its module `POSTGRES_HOST_AUTH_METHOD: md5` in `env`, which takes both kinds"
+            f"the new server would refuse the password of {_listed(locked_out)}, which is stored as MD5; "
+            "set `POSTGRES_HOST_AUTH_METHOD: md5` in the module's `env` to accept both MD5 and SCRAM"
         )
     available = new.names("SELECT name FROM pg_available_extensions")
     for database in sorted(old.names(_DATABASES)):
         if lacking := old.names("SELECT extname FROM pg_extension", database) - available:
             raise ContainerError(
-                f"the database {database} has the extension {_listed(lacking)}, which the new image lacks: "
-                "choose an image that has it, or drop it"
+                f"the database {database} has the extension {_listed(lacking)}, which the new image lacks; "
+                "choose an image that includes it, or drop the extension"
             )
 
 
@@ -159,17 +166,17 @@ def load_dump(old: ClusterServer, new: ClusterServer) -> Iterator[str]:
     """Make `new` what `old` is, which nobody else reaches; yields each step as it begins. Raises
     `ContainerError` at the first error."""
     databases = sorted(old.names(_DATABASES))
-    yield f"dumps and loads the roles and {len(databases)} databases"
+    yield f"dumping and loading the roles and {len(databases)} databases"
     new.shell(_EMPTY, database="template1")
     new.shell(_LOAD, old.port(), database="template1")
-    yield from (f"does not come along: {each}" for each in sorted(old.names(_UNDUMPED)))
-    yield "compares their tables"
+    yield from (f"not migrated: {each}" for each in sorted(old.names(_UNDUMPED)))
+    yield "comparing the tables"
     if lacking := set(databases) - new.names(_DATABASES):
-        raise ContainerError(f"the database {_listed(lacking)} did not come along")
+        raise ContainerError(f"the database {_listed(lacking)} was not migrated")
     for database in databases:
         if lacking := old.names(_TABLES, database) - new.names(_TABLES, database):
-            raise ContainerError(f"the table {_listed(lacking)} of {database} did not come along")
-    yield "analyses them"
+            raise ContainerError(f"the table {_listed(lacking)} of {database} was not migrated")
+    yield "analysing the tables"
     new.analyse()
 
 
@@ -205,7 +212,7 @@ def _why(said: str) -> str:
     called = re.search(r'(?m)^(?:CONTEXT: +)?(?:SQL|PL/pgSQL) function "?([^"(\n]+)', said)
     if called and "does not exist" in errors[0]:
         why += (
-            ": give the function that asks for it the schemas that it uses, in the old server, as by "
-            f"ALTER FUNCTION {called[1]} SET search_path = public"
+            "; on the old server, set the calling function's search path to the schemas that it uses, for "
+            f"example: ALTER FUNCTION {called[1]} SET search_path = public"
         )
     return why

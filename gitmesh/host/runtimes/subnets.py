@@ -52,7 +52,7 @@ def free(hosts: Iterable[str], taken: Iterable[IPv4Network]) -> IPv4Network:
     for subnet in (each for spare in _SPARE for each in spare.subnets(new_prefix=24)):
         if not any(map(subnet.overlaps, avoided)):
             return subnet
-    raise ContainerError("no private addresses are left for its network")
+    raise ContainerError("no private subnet is left for the service's network")
 
 
 def _addresses(hosts: Iterable[str]) -> Iterator[IPv4Address]:

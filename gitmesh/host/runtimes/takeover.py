@@ -36,7 +36,7 @@ def allow_takeover(root: RootDir, running: Collection[RunningContainer], names: 
         if not found:
             others = ", ".join(sorted(each.name for each in running if not each.is_of_gitmesh))
             raise UnknownContainerError(
-                f"no container of others that runs here is called {name}; there are: {others or 'none'}"
+                f"no running unmanaged container is named {name}; running: {others or 'none'}"
             )
         takeovers |= {each.id: each.engine for each in found}
     save_takeovers(root, takeovers)
