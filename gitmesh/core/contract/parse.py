@@ -96,7 +96,9 @@ class _ContractParser:
     def _check_schema(self, keys: tuple[str, str], schema: Mapping[str, Json]) -> None:
         for where, message in check_schema(schema):
             self.refuse(
-                (*keys, *where), f"`{keys[1]}`: {message}", "write it in the contracts' schema language"
+                (*keys, *where),
+                f"`{keys[1]}`: {message}",
+                "use the JSON Schema subset that contracts support",
             )
 
     def _pattern(self, name: str, text: str) -> tuple[str | FieldName, ...]:
@@ -110,7 +112,7 @@ class _ContractParser:
         if any(isinstance(each, str) and ("{" in each or "}" in each) for each in pieces):
             self.refuse(
                 ("fields", name, "derived"),
-                f"`{name}`: a brace that opens or closes nothing",
+                f"`{name}` has an unmatched brace",
                 "write `{field}`, with a field or an ask of this contract between the braces",
             )
         return tuple(each for each in pieces if each != "")
@@ -131,15 +133,20 @@ class _ContractParser:
         for name in contract.asks:
             if name in OPTIONS:
                 self.refuse(
-                    ("asks", name), f"`{name}` is an option of every requirement", "give it another name"
+                    ("asks", name), f"`{name}` is reserved for a requirement option", "rename the ask"
                 )
             if name in contract.fields:
-                self.refuse(("asks", name), f"`{name}` is a field too", "give one of the two another name")
+                self.refuse(
+                    ("asks", name), f"`{name}` is both an ask and a field", "rename the ask or the field"
+                )
         for number, name in enumerate(contract.unique):
             if name not in contract.asks:
                 known = ", ".join(contract.asks) or "none"
                 self.refuse(
-                    ("unique", number), f"`{name}` is none of its asks", f"the asks are: {known}", name
+                    ("unique", number),
+                    f"`unique` lists `{name}`, which is not defined under `asks`",
+                    f"the asks are: {known}",
+                    name,
                 )
 
     def _check_defaults(self, contract: Contract) -> None:
@@ -149,8 +156,8 @@ class _ContractParser:
                 if wrong is not None:
                     self.refuse(
                         ("asks", name, "default"),
-                        f"`{name}`: its default does not fit: {wrong}",
-                        "give a default that fits, or none",
+                        f"the default of `{name}` is invalid: {wrong}",
+                        "set a valid default, or remove `default`",
                     )
 
     def _faulty(self, *keys: str) -> bool:
@@ -161,7 +168,11 @@ class _ContractParser:
         for name, field in contract.fields.items():
             if field.derived is None:
                 if field.form is not None and not field.secret:
-                    self.refuse(("fields", name, "form"), f"`{name}` is no secret", "remove `form`")
+                    self.refuse(
+                        ("fields", name, "form"),
+                        f"`{name}` has a `form` but is not a secret",
+                        "remove `form`",
+                    )
                 continue
             names = {each.name for each in field.derived if isinstance(each, FieldName)}
             graph[name] = names
@@ -169,8 +180,8 @@ class _ContractParser:
         if path := find_cycle(graph):
             self.refuse(
                 ("fields", path[0], "derived"),
-                f"each is derived from the next: {' -> '.join(path)}",
-                "derive one of them from something else",
+                f"derived fields form a cycle: {' -> '.join(path)}",
+                "derive one of these fields from a value outside the cycle",
             )
 
     def _check_reads(self, contract: Contract, name: str, names: set[str]) -> None:
@@ -179,19 +190,24 @@ class _ContractParser:
             if read not in contract.fields and read not in contract.asks:
                 known = ", ".join([*contract.fields, *contract.asks])
                 self.refuse(
-                    keys, f"`{name}` reads what is no field or ask of it", f"it may read: {known}", read
+                    keys,
+                    f"`{name}` refers to a name that is not a field or an ask of the contract",
+                    f"use one of: {known}",
+                    read,
                 )
                 continue
             schema = (contract.fields.get(read) or contract.asks[read]).schema
             if schema.get("type") in ("array", "object", "null"):
                 self.refuse(
-                    keys, f"`{name}` reads `{read}`, which is no text", "read text, integers, true or false"
+                    keys,
+                    f"`{name}` refers to `{read}`, which cannot be converted to text",
+                    "refer only to text, integers and booleans",
                 )
             if read in contract.fields and contract.fields[read].secret and not contract.fields[name].secret:
                 self.refuse(
                     keys,
-                    f"`{name}` reads the secret `{read}` and is none itself",
-                    f"say `secret: true` of `{name}`",
+                    f"`{name}` is derived from the secret `{read}` but is not marked as a secret",
+                    f"set `secret: true` for `{name}`",
                 )
 
     def _check_hashed(self, contract: Contract) -> None:
@@ -202,13 +218,21 @@ class _ContractParser:
             if not self._faulty("fields", name) and not hash_fits(field.schema, field.hashed[1]):
                 self.refuse(
                     ("fields", name),
-                    f"`{name}`: no hash by {field.hashed[1]} fits its schema",
-                    f"say `type: string`; the vault makes them such as {EXAMPLES[field.hashed[1]]}",
+                    f"the schema of `{name}` does not allow {field.hashed[1]} hashes",
+                    f"set `type: string`; the vault generates hashes such as {EXAMPLES[field.hashed[1]]}",
                 )
             if field.form is not None:
-                self.refuse(("fields", name, "form"), f"`{name}` is a hash", "remove `form`")
+                self.refuse(
+                    ("fields", name, "form"),
+                    f"`{name}` is a hash, so it cannot have a `form`",
+                    "remove `form`",
+                )
             if field.derived is not None:
-                self.refuse(("fields", name), f"`{name}` is both derived and hashed", "leave one of the two")
+                self.refuse(
+                    ("fields", name),
+                    f"`{name}` is both derived and hashed",
+                    "remove either `derived` or `hashed`",
+                )
 
     def _check_hash_of(self, contract: Contract, name: str, of: str) -> None:
         credential = contract.credential
@@ -218,8 +242,8 @@ class _ContractParser:
         here = f"`credential: {{secret: {of}, by: vault, …}}`"
         self.refuse(
             ("fields", name, "hashed"),
-            f"`{name}` is a hash of `{of}`, which is no secret that the vault makes",
-            f"hash `{secret}`" if secret else f"let it be what the vault makes, {here}",
+            f"`{name}` is a hash of `{of}`, which is not a secret that the vault generates",
+            f"hash `{secret}`" if secret else f"have the vault generate the secret with {here}",
             "" if of in contract.fields else of,
         )
 
@@ -240,8 +264,9 @@ class _ContractParser:
             if not can_be_generated(field.schema, field.form or "alnum"):
                 self.refuse(
                     ("fields", credential.secret),
-                    f"the vault can make no `{credential.secret}`: its form does not meet its schema",
-                    "give another `form`, or a pattern that it meets",
+                    f"the vault cannot generate `{credential.secret}` because its `form` does not satisfy "
+                    "its schema",
+                    "change `form` or the pattern so that they agree",
                 )
 
     def _check_secret(self, contract: Contract) -> None:
@@ -251,8 +276,9 @@ class _ContractParser:
         if not fits or credential is None or (credential.secret, credential.by) != ("value", "vault"):
             self.refuse(
                 ("fields",),
-                "the contract `secret` has one field, the secret `value`, made by the vault",
-                "take it as gitmesh ships it",
+                "the contract `secret` must have exactly one field, the secret `value`, generated by the "
+                "vault",
+                "restore the contract that ships with gitmesh",
             )
 
 
@@ -269,13 +295,13 @@ def _hashable(fields: Mapping[str, Field]) -> dict[str, Field]:
 def _credential_fault(contract: Contract, part: str, name: str) -> str | None:
     field = contract.fields.get(name)
     if field is None:
-        return "is none of its fields"
+        return "is not a field of the contract"
     if field.derived is not None or field.hashed is not None:
-        return "has another source: a credential is neither derived nor hashed"
+        return "is part of the credential, so it cannot be derived or hashed"
     if part == "secret" and not field.secret:
-        return "is no secret: say `secret: true` of it"
+        return "is the credential's secret, so it needs `secret: true`"
     if part == "login" and field.secret:
-        return "is a secret; a login is none"
+        return "is the credential's login, so it cannot be a secret"
     return None
 
 

@@ -96,9 +96,15 @@ class _PatternParser:
         low, high = _bounds(match)
         if high is None or high > 1:
             if part.varies or part.empty:
-                raise PatternError("repeats what itself repeats or can be empty, which can take for ever")
+                raise PatternError(
+                    "repeats a group that itself repeats or can be empty, which can make matching "
+                    "extremely slow"
+                )
             if alike:
-                raise PatternError("repeats alternatives that can begin alike, which can take for ever")
+                raise PatternError(
+                    "repeats alternatives that can start with the same character, which can make matching "
+                    "extremely slow"
+                )
         if low != high:
             ways = 32 if high is None or high - low > _OPEN else high - low + 1
             self._add(part.first, ways)
@@ -108,7 +114,9 @@ class _PatternParser:
         self.run.append((characters, ways))
         for each in characters:
             if prod(many for chars, many in self.run if each in chars) > _MOST_WAYS:
-                raise PatternError("has many repeats of the same characters in a row, which can take long")
+                raise PatternError(
+                    "has too many consecutive repeats of the same characters, which can make matching slow"
+                )
 
     def atom(self, depth: int) -> tuple[_Part, bool]:
         character = self.pattern[self.position]
@@ -125,7 +133,7 @@ class _PatternParser:
 
     def _single(self, character: str) -> str:
         if character == "[":
-            return self._expect(_CLASS, "has a `[` without its `]`")
+            return self._expect(_CLASS, "has an unmatched `[`")
         if character == "\\":
             return self._expect(_ESCAPE, "uses an escape or a backreference that contracts do not allow")
         return character
@@ -140,7 +148,7 @@ class _PatternParser:
         at_end = self.position == len(self.pattern) - 1
         if (character == "^" and self.position > 0) or (character == "$" and not at_end):
             raise PatternError(
-                f"has a `{character}` in its middle; it is held against the whole value anyway"
+                f"has a `{character}` in the middle, but patterns always match the whole value"
             )
         self.position += 1
         return _Part(), False
@@ -151,7 +159,7 @@ class _PatternParser:
             raise PatternError("uses a look-around, a flag or a named group")
         part, alike = self.alternatives(depth + 1)
         if not self._take(")"):
-            raise PatternError("has a `(` without its `)`")
+            raise PatternError("has an unmatched `(`")
         return part, alike
 
     def _take(self, character: str) -> bool:
@@ -174,16 +182,16 @@ def pattern_problem(pattern: str) -> str | None:
     if len(pattern) > LONGEST_PATTERN:
         return f"has more than {LONGEST_PATTERN} characters"
     if not _LINE.fullmatch(pattern):
-        return "is empty, or not one line of text"
+        return "is empty or is not a single line of text"
     reading = _PatternParser(pattern)
     try:
         compile_pattern(pattern)
         reading.alternatives(0)
     except (re.error, OverflowError):
-        return "is no regular expression"
+        return "is not a valid regular expression"
     except PatternError as bad:
         return str(bad)
-    return "has a `)` without its `(`" if reading.position < len(pattern) else None
+    return "has an unmatched `)`" if reading.position < len(pattern) else None
 
 
 @lru_cache(maxsize=1024)

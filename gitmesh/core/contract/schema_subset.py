@@ -72,19 +72,19 @@ def _schema_faults(schema: Json, at: Keys) -> Iterator[tuple[Keys, str]]:
             yield from _keyword_faults(keyword, value, here)
             yield from _misplaced(schema, keyword, here)
         elif _has_float(value):
-            yield here, "a number with a point; write it as quoted text"
+            yield here, "decimal numbers must be written as quoted text"
     for least, most in LEAST.items():
         if _is_count(schema.get(least)) and _is_count(schema.get(most)) and schema[least] > schema[most]:
-            yield (*at, least), f"`{least}` is more than `{most}`"
+            yield (*at, least), f"`{least}` is greater than `{most}`"
 
 
 def _unknown(keyword: str) -> str:
     if keyword in ("$ref", "$dynamicRef"):
-        return "a schema is written out here; it refers to no other"
+        return "references to other schemas are not supported"
     near = nearest(keyword, KEYWORDS)
-    meant = f"; did you mean `{near}`?" if near else f"; there are {', '.join(KEYWORDS)}"
+    meant = f"; did you mean `{near}`?" if near else f"; supported keywords: {', '.join(KEYWORDS)}"
     name = f"`{keyword}`" if SHOWN.fullmatch(keyword) else "this"
-    return f"{name} is no keyword of a contract's schema{meant}"
+    return f"{name} is not a supported schema keyword{meant}"
 
 
 def _keyword_faults(keyword: str, value: Json, at: Keys) -> Iterator[tuple[Keys, str]]:
@@ -95,7 +95,7 @@ def _keyword_faults(keyword: str, value: Json, at: Keys) -> Iterator[tuple[Keys,
     elif keyword in ("enum", "const"):
         yield from _value_faults(keyword, value, at)
     elif keyword == "pattern":
-        wrong = pattern_problem(value) if isinstance(value, str) else "is no text"
+        wrong = pattern_problem(value) if isinstance(value, str) else "is not text"
         if wrong is not None:
             yield at, f"the pattern {wrong}"
     elif keyword == "format":
@@ -122,7 +122,7 @@ def _value_faults(keyword: str, value: Json, at: Keys) -> Iterator[tuple[Keys, s
     if keyword == "enum" and (not isinstance(value, list) or not value):
         yield at, "expected a list of at least one value"
     elif _has_float(value):
-        yield at, "a number with a point; write it as quoted text"
+        yield at, "decimal numbers must be written as quoted text"
 
 
 def _properties_faults(value: Json, at: Keys) -> Iterator[tuple[Keys, str]]:
@@ -136,7 +136,7 @@ def _properties_faults(value: Json, at: Keys) -> Iterator[tuple[Keys, str]]:
 def _misplaced(schema: Mapping[str, Json], keyword: str, at: Keys) -> Iterator[tuple[Keys, str]]:
     kind, meant = schema.get("type"), SPEAKS_OF.get(keyword)
     if isinstance(kind, str) and kind in TYPES and meant is not None and kind != meant:
-        yield at, f"`{keyword}` says nothing of `type: {kind}`"
+        yield at, f"`{keyword}` does not apply to `type: {kind}`"
 
 
 def _is_count(value: Json) -> bool:

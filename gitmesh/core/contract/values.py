@@ -59,7 +59,7 @@ def check_value(schema: Schema, value: Json) -> str | None:
         case Mapping():
             return _wrong_map(schema, value)
         case _:
-            return "a number with a point; write it as quoted text"
+            return "decimal numbers must be written as quoted text"
 
 
 def _type_of(value: Json) -> str:
@@ -102,7 +102,7 @@ def _shown(value: Json) -> str:
 def _wrong_text(schema: Schema, value: str) -> str | None:
     many = schema.get("lines") == "many"
     if not value.isprintable() and re.search(_CONTROL_BUT_LINES if many else _CONTROL, value):
-        return "holds a control character" + ("" if many else " or more than one line")
+        return "contains a control character" + ("" if many else " or more than one line")
     if len(value) < schema.get("minLength", 0):
         return f"shorter than {schema['minLength']} characters"
     if "maxLength" in schema and len(value) > schema["maxLength"]:
@@ -114,7 +114,7 @@ def _wrong_text(schema: Schema, value: str) -> str | None:
             return f"expected {wanted}; {STRAY}" if stray else f"expected {wanted}"
     if "pattern" in schema:
         if len(value) > LONGEST_MATCHED:
-            return f"longer than {LONGEST_MATCHED} characters, the most that a pattern is held against"
+            return f"longer than {LONGEST_MATCHED} characters, the limit for values that must match a pattern"
         if not compile_pattern(schema["pattern"]).fullmatch(value):
             return f"does not match the pattern {schema['pattern']}"
     return None
@@ -146,7 +146,7 @@ def _wrong_list(schema: Schema, value: Sequence[Json]) -> str | None:
         if wrong is not None:
             return f"item {number}: {wrong}"
         if schema.get("uniqueItems") and any(_equal(each, other) for other in value[: number - 1]):
-            return f"item {number} stands there already"
+            return f"item {number} is a duplicate"
     return None
 
 
@@ -156,15 +156,15 @@ def _wrong_map(schema: Schema, value: Mapping[str, Json]) -> str | None:
         return wrong
     for name in schema.get("required", ()):
         if name not in value:
-            return f"lacks `{name}`"
+            return f"the key `{name}` is missing"
     properties, others = schema.get("properties", {}), schema.get("additionalProperties", True)
     for name, each in value.items():
-        shown = f"`{name}`" if SHOWN.fullmatch(name) else "a name in it"
+        shown = f"`{name}`" if SHOWN.fullmatch(name) else "a key"
         wrong = check_value(schema.get("propertyNames", {}), name)
         if wrong is not None:
-            return f"the name {shown} {wrong}" if shown.startswith("`") else f"{shown} {wrong}"
+            return f"invalid key {shown}: {wrong}" if shown.startswith("`") else f"invalid key: {wrong}"
         if name not in properties and others is False:
-            return f"{shown} is not among {', '.join(properties) or 'its names: it has none'}"
+            return f"{shown} is not one of the allowed keys ({', '.join(properties) or 'none'})"
         wrong = check_value(properties.get(name, {} if isinstance(others, bool) else others), each)
         if wrong is not None:
             return f"{shown}: {wrong}"
@@ -230,14 +230,14 @@ def _both(keyword: str, base: Json, value: Json) -> Json:
     if keyword in combine:
         return combine[keyword](base, value)
     if not _equal(base, value) and not (keyword == "uniqueItems" and value is True):
-        raise _WideningError(f"the contract says another `{keyword}`: {_shown(base)}")
+        raise _WideningError(f"the contract sets a different `{keyword}`: {_shown(base)}")
     return value
 
 
 def _bound(keyword: str, base: int, value: int) -> int:
     loosens = value < base if keyword in LEAST else value > base
     if loosens:
-        raise _WideningError(f"`{keyword}: {value}` loosens the contract, which says {base}")
+        raise _WideningError(f"`{keyword}: {value}` is less strict than the contract's limit of {base}")
     return value
 
 
@@ -251,7 +251,7 @@ def _both_types(base: Json, value: Json) -> Json:
 def _both_enums(base: list[Json], value: list[Json]) -> list[Json]:
     if not all(any(_equal(each, one) for one in base) for each in value):
         raise _WideningError(
-            f"`enum` names what the contract does not allow; it allows {', '.join(map(_shown, base))}"
+            f"`enum` lists a value that the contract does not allow (allowed: {', '.join(map(_shown, base))})"
         )
     return value
 
@@ -280,7 +280,7 @@ def _both_others(base: Json, value: Json) -> Json:
     if base is True or value is False:
         return value
     if base is False or value is True:
-        raise _WideningError("`additionalProperties` loosens the contract")
+        raise _WideningError("`additionalProperties` is less strict than the contract")
     return _narrowed_part("additionalProperties", base, value)
 
 
@@ -288,14 +288,14 @@ def _refuse_new_properties(base: Schema, narrowing: Schema) -> None:
     if base.get("additionalProperties") is False:
         for name in narrowing.get("properties", {}):
             if name not in base.get("properties", {}):
-                raise _WideningError(f"`{name}` is none of the contract's properties")
+                raise _WideningError(f"`{name}` is not one of the contract's properties")
 
 
 def _refuse_misplaced(result: Schema, narrowing: Schema) -> None:
     kind = result.get("type")
     for keyword in narrowing:
         if isinstance(kind, str) and SPEAKS_OF.get(keyword, kind) != kind:
-            raise _WideningError(f"`{keyword}` says nothing of the contract's `type: {kind}`")
+            raise _WideningError(f"`{keyword}` does not apply to the contract's `type: {kind}`")
 
 
 def _refuse_empty(result: Schema) -> None:
@@ -303,13 +303,14 @@ def _refuse_empty(result: Schema) -> None:
     for least, most in LEAST.items():
         if least in result and most in result and result[least] > result[most]:
             raise _WideningError(
-                f"nothing fits both: `{least}` would be {result[least]}, `{most}` {result[most]}"
+                f"no value satisfies both schemas: `{least}` would be {result[least]} and `{most}` would be "
+                f"{result[most]}"
             )
     rest = {keyword: value for keyword, value in result.items() if keyword not in ("enum", "const")}
     if "const" in result and check_value(result, result["const"]) is not None:
-        raise _WideningError("nothing fits both: the only value of `const` is not allowed")
+        raise _WideningError("no value satisfies both schemas: the value of `const` is not allowed")
     if "enum" in result and all(check_value(rest, each) is not None for each in result["enum"]):
-        raise _WideningError("nothing fits both: no value of `enum` is left")
+        raise _WideningError("no value satisfies both schemas: every value of `enum` is excluded")
     _refuse_empty_map(result)
     _refuse_empty_list(result)
 
@@ -319,14 +320,14 @@ def _refuse_empty_map(result: Schema) -> None:
     closed = result.get("additionalProperties") is False
     for name in required:
         if closed and name not in names:
-            raise _WideningError(f"nothing fits both: `{name}` is required, and may not be there")
+            raise _WideningError(f"no value satisfies both schemas: `{name}` is required but not allowed")
     if len(set(required)) > result.get("maxProperties", len(required)):
         raise _WideningError(
-            f"nothing fits both: {len(set(required))} names are required, and fewer may be there"
+            f"no value satisfies both schemas: the {len(set(required))} required keys exceed `maxProperties`"
         )
     if closed and result.get("minProperties", 0) > len(names):
         raise _WideningError(
-            f"nothing fits both: `minProperties` is more than the {len(names)} names there may be"
+            f"no value satisfies both schemas: `minProperties` exceeds the {len(names)} allowed keys"
         )
 
 
@@ -334,7 +335,7 @@ def _refuse_empty_list(result: Schema) -> None:
     choices = result.get("items", {}).get("enum")
     if result.get("uniqueItems") and choices is not None and result.get("minItems", 0) > len(choices):
         raise _WideningError(
-            f"nothing fits both: `minItems` is more than the {len(choices)} items there may be"
+            f"no value satisfies both schemas: `minItems` exceeds the {len(choices)} allowed items"
         )
 
 

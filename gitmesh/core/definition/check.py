@@ -66,7 +66,7 @@ def _check_seats(checker: ModuleChecker) -> None:
             checker.refuse(
                 Code.SEAT_UNKNOWN,
                 "",
-                f"`{seat}` is no seat of this mesh",
+                f"the mesh has no seat `{seat}`",
                 at,
                 suggest(seat, checker.seats, "seat"),
                 root=f"{module.name} holds {nearest(seat, checker.seats) or seat}",
@@ -77,7 +77,7 @@ def _check_seats(checker: ModuleChecker) -> None:
             checker.refuse(
                 Code.PROVIDES_MISMATCH,
                 "",
-                f"its seat `{seat}` delivers `{delivers}`, which the module does not provide",
+                f"the seat `{seat}` delivers `{delivers}`, which the module does not provide",
                 at,
                 f"provide `{delivers}`, or remove the seat",
                 root=f"{module.name} provides {delivers}",
@@ -91,16 +91,16 @@ def _check_seat(checker: ModuleChecker, requirement: Requirement) -> None:
         return
     delivering = [name for name, contract in checker.seats.items() if contract == requirement.contract]
     answer = drop_fix(
-        f"leave `seat` out, or name: {', '.join(delivering)}" if delivering else "leave `seat` out"
+        f"remove `seat`, or use one of: {', '.join(delivering)}" if delivering else "remove `seat`"
     )
     if requirement.contract == "secret" and seat != VAULT:
-        message = f"a secret is always answered by the holder of `{VAULT}`"
-        checker.refuse(Code.SECRET_RESERVED, requirement.name, message, at, drop_fix("leave `seat` out"))
+        message = f"secrets are always provided by the holder of `{VAULT}`"
+        checker.refuse(Code.SECRET_RESERVED, requirement.name, message, at, drop_fix("remove `seat`"))
     elif seat not in checker.seats:
-        message = f"`{seat}` is no seat of this mesh"
+        message = f"the mesh has no seat `{seat}`"
         checker.refuse(Code.SEAT_UNKNOWN, requirement.name, message, at, answer)
     elif checker.seats[seat] is None:
-        message = f"`{seat}` is a foundation seat, which delivers nothing"
+        message = f"`{seat}` is a foundation seat, which delivers no contract"
         checker.refuse(Code.SEAT_FOUNDATION, requirement.name, message, at, answer)
     elif checker.seats[seat] != requirement.contract:
         message = f"`{seat}` delivers `{checker.seats[seat]}`, not `{requirement.contract}`"
@@ -147,7 +147,7 @@ def _check_operator(checker: ModuleChecker, requirement: Requirement) -> None:
             requirement.name,
             message,
             requirement.at.child("operator", *keys).of_value(),
-            "write it in the contracts' schema language",
+            "use the JSON Schema subset that contracts support",
         )
     if requirement.has_default and not faults:
         wrong = check_value(schema, requirement.default)
@@ -155,9 +155,9 @@ def _check_operator(checker: ModuleChecker, requirement: Requirement) -> None:
             checker.refuse(
                 Code.VALUE_TYPE,
                 requirement.name,
-                f"its default does not fit: {wrong}",
+                f"the default is invalid: {wrong}",
                 requirement.at.child("default").of_value(),
-                "give a default that fits, or none",
+                "set a valid default, or remove `default`",
             )
 
 
@@ -166,13 +166,17 @@ def _check_asks(checker: ModuleChecker, requirement: Requirement, contract: Cont
     for name, tree in requirement.asks.items():
         ask = contract.asks.get(name)
         if ask is None or ask.from_operator:
-            only = "only an assignment's `values` may say it" if ask else f"`{contract.name}` has no such ask"
+            only = (
+                "it can only be set in an assignment's `values`"
+                if ask
+                else f"the contract `{contract.name}` has no such ask"
+            )
             checker.refuse(
                 Code.ASK_UNKNOWN,
                 f"{requirement.name}.{name}",
-                f"`{name}` is nothing that a module may ask: {only}",
+                f"a module cannot set `{name}`: {only}",
                 requirement.at.child(name),
-                f"leave it out; an assignment says `values: {{{requirement.name}.{name}: …}}`"
+                f"remove it, and set `values: {{{requirement.name}.{name}: …}}` in the assignment"
                 if ask
                 else _nearest_option(name, may) or suggest(name, may, "ask"),
                 related=(
@@ -189,12 +193,12 @@ def _check_asks(checker: ModuleChecker, requirement: Requirement, contract: Cont
             checker.refuse(
                 Code.ASK_MISSING,
                 f"{requirement.name}.{name}",
-                f"`{contract.name}` has to be asked with `{name}`",
+                f"the contract `{contract.name}` requires a value for `{name}`",
                 requirement.at,
                 fill_fix(
-                    f"say `{name}:` beside `module: {contract.name}`", ask.schema, requirement.at.child(name)
+                    f"add `{name}:` next to `module: {contract.name}`", ask.schema, requirement.at.child(name)
                 ),
-                related=(RelatedPlace(contract.at.child("asks", name), "asked for here"),),
+                related=(RelatedPlace(contract.at.child("asks", name), "the ask is defined here"),),
             )
 
 
@@ -227,16 +231,16 @@ def _check_ask(
     wrong = check_value(ask.schema, value)
     if wrong is None and contract.name == "secret" and (name, value) == ("form", "text"):
         handed = plain(requirement.asks.get("source", ())) == "operator"
-        wrong = None if handed else "`text` is for a secret that an operator hands over"
+        wrong = None if handed else "`form: text` is only allowed for secrets that an operator supplies"
     if wrong is not None:
         checker.refuse(
             Code.ASK_TYPE,
             f"{requirement.name}.{name}",
             wrong,
             requirement.at.child(name).of_value(),
-            f"ask for something that `{contract.name}` allows",
-            *([drop_fix("or leave it out")] if ask.has_default else []),
-            related=(RelatedPlace(contract.at.child("asks", name), "its type is said here"),),
+            f"use a value that the contract `{contract.name}` allows",
+            *([drop_fix("or remove it")] if ask.has_default else []),
+            related=(RelatedPlace(contract.at.child("asks", name), "the type is defined here"),),
         )
 
 
@@ -249,22 +253,22 @@ def _check_narrow(checker: ModuleChecker, requirement: Requirement, contract: Co
             checker.refuse(
                 Code.REFERENCE_UNKNOWN,
                 f"{requirement.name}.{name}",
-                f"`{name}` is no field of `{contract.name}`",
+                f"`{name}` is not a field of `{contract.name}`",
                 at,
                 suggest(name, contract.fields, "field"),
             )
             continue
         schema, wrong = narrow(field.schema, narrowing)
         if wrong is None and not can_be_met(requirement, contract, name, schema):
-            wrong = "the vault can make no such value: its form does not meet it"
+            wrong = "the vault cannot generate a matching value with this secret's `form`"
         if wrong is not None:
             checker.refuse(
                 Code.NARROW_LOOSENS,
                 f"{requirement.name}.{name}",
                 wrong,
                 at.of_value(),
-                drop_fix("ask for what the contract allows, or for less"),
-                related=(RelatedPlace(contract.at.child("fields", name), "the contract says this"),),
+                drop_fix("use a schema that is at least as strict as the contract's"),
+                related=(RelatedPlace(contract.at.child("fields", name), "the contract's schema"),),
             )
 
 
@@ -277,9 +281,9 @@ def _check_options(checker: ModuleChecker, requirement: Requirement, contract: C
             checker.refuse(
                 Code.ASK_UNKNOWN,
                 f"{requirement.name}.{option}",
-                f"`{option}` speaks of a secret, and `{contract.name}` has none",
+                f"`{option}` only applies to secrets, and the contract `{contract.name}` has no secret",
                 requirement.at.child(option),
-                f"leave `{option}` out",
+                f"remove `{option}`",
             )
 
 
@@ -294,11 +298,11 @@ def _check_applied(checker: ModuleChecker, requirement: Requirement) -> None:
         checker.refuse(
             Code.ASK_TYPE,
             f"{requirement.name}.takes",
-            "`takes: apply` is for what a provisioner logs in with, and none of the module's names this",
+            "`takes: apply` is only allowed for the `admin` secret of one of the module's provisioners",
             requirement.at.child("takes").of_value(),
-            f"name it, `provisioner: {{admin: {requirement.name}, …}}`",
+            f"set `provisioner: {{admin: {requirement.name}, …}}`",
             Fix(
-                "or say how the software takes a new value: `start`, `first-start` or `never`",
+                "or specify when the software accepts a new value: `start`, `first-start` or `never`",
                 edits=(Respell("apply", "<TAKES>"),),
                 types={"<TAKES>": {"enum": ["start", "first-start", "never"]}},
             ),
@@ -313,22 +317,18 @@ def _check_words(checker: ModuleChecker) -> None:
             continue
         first = seen.setdefault((requirement.contract, requirement.as_word), requirement)
         if first is not requirement:
-            same = (
-                f"with the word `{requirement.as_word}`"
-                if requirement.as_word
-                else "without a word of its own"
-            )
+            same = f"both set `as: {requirement.as_word}`" if requirement.as_word else "both omit `as`"
             word = requirement.name.replace("-", "")[:18]
             checker.refuse(
                 Code.AS_NEEDED,
                 requirement.name,
-                f"another requirement of `{requirement.contract}` {same}",
+                f"two requirements of `{requirement.contract}` {same}",
                 requirement.at,
                 Fix(
-                    f"say `as: WORD` here, such as `as: {word}`",
+                    f"set a unique `as` here, such as `as: {word}`",
                     edits=(Put(requirement.at.child("as"), word),),
                 ),
-                related=(RelatedPlace(first.at, "the other one"),),
+                related=(RelatedPlace(first.at, "the other requirement"),),
             )
 
 
@@ -342,13 +342,17 @@ def _check_earlier_names(checker: ModuleChecker) -> None:
             continue
         other = requires.get(was) or became.setdefault(was, requirement)
         if other is not requirement or was == requirement.name:
-            why = "the module still requires it" if was in requires else f"it became `{other.name}`"
+            why = (
+                "the module still requires it"
+                if was in requires
+                else f"it was already renamed to `{other.name}`"
+            )
             checker.refuse(
                 Code.RENAME_REFUSED,
                 requirement.name,
-                f"`{was}` can't have become `{requirement.name}`: {why}",
+                f"`{was}` cannot be the previous name of `{requirement.name}`: {why}",
                 requirement.at.child("was").of_value(),
-                drop_fix("name a requirement that is gone, or leave `was` out"),
+                drop_fix("set `was` to a requirement that was removed, or remove `was`"),
                 related=(RelatedPlace(other.at, "required here"),),
             )
 
@@ -366,9 +370,9 @@ def _check_circles(checker: ModuleChecker) -> None:
         checker.refuse(
             Code.CYCLE,
             name,
-            f"what each asks is read from the next: {' -> '.join(path)}",
+            f"the asks of these requirements refer to each other in a cycle: {' -> '.join(path)}",
             checker.module.requires[name].at,
-            "ask for something that is known without it",
+            "replace one reference with a value from outside the cycle",
         )
 
 
@@ -394,7 +398,7 @@ def _check_unused(checker: ModuleChecker) -> None:
             checker.refuse(
                 Code.REFERENCE_UNKNOWN,
                 name,
-                f"`unused` names `{name}`, which is no requirement",
+                f"`unused` lists `{name}`, which is not a requirement",
                 module.at.child("unused", name),
                 suggest(name, module.requires, "requirement"),
                 root=checker.lacks(name),
@@ -406,7 +410,7 @@ def _check_unused(checker: ModuleChecker) -> None:
                 checker.refuse(
                     Code.REFERENCE_UNKNOWN,
                     f"{name}.{field}",
-                    f"`unused` names `{field}`, which is no field of `{contract.name}`",
+                    f"`unused` lists `{field}`, which is not a field of `{contract.name}`",
                     module.at.child("unused", name, field),
                     suggest(field, contract.fields, "field"),
                 )

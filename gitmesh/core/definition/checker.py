@@ -80,7 +80,7 @@ def place_fix(assignment: Assignment, requirement: Requirement, text: str) -> Fi
 
 def address_fix(node: Node, text: str) -> Fix:
     """The answer to a node's address that can't stay."""
-    types = {"<ADDRESS>": {"type": "string", "description": "Its IP address in the private network."}}
+    types = {"<ADDRESS>": {"type": "string", "description": "The node's IP address in the private network."}}
     return Fix(text, edits=(Put(node.at.child("address"), "<ADDRESS>"),), types=types)
 
 
@@ -89,9 +89,9 @@ def suggest(name: str, known: Iterable[str], what: str, within: tuple[str, str] 
     before and behind it in a reference."""
     names = list(known)
     if not names:
-        return Fix(f"there is no {what} here")
+        return Fix(f"no {what} is available here")
     near = nearest(name, names)
     meant = f"did you mean `{near}`? " if near else ""
     shown = first_and_more([f"`{each}`" for each in names], 40)
     edits = (Respell(name.join(within), near.join(within)),) if near else ()
-    return Fix(f"{meant}there is: {shown}", edits=edits, is_spelling_guess=bool(near))
+    return Fix(f"{meant}available: {shown}", edits=edits, is_spelling_guess=bool(near))

@@ -40,10 +40,11 @@ def _without_sandbox(module: Module) -> Iterator[Flaw]:
             refusal = module_refusal(
                 module,
                 Code.HOST_PATH_EXPOSED,
-                f"with these arguments `{job.name}` deploys without its sandbox, and sees all of its node",
+                f"with these arguments, the job `{job.name}` deploys without a sandbox and can access the "
+                "whole node",
                 job.at.child("host"),
-                "give `gitmesh deploy` none but `--wait`, `--format` and `--restored`, written out",
-                "or give its service a sandbox of your own, by `systemctl edit`",
+                "pass only `--wait`, `--format` and `--restored` to `gitmesh deploy`, as literal arguments",
+                "or add your own sandbox to the job's service with `systemctl edit`",
             )
             yield Flaw(refusal, False)
 
@@ -58,13 +59,13 @@ def _ignored_words(module: Module, container: Container) -> Iterator[Flaw]:
     if script.startswith("-") or re.search(r"\$\{?[0-9@*]", script):
         return
     empty = _SHELL.fullmatch(script) is not None
-    lost = "that is a shell with nothing to do" if empty else "the words after it are ignored"
+    lost = "that argument is a shell without a script" if empty else "the remaining arguments are ignored"
     refusal = module_refusal(
         module,
         Code.COMMAND_IGNORED,
-        f"`{container.name}` begins with `sh -c`, which runs the next word alone: {lost}",
+        f"the command of `{container.name}` starts with `sh -c`, which runs only the next argument: {lost}",
         container.place("command" if container.command else "entrypoint"),
-        "give the shell its whole script as one word: `entrypoint: [sh, -c]` and `command: ['SCRIPT']`",
+        "pass the whole script as one argument: `entrypoint: [sh, -c]` and `command: ['SCRIPT']`",
     )
     yield Flaw(refusal, empty)
 
@@ -79,10 +80,10 @@ def _crlf(module: Module, source: str, path: str) -> Iterator[Flaw]:
         return
     file = f"{module.at.file.rpartition('/')[0]}/{source}"
     refusal = module_refusal(
-        module, Code.SCRIPT_CRLF, f"the lines of the script `{source}` end in CRLF", At(file)
+        module, Code.SCRIPT_CRLF, f"the script `{source}` has CRLF line endings", At(file)
     )
     command = rf"perl -pi -e 's/\r$//' {file}" if _NEEDS_NO_QUOTES.fullmatch(file) else None
-    answer = Fix("let them end in LF", command)
+    answer = Fix("convert the line endings to LF", command)
     started = any(path in (words[:2] if of_shell else words[:1]) for words in _commands(module))
     yield Flaw(replace(refusal, answers=(answer,)), started)
 

@@ -114,9 +114,9 @@ def _check_part(
             checker.refuse(
                 Code.SCHEMA,
                 name,
-                "below a directory or an access a mount names a plain path, without `.` and `..`",
+                "a mount's subpath must be a plain path below a directory or an access, without `.` or `..`",
                 here,
-                f"write `{mount.requirement}/folder`, or `{mount.requirement}` alone",
+                f"write `{mount.requirement}/folder` or just `{mount.requirement}`",
             )
     for number, each in enumerate(part.publish):
         _named(checker, name, each, place("publish", number), used, ("port",))
@@ -132,7 +132,7 @@ def _named(
         checker.refuse(
             Code.REFERENCE_UNKNOWN,
             name,
-            f"`{requirement}` is no requirement of a {what}",
+            f"the module has no {what} requirement `{requirement}`",
             at,
             suggest(requirement, checker.host_requirements(contracts), f"{what} requirement"),
             root=checker.lacks(requirement),
@@ -142,10 +142,10 @@ def _named(
         checker.refuse(
             Code.REFERENCE_OPTIONAL,
             name,
-            f"`{requirement}` is optional and named where it may not be there",
+            f"`{requirement}` is optional but is used unconditionally",
             at,
             drop_fix(
-                f"name it under `when: {{{requirement}: …}}`, or leave `optional` out",
+                f"move this under `when: {{{requirement}: …}}`, or remove `optional`",
                 found.at.child("optional"),
             ),
             related=(RelatedPlace(found.at, "optional here"),),
@@ -169,9 +169,9 @@ def _check_when(checker: ModuleChecker, name: str, used: str, at: At) -> None:
         checker.refuse(
             Code.REFERENCE_OPTIONAL,
             name,
-            f"`{used}` is not optional, so that this always holds",
+            f"`{used}` is not optional, so this `when` condition is always true",
             at,
-            "move it out of `when`, or say `optional: true` of the requirement",
+            "move these settings out of `when`, or set `optional: true` for the requirement",
             related=(RelatedPlace(requirement.at, "required here"),),
             root=f"{checker.module.name} has {used} optional",
         )
@@ -185,9 +185,9 @@ def _check_hostname(checker: ModuleChecker, container: Container, name: str) -> 
         checker.refuse(
             Code.SCHEMA,
             name,
-            "no host name: it has at most 63 characters, a-z, 0-9, `-`, `_` and `.`",
+            "a host name must have at most 63 characters, from a-z, 0-9, `-`, `_` and `.`",
             container.place("hostname").of_value(),
-            "leave it out, and the container is called by its own name",
+            "remove `hostname` to use the container's name",
         )
 
 
@@ -226,10 +226,10 @@ def _check_env_from(checker: ModuleChecker, container: Container, name: str) -> 
         checker.refuse(
             Code.REFERENCE_UNKNOWN,
             name,
-            f"`{container.env_from}` is no operator requirement whose value is a map of text",
+            f"`{container.env_from}` is not an operator requirement whose value is a map of text",
             container.place("env-from").of_value(),
             suggest(container.env_from, operators, "operator requirement"),
-            "its type is `{type: object, additionalProperties: {type: string}}`",
+            "give the requirement the type `{type: object, additionalProperties: {type: string}}`",
             root=checker.lacks(container.env_from),
         )
 
@@ -251,7 +251,7 @@ def _scalars(values: Json) -> bool:
 def _check_after(checker: ModuleChecker) -> None:
     containers = checker.module.containers
     graph = {name: list(each.plain.get("after", ())) for name, each in containers.items()}
-    drop = drop_fix("or leave it out")
+    drop = drop_fix("or remove it")
     for name, container in containers.items():
         for number, each in enumerate(graph[name]):
             if each not in containers:
@@ -265,9 +265,12 @@ def _check_after(checker: ModuleChecker) -> None:
         checker.refuse(
             Code.CYCLE,
             path[0],
-            f"each starts after the next: {' -> '.join(path)}",
+            f"the `after` settings form a cycle: {' -> '.join(path)}",
             at,
-            drop_fix("let one of them start first", at.child(graph[path[0]].index(path[1]))),
+            drop_fix(
+                "remove one `after` entry so that a container can start first",
+                at.child(graph[path[0]].index(path[1])),
+            ),
         )
 
 
@@ -288,11 +291,11 @@ def _check_paths(checker: ModuleChecker, container: Container, name: str, inside
                 checker.refuse(
                     Code.HOST_PATH_EXPOSED,
                     name,
-                    f"`{variable}` names a path that lies on no mount and in no file of the container",
+                    f"`{variable}` contains a path outside the container's mounts and files",
                     part.place(*keys, variable).of_value(),
-                    "mount something there, or give the file under `files`",
+                    "add a mount for the path, or define the file under `files`",
                     Fix(
-                        "if the image brings it along, list it under `image-paths`",
+                        "if the path is part of the image, list it under `image-paths`",
                         # Base64 may begin as a path does, and no secret is repeated (C10).
                         edits=(listed,) if inside is container and "".join(paths).islower() else (),
                         # What is written there goes with the container.
@@ -323,10 +326,11 @@ def _check_restart_on(checker: ModuleChecker) -> None:
             checker.refuse(
                 Code.REFERENCE_UNKNOWN,
                 "restart-on",
-                "no container of the module has this file: it is no secret of one, and in no mount",
+                "this path is not a file, a secret or part of a mount in any of the module's containers",
                 checker.module.at.child("restart-on", number),
-                "name a file under `files`, a variable's file under /run/secrets, or a file in a mount",
-                drop_fix("or leave it out"),
+                "use a file under `files`, an environment variable's file under /run/secrets, or a file in "
+                "a mount",
+                drop_fix("or remove it"),
             )
 
 
@@ -345,7 +349,7 @@ def check_upgrade(checker: ModuleChecker, container: Container) -> None:
             container.name,
             f"the image's tag `{tag}` does not begin with a version",
             container.place("upgrade"),
-            "take a tag that does, or say the image's version beside it, in the form `version: '17'`",
+            "use a tag that begins with a version, or specify the version, such as `version: '17'`",
         )
     elif upgrade.version is not None and not _tells(tag, upgrade.version):
         checker.refuse(
@@ -353,7 +357,7 @@ def check_upgrade(checker: ModuleChecker, container: Container) -> None:
             container.name,
             f"version {upgrade.version} is not in the image's tag `{tag}`",
             container.place("upgrade", "version").of_value(),
-            "say the one that the image has now",
+            "set `version` to the image's current version",
         )
 
 
@@ -376,6 +380,6 @@ def unpublished_upstreams(module: Module) -> Iterator[Refusal]:
     }
     for port in (module.requires[name] for name in sorted(led_to & module.requires.keys() - published)):
         if port.contract == "port" and "listens" in port.asks:
-            message = f"a route leads to `{port.name}`, and no container publishes it"
-            answer = f"say `publish: [{port.name}]` for the container that answers"
+            message = f"a route forwards to the port `{port.name}`, but no container publishes it"
+            answer = f"set `publish: [{port.name}]` for the container that listens on the port"
             yield module_refusal(module, Code.CONTAINER_UNKNOWN, message, port.at, answer)

@@ -38,10 +38,10 @@ def _check_once(checker: ModuleChecker, container: Container, name: str) -> None
                 checker.refuse(
                     Code.SCHEMA,
                     name,
-                    f"`{path}` is said under two `when`, which may both hold",
+                    f"`{path}` is defined under two `when` conditions that can both be true",
                     at,
-                    drop_fix("leave one of the two, or give it another path"),
-                    related=(RelatedPlace(there, "the other one"),),
+                    drop_fix("remove one definition, or change its path"),
+                    related=(RelatedPlace(there, "the other definition"),),
                 )
 
 
@@ -72,9 +72,9 @@ def _check_place(checker: ModuleChecker, name: str, path: Text, content: Content
         checker.refuse(
             Code.SCHEMA,
             name,
-            "a file lies inside a mount, where the host keeps its own",
+            "a file cannot be placed inside a mount, whose content belongs to the host",
             content.at,
-            f"give it a path that is not below `{inside}`",
+            f"use a path outside `{inside}`",
         )
 
 
@@ -94,7 +94,7 @@ def _check_format(checker: ModuleChecker, name: str, content: Content) -> None:
             name,
             fault,
             content.at.child(content.format, *keys),
-            "write another value there, or the file in another format, such as `text`",
+            "change the value, or use another file format, such as `text`",
         )
 
 
@@ -171,15 +171,15 @@ def _check_each(checker: ModuleChecker, name: str, path: Text, content: Content)
         checker.refuse(
             Code.SERVES_PLACEHOLDER,
             name,
-            "one file for each consumer, and all at one path",
+            "`each` creates one file per consumer, but all of them would have the same path",
             content.at,
-            "let the path say `${consumer:as}` or `${consumer:as:dns}`",
+            "include `${consumer:as}` or `${consumer:as:dns}` in the path",
         )
     elif "/" in with_placeholders(path).removeprefix(fixed(path)).removeprefix("/"):
         checker.refuse(
             Code.SERVES_PLACEHOLDER,
             name,
-            "the folder of the files for consumers is mounted whole, and here each has one of its own",
+            "the files of all consumers must be in one directory, because it is mounted as a whole",
             content.at,
-            "let only the last part of the path say `${consumer:as}`",
+            "use `${consumer:as}` only in the last component of the path",
         )

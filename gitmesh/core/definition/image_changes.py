@@ -48,8 +48,8 @@ def image_flaws(module: Module) -> Iterator[Flaw]:
 def _wrong_digest(module: Module, container: Container) -> Iterator[Flaw]:
     digest = container.image.partition("@sha256:")[2]
     if len(digest) >= _SHORT_ID and not re.fullmatch("[0-9a-f]{64}", digest):
-        message = "no registry knows this image: a digest is `sha256:` and 64 of 0-9 and a-f"
-        answer = Fix("have its registry tell it", "gitmesh image pin")
+        message = "the image digest must be `sha256:` followed by 64 characters from 0-9 and a-f"
+        answer = Fix("fetch the digest from the registry", "gitmesh image pin")
         at = container.place("image")
         yield Flaw(module_refusal(module, Code.IMAGE_DIFFERS, message, at, answer), sure=True)
 
@@ -59,11 +59,11 @@ def _dead_variables(module: Module, container: Container) -> Iterator[Flaw]:
     if version < _DEAD_SINCE[: len(version)]:
         return
     sure = version >= _DEAD_SINCE and not container.entrypoint and container in module.containers.values()
-    answer = "write it into the file that the software reads, in `files`"
+    answer = "move the setting to the software's configuration file, under `files`"
     for name, value in {**container.env, **container.env_file}.items():
         if name in _DEAD and value:
             at = container.place(*(("env",) if name in container.env else ("env-file", "env")), name)
-            message = f"{RABBITMQ} does not read `{name}` any more, and does not start with it"
+            message = f"{RABBITMQ} no longer supports `{name}` and does not start if it is set"
             yield Flaw(module_refusal(module, Code.IMAGE_DIFFERS, message, at, answer), sure)
 
 
@@ -75,11 +75,10 @@ def _moved_cluster(module: Module, container: Container) -> Iterator[Flaw]:
     refusal = module_refusal(
         module,
         Code.IMAGE_DIFFERS,
-        f"PostgreSQL's image has its data in {_OLD_DATA} up to version {_MOVED - 1} alone, and "
-        f"{f'this is {version[0]}' if version else 'its tag says none'}",
+        f"the PostgreSQL image stores its data in {_OLD_DATA} only up to version {_MOVED - 1}, and "
+        f"{f'this is version {version[0]}' if version else 'this tag has no version'}",
         container.place("mounts", _OLD_DATA),
-        f"say where it is, `PGDATA: {_OLD_DATA}` in `env`; the data of another major version has to be "
-        "upgraded first",
+        f"set `PGDATA: {_OLD_DATA}` in `env`; data from another major version must be upgraded first",
     )
     serves = not container.command or with_placeholders(container.command[0]).startswith(("postgres", "-"))
     yield Flaw(refusal, bool(version) and serves and not (container.entrypoint or container.env_from))

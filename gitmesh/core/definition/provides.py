@@ -41,9 +41,9 @@ def check_provides(checker: ModuleChecker) -> None:
             checker.refuse(
                 Code.SECRET_RESERVED,
                 provision.contract,
-                "`secret` is provided by what holds `mesh-vault`, and by nothing else",
+                "only the module that holds `mesh-vault` can provide `secret`",
                 provision.at,
-                drop_fix("remove it; a module that passes a secret on serves it in another contract"),
+                drop_fix("remove it, and use another contract to pass a secret to consumers"),
                 root=f"{checker.module.name} holds mesh-vault",
             )
         elif contract is not None:
@@ -85,7 +85,7 @@ def _check_fields(checker: ModuleChecker, provision: Provision, contract: Contra
                 fault,
                 provision.at.child(part, key),
                 suggest(name, _may_serve(contract), "field to serve or answer"),
-                drop_fix("or leave it out"),
+                drop_fix("or remove it"),
                 root="" if name in contract.fields else f"{contract.name} has {name}",
                 related=(RelatedPlace(contract.at.child("fields", name), "the contract"),),
             )
@@ -95,9 +95,9 @@ def _check_fields(checker: ModuleChecker, provision: Provision, contract: Contra
         checker.refuse(
             Code.PROVIDES_MISMATCH,
             f"provides.{contract.name}",
-            "it has `answers`, and no provisioner that would give them",
+            "`answers` is set, but there is no provisioner to return those fields",
             provision.at.child("answers"),
-            "add a `provisioner`, or serve the fields",
+            "add a `provisioner`, or define the fields under `serves`",
         )
 
 
@@ -111,25 +111,36 @@ def _check_credential(checker: ModuleChecker, provision: Provision, contract: Co
     with_login = [name for name, text in provision.serves.items() if _LOGIN in references(text)]
     if shared and references(provision.serves[credential.secret]):
         if not _of_own_secret(checker, provision.serves[credential.secret]):
-            fault = "the credential's secret is served, and from no secret of the module's own"
-            answer = "require one, `key: {module: secret}`, and serve `${key:value}`; or leave it to the mesh"
+            fault = (
+                "the credential's secret is served, but does not come from one of the module's own secrets"
+            )
+            answer = (
+                "require `key: {module: secret}` and serve `${key:value}`, or remove the field from `serves`"
+            )
             _mismatch(checker, provision, contract, credential.secret, fault, answer)
         elif _hashed(contract) and not _alone(checker, provision.serves[credential.secret]):
-            fault = f"`{_hashed(contract)[0]}` is a hash of it, and the vault hashes what it makes, as it is"
-            answer = "require it, `key: {module: secret}`, and serve `${key:value}` with nothing around it"
+            fault = (
+                f"`{_hashed(contract)[0]}` is a hash of this field, but the vault can only hash an "
+                "unmodified secret that it generates"
+            )
+            answer = "require `key: {module: secret}` and serve exactly `${key:value}`"
             _mismatch(checker, provision, contract, credential.secret, fault, answer)
         elif not _fits(checker, provision.serves[credential.secret], contract):
-            fault = f"the vault makes a secret here that is no `{credential.secret}` of `{contract.name}`"
-            answer = "require it with a `form` and a `length` that the contract allows"
+            fault = (
+                f"the generated secret would not be a valid `{credential.secret}` of the contract "
+                f"`{contract.name}`"
+            )
+            answer = "require the secret with a `form` and a `length` that the contract allows"
             _mismatch(checker, provision, contract, credential.secret, fault, answer)
         for name in with_login:
-            fault = f"`{name}` says a consumer's login, and all consumers have one credential"
-            answer = f"write the login out, or don't serve `{credential.secret}`"
+            fault = f"`{name}` uses a per-consumer login, but all consumers share one credential"
+            answer = f"use a fixed login, or remove `{credential.secret}` from `serves`"
             _mismatch(checker, provision, contract, name, fault, fill_fix(answer, _ONE_LOGIN))
     elif login is not None and login in provision.serves and login not in with_login and not shared:
-        fault = f"`{login}` is served without `${{consumer:login}}`, and each consumer has its own credential"
+        fault = f"`{login}` is served without `${{consumer:login}}`, but each consumer has its own credential"
         answer = (
-            f"write `${{consumer:login}}` in it, or serve `{credential.secret}` too: one credential for all"
+            f"include `${{consumer:login}}` in the value, or also serve `{credential.secret}` so that all "
+            "consumers share one credential"
         )
         _mismatch(checker, provision, contract, login, fault, fill_fix(answer, _OWN_LOGIN))
 
@@ -170,12 +181,12 @@ def _check_lacking(checker: ModuleChecker, provision: Provision, contract: Contr
     checker.refuse(
         Code.PROVIDES_MISMATCH,
         f"provides.{contract.name}" + ("" if several else f".{lacking[0]}"),
-        f"nothing says the {'fields' if several else 'field'} {named} of `{contract.name}`",
+        f"the module does not provide the {'fields' if several else 'field'} {named} of `{contract.name}`",
         provision.at,
         fill_fix(
-            f"serve {them}, `serves: {{{lacking[0]}: …}}`, or list {them} in `answers`, if only the backend "
-            f"knows {them}",
-            {"type": "string", "description": f"What a consumer gets as `{lacking[0]}`."},
+            f"define {them} with `serves: {{{lacking[0]}: …}}`, or list {them} in `answers` if only the "
+            f"backend knows {them}",
+            {"type": "string", "description": f"The value that a consumer receives as `{lacking[0]}`."},
             provision.at.child("serves", lacking[0]),
         ),
         related=tuple(
@@ -212,16 +223,16 @@ def _fault(provision: Provision, contract: Contract, part: str, name: str) -> st
     """What is wrong with serving or answering one field."""
     field = contract.fields.get(name)
     if field is None:
-        return f"`{name}` is no field of `{contract.name}`"
+        return f"`{name}` is not a field of `{contract.name}`"
     if field.derived is not None or field.hashed is not None:
         source = "derived" if field.derived is not None else "hashed by the vault"
-        return f"`{name}` has a source already: it is {source}"
+        return f"`{name}` already has a source: it is {source}"
     if part == "answers":
         if name in provision.serves:
-            return f"`{name}` has two sources: it is served too"
+            return f"`{name}` is in both `serves` and `answers`"
         credential = contract.credential
         if credential is not None and credential.by == "vault" and name == credential.secret:
-            return f"`{name}` has a source already: the vault makes it"
+            return f"`{name}` already has a source: the vault generates it"
         return None
     return _literal_fault(field, name, provision.serves[name])
 
@@ -232,13 +243,13 @@ def _literal_fault(field: Field, name: str, text: Text) -> str | None:
         return None
     literal = plain(text)
     if field.secret:
-        return f"`{name}` is a secret, and is written out here"
+        return f"`{name}` is a secret and cannot be a literal value"
     readings = (
         [literal, int(literal)] if literal.isascii() and literal.removeprefix("-").isdecimal() else [literal]
     )
     readings += [literal == "true"] if literal in ("true", "false") else []
     wrong = [check_value(field.schema, each) for each in readings]
-    return None if None in wrong else f"`{name}` is served as something it is not: {wrong[0]}"
+    return None if None in wrong else f"the value served for `{name}` is invalid: {wrong[0]}"
 
 
 def _lacking(provision: Provision, contract: Contract) -> list[str]:
@@ -260,7 +271,7 @@ def _check_accepts(checker: ModuleChecker, provision: Provision, contract: Contr
             checker.refuse(
                 Code.PROVIDES_MISMATCH,
                 f"provides.{contract.name}.{name}",
-                f"`{name}` is nothing that `{contract.name}` is asked",
+                f"`{name}` is not an ask of the contract `{contract.name}`",
                 at,
                 suggest(name, contract.asks, "ask"),
             )
@@ -272,8 +283,8 @@ def _check_accepts(checker: ModuleChecker, provision: Provision, contract: Contr
                 f"provides.{contract.name}.{name}",
                 wrong,
                 at,
-                "accept what the contract allows to ask, or less",
-                related=(RelatedPlace(contract.at.child("asks", name), "the contract says this"),),
+                "use a schema that is at least as strict as the contract's",
+                related=(RelatedPlace(contract.at.child("asks", name), "the contract's schema"),),
             )
 
 
@@ -303,7 +314,8 @@ def provision_warnings(module: Module) -> Iterator[Refusal]:
             yield module_refusal(
                 module,
                 Code.PROVIDES_MISMATCH,
-                f"the adapter `{adapter}` calls a consumer's {name} `{_AS}`, and consumers are told another",
+                f"the adapter `{adapter}` names each consumer's {name} `{_AS}`, but the module serves a "
+                "different name",
                 provision.at.child("serves", name).of_value(),
                 f"serve `{_AS}`; an assignment's `as` chooses the name",
             )
@@ -311,10 +323,11 @@ def provision_warnings(module: Module) -> Iterator[Refusal]:
         yield module_refusal(
             module,
             Code.PROVIDES_MISMATCH,
-            "Caddy's admin API has no password, and at a port every container of its node reaches it",
+            "Caddy's admin API has no password, and every container on the node can reach its port",
             at,
-            "write `admin unix//config/admin.sock` in the Caddyfile and here `at: config`, the directory at "
-            "/config; take the port out, and let `health` ask another (docs/reference/adapters.md, edge)",
+            "write `admin unix//config/admin.sock` in the Caddyfile, set `at: config` (the directory "
+            "mounted at /config), remove the port, and point `health` at another port "
+            "(docs/reference/adapters.md, edge)",
         )
 
 
@@ -327,20 +340,21 @@ def _check_provisioner(checker: ModuleChecker, provision: Provision, provisioner
             checker.refuse(
                 Code.PROVIDES_MISMATCH,
                 name,
-                f"the adapter `{adapter}` provides `{contract}`, and nothing else does",
+                f"the adapter `{adapter}` and the contract `{contract}` can only be used together",
                 at.child("adapter").of_value(),
-                "name another adapter",
+                "use another adapter",
                 root=f"{checker.module.name} provides {contract}",
             )
     if (provisioner.adapter == "git") != (provisioner.keys is not None):
-        answer = "for `git` say `keys: REQUIREMENT`, an access; for another leave `keys` out"
+        answer = "for `git`, set `keys` to an access requirement; for other adapters, remove `keys`"
         folders = [
             key for key, each in requires.items() if each.contract == "access" and key != provisioner.at
         ]
         checker.refuse(
             Code.PROVIDES_MISMATCH,
             name,
-            "the adapter `git`, and no other, names the folder of its authorized_keys",
+            "`keys` (the directory of authorized_keys) is required for the adapter `git` and not allowed "
+            "for others",
             at,
             drop_fix(answer, at.child("keys"))
             if provisioner.keys
@@ -355,9 +369,9 @@ def _check_provisioner(checker: ModuleChecker, provision: Provision, provisioner
             checker.refuse(
                 Code.REFERENCE_OPTIONAL,
                 name,
-                f"`{named}` is optional, and the provisioner needs it",
+                f"`{named}` is optional, but the provisioner needs it",
                 at.child(key).of_value(),
-                f"leave `optional` of `{named}` out",
+                f"remove `optional` from `{named}`",
                 related=(RelatedPlace(requires[named].at, "optional here"),),
             )
     if provisioner.admin is not None:
@@ -376,7 +390,7 @@ def _check_reached(checker: ModuleChecker, name: str, named: str, kinds: tuple[s
         checker.refuse(
             Code.REFERENCE_UNKNOWN,
             name,
-            f"`{named}` is no {wanted} requirement, which the adapter needs",
+            f"the module has no {wanted} requirement `{named}` for the adapter",
             at,
             Fix(answer.text, edits=(Respell(named, fit[0]),)) if len(fit) == 1 else answer,
             root=checker.lacks(named),
@@ -398,7 +412,7 @@ def _check_admin(checker: ModuleChecker, name: str, provision: Provision, admin:
         checker.refuse(
             Code.REFERENCE_UNKNOWN,
             name,
-            f"`{admin}` is no secret requirement, which the administrator's password is",
+            f"the administrator's password must be a secret requirement, and `{admin}` is not one",
             at,
             suggest(admin, secrets, "secret requirement"),
             root=checker.lacks(admin),
@@ -407,8 +421,8 @@ def _check_admin(checker: ModuleChecker, name: str, provision: Provision, admin:
         checker.refuse(
             Code.PROVIDES_MISMATCH,
             name,
-            f"`{admin}` is what the provisioner logs in with, and says `takes: {requirement.takes}`",
+            f"`{admin}` is the provisioner's password, so it cannot have `takes: {requirement.takes}`",
             at,
-            f"say `takes: apply` of `{admin}`, if the provisioner can change it, else leave `takes` out",
+            f"set `takes: apply` for `{admin}` if the provisioner can change it; otherwise remove `takes`",
             related=(RelatedPlace(requirement.at, "required here"),),
         )

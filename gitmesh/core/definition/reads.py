@@ -157,9 +157,9 @@ def _check_ref(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> None:
         checker.refuse(
             Code.REFERENCE_FORM,
             str(ref),
-            "a file's path is said by the module; only `${consumer:as}` may stand in it, with `each`",
+            "a file's path cannot contain references, except `${consumer:as}` with `each`",
             spot.where,
-            "write the path out",
+            "use a literal path",
         )
     elif requirement is None:
         _unknown_requirement(checker, spot, ref)
@@ -172,7 +172,7 @@ def _check_ref(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> None:
 
 def _unknown_requirement(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> None:
     if ref.requirement in RETIRED:
-        message = f"`${{{ref.requirement}:…}}` is a form that is no more"
+        message = f"the syntax `${{{ref.requirement}:…}}` is no longer supported"
         answer = retired_fix(str(ref), checker.module.requires)
         checker.refuse(Code.RETIRED_FORM, str(ref), message, spot.where, answer)
         return
@@ -191,10 +191,10 @@ def _check_optional(checker: ModuleChecker, spot: ModuleText, requirement: Requi
         checker.refuse(
             Code.REFERENCE_OPTIONAL,
             requirement.name,
-            f"`{requirement.name}` is optional and read where it may not be there",
+            f"`{requirement.name}` is optional but is used unconditionally",
             spot.where,
             drop_fix(
-                f"read it under `when: {{{requirement.name}: …}}`, or leave `optional` out",
+                f"move this under `when: {{{requirement.name}: …}}`, or remove `optional`",
                 requirement.at.child("optional"),
             ),
             related=(RelatedPlace(requirement.at, "optional here"),),
@@ -243,14 +243,14 @@ def _check_location(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> None:
         tuple(path for path, it in each.mounts.items() if it.requirement == ref.requirement and not it.sub)
         for each in _readers(checker.module, spot)
     }
-    answer = Fix(f"mount it, `mounts: {{/a/path: {ref.requirement}}}`, and write that path here")
+    answer = Fix(f"add `mounts: {{/a/path: {ref.requirement}}}`, and use that path here")
     # It replaces a part of a scalar, whatever its quotes are.
     if len(paths) == 1 and re.fullmatch(r"[\w./-]+", path := " ".join(paths.pop())):
-        answer = Fix(f"write `{path}`, where it is mounted", edits=(Respell(str(ref), path),))
+        answer = Fix(f"use the mount point `{path}`", edits=(Respell(str(ref), path),))
     checker.refuse(
         Code.HOST_PATH_EXPOSED,
         str(ref),
-        f"a path of the host stands in {spot.place.value}; software sees the container's side of a mount",
+        f"a host path is used in {spot.place.value}, but the software only sees paths inside its container",
         spot.where,
         answer,
     )
@@ -267,18 +267,18 @@ def _check_secret(
         checker.refuse(
             Code.REFERENCE_FORM,
             str(ref),
-            "an env-file has one line for each value, and this secret has many",
+            "an env-file cannot contain a multi-line secret",
             spot.where,
-            "give it as a file, under `files` or as `{file: …}` under `env`",
+            "pass the value as a file, under `files` or as `{file: …}` under `env`",
             related=(RelatedPlace(requirement.at, "`lines: many`"),),
         )
     elif spot.place not in _TAKES_SECRETS:
         checker.refuse(
             Code.SECRET_EXPOSED,
             str(ref),
-            f"a secret stands in {spot.place.value}, where others can read it",
+            f"a secret is used in {spot.place.value}, where others can read it",
             spot.where,
-            f"give it as a file: `{{file: '{ref}'}}` under `env`, or under `files`",
+            f"pass the secret as a file, with `{{file: '{ref}'}}` under `env`, or under `files`",
             _env_file_fix(checker.module, spot, ref),
         )
 
@@ -286,7 +286,7 @@ def _check_secret(
 def _env_file_fix(module: Module, spot: ModuleText, ref: Ref) -> Fix:
     """The software gets the same variable by it. As a file it would take a path for its secret, so that only
     who knows the software can write that."""
-    text = "where the software can take it no other way: `env-file`, with a reason"
+    text = "if the software cannot read it from a file, use `env-file` and give a reason"
     keys = spot.at.keys
     if spot.text != (ref,) or keys[::2] != ("containers", "env"):
         return Fix(text)
@@ -295,7 +295,7 @@ def _env_file_fix(module: Module, spot: ModuleText, ref: Ref) -> Fix:
     container = module.containers[str(keys[1])]
     if container.env_file_reason and container.place("env-file") == there:
         return Fix(text, edits=edits, cost=Cost.WIDENS_ACCESS)
-    types = {TEXT: {"type": "string", "description": "Why the software can't read it from a file."}}
+    types = {TEXT: {"type": "string", "description": "Why the software cannot read the secret from a file."}}
     # The placeholder comes last: filled, it would shift the columns of an edit after it.
     return Fix(text, edits=(*edits, Put(there.child("reason"), TEXT)), types=types, cost=Cost.WIDENS_ACCESS)
 
@@ -307,9 +307,9 @@ def _check_served_secret(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> 
         checker.refuse(
             Code.SECRET_EXPOSED,
             str(ref),
-            f"a secret is served as `{spot.served}`, which is none",
+            f"a secret is served as `{spot.served}`, which is not a secret field",
             spot.where,
-            f"let the contract say `secret: true` of `{spot.served}`, or serve something else",
+            f"set `secret: true` for `{spot.served}` in the contract, or serve another value",
         )
 
 
@@ -320,9 +320,9 @@ def _check_scalar(checker: ModuleChecker, spot: ModuleText, ref: Ref, type_: Jso
         checker.refuse(
             Code.REFERENCE_FORM,
             str(ref),
-            f"{what} can't stand in text",
+            f"{what} cannot be inserted into text",
             spot.where,
-            "let it be the whole of a value in a structured file, such as `yaml:` or `json:`",
+            "use the reference as a complete value in a structured file, such as `yaml:` or `json:`",
         )
 
 
@@ -344,19 +344,19 @@ def _check_consumer(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> None:
         checker.refuse(
             Code.SERVES_PLACEHOLDER,
             str(ref),
-            f"`${{consumer:…}}` in {spot.place.value}: it speaks of a consumer only in `serves` and in a "
-            "file with `each`",
+            f"`${{consumer:…}}` is used in {spot.place.value}, but is only allowed in `serves` and in files "
+            "with `each`",
             spot.where,
-            "of itself a module reads `me: {mesh: identity}`, as `${me:as}`",
+            "for the module's own identity, require `me: {mesh: identity}` and read `${me:as}`",
         )
     else:
         checker.refuse(
             Code.SERVES_PLACEHOLDER,
             str(ref),
-            "this is nothing that may be said of a consumer here",
+            "this consumer field is not available here",
             spot.where,
             Fix(
-                "it may say " + ", ".join(f"`${{consumer:{each}}}`" for each in may),
+                "use one of: " + ", ".join(f"`${{consumer:{each}}}`" for each in may),
                 edits=(Respell(str(ref), "${consumer:NAME}"),),
                 types={"NAME": {"enum": list(may)}},
             ),

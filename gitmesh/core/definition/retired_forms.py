@@ -7,18 +7,18 @@ from collections.abc import Collection, Mapping
 from gitmesh.core.model.refusal import Fix, Respell
 
 RETIRED: Mapping[str, str] = {
-    "bound": "name the requirement itself: `${requirement:field}`",
-    "port": "require it, `http: {host: port, listens: 3000}`, and read `${http:port}` or `${http:address}`",
-    "machine": "require it, `machine: {host: machine}`, and read `${machine:name}`",
-    "secret": "require it, `key: {module: secret}`, and read `${key:value}`",
-    "seat": "no module reads a seat; require the contract (`seat:` says whose) and read its fields",
-    "setting": "require it, `workers: {operator: {type: integer}}`, and read `${workers:value}`",
-    "settings": "require it, `workers: {operator: {type: integer}}`, and read `${workers:value}`",
-    "fact": "require it, `mesh: {mesh: facts}`, and read `${mesh:name}`",
+    "bound": "refer to the requirement directly: `${requirement:field}`",
+    "port": "require `http: {host: port, listens: 3000}` and read `${http:port}` or `${http:address}`",
+    "machine": "require `machine: {host: machine}` and read `${machine:name}`",
+    "secret": "require `key: {module: secret}` and read `${key:value}`",
+    "seat": "require the seat's contract, select the provider with `seat:`, and read the contract's fields",
+    "setting": "require `workers: {operator: {type: integer}}` and read `${workers:value}`",
+    "settings": "require `workers: {operator: {type: integer}}` and read `${workers:value}`",
+    "fact": "require `mesh: {mesh: facts}` and read `${mesh:name}`",
 }
 """What such a form began with, and the answer that names the new form."""
 
-HOST_PATH = "require it, `data: {host: directory, owner: '0:0', mode: '0750'}`, and mount `data`"
+HOST_PATH = "require `data: {host: directory, owner: '0:0', mode: '0750'}` and mount `data`"
 """What stands for a path of the host in a mount."""
 
 _FIELDS = {"secret": ":value", "setting": ":value", "settings": ":value", "bound": ""}

@@ -17,11 +17,9 @@ from gitmesh.core.model.mesh import Contract, FieldName, Module, ProviderKind, R
 from gitmesh.core.model.reference import references
 from gitmesh.core.model.refusal import At, Code, Refusal, RelatedPlace
 
-_ENFORCED = {("redis", "prefix"): "its login reaches no key that begins otherwise"}
+_ENFORCED = {("redis", "prefix"): "the login can only access keys with this prefix"}
 """By adapter and field: why a consumer can't do without it."""
-_OWN_SERVER = (
-    "where the software has no such setting, give it a server of its own, as a container of the module"
-)
+_OWN_SERVER = "if the software has no such setting, add a dedicated server to the module as a container"
 
 
 class ServedField(Struct, frozen=True):
@@ -72,7 +70,7 @@ def needed_yet_unused(module: Module, consumed: ConsumedFields) -> Iterator[Refu
         for name, served in consumed.get(requirement.contract, {}).items():
             if served.needed and name in module.unused.get(requirement.name, {}):
                 at = module.at.child("unused", requirement.name, name)
-                message = f"`{name}` is listed as unused, and {served.needed}"
+                message = f"`{name}` is listed as unused, but {served.needed}"
                 read = f"read `${{{requirement.name}:{name}}}`"
                 yield module_refusal(module, Code.FIELD_UNREAD, message, at, read, _OWN_SERVER)
 
@@ -94,15 +92,17 @@ def _check_requirement(
     listed = checker.module.unused.get(requirement.name, {})
     for name, served in fields.items():
         if name not in read and name not in listed:
-            unused = f"or say why it is not needed: `unused: {{{requirement.name}: {{{name}: REASON}}}}`"
+            unused = (
+                f"or state why the field is not needed: `unused: {{{requirement.name}: {{{name}: REASON}}}}`"
+            )
             checker.refuse(
                 Code.FIELD_UNREAD,
                 f"{requirement.name}.{name}",
-                f"`{name}` is made for each consumer, and this one does not read it",
+                f"`{name}` is different for each consumer, but this module does not read it",
                 requirement.at,
-                f"write `${{{requirement.name}:{name}}}` where the module says it as a literal",
+                f"replace the literal value in the module with `${{{requirement.name}:{name}}}`",
                 f"{served.needed}: {_OWN_SERVER}" if served.needed else unused,
-                related=(RelatedPlace(served.at, "made for each consumer here"),),
+                related=(RelatedPlace(served.at, "defined per consumer here"),),
             )
 
 

@@ -55,7 +55,7 @@ def check_variables(checker: ModuleChecker, container: Container, name: str) -> 
             try:
                 env_line(variable, with_placeholders(text), strict="env-file" in keys)
             except UnwritableError as fault:
-                answer = "give it as a file: under `files`, or `{file: …}` under `env`"
+                answer = "pass the value as a file, under `files` or as `{file: …}` under `env`"
                 checker.refuse(Code.SCHEMA, name, str(fault), part.place(*keys, variable).of_value(), answer)
 
 
@@ -78,10 +78,10 @@ def _refuse_duplicate(checker: ModuleChecker, name: str, variable: str, at: At, 
     checker.refuse(
         Code.SCHEMA,
         name,
-        f"`{variable}` is said twice: {_where(first)} and {_where(at)}",
+        f"`{variable}` is defined twice: {_where(first)} and {_where(at)}",
         at,
-        drop_fix("leave one of the two"),
-        related=(RelatedPlace(first, "the other one"),),
+        drop_fix("remove one definition"),
+        related=(RelatedPlace(first, "the other definition"),),
     )
 
 
@@ -100,7 +100,7 @@ def _check_file_places(checker: ModuleChecker, container: Container, name: str) 
             checker.refuse(
                 Code.SCHEMA,
                 name,
-                f"the file of `{variable}` would lie where another one does",
+                f"the file of `{variable}` would have the same path as another file",
                 at,
-                "give the other one another path or name",
+                "change the other file's path or name",
             )

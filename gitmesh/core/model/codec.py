@@ -81,7 +81,7 @@ def decode_document(kind: type[Noun], value: Any, where: str, *, strict: bool = 
     if not isinstance(value, dict) or type(value.get("v")) is not int:
         raise DecodeError(f"{where}: v is missing")
     if value["v"] != VERSION:
-        raise DecodeError(f"{where}: a format other than {VERSION}, which this gitmesh reads: upgrade it")
+        raise DecodeError(f"{where}: this gitmesh only reads format {VERSION}; upgrade gitmesh")
     return decode(kind, {key: each for key, each in value.items() if key != "v"}, where, strict=strict)
 
 
@@ -184,7 +184,7 @@ def _noun(kind: Any, keys: Mapping[str, tuple[str, _Reader, Any]], value: Any, w
     if not isinstance(value, dict):
         raise DecodeError(f"{where}: expected an object")
     if not value.keys() <= keys.keys():
-        raise DecodeError(f"{where}: an unknown key")
+        raise DecodeError(f"{where}: unknown key")
     given = {}
     for key, (name, read, omitted) in keys.items():
         if key in value:

@@ -191,5 +191,5 @@ def waiting_condition(assignment: str, on: str, requirement: str) -> Condition:
     """That a secret or an answer has not come, from a provider or from whoever holds `mesh-vault`."""
     what = requirement.removeprefix(f"{assignment}.")
     if on == "mesh-vault":
-        return Condition(assignment, Reason.AWAITS_VAULT, f"waits on the vault for {what}")
-    return Condition(assignment, Reason.AWAITS_PROVIDER, f"waits on {on} for {what}", on=on)
+        return Condition(assignment, Reason.AWAITS_VAULT, f"is waiting for {what} from the vault")
+    return Condition(assignment, Reason.AWAITS_PROVIDER, f"is waiting for {what} from {on}", on=on)

@@ -41,7 +41,7 @@ def render(format_: str, tree: Json) -> str:
     try:
         text.encode()
     except UnicodeEncodeError:
-        raise UnwritableError("a text holds half a character (a lone surrogate)") from None
+        raise UnwritableError("the text contains an invalid character (a lone surrogate)") from None
     return text
 
 
@@ -63,7 +63,10 @@ def write_ini(tree: Json) -> str:
     for section, keys in top.items():
         if isinstance(keys, Mapping):
             if breaks_a_line(section) or re.search(r"[\[\]]|^\s|\s$|^$", section):
-                raise UnwritableError("ini: a section's name holds a bracket, a line break or outer blanks")
+                raise UnwritableError(
+                    "ini: a section name is empty or contains a bracket, a line break or surrounding "
+                    "whitespace"
+                )
             lines += [f"[{section}]\n", *_ini_lines(keys, f"/{section}")]
     return "".join(lines)
 
@@ -121,7 +124,7 @@ def _object(tree: Json, format_: str) -> Mapping[str, Json]:
 
 def _scalar(value: Json, where: str) -> str:
     if value is None or isinstance(value, list | Mapping):
-        raise UnwritableError(f"{where}: expected a text, a number or a boolean")
+        raise UnwritableError(f"{where}: expected text, a number or a boolean")
     return as_text(value)
 
 
@@ -177,7 +180,7 @@ def _ini_lines(keys: Mapping[str, Json], where: str) -> Iterator[str]:
     for key, value in keys.items():
         if breaks_a_line(key) or re.search(r"[=:]|^[\[#;\s]|\s$|^$|^rem\b", key, re.IGNORECASE):
             raise UnwritableError(
-                f"ini: {where or '/'}: a key that is a comment, a section or two keys to a reader"
+                f"ini: {where or '/'}: a key would be parsed as a comment, a section or two keys"
             )
         for each in value if isinstance(value, list) else [value]:
             yield f"{key} = {_ini_value(_scalar(each, f'ini: {where}/{key}'), f'{where}/{key}')}\n"
@@ -187,7 +190,8 @@ def _ini_value(text: str, where: str) -> str:
     # Blanks before # and ; begin a comment for many readers, and outer blanks are lost for all.
     if breaks_a_line(text) or text != text.strip() or re.search(r"(?:^|\s)[#;]", text):
         raise UnwritableError(
-            f"ini: {where}: a line break, a control character, outer blanks or a comment in it"
+            f"ini: {where}: the value contains a line break, a control character, surrounding whitespace or "
+            "a comment"
         )
     return text
 
@@ -196,15 +200,15 @@ def env_line(name: str, value: Json, *, strict: bool) -> str:
     """One line of `write_env` where `strict`, else of `write_environment`. Raises UnwritableError."""
     text = _scalar(value, f"env: {name[:64]!r}")
     if not _ENV_NAME.fullmatch(name):
-        raise UnwritableError(f"env: {name[:64]!r} is no name of a variable")
+        raise UnwritableError(f"env: {name[:64]!r} is not a valid environment variable name")
     if breaks_a_line(text):
         raise UnwritableError(
-            f"env: {name}: a line break or another control character in it; give it as a file"
+            f"env: {name}: the value contains a line break or another control character; pass it as a file"
         )
     if strict and (text != text.strip() or _ENV_READ_TWO_WAYS.search(text)):
         raise UnwritableError(
-            f"env: {name}: docker and compose read its quotes, backslash, dollar sign, comment or outer "
-            "blanks in two ways; give it as a file"
+            f"env: {name}: docker and compose disagree on how to parse the value's quotes, backslash, "
+            "dollar sign, comment or surrounding whitespace; pass it as a file"
         )
     return f"{name}={text}\n"
 

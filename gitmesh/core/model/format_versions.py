@@ -58,7 +58,10 @@ def formats_of(named: str | None, record: Record) -> str:
 def raise_release_fix(named: str | None, then: str) -> Fix:
     """The answer that has mesh.yaml, which names `named`, name the release `V0_2`. What needs that
     comes `then`, in a commit of its own."""
-    alone = f"deploy `gitmesh: '{V0_2}'` in mesh.yaml alone, then {then} (docs/reference/repository.md)"
+    alone = (
+        f"deploy a commit that only sets `gitmesh: '{V0_2}'` in mesh.yaml, then {then} "
+        "(docs/reference/repository.md)"
+    )
     if can_read(named or FIRST, V0_2):
         return Fix(alone)
     edit = f"\\$a gitmesh: '{V0_2}'" if named is None else f"s/^gitmesh: *[^ ]*/gitmesh: '{V0_2}'/"
@@ -70,7 +73,7 @@ def release_needed(subject: str, message: str, at: At, named: str | None) -> Ref
     return Refusal(
         Code.RELEASE_NEEDED,
         subject,
-        f"{message}: that needs the formats of gitmesh {V0_2}, and the mesh is in older ones",
+        f"{message}, which needs the formats of gitmesh {V0_2}, but the mesh uses older formats",
         at,
-        answers=(raise_release_fix(named, "this"),),
+        answers=(raise_release_fix(named, "deploy this change"),),
     )

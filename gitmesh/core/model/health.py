@@ -116,7 +116,7 @@ def health_from_uptime(up: int, restarts: int, within: int) -> Health:
         return Health(HealthState.HEALTHY)
     if restarts and up < within:
         times = "once" if restarts == 1 else f"{restarts} times"
-        return Health(HealthState.UNHEALTHY, f"it ended {times} and was started again")
+        return Health(HealthState.UNHEALTHY, f"it exited {times} and was restarted")
     return Health(HealthState.HEALTHY if up >= SETTLED else HealthState.STARTING)
 
 
@@ -185,14 +185,14 @@ def rollback_obstacle(ran: AssignmentSpec, failed: AssignmentSpec) -> str | None
         policy = container.plain.get("rollback")
         before = ran.containers.get(name)
         if policy == "never":
-            return f"container {name} says `rollback: never`"
+            return f"container {name} sets `rollback: never`"
         if (
             policy is None
             and before is not None
             and before.image != container.image
             and _keeps_anything(container)
         ):
-            return f"container {name} has another image and data, which it may have migrated"
+            return f"container {name} has a new image that may have migrated its data"
     return None
 
 

@@ -13,7 +13,7 @@ _IN_CONTEXT = r"(?<=l)\u00b7(?=l)|(?<=[^\0-\u036f])[\u200c\u200d]|[\u0375\u05f3\
 """What some scripts need besides."""
 _INVISIBLE_MARKS = r"[\u034f\u180b-\u180d\ufe00-\ufe0f]"
 
-STRAY = "it has a character that no name has, such as a typographic quote or dash or an invisible space"
+STRAY = "the name contains an invalid character, such as a typographic quote or dash or an invisible space"
 
 
 def canonical(name: str) -> str:

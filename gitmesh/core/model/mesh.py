@@ -288,11 +288,11 @@ class TextPosition(StrEnum):
     ENV = "the environment"
     COMMAND = "a command line"
     HOSTNAME = "a host name"
-    ASK = "what is asked of a provider"
+    ASK = "a parameter for a provider"
     PATH = "a file's path"
     FILE = "a file"
     ENV_FILE = "an env-file"
-    SERVES = "what is served"
+    SERVES = "a served field"
 
 
 class ModuleText(Struct, frozen=True):

@@ -314,7 +314,7 @@ def _as_one(group: list[Refusal]) -> Refusal:
     first = min(group, key=lambda refusal: not refusal.code.value.endswith("-unknown"))
     others = [each for each in group if each is not first and each.at != first.at]
     places = [
-        RelatedPlace(each.at, "here as well" if each.code is first.code else each.message) for each in others
+        RelatedPlace(each.at, "also here" if each.code is first.code else each.message) for each in others
     ]
     left = len(places) - _MOST_PLACES
     if left > 0:

@@ -44,7 +44,7 @@ ASKED: Mapping[Phase, str] = {
     Phase.ENSURE: "to set the new login",
     Phase.CHANGE: "to change the login",
     Phase.MOVE: "to sign in with the new login",
-    Phase.BACK: "to sign in with the login that stays",
+    Phase.BACK: "to sign in with the retained login",
     Phase.RETIRE: "to remove the old login",
 }
 """What the nodes that a phase waits on are to do, in words; a secret that is current waits on none."""

@@ -14,7 +14,7 @@ from gitmesh.core.model.wording import nearest
 WORDS = (
     "minutely", "hourly", "daily", "weekly", "monthly", "quarterly", "semiannually", "yearly", "annually",
 )  # fmt: skip
-ANSWER = "say `init`, `every 5m`, `daily`, or a calendar such as `Mon..Fri *-*-* 02:30`"
+ANSWER = "use `init`, `every 5m`, `daily`, or a calendar expression such as `Mon..Fri *-*-* 02:30`"
 
 _EVERY = re.compile(r"every [1-9][0-9]{0,8}[smhdw]", re.ASCII)
 _DAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
@@ -60,16 +60,16 @@ def schedule_problem(text: str) -> str | None:
     if zone := zone_of(text):
         text = text.removesuffix(f" {zone}")
         if text == "init":
-            return "only a calendar has a time zone"
+            return "only a calendar expression can have a time zone"
     if text in WORDS:
         return None
     if text.startswith("every"):
-        return "`every` is followed by one length of time: a number of s, m, h, d or w"
+        return "`every` must be followed by one duration: a number with the unit s, m, h, d or w"
     if _CRON.fullmatch(text) and re.fullmatch(r"[0-9*/, .-]+", text):
-        return "this is a line of cron, and a calendar is written as systemd does"
+        return "expected a systemd calendar expression, not cron syntax"
     fault = _calendar_fault(text)
     near = fault and nearest(text.lower(), ("init", *WORDS), 0.75)
-    return f"no such time; did you mean `{near}`?" if near else fault
+    return f"unknown schedule; did you mean `{near}`?" if near else fault
 
 
 def _calendar_fault(text: str) -> str | None:
@@ -80,7 +80,7 @@ def _calendar_fault(text: str) -> str | None:
             return fault
         if fault is not None:
             parts.pop(0)
-    return "no time that a calendar has" if parts else None
+    return "invalid calendar expression" if parts else None
 
 
 def _weekdays(text: str) -> str | None:
@@ -90,10 +90,10 @@ def _weekdays(text: str) -> str | None:
     for item in text.lower().split(","):
         days = item.split("..", 1)
         if any(day not in _DAYS and day not in _LONG_DAYS for day in days):
-            return "no such day of the week: a calendar has Mon, Tue, Wed, Thu, Fri, Sat and Sun"
+            return "invalid day of the week: expected Mon, Tue, Wed, Thu, Fri, Sat or Sun"
         order = [_DAYS.index(day[:3]) for day in days]
         if order != sorted(order):
-            return "a range of days that never comes: a week begins on Monday"
+            return "the range of days is empty, because a week begins on Monday"
     return ""
 
 
@@ -104,7 +104,9 @@ def _date(text: str) -> str | None:
         return None
     year, month, mark, day = match.groups()
     if mark == "~" and not re.fullmatch(r"[0-9,]+", day):
-        return "after `~` stands which day before the month's end: `~1` is its last"
+        return (
+            "`~` must be followed by a day counted from the end of the month, such as `~1` for the last day"
+        )
     last = 28 if mark == "~" else 31
     return (
         _list("year", year or "*", 1970, 2199) or _list("month", month, 1, 12) or _list("day", day, 1, last)
@@ -129,10 +131,10 @@ def _list(what: str, text: str, least: int, most: int) -> str:
     for item in text.split(","):
         match = _ITEM.fullmatch(item)
         if match is None:
-            return f"no {what} of a calendar: it is `*`, a number, a range `1..5` or a step `1/2`"
+            return f"invalid {what}: expected `*`, a number, a range `1..5` or a step `1/2`"
         first, last, step = int(match[1]), int(match[2] or most), int(match[3] or 0)
         if not (least <= first <= most and least <= last <= most):
-            return f"no such {what}: it is from {least} to {most}"
+            return f"the {what} must be between {least} and {most}"
         if first + step > last or (match[3] and step == 0):
-            return f"a {what} that never comes: a range goes up, and a step of at least 1 stays in it"
+            return f"invalid {what}: a range must ascend, and a step must be at least 1 and fit in the range"
     return ""

@@ -38,9 +38,9 @@ def fault_of(document: Mapping[str, Json], *, exact: bool = True) -> SopsFault |
     """
     about = document.get("sops")
     if not isinstance(about, dict):
-        return SopsFault((), "it is no SOPS file: it has no `sops`")
+        return SopsFault((), "the file is not a SOPS file: it has no `sops` key")
     if about.get("mac_only_encrypted") or not about.get("mac"):
-        return SopsFault(("sops",), "its checksum does not cover all of it")
+        return SopsFault(("sops",), "the checksum does not cover the whole file")
     values = {name: value for name, value in document.items() if name != "sops"}
     return next(_below((), values, _SEALED if exact else _LIKE_ONE), None)
 
@@ -58,14 +58,14 @@ def first_non_string(value: Json, path: tuple[str | int, ...] = ()) -> SopsFault
         below = (first_non_string(each, (*path, name)) for name, each in value.items() if name != "sops")
         return next((each for each in below if each is not None), None)
     if isinstance(value, str) and _NO_TEXT.fullmatch(value):
-        return SopsFault(path, "sops took it for a number or a date, and not for text: there it wants quotes")
+        return SopsFault(path, "sops stored the value as a number or a date because it was not quoted")
     return None
 
 
 def _below(path: tuple[str | int, ...], value: Json, sealed: re.Pattern[str]) -> Iterator[SopsFault]:
     """Values that are not encrypted, and names that hide where they stand: sops joins names with `:`."""
     if path and ":" in str(path[-1]):
-        yield SopsFault(path, "a name in it has a colon")
+        yield SopsFault(path, "a key in the file contains a colon")
     elif isinstance(value, dict):
         for name, each in value.items():
             yield from _below((*path, name), each, sealed)
@@ -74,4 +74,4 @@ def _below(path: tuple[str | int, ...], value: Json, sealed: re.Pattern[str]) ->
             if not is_comment(each):
                 yield from _below((*path, number), each, sealed)
     elif not (isinstance(value, str) and sealed.fullmatch(value)):
-        yield SopsFault(path, "a value in it is not encrypted", clear=True)
+        yield SopsFault(path, "a value in the file is not encrypted", clear=True)

@@ -38,7 +38,7 @@ from gitmesh.core.resolve.resolver import Resolution
 from gitmesh.core.resolve.successors import apply_node_renames
 from gitmesh.core.resolve.upgrades import upgrade_steps
 
-_IF_EMPTY = "only if nothing is there: what is there stays in use"
+_IF_EMPTY = "any existing data there stays in use"
 _RESTORED = "waits for a restore or `fresh`"
 
 
@@ -140,7 +140,11 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
 
 def _out_of_reach(node: str, plans: tuple[AssignmentPlan, ...]) -> Iterator[AssignmentPlan]:
     """The plans of a machine that takes no deploy any more: it ends nothing of what leaves it."""
-    runs_on = Step(Verb.CHANGE_NODE, "out of the mesh", ("this runs on until `sudo gitmesh leave` there",))
+    runs_on = Step(
+        Verb.CHANGE_NODE,
+        "removed from the mesh",
+        ("keeps running until you run `sudo gitmesh leave` on the node",),
+    )
     for each in plans:
         if each.assignment == f"mesh@{node}":
             continue
@@ -278,7 +282,7 @@ def _secrets(
     for id_, step in steps.items():
         secret = new.secrets.get(id_) or old.secrets[id_]
         if step.verb is Verb.DROP_SECRET and secret.handed and secret.assignment in new.mesh.assignments:
-            step = replace(step, why=("its data may need it", "if it is only renamed, say `was`"))
+            step = replace(step, why=("existing data may need this secret", "if it was renamed, set `was`"))
         elif step.verb is Verb.DROP_SECRET and secret.own and secret.assignment in left:
             step = replace(step, why=("the vault keeps it with the data",))
         begins = step.verb in (Verb.MAKE_SECRET, Verb.MOVE_SECRET)
@@ -357,7 +361,9 @@ def _copied_in(old: Mesh, old_id: str, new: Mesh, id_: str) -> Iterator[Step]:
     before = old.assignments[old_id].awaited if old_id in old.assignments else {}
     after = new.assignments[id_].awaited if id_ in new.assignments else {}
     for name in sorted(after.keys() - before.keys()):
-        yield Step(Verb.MOVE_DATA, f"{id_}.{name}", (f"from {after[name].where}", "waits until it is there"))
+        yield Step(
+            Verb.MOVE_DATA, f"{id_}.{name}", (f"from {after[name].where}", "waits until the data is copied")
+        )
 
 
 def _kept(
@@ -372,7 +378,11 @@ def _kept(
         yield Step(Verb.KEEP_DATA, describe_orphan(orphan), why)
     for id_, taken in sorted(new.taken_up.items()):
         why = (f"orphan {id_}", f"by {taken.assignment}.{taken.requirement}")
-        purged = (f"if its node has purged it by now, it {_RESTORED}",) if id_ in before.purging else ()
+        purged = (
+            (f"if the node has already purged the data, the service {_RESTORED}",)
+            if id_ in before.purging
+            else ()
+        )
         yield Step(Verb.TAKE_UP_DATA, describe_orphan(taken.orphan), (*why, *purged))
     for id_ in sorted(after.purging.keys() - before.purging.keys()):
         orphan = after.purging[id_]
@@ -398,17 +408,19 @@ def _kept(
         yield from _copied_in(old, old_ids.get(id_, id_), new.mesh, id_)
         for name, provider in sorted(each.data_at.items()):
             if earlier.data_at.get(name) != provider:
-                why = (f"from {provider}", "waits until it is there")
+                why = (f"from {provider}", "waits until the data is copied")
                 yield Step(Verb.MOVE_DATA, f"{id_}.{name}", why)
         for name, origin in sorted(each.moving.items()):
             if earlier.moving.get(name) != origin:
-                why = (f"from {origin.location} on {origin.node}", "waits until it is there")
+                why = (f"from {origin.location} on {origin.node}", "waits until the data is copied")
                 if origin.node != node_of(id_) and _is_store(declared, id_, name):
-                    why = ("from its backup", "gitmesh vault recover brings it")
+                    why = ("from its backup", "restore it with gitmesh vault recover")
                 yield Step(Verb.MOVE_DATA, f"{id_}.{name}", why)
         for name, provider in sorted(each.leaving.items()):
             if earlier.leaving.get(name) != provider:
-                yield Step(Verb.LEAVE_PROVIDER, f"{id_}.{name}", (provider, "what it made stays there"))
+                yield Step(
+                    Verb.LEAVE_PROVIDER, f"{id_}.{name}", (provider, "the data stays at that provider")
+                )
 
 
 def _handed_on(before: Record, after: Record) -> Iterator[tuple[str, str, Step]]:

@@ -147,7 +147,7 @@ def _own(change: _Change, secrets: Mapping[str, list[Step]]) -> Iterator[Assignm
         if old.name != new.name:
             steps.append(Step(Verb.CHANGE_NODE, "mesh", (f"{old.name} to {new.name}",)))
         if old.gitmesh != new.gitmesh:
-            release = "the release that it has" if new.gitmesh is None else new.gitmesh
+            release = "the installed release" if new.gitmesh is None else new.gitmesh
             steps.append(Step(Verb.CHANGE_NODE, "gitmesh", (f"to {release}",)))
     if steps or kind != "changed":
         yield AssignmentPlan(own, kind, sort_steps(steps))
@@ -159,20 +159,20 @@ def _wireguard(old: Declaration, new: Declaration) -> Iterator[Step]:
         return
     before, after = old.wireguard, new.wireguard
     if (before and before.port) != (after and after.port):
-        yield Step(Verb.CHANGE_NODE, "wireguard", (f"at UDP port {after.port}" if after else "goes",))
+        yield Step(Verb.CHANGE_NODE, "wireguard", (f"at UDP port {after.port}" if after else "removed",))
     old_peers, new_peers = before.peers if before else {}, after.peers if after else {}
     if old_peers == new_peers:
         return
     for name in sorted(old_peers.keys() | new_peers.keys()):
         if name not in new_peers:
-            yield Step(Verb.CHANGE_NODE, f"peer {name}", ("goes",))
+            yield Step(Verb.CHANGE_NODE, f"peer {name}", ("removed",))
         elif (peer := new_peers[name]) != old_peers.get(name):
             key = (
                 "new"
                 if name not in old_peers
                 else "the same key"
                 if old_peers[name].key == peer.key
-                else "another key"
+                else "a new key"
             )
             at = f"at {peer.endpoint}" if peer.endpoint else "without an endpoint"
             yield Step(Verb.CHANGE_NODE, f"peer {name}", (f"{key}, {peer.address} {at}",))
@@ -209,12 +209,14 @@ def _providers_first(assignments: Mapping[str, AssignmentSpec]) -> list[str]:
 def renewal_step(id_: str, before: RequestedVersion, after: RequestedVersion) -> Step | None:
     """What a secret of another version does: it rotates, or what was handed over anew is taken."""
     if after.begun > before.begun:
-        return Step(Verb.ROTATE_SECRET, id_, ("made anew", "what the old value encrypts can't be read"))
+        return Step(
+            Verb.ROTATE_SECRET, id_, ("regenerated", "data encrypted with the old value becomes unreadable")
+        )
     if before.generation < after.generation:
         return Step(Verb.ROTATE_SECRET, id_, (f"generation {before.generation} to {after.generation}",))
     if after.handed not in (None, before.handed):
-        risk = ("its data may need the value that this replaces",) if after.fixed else ()
-        return Step(Verb.TAKE_SECRET, id_, ("handed over anew", *risk))
+        risk = ("existing data may need the previous value",) if after.fixed else ()
+        return Step(Verb.TAKE_SECRET, id_, ("new value supplied", *risk))
     if before.hashed != after.hashed:
         return Step(Verb.ROTATE_SECRET, id_, (f"{before.hashed} to {after.hashed}",))
     return None
@@ -247,7 +249,7 @@ def _accepted(old: Declaration, new: Declaration) -> dict[str, list[Step]]:
     for to, after in sorted(new.answers.items()):
         before = old.answers.get(to)
         if before is not None and before.generation != after.generation:
-            why = (f"generation {before.generation} to {after.generation}", f"what {after.by} answers now")
+            why = (f"generation {before.generation} to {after.generation}", f"the new value from {after.by}")
             steps.setdefault(assignment_of(to), []).append(Step(Verb.ACCEPT_ANSWER, to, why))
     return steps
 
@@ -298,13 +300,16 @@ def looks_elsewhere(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[S
     for was, name in pairs:
         old, new = _looks_in(before.containers[was]), _looks_in(after.containers[name])
         if None not in (old, new) and old != new:
-            yield Step(Verb.BEGIN_EMPTY, name, (f"its data is {old}, and it would look {new}",))
+            yield Step(Verb.BEGIN_EMPTY, name, (f"the data is {old}, but the container would look {new}",))
         elif old is None:
             had, has = _directory_mounts(before, was), _directory_mounts(after, name)
             for path, (first, location) in sorted(had.items()):
                 now_first, now_location = has.get(path, (None, None))
                 if first != now_first and location != now_location:
-                    why = f"`{first}` is no longer mounted at {path}", "unless it looks elsewhere now"
+                    why = (
+                        f"`{first}` is no longer mounted at {path}",
+                        "unless the software now uses another path",
+                    )
                     yield Step(Verb.BEGIN_EMPTY, name, why)
 
 
@@ -344,7 +349,7 @@ def _directories(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step
         elif first not in had:
             yield Step(Verb.MAKE_DIRECTORY, name, (new.location,))
         elif old.location != new.location:
-            why = (f"{old.location} to {new.location}", "waits until its data is there")
+            why = (f"{old.location} to {new.location}", "waits until the data is copied")
             yield Step(Verb.MOVE_DIRECTORY, name, why)
         elif old != new:
             yield Step(Verb.CHANGE_DIRECTORY, name, tuple(changed_keys(old, new)))
@@ -360,7 +365,7 @@ def _by_first_name(spec: AssignmentSpec) -> dict[str, tuple[str, DirectorySpec]]
 
 def _volumes(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
     for each in sorted(_volumes_of(before) - _volumes_of(after)):
-        yield Step(Verb.DROP_VOLUME, each.removeprefix("volume:"), ("with what is in it",))
+        yield Step(Verb.DROP_VOLUME, each.removeprefix("volume:"), ("deletes its contents",))
 
 
 def _volumes_of(spec: AssignmentSpec) -> set[str]:

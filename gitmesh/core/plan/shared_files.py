@@ -95,7 +95,7 @@ def _modules(old: Resolution, new: Resolution) -> Iterator[SharedChange]:
     for name in changed_modules(old.mesh, new.mesh):
         module = after.get(name) or before[name]
         own = [
-            AffectedAssignment(each.id, "is of this module")
+            AffectedAssignment(each.id, "uses this module")
             for _, each in _assignments(old.mesh, new.mesh)
             if each.module == name
         ]
@@ -114,7 +114,7 @@ def _served(old: Resolution, new: Resolution, module: str) -> Iterator[AffectedA
     for resolution in (new, old):
         for (consumer, name), binding in resolution.bindings.items():
             if binding.requirement.kind is ProviderKind.MODULE and module_of(binding.by) == module:
-                yield AffectedAssignment(consumer, f"{binding.by} answers its {name}")
+                yield AffectedAssignment(consumer, f"gets its {name} from {binding.by}")
 
 
 def _contracts(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
@@ -139,7 +139,7 @@ def _values(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
         for mesh, each in _assignments(old, new):
             mine = sorted(labels.intersection(mesh.nodes[each.node].labels))
             if each.module == module and before.mesh != after.mesh:
-                touched.append(AffectedAssignment(each.id, "is of this module"))
+                touched.append(AffectedAssignment(each.id, "uses this module"))
             elif each.module == module and mine:
                 touched.append(AffectedAssignment(each.id, f"its node has the label {mine[0]}"))
         yield _cause(given.at.file, touched)
@@ -177,7 +177,9 @@ def _spreads(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
     for id_ in differing_keys(old.assignments, new.assignments):
         for each in (new.assignments.get(id_), old.assignments.get(id_)):
             if each is not None and each.spread is not None:
-                touched.setdefault(each.spread, []).append(AffectedAssignment(id_, "is given by it"))
+                touched.setdefault(each.spread, []).append(
+                    AffectedAssignment(id_, "is assigned by this spread")
+                )
     for name, given in touched.items():
         yield _cause(f"spreads/{name}.yaml", given)
 
@@ -211,7 +213,7 @@ def _mesh(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
         if getattr(old, key) != getattr(new, key):
             yield SharedChange(f"mesh.yaml {'deploy' if key == 'branch' else key}", ())
     for contract in differing_keys(old.choose, new.choose):
-        asked = _requiring(old, new, _asks_for(contract), "asks for it as")
+        asked = _requiring(old, new, _asks_for(contract), "requires it as")
         own = (new if contract in new.choose else old).dropped_in.get(At("mesh.yaml", ("choose", contract)))
         yield _cause(own.file if own else f"mesh.yaml choose.{contract}", asked)
     for host in differing_keys(old.registries, new.registries):
@@ -228,7 +230,7 @@ def _on_a_calendar(mesh: Mesh) -> Iterator[AffectedAssignment]:
     for each in mesh.assignments.values():
         for job in mesh.modules[each.module].jobs.values():
             if in_zone(job.schedule, mesh.timezone) != job.schedule:
-                yield AffectedAssignment(each.id, f"its job {job.name} goes by it")
+                yield AffectedAssignment(each.id, f"its job {job.name} uses this time zone")
 
 
 def _is_facts(requirement: Requirement) -> bool:

@@ -180,11 +180,11 @@ def _placed(node: Node, assignment: Assignment, requirement: Requirement) -> Bin
         return Refusal(
             Code.VALUE_MISSING,
             subject,
-            f"nothing says where this {requirement.contract} is on `{node.name}`",
+            f"this {requirement.contract} has no path on `{node.name}`",
             assignment.at,
             f"no place for `{requirement.name}`",
             related=(RelatedPlace(requirement.at, "required here"),),
-            answers=(place_fix(assignment, requirement, "say where"),),
+            answers=(place_fix(assignment, requirement, "set the path"),),
         )
     parts = placed.split("/") if isinstance(placed, str) else []
     # A directory is owned and has its mode set: the root of the machine is nobody's.
@@ -193,12 +193,12 @@ def _placed(node: Node, assignment: Assignment, requirement: Requirement) -> Bin
         return Refusal(
             Code.PLACE_BAD,
             subject,
-            "the root of a machine can't be a module's own directory"
+            "the root directory of a node cannot be a module's directory"
             if whole
-            else "a place on a node is an absolute path without `..`",
+            else "a place must be an absolute path without `..`",
             assignment.at.child("place", requirement.name).of_value(),
             related=(RelatedPlace(requirement.at, "required here"),),
-            answers=(place_fix(assignment, requirement, "place it elsewhere"),),
+            answers=(place_fix(assignment, requirement, "choose another path"),),
         )
     return _binding(assignment, requirement, node.name, "placed", {"location": placed})
 
@@ -233,15 +233,15 @@ def _operator(mesh: Mesh, assignment: Assignment, requirement: Requirement) -> B
 
 def value_missing(assignment: Assignment, requirement: Requirement, key: str, schema: Schema) -> Refusal:
     """The refusal of a value that only a person can give (B5); an ask is given by the assignment alone."""
-    here = value_fix(assignment.id, key, schema, "give one for this assignment")
-    many = Fix(f"give one for many in values/{assignment.module}.yaml, under `mesh` or a label")
+    here = value_fix(assignment.id, key, schema, "set a value for this assignment")
+    many = Fix(f"set a shared value in values/{assignment.module}.yaml, under `mesh` or a label")
     ask = requirement.kind is ProviderKind.MODULE
     return Refusal(
         Code.VALUE_MISSING,
         f"{assignment.id}.{key}",
-        "no value: the assignment gives none, and there is no default"
+        "no value is set in the assignment, and there is no default"
         if ask
-        else "no value: neither the assignment, nor a label, nor the mesh gives one, and there is no default",
+        else "no value is set for the assignment, a label or the mesh, and there is no default",
         assignment.at,
         f"no value for `{key}`",
         related=(RelatedPlace(requirement.at, "required here"),),
@@ -257,7 +257,7 @@ def value_type(
     wrong, key = check_value(schema, value), str(at.keys[-1])
     if value == "VALUE" and schema.get("format") == "hostname":
         # Any other text may be meant as the word.
-        wrong = "`VALUE` is a placeholder: write a host name such as git.example.org in its place"
+        wrong = "`VALUE` is a placeholder for a host name such as git.example.org"
     if wrong is None:
         return None
     return Refusal(
@@ -265,18 +265,18 @@ def value_type(
         f"{assignment.id}.{key}",
         wrong,
         at.of_value(),
-        related=(RelatedPlace(requirement.at, "its type is said here"),),
-        answers=(*_retyped(at, schema, value), value_fix(assignment.id, key, schema, "give another")),
+        related=(RelatedPlace(requirement.at, "the type is defined here"),),
+        answers=(*_retyped(at, schema, value), value_fix(assignment.id, key, schema, "set another value")),
     )
 
 
 def _retyped(at: At, schema: Schema, value: Json) -> tuple[Fix, ...]:
     """The answer to a value that would fit with quotes, or without them."""
     if isinstance(value, int) and check_value(schema, json.dumps(value)) is None:
-        return (Fix("if it is text, quote it", edits=(Quote(),)),)
+        return (Fix("if the value is text, quote it", edits=(Quote(),)),)
     bare = isinstance(value, str) and re.fullmatch("true|false|0|-?[1-9][0-9]{0,14}", value)
     if bare and check_value(schema, json.loads(value)) is None:
-        return (Fix("write it without quotes", edits=(Put(at, json.loads(value)),)),)
+        return (Fix("remove the quotes", edits=(Put(at, json.loads(value)),)),)
     return ()
 
 

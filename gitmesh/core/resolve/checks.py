@@ -59,12 +59,15 @@ def _identity_held(each: Assignment, identity: str, other: Assignment) -> Refusa
     return Refusal(
         Code.IDENTITY_HELD,
         each.id,
-        f"its identity `{identity}`, or a login of it, is {other.id}'s already",
+        f"the identity `{identity}` or one of its logins is already used by {other.id}",
         each.at,
-        related=(RelatedPlace(other.at, "held here"),),
+        related=(RelatedPlace(other.at, "already used here"),),
         answers=(
-            Fix(f"both are meant: give this one another, `as: NAME` in {each.at.file}"),
-            Fix("only one is, which was copied or moved", f"gitmesh unassign {each.module} {each.node}"),
+            Fix(f"to keep both assignments, set a different `as: NAME` in {each.at.file}"),
+            Fix(
+                "if this assignment is left over from a copy or a move, remove it",
+                f"gitmesh unassign {each.module} {each.node}",
+            ),
         ),
     )
 
@@ -78,13 +81,13 @@ def check_cycles(draft: ResolutionDraft) -> Iterator[Refusal]:
         yield Refusal(
             Code.CYCLE,
             path[0],
-            f"each waits for the next: {' -> '.join(path)}",
+            f"these assignments depend on each other in a cycle: {' -> '.join(path)}",
             draft.mesh.assignments[path[0]].at,
             related=tuple(
                 RelatedPlace(draft.mesh.assignments[each].at, f"{each} is assigned here")
                 for each in path[1:-1]
             ),
-            answers=(Fix("let one of them be answered by another provider"),),
+            answers=(Fix("use another provider for one of them"),),
         )
 
 
@@ -105,16 +108,18 @@ def unread_handed_warnings(mesh: Mesh, secrets: Mapping[str, ResolvedSecret]) ->
             continue
         requirement = mesh.modules[module_of(id_)].requires.get(name)
         if requirement is None:
-            why, at = f"its module has no `{name}`", At(f"handed/{id_}.yaml", shown=False)
-            how = f"if that was renamed, say `was: {name}` and `source: operator` for the new one"
+            why, at = f"the module has no requirement `{name}`", At(f"handed/{id_}.yaml", shown=False)
+            how = (
+                f"if the requirement was renamed, set `was: {name}` and `source: operator` under its new name"
+            )
         elif not is_handed(requirement):
-            why, at = "the vault keeps the value that it has, or makes one", requirement.at
-            how = "if its data needs that value, say `source: operator` here"
+            why, at = "the vault keeps its current value or generates one", requirement.at
+            how = "if existing data needs the supplied value, set `source: operator` here"
         else:
             continue
-        answers = Fix(how), Fix("else remove it", f"rm handed/{id_}.yaml")
+        answers = Fix(how), Fix("otherwise remove the file", f"rm handed/{id_}.yaml")
         yield Refusal(
-            Code.HANDED_MISSING, id_, f"what was handed over is not read: {why}", at, answers=answers
+            Code.HANDED_MISSING, id_, f"the supplied secret is not used: {why}", at, answers=answers
         )
 
 
@@ -122,32 +127,35 @@ def _handed_missing(mesh: Mesh, name: str, readers: list[ResolvedSecret]) -> Ref
     first = readers[0]
     assignment = mesh.assignments[first.assignment]
     requirement = mesh.modules[assignment.module].requires[first.id.rpartition(".")[2]]
-    more = f"; {len(readers) - 1} more would read it" if len(readers) > 1 else ""
+    more = f" (also needed by {len(readers) - 1} more)" if len(readers) > 1 else ""
     named, _, at = layered_value(mesh, assignment, requirement.name)
     if named:
         # Who mistakes this for the place of the secret itself has written it here: it is not said again.
         return Refusal(
             Code.HANDED_MISSING,
             first.id,
-            f"its value is to be the name of a secret that was handed over, and is none{more}",
+            f"the value is not the name of a supplied secret{more}",
             replace(at, value=True, shown=False),
             "not shown, since it may be the secret itself",
             related=(RelatedPlace(requirement.at, "required here"),),
             answers=(
-                handed_value_fix("NAME", "hand the secret over, and say its NAME here"),
-                Fix("if the secret itself stands here, change it where it is used: git keeps it"),
+                handed_value_fix("NAME", "supply the secret, and put its NAME here"),
+                Fix(
+                    "if this is the secret itself, change it wherever it is used, because it stays in the "
+                    "git history"
+                ),
             ),
         )
     return Refusal(
         Code.HANDED_MISSING,
         first.id,
-        f"an operator hands this secret over, and nobody has{more}",
+        f"an operator has not supplied this secret yet{more}",
         assignment.at,
         f"no handed/{name}.yaml",
         related=(RelatedPlace(requirement.at, "required here"),),
         answers=(
             *_handed_before(mesh, assignment, requirement.name),
-            handed_value_fix(name, "hand it to the mesh's vault"),
+            handed_value_fix(name, "supply the secret to the vault"),
         ),
         missing=(f"handed/{name}.yaml",),
     )
@@ -161,9 +169,12 @@ def _handed_before(mesh: Mesh, assignment: Assignment, name: str) -> Iterator[Fi
     for file in sorted(mesh.handed):
         id_, _, was = file.rpartition(".")
         if id_ == assignment.id and was not in known:
-            yield Fix(f"if it is `{was}` under a new name, say `was: {was}` for it")
+            yield Fix(f"if the requirement was renamed from `{was}`, set `was: {was}` for it")
         elif was == name and id_.startswith(f"{assignment.module}@") and id_ not in mesh.assignments:
-            yield Fix(f"if it was {id_}, go on with that one's", f"gitmesh set {assignment.id} {name} {file}")
+            yield Fix(
+                f"if this assignment replaces {id_}, reuse that secret",
+                f"gitmesh set {assignment.id} {name} {file}",
+            )
 
 
 def check_removals(draft: ResolutionDraft) -> list[Refusal]:

@@ -109,15 +109,15 @@ def _by_seat(
     return Refusal(
         Code.NO_PROVIDER,
         f"{consumer.id}.{requirement.name}",
-        f"{holder} holds the seat `{seat}`, and {why}",
+        f"{holder} holds the seat `{seat}` but {why}",
         consumer.at,
         related=(
             RelatedPlace(requirement.at, "required here"),
             RelatedPlace(mesh.assignments[holder].at, "the holder"),
         ),
         answers=(
-            Fix(f"let an assignment hold `{seat}` that answers this"),
-            Fix("name no seat in the requirement"),
+            Fix(f"give the seat `{seat}` to an assignment that satisfies this requirement"),
+            Fix("remove `seat` from the requirement"),
         ),
     )
 
@@ -126,11 +126,11 @@ def seat_unheld(mesh: Mesh, seat: str, needed: Sequence[tuple[Assignment, Requir
     """One refusal for a seat that nobody holds, naming all that need it (B2, B10)."""
     consumer, requirement = needed[0]
     count = len(needed)
-    more = f", and {count - 1} more need it" if count > 1 else ""
+    more = f" (also needed by {count - 1} more)" if count > 1 else ""
     return Refusal(
         Code.SEAT_UNHELD,
         f"{consumer.id}.{requirement.name}",
-        f"nobody holds the seat `{seat}`{more}",
+        f"no assignment holds the seat `{seat}`{more}",
         consumer.at,
         f"`{requirement.name}` needs `{seat}`",
         related=tuple(RelatedPlace(each.at, f"{who.id} requires it here") for who, each in needed[:3]),
@@ -154,7 +154,7 @@ def _by_pin(
     module, _, node = pin.partition("@")
     if why is None:
         meant = f"; did you mean `{near}`?" if near else ""
-        why = f"is no assignment that provides `{requirement.contract}`{meant}"
+        why = f"is not an assignment that provides `{requirement.contract}`{meant}"
     return Refusal(
         Code.PIN_BAD,
         f"{consumer.id}.{requirement.name}",
@@ -207,11 +207,13 @@ def _ambiguous(
     pins = tuple(
         Fix(f"pin {each.label}", _pin(consumer, requirement, each.provider), option=each) for each in options
     )
-    mesh_wide = Fix("for the whole mesh", f"gitmesh choose {requirement.contract} {first[0]}")
+    mesh_wide = Fix(
+        "choose a provider for the whole mesh", f"gitmesh choose {requirement.contract} {first[0]}"
+    )
     return Refusal(
         Code.AMBIGUOUS_PROVIDER,
         f"{consumer.id}.{requirement.name}",
-        f"{len(able)} providers of `{requirement.contract}` and no choice made",
+        f"{len(able)} assignments provide `{requirement.contract}`, and none is chosen",
         consumer.at,
         f"no pin for `{requirement.name}`",
         related=(RelatedPlace(requirement.at, "required here"),),
@@ -234,14 +236,14 @@ def _none(mesh: Mesh, consumer: Assignment, requirement: Requirement, candidates
     elif not answers:
         unfit = "; ".join(f"`{name}` {why}" for name, why in sorted(candidates.unfit.items()))
         answers = (
-            Fix(f"add a module whose image can do it, and whose `accepts` says so ({unfit})"),
-            Fix(f"or ask for less in {requirement.at.file}"),
+            Fix(f"add a module whose image supports this and that declares it in `accepts` ({unfit})"),
+            Fix(f"or relax the requirement in {requirement.at.file}"),
         )
-    out = "".join(f"; {each} is out: it {why}" for each, why in sorted(candidates.out.items()))
+    out = "".join(f"; {each} is excluded because it {why}" for each, why in sorted(candidates.out.items()))
     return Refusal(
         Code.NO_PROVIDER,
         f"{consumer.id}.{requirement.name}",
-        f"nobody provides `{requirement.contract}`{out}",
+        f"no assignment provides `{requirement.contract}`{out}",
         consumer.at,
         related=(RelatedPlace(requirement.at, "required here"),),
         answers=answers,

@@ -123,17 +123,17 @@ def _changed(
         was, now = (f"{after.places[name].rstrip('/')}/{each}".rstrip("/") for each in (old, new))
         there = "outside that directory" if new == _OUTSIDE else f"in {now}"
         say = f"gitmesh assign {assignment.module} {assignment.node}"
-        first = f"take `{name}` out of `fresh`, " if name in before.fresh else ""
+        first = f"remove `{name}` from `fresh`, " if name in before.fresh else ""
         answers = [
-            Fix("take this change back"),
-            Fix(f"or {first}stop it, move its data there, and say so", f"{say} --moved {name}"),
+            Fix("revert this change"),
+            Fix(f"or {first}stop the service, move its data, and confirm the move", f"{say} --moved {name}"),
         ]
         if not first:
-            answers.append(Fix("or let it begin anew; the old data stays", f"{say} --fresh {name}"))
+            answers.append(Fix("or start empty and keep the old data on disk", f"{say} --fresh {name}"))
         yield Refusal(
             Code.MOVE_UNSAID,
             f"{assignment.id}.{name}",
-            f"its data is in {was}, and it would begin empty {there}",
+            f"the data is in {was}, but the service would start empty {there}",
             assignment.at,
             answers=tuple(answers),
         )

@@ -34,15 +34,19 @@ def _check(
     for variable, value in binding.fields["value"].items():
         wrong = _unsayable(variable, scalar(value))
         if variable in defined:
-            wrong = f"`{variable}` is said by the module itself"
+            wrong = f"`{variable}` is already set by the module"
         if wrong is not None:
             yield Refusal(
                 Code.VALUE_TYPE,
                 f"{assignment.id}.{name}",
                 wrong,
                 at.child(variable),
-                related=(RelatedPlace(defined.get(variable, container.place("env-from")), "of the module"),),
-                answers=(drop_fix(f"leave `{variable}` out, or give it another name or value"),),
+                related=(
+                    RelatedPlace(
+                        defined.get(variable, container.place("env-from")), "defined in the module here"
+                    ),
+                ),
+                answers=(drop_fix(f"remove `{variable}`, or change its name or value"),),
             )
 
 

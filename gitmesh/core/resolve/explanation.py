@@ -16,10 +16,10 @@ from gitmesh.core.resolve.fields import UnreadableFieldError
 from gitmesh.core.resolve.resolver import Resolution, used_requirements
 
 _NOT = {
-    PINNED: "is not the pinned one",
+    PINNED: "is not the pinned provider",
     OWN_NODE: "is on another node",
-    RECORDED: "is not the recorded one",
-    FOR_MESH: "is not the one chosen for the mesh",
+    RECORDED: "is not the recorded provider",
+    FOR_MESH: "is not the provider chosen for the mesh",
 }
 """Why a provider that could answer does not, by the rule that chose another."""
 
@@ -100,7 +100,7 @@ def _others(
         return {}
     candidates = candidates_of(resolution.mesh, requirement)
     if rule is None:
-        able = dict.fromkeys(candidates.able, "could answer")
+        able = dict.fromkeys(candidates.able, "could provide it")
     else:
         seat = seat_of(requirement)
         why = _NOT.get(rule, f"does not hold the seat `{seat}`")

@@ -129,7 +129,7 @@ class FieldReader(Struct, frozen=True):
         requirement, node = binding.requirement, self.mesh.nodes[binding.consumer.node]
         where = self.mesh.at if requirement.kind is ProviderKind.MESH else node.at
         say = f"machine: {{{name}: …}}" if name in ("arch", "cpus", "memory") else f"{name}:"
-        answer = Fix(f"say `{say}` in {where.file}")
+        answer = Fix(f"set `{say}` in {where.file}")
         if name in ("public", "domain"):
             types = {"<HOST>": {"type": "string", "format": "hostname"}}
             answer = Fix(answer.text, edits=(Put(where.child(name), "<HOST>"),), types=types)
@@ -137,7 +137,7 @@ class FieldReader(Struct, frozen=True):
             Refusal(
                 Code.VALUE_MISSING,
                 f"{binding.consumer.id}.{requirement.name}",
-                f"`{name}` is read, and {where.file} does not say it",
+                f"the module reads `{name}`, but {where.file} does not set it",
                 where,
                 f"no `{name}`",
                 related=(RelatedPlace(requirement.at, "required here"),),
@@ -247,13 +247,13 @@ def _local_port_leaves(binding: Binding, whose: Assignment, port: Requirement) -
     return Refusal(
         Code.LOCAL_PORT_LEAVES,
         f"{binding.consumer.id}.{binding.requirement.name}",
-        f"{whose.id}.{port.name} is a local port, and {binding.consumer.id} and {binding.by} "
-        "are on different nodes",
+        f"{whose.id}.{port.name} is a local port, but {binding.consumer.id} and {binding.by} are on "
+        "different nodes",
         binding.consumer.at,
         related=(RelatedPlace(port.at, "`reach: local`"),),
         answers=(
             Fix(
-                "let the port have `reach: mesh`, or assign both to one node",
+                "set `reach: mesh` for the port, or assign both modules to the same node",
                 edits=(Put(port.at.child("reach"), "mesh"),),
                 cost=Cost.WIDENS_ACCESS,
             ),
@@ -268,6 +268,6 @@ def _ask_type(binding: Binding, name: str, wrong: str) -> Refusal:
         f"{binding.consumer.id}.{requirement.name}.{name}",
         wrong,
         requirement.at.child(name),
-        related=(RelatedPlace(binding.contract.at.child("asks", name), "its type is said here"),),
-        answers=(Fix(f"ask for something that `{binding.contract.name}` allows"),),
+        related=(RelatedPlace(binding.contract.at.child("asks", name), "the type is defined here"),),
+        answers=(Fix(f"use a value that the contract `{binding.contract.name}` allows"),),
     )

@@ -44,7 +44,9 @@ def check_fixed_secrets(draft: ResolutionDraft) -> Iterator[Refusal]:
                 yield from _check_count(mesh, assignment, had, name)
             if name in named and not can_read(formats, V0_2):
                 at = assignment.at.child("fresh", named.index(name))
-                yield release_needed(f"{id_}.{name}", f"`{name}` is to be made anew", at, mesh.gitmesh)
+                yield release_needed(
+                    f"{id_}.{name}", f"`fresh` regenerates the secret `{name}`", at, mesh.gitmesh
+                )
             elif name in had.secrets and (name not in named or name in had.fresh):
                 why = _misfit(draft.secrets[f"{id_}.{name}"].schema, had.secrets[name])
                 if why:
@@ -71,12 +73,12 @@ def _check_count(mesh: Mesh, assignment: Assignment, had: AssignmentRecord, name
         yield Refusal(
             Code.MOVED_LEFTOVER,
             secret,
-            f"`fresh` made `{name}` anew before, and would again: its data may need the value that there is",
+            f"`fresh` would regenerate `{name}` again, but existing data may need the current value",
             assignment.at.child("fresh"),
             answers=(
                 Fix(f"keep the value: remove `{name}` from `fresh` in {assignment.at.file}"),
                 Fix(
-                    f"no data needs it: say `{secret}: {count}` in rotations.yaml as well",
+                    f"if no data needs the value, also set `{secret}: {count}` in rotations.yaml",
                     cost=Cost.LOSES_DATA,
                 ),
             ),
@@ -85,7 +87,7 @@ def _check_count(mesh: Mesh, assignment: Assignment, had: AssignmentRecord, name
         yield Refusal(
             Code.ROTATION_REFUSED,
             secret,
-            "this secret can't be rotated: its module takes no new value",
+            "this secret cannot be rotated: the module does not accept a new value",
             At("rotations.yaml", (secret,)),
             answers=(drop_fix("remove the line from rotations.yaml"),),
         )
@@ -98,21 +100,24 @@ def _misfit(schema: Schema, secret: FixedSecret) -> str:
     ):
         return ""
     alphabet = ALPHABETS[secret.form]
-    return check_value(schema, (alphabet * secret.length)[: secret.length]) or "none such fits"
+    return (
+        check_value(schema, (alphabet * secret.length)[: secret.length]) or "no value of that form is valid"
+    )
 
 
 def _unfit(mesh: Mesh, name: str, group: Sequence[tuple[Assignment, str]], counts: bool) -> Refusal:
     (first, why), others = group[0], [each.id for each, _ in group[1:]]
-    also = f", as does that of {first_and_more(others)}" if others else ""
+    also = f" (also for {first_and_more(others)})" if others else ""
     return Refusal(
         Code.SECRET_UNFIT,
         f"{first.id}.{name}",
-        f"its data needs the value that there is{also}, and this commit does not allow that: {why}",
+        f"existing data needs the secret's current value{also}, but this commit does not allow that value: "
+        f"{why}",
         mesh.modules[first.module].requires[name].at,
-        related=(RelatedPlace(first.at, "whose data it is"),),
+        related=(RelatedPlace(first.at, "the data belongs to this assignment"),),
         answers=(
-            Fix("allow it; `length` and `form` say how a new one is made"),
-            *(() if counts else (raise_release_fix(mesh.gitmesh, "the following"),)),
+            Fix("allow the current value; use `length` and `form` to control how new values are generated"),
+            *(() if counts else (raise_release_fix(mesh.gitmesh, "apply the next fix"),)),
             *_anew(name, [each for each, _ in group]),
         ),
     )
@@ -120,7 +125,7 @@ def _unfit(mesh: Mesh, name: str, group: Sequence[tuple[Assignment, str]], count
 
 def _anew(name: str, assignments: Sequence[Assignment]) -> Iterable[Fix]:
     for each in assignments[:_MOST]:
-        text = f"no data of {each.id} needs it: have it made anew"
+        text = f"if no data of {each.id} needs the secret, regenerate it"
         yield Fix(text, f"gitmesh assign {each.module} {each.node} --fresh {name}")
     if len(assignments) > _MOST:
-        yield Fix(f"and so on for {len(assignments) - _MOST} more")
+        yield Fix(f"repeat for the {len(assignments) - _MOST} remaining")

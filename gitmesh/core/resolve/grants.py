@@ -28,7 +28,7 @@ def check_grants(draft: ResolutionDraft) -> Iterator[Refusal]:
                 yield Refusal(
                     Code.GRANT_MISSING,
                     assignment.id,
-                    f"`{assignment.module}` needs `{grant}`, and the assignment does not grant it",
+                    f"`{assignment.module}` needs `{grant}`, but the assignment does not grant it",
                     assignment.at.child("grants"),
                     f"no grant of `{grant}`",
                     related=(RelatedPlace(at, "needed here"),),
@@ -40,11 +40,14 @@ def check_grants(draft: ResolutionDraft) -> Iterator[Refusal]:
 def _grant_it(assignment: Assignment, grant: str) -> Fix:
     if assignment.spread is not None:
         return Fix(
-            f"if that is meant, write `grants: [{grant}]` in {assignment.at.file}",
+            f"to allow this, set `grants: [{grant}]` in {assignment.at.file}",
             edits=(Put(assignment.at.child("grants"), [*assignment.grants, grant]),),
             cost=Cost.WIDENS_ACCESS,
         )
-    return Fix("if that is meant", f"gitmesh assign {assignment.module} {assignment.node} --grant {grant}")
+    return Fix(
+        "to allow this, add the grant",
+        f"gitmesh assign {assignment.module} {assignment.node} --grant {grant}",
+    )
 
 
 def possible_grants(module: Module) -> list[str]:
@@ -149,10 +152,15 @@ def public_address_warnings(mesh: Mesh) -> Iterator[Refusal]:
         yield Refusal(
             Code.ADDRESS_PUBLIC,
             f"nodes/{name}",
-            f"ports that are for the mesh alone are open to the internet: those of {', '.join(ids)}",
+            f"the mesh-only ports of {', '.join(ids)} are open to the internet",
             mesh.nodes[name].at.child("address"),
             "a public address",
-            answers=(Fix("give it a private one, such as on WireGuard (docs/how-to/private-network.md)"),),
+            answers=(
+                Fix(
+                    "give the node a private address, for example with WireGuard "
+                    "(docs/how-to/private-network.md)"
+                ),
+            ),
         )
 
 
@@ -165,16 +173,18 @@ def own_folder_warnings(mesh: Mesh) -> Iterator[Refusal]:
             if name not in requires or requires[name].contract != "directory":
                 continue
             if _meets(str(place), GITMESH_FOLDERS):
-                message = "this directory shares its place with gitmesh's own keys and state"
+                message = "this directory overlaps with gitmesh's own keys and state"
             elif is_system_folder(str(place)):
-                message = f"all of {place} would be this directory, and not a folder in it"
+                message = f"this directory would take over the whole system directory {place}"
             elif _meets(str(place), CLEARED_FOLDERS):
-                message = f"a machine clears {place} at a boot or after some days: the data would be lost"
+                message = (
+                    f"the data would be lost, because the system clears {place} at boot or after some days"
+                )
             elif ":/" in str(place):
-                message = "a place is the machine's folder alone, without `:` and the path in the container"
+                message = "a place must be only the host path, without `:` and the container path"
             else:
                 continue
-            at, answer = each.at.child("place", name), place_fix(each, requires[name], "place it elsewhere")
+            at, answer = each.at.child("place", name), place_fix(each, requires[name], "choose another path")
             yield Refusal(Code.PLACE_BAD, f"{id_}.{name}", message, at.of_value(), answers=(answer,))
 
 
@@ -188,9 +198,10 @@ def name_server_warnings(mesh: Mesh) -> Iterator[Refusal]:
                 yield Refusal(
                     Code.PORT_HELD,
                     f"{id_}.{name}",
-                    "podman's name server has port 53 on each network of containers, so this can't start",
+                    "the service cannot start because podman's DNS server uses port 53 on every container "
+                    "network",
                     port.at.child("reach").of_value(),
-                    answers=(Fix("say `reach: mesh`: it then answers at the node's `address` alone"),),
+                    answers=(Fix("set `reach: mesh` to listen only on the node's `address`"),),
                 )
 
 
@@ -227,16 +238,16 @@ def check_addresses(draft: ResolutionDraft) -> list[Refusal]:
             Refusal(
                 Code.ADDRESS_PUBLIC,
                 f"nodes/{provider.name}",
-                f"traffic of `{binding.contract.name}` to `{provider.name}` would go over a public address",
+                f"`{binding.contract.name}` traffic to `{provider.name}` would use a public address",
                 provider.at.child("address"),
                 "a public address",
                 related=(
                     RelatedPlace(binding.consumer.at, f"{binding.consumer.id} reaches it from another node"),
                 ),
                 answers=(
-                    address_fix(provider, f"give a private network's address in {provider.at.file}"),
+                    address_fix(provider, f"set a private address in {provider.at.file}"),
                     Fix(
-                        f"if its traffic is encrypted, say `tls: true` in {binding.contract.at.file}",
+                        f"if the traffic is encrypted, set `tls: true` in {binding.contract.at.file}",
                         edits=(Put(binding.contract.at.child("tls"), True),),
                         cost=Cost.WIDENS_ACCESS,
                     ),

@@ -36,7 +36,7 @@ def _faults(resolution: Resolution, id_: str, read: Ref, value: str) -> Iterator
             try:
                 render(spot.format, {key: text})
             except UnwritableError as fault:
-                yield f"{spot.at.file} has it where it can't be written ({fault})"
+                yield f"{spot.at.file} uses the value in a format that cannot represent it ({fault})"
         elif spot.served is not None and module.requires[read.requirement].contract == "secret":
             for (consumer, name), binding in resolution.bindings.items():
                 if (binding.by, binding.contract.name) == (id_, spot.each):

@@ -39,9 +39,9 @@ def check_drops(mesh: Mesh, record: Record, refused: Collection[str]) -> Iterato
             yield Refusal(
                 Code.DROP_LEFTOVER,
                 name,
-                f"the last deploy has used `{name}` up, and it allows no further drop"
+                f"the last deploy already used `{name}` in `allow: drop`, so it allows no further removal"
                 if name in losing
-                else f"nothing is left to drop from `{name}` that this would allow",
+                else f"`allow: drop` lists `{name}`, but this commit removes nothing that needs it",
                 mesh.at.child("allow", "drop", number),
                 answers=(drop_fix(f"remove `{name}` from `allow: drop` in mesh.yaml"),),
             )
@@ -56,11 +56,15 @@ def removed_node_warnings(mesh: Mesh, record: Record) -> Iterator[Refusal]:
             yield Refusal(
                 Code.NODE_UNKNOWN,
                 f"nodes/{name}",
-                f"once this node is removed its machine takes no deploy, and runs on with {', '.join(those)}",
+                "after this node is removed, it receives no more deploys and keeps running "
+                f"{', '.join(those)}",
                 mesh.at,
                 answers=(
-                    Fix(f"unless that machine is gone, keep nodes/{name}.yaml until these have stopped"),
-                    Fix("or end them by `sudo gitmesh leave` there; their data stays"),
+                    Fix(
+                        f"if the machine still exists, keep nodes/{name}.yaml until these services have "
+                        "stopped"
+                    ),
+                    Fix("or stop them with `sudo gitmesh leave` on the node; their data is kept"),
                 ),
             )
 
@@ -102,19 +106,23 @@ def _unsaid(mesh: Mesh, massive: Mapping[str, list[str]], used_up: Sequence[str]
     nodes = sorted(massive)
     dropped = [each for name in nodes for each in massive[name]]
     allowed = sorted({*mesh.allow_drop, *nodes})
-    line = f"`allow: {{drop: [{', '.join(allowed)}]}}` in mesh.yaml; the data stays"
+    line = f"`allow: {{drop: [{', '.join(allowed)}]}}` in mesh.yaml; the data is kept"
     if used_up:
-        first = f"deploy a commit that only takes {', '.join(used_up)} out of `allow: drop`"
-        meant = Fix(f"if that is meant: first {first}; then this one, with {line}", cost=Cost.STOPS_SERVICE)
+        first = f"deploy a commit that only removes {', '.join(used_up)} from `allow: drop`"
+        meant = Fix(
+            f"if this is intended, first {first}, then deploy this change with {line}",
+            cost=Cost.STOPS_SERVICE,
+        )
     else:
         edits = (Put(mesh.at.child("allow", "drop"), allowed),)
-        meant = Fix(f"if that is meant: {line}", edits=edits, cost=Cost.STOPS_SERVICE)
+        meant = Fix(f"if this is intended, set {line}", edits=edits, cost=Cost.STOPS_SERVICE)
     return Refusal(
         Code.DROP_UNSAID,
         "mesh.yaml",
-        f"it drops all that a node has, or more than half of the mesh: {first_and_more(dropped, 5)}",
+        "this commit removes all assignments of a node, or more than half of those in the mesh: "
+        f"{first_and_more(dropped, 5)}",
         mesh.at,
-        "nothing here allows it",
-        answers=(meant, Fix("else bring the files of these assignments back")),
+        "not allowed by `allow: drop`",
+        answers=(meant, Fix("otherwise restore the files of these assignments")),
         missing=tuple(path for name in nodes for path in (f"nodes/{name}.yaml", f"assignments/{name}/*")),
     )

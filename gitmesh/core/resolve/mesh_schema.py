@@ -250,4 +250,4 @@ def _reads(mesh: Mesh, module: Module) -> Schema:
         fields = "" if contract is None else _either({*contract.fields, *contract.asks}) + r"\}"
         forms.append(f"{name}:{fields}")
     pattern = r"^(?![\s\S]*(?<!\$)\$\{(?!" + "|".join(forms) + "))"
-    return _matching(pattern, "it reads a requirement or a field that the module does not have")
+    return _matching(pattern, "the value refers to a requirement or a field that the module does not have")

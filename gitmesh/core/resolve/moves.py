@@ -69,12 +69,12 @@ def _never_copied(each: Assignment, before: AssignmentRecord, after: AssignmentR
             yield Refusal(
                 Code.MOVE_UNSAID,
                 f"{each.id}.{name}",
-                f"its data was still to be copied from {where}, and no `from` says so any more",
+                f"`from` was removed, but the copy of the data from {where} is not confirmed",
                 each.at,
                 answers=(
-                    Fix("bring `from` back from git, or let `gitmesh node adopt` write it again"),
-                    Fix("if it was copied, say so", f"{assign} --moved {name}"),
-                    Fix("or let it begin empty", f"{assign} --fresh {name}"),
+                    Fix("restore `from` from git, or run `gitmesh node adopt` to write it again"),
+                    Fix("if the data was copied, confirm it", f"{assign} --moved {name}"),
+                    Fix("or start empty", f"{assign} --fresh {name}"),
                 ),
             )
 
@@ -91,14 +91,14 @@ def _changed(
             yield _identity(each, before.as_, after.as_, record)
         return
     if any(map(each.has_moved, repeated_moves(mesh, before, after))):
-        yield _leftover(each, "moved", "its data moves", "say it again once the data is there")
+        yield _leftover(each, "moved", "the data is moving", "set `moved` again after the data is copied")
     for name in filter(before.has_moved, each.awaited):
         yield Refusal(
             Code.MOVED_LEFTOVER,
             f"{each.id}.{name}",
-            f"its data moves, and `from` would bring back what {each.from_[name].where} had before the copy",
+            f"the data is moving, but `from` would restore the outdated data of {each.from_[name].where}",
             each.at.child("from", name),
-            answers=(drop_fix(f"take `{name}` out of `from` in {each.at.file}"),),
+            answers=(drop_fix(f"remove `{name}` from `from` in {each.at.file}"),),
         )
     moving = [
         name
@@ -108,8 +108,8 @@ def _changed(
     moving += [name for name, where in after.places.items() if before.places.get(name, where) != where]
     spent = [name for name in moving if name in before.fresh and each.begins_anew(name)]
     if spent:
-        event = f"the data of `{spent[0]}` moves"
-        yield _leftover(each, "fresh", event, "to begin anew once more, say it in a commit after that")
+        event = f"the data of `{spent[0]}` is moving"
+        yield _leftover(each, "fresh", event, "to start empty again, set `fresh` in a later commit")
 
 
 def _both_words(mesh: Mesh, record: Record, each: Assignment, after: AssignmentRecord) -> Iterator[Refusal]:
@@ -125,18 +125,22 @@ def _both_words(mesh: Mesh, record: Record, each: Assignment, after: AssignmentR
         if counted and (of_version or under_way):
             continue
         drop = Drop(each.at.child("moved")) if each.moved == (name,) else Drop()
-        answers = [Fix(f"let it begin anew: take `{name}` out of `moved`", edits=(drop,))]
+        answers = [Fix(f"to start empty, remove `{name}` from `moved`", edits=(drop,))]
         if not counted:
-            answers.insert(0, Fix(f"if its data is there, take `{name}` out of `fresh`"))
+            answers.insert(0, Fix(f"if the data is in place, remove `{name}` from `fresh`"))
         elif back := _way_back(record, each, name):
-            text = f"go back to what it left: take `{name}` out of both, run this, deploy, and see status"
+            text = (
+                f"to return to the old data, remove `{name}` from `fresh` and `moved`, run this command, "
+                "deploy, and check the status"
+            )
             answers.insert(0, Fix(text, back))
         yield Refusal(
             Code.MOVE_UNSAID,
             f"{each.id}.{name}",
-            f"it {'has begun' if counted else 'is to begin'} empty by `fresh`, and `moved` brings no data",
+            f"the requirement {'started' if counted else 'would start'} empty because of `fresh`, and "
+            "`moved` does not copy any data",
             each.at.child("moved", number),
-            related=(RelatedPlace(each.at.child("fresh"), "said here"),),
+            related=(RelatedPlace(each.at.child("fresh"), "set here"),),
             answers=tuple(answers),
         )
 
@@ -169,10 +173,14 @@ def _all_moved(
         yield Refusal(
             Code.MOVE_UNSAID,
             each.id,
-            f"the data of {' and '.join(f'`{name}`' for name in under_way)} is on its way: which is there?",
+            f"{' and '.join(f'`{name}`' for name in under_way)} are moving, but `moved` does not specify "
+            "which data has been copied",
             each.at.child("moved"),
             answers=tuple(
-                Fix(f"that of `{name}`", f"gitmesh assign {each.module} {each.node} --moved {name}")
+                Fix(
+                    f"confirm the move of `{name}`",
+                    f"gitmesh assign {each.module} {each.node} --moved {name}",
+                )
                 for name in under_way
             ),
         )
@@ -182,16 +190,20 @@ def _third(mesh: Mesh, each: Assignment, name: str, two: Sequence[str], taken_ba
     """A third provider, while `moved` may have been said too early: a copy from the wrong one of the `two`
     would bring nothing, or lose what was written since."""
     own, other = two
-    until = "`moved` says that it is there" if taken_back else "it works there, and a deploy has heard so"
+    until = (
+        "`moved` confirms that the data is there"
+        if taken_back
+        else "a deploy has recorded that the service works there"
+    )
     pins = mesh.modules[each.module].requires[name].seat is None
     return Refusal(
         Code.MOVE_UNSAID,
         f"{each.id}.{name}",
-        f"its last move is not finished, so that its data may be at {own} or at {other}",
+        f"the previous move is not finished, so the data may be at {own} or at {other}",
         each.at.child("pins", name),
         answers=(
-            Fix(f"stay with {own} until {until}", f"gitmesh pin {each.id} {name} {own}" if pins else None),
-            Fix("begin anew", f"gitmesh assign {each.module} {each.node} --fresh {name}"),
+            Fix(f"keep using {own} until {until}", f"gitmesh pin {each.id} {name} {own}" if pins else None),
+            Fix("start empty", f"gitmesh assign {each.module} {each.node} --fresh {name}"),
         ),
     )
 
@@ -212,8 +224,8 @@ def check_returns(
         had = name in entry.places or name in entry.moving or (name in entry.resources and not stays)
         known = name in entry.data_at or name in repeated_moves(mesh, entry, after.assignments[id_])
         if had and each.has_moved(name) and not known:
-            event = f"the data of `{name}` moves back to where an older copy is"
-            yield _leftover(each, "moved", event, "say it again once the data is there")
+            event = f"the data of `{name}` is moving back to a location that has an older copy"
+            yield _leftover(each, "moved", event, "set `moved` again after the data is copied")
 
 
 def _leftover(each: Assignment, word: str, moves: str, again: str) -> Refusal:
@@ -224,7 +236,7 @@ def _leftover(each: Assignment, word: str, moves: str, again: str) -> Refusal:
     return Refusal(
         Code.MOVED_LEFTOVER,
         each.id,
-        f"{moves}, and `{word}` speaks of an earlier move",
+        f"{moves}, but `{word}` is left over from an earlier move",
         each.at.child(word),
         answers=(Fix(f"remove {named} from {each.at.file}; {again}", edits=edits),),
     )
@@ -240,31 +252,34 @@ def _emptied(mesh: Mesh, old: str, new: str, consumers: Sequence[tuple[Assignmen
     return Refusal(
         Code.MOVE_UNSAID,
         f"{first.id}.{name}",
-        f"its data is at {old}, and it would begin with nothing at {new}{others}",
+        f"the data is at {old}, but the service would start empty at {new}{others}",
         first.at.child("pins", name),
         related=(RelatedPlace(requirement.at, "required here"),),
         answers=(
-            raise_release_fix(mesh.gitmesh, "this, which brings the data along"),
-            Fix("begin anew there", f"gitmesh assign {first.module} {first.node} --fresh {name}"),
-            Fix(f"stay with {old}", stay),
+            raise_release_fix(mesh.gitmesh, "deploy this change to move the data"),
+            Fix(
+                "start empty at the new provider",
+                f"gitmesh assign {first.module} {first.node} --fresh {name}",
+            ),
+            Fix(f"keep using {old}", stay),
         ),
     )
 
 
 def _identity(each: Assignment, old: str, new: str, record: Record) -> Refusal:
-    keep = f"keep it: `as: {old}` in {each.at.file}"
-    then = "begin anew: unassign it, and assign it again with `fresh: true`"
+    keep = f"to keep the identity, set `as: {old}` in {each.at.file}"
+    then = "to start empty, unassign the module and assign it again with `fresh: true`"
     if new in record.unassigned:
-        then = f"go on with what `{new}` has left: unassign it, deploy, and assign it with `as: {new}`"
+        then = f"to reuse the data of `{new}`, unassign the module, deploy, and assign it with `as: {new}`"
     return Refusal(
         Code.IDENTITY_CHANGED,
         each.id,
-        f"it is called `{old}` everywhere, and this commit would call it `{new}`; its data is `{old}`'s",
+        f"this commit would change the identity from `{old}` to `{new}`, but the data belongs to `{old}`",
         each.at if each.as_ is None else each.at.child("as"),
         answers=(
             Fix(keep, edits=() if each.spread else (Put(each.at.child("as"), old),)),
             Fix(
-                f"{then} in a commit after that one",
+                f"{then} in a later commit",
                 cost=Cost.LOSES_DATA,
             ),
         ),

@@ -21,8 +21,8 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
         return
     if node := next((each for each in mesh.nodes.values() if each.wireguard), None):
         at = node.at.child("wireguard")
-        yield release_needed(f"node {node.name}", "its address is on WireGuard", at, mesh.gitmesh)
-    say = Fix("or say both, such as `owner: '1000:1000', mode: '0750'`")
+        yield release_needed(f"node {node.name}", "the node uses WireGuard", at, mesh.gitmesh)
+    say = Fix("or set both, such as `owner: '1000:1000', mode: '0750'`")
     for module in sorted({each.module for each in draft.demand.assignments}):
         for name, each in mesh.modules[module].requires.items():
             if each.kind is ProviderKind.HOST and each.contract == "directory" and "owner" not in each.asks:
@@ -30,15 +30,15 @@ def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
                 refusal = release_needed(f"{module}.{name}", message, each.at, mesh.gitmesh)
                 yield replace(refusal, answers=(*refusal.answers, say))
         for at in edge_apis(mesh.modules[module], "directory"):
-            message = "the adapter `edge` is to work at a socket in a directory"
+            message = "the adapter `edge` uses a socket in a directory"
             yield release_needed(f"module {module}", message, at, mesh.gitmesh)
         for name, container in mesh.modules[module].containers.items():
             if container.plain.get("tty"):
                 at = container.at.child("tty")
-                yield release_needed(f"{module}.{name}", f"`{name}` has a terminal", at, mesh.gitmesh)
+                yield release_needed(f"{module}.{name}", f"`{name}` sets `tty`", at, mesh.gitmesh)
         for name, job in mesh.modules[module].jobs.items():
             if job.where == "like" and job.container is None:
-                message = f"the job `{name}` has an image of its own"
+                message = f"the job `{name}` has its own image"
                 yield release_needed(f"{module}.jobs.{name}", message, job.at.child("image"), mesh.gitmesh)
             elif "after" in job.spec.plain:
                 message = f"the job `{name}` starts after a container"

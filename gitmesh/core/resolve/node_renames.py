@@ -30,9 +30,11 @@ def check_renamed_nodes(mesh: Mesh, record: Record) -> tuple[Mesh, list[Refusal]
         Refusal(
             Code.MOVE_UNSAID,
             f"nodes/{name}",
-            f"`{name}` has the keys of `{each.was}`, under which name its data is recorded",
+            f"`{name}` has the keys of `{each.was}`, and its data is recorded under that old name",
             each.at.child("keys"),
-            answers=(Fix("it is the same machine", f"gitmesh node rename {each.was} {name}"),),
+            answers=(
+                Fix("if it is the same machine, rename the node", f"gitmesh node rename {each.was} {name}"),
+            ),
         )
         for name, each in nodes.items()
     ]

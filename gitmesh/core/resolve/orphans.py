@@ -225,14 +225,16 @@ def purge_warning(record: Record, orphan: Orphan) -> str | None:
             each.places.values() if orphan.kind == "directory" and node_of(id_) == orphan.node else ()
         ):
             if is_at_or_below(orphan.where, used) or is_at_or_below(used, orphan.where):
-                return f"can't be purged while {id_} uses {used}"
+                return f"cannot be purged while {id_} uses {used}"
         if any(place in places for places in each.unconfirmed.values()):
-            return f"may be the only copy: no deploy has heard yet that {id_} works at its new place"
+            return f"may be the only copy: no deploy has recorded yet that {id_} works at its new location"
         if was_left_by(each, orphan) and each.begun.get(orphan.requirement):
-            return f"may be the only copy: {id_} once began its `{orphan.requirement}` empty, by `fresh`"
+            return (
+                f"may be the only copy: {id_} started with an empty `{orphan.requirement}` because of `fresh`"
+            )
     if _left_while_moving(record, orphan):
         return (
-            f"may be the only copy: {orphan.assignment} was unassigned during a move, so look at both places"
+            f"may be the only copy: {orphan.assignment} was unassigned during a move, so check both locations"
         )
     return None
 
@@ -277,12 +279,12 @@ def _found(mesh: Mesh, id_: str, each: ReclaimedOrphan) -> Refusal:
     return Refusal(
         Code.ORPHAN_FOUND,
         f"{each.assignment}.{each.requirement}",
-        f"it is to begin fresh, and orphaned data is there: {id_}, {describe_orphan(each.orphan)}",
+        f"`fresh` is set, but the location contains orphaned data: {id_}, {describe_orphan(each.orphan)}",
         assignment.at.child("fresh"),
         answers=(
-            drop_fix("take it up again: remove `fresh`"),
+            drop_fix("to reuse the data, remove `fresh`"),
             Fix(
-                f"purge it first: add `{id_}` to purges.yaml in a commit before this one",
+                f"to purge the orphan first, add `{id_}` to purges.yaml in an earlier commit",
                 cost=Cost.LOSES_DATA,
             ),
         ),
@@ -301,14 +303,14 @@ def _in_the_way(mesh: Mesh, id_: str, each: ReclaimedOrphan, as_: str) -> Refusa
         Code.ORPHAN_FOUND,
         f"{each.assignment}.{each.requirement}",
         (
-            f"its data is to move to where that of {each.orphan.as_} is kept: {id_}, "
+            f"the data would move to a location that contains orphaned data of {each.orphan.as_}: {id_}, "
             f"{describe_orphan(each.orphan)}"
         ),
         mesh.assignments[each.assignment].at,
         answers=(
-            Fix("give it another place", f"gitmesh place {each.assignment} {each.requirement} {beside}"),
+            Fix("choose another path", f"gitmesh place {each.assignment} {each.requirement} {beside}"),
             Fix(
-                f"purge that first: add `{id_}` to purges.yaml in a commit before this one",
+                f"to purge the orphan first, add `{id_}` to purges.yaml in an earlier commit",
                 cost=Cost.LOSES_DATA,
             ),
         ),
@@ -368,16 +370,16 @@ def _passed_over(
                 Code.MOVE_UNSAID,
                 id_,
                 (
-                    "it would begin empty, and what it had is there: "
+                    "the service would start empty, but its previous data still exists: "
                     f"{', '.join(map(describe_orphan, empty.values()))}"
                 ),
                 assignment.at,
                 answers=(
                     Fix(
-                        f"go on with that: say {again} in {assignment.at.file}",
+                        f"to reuse the data, set {again} in {assignment.at.file}",
                         edits=() if assignment.spread else tuple(_puts(assignment.at, had)),
                     ),
-                    Fix("begin anew", f"gitmesh assign {assignment.module} {assignment.node}{anew}"),
+                    Fix("start empty", f"gitmesh assign {assignment.module} {assignment.node}{anew}"),
                 ),
             )
 
@@ -399,10 +401,10 @@ def _flow(value: Json) -> str:
 
 def _purge(at: At, id_: str, taken: ReclaimedOrphan | None, orphans: Mapping[str, Orphan]) -> Refusal:
     if taken is not None:
-        why = f"{describe_orphan(taken.orphan)} is in use: {taken.assignment}.{taken.requirement} has it"
+        why = f"{describe_orphan(taken.orphan)} is in use by {taken.assignment}.{taken.requirement}"
     else:
         known = ", ".join(f"`{each}`" for each in sorted(orphans, key=orphan_order))
-        why = f"no orphan has this id; there is {known or 'none'}"
+        why = f"no orphan has this id (known orphans: {known or 'none'})"
     remove = Fix(f"remove `{id_}` from purges.yaml", f"gitmesh purge {id_} --done")
     return Refusal(Code.PURGE_REFUSED, id_, why, at, answers=(remove,))
 

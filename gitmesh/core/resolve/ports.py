@@ -128,18 +128,21 @@ def _take(
 def _held(each: PortRequest, number: int, other: PortRequest) -> Refusal:
     name = each.requirement.name
     holder = f"{other.assignment.id}.{other.requirement.name}"
-    answers = [place_fix(each.assignment, each.requirement, "place it at another port")]
+    answers = [place_fix(each.assignment, each.requirement, "choose another port")]
     asks = each.requirement.asks
     comes_first = bool(each.assignment.holds) or other.requirement.asks.get("number") != number
     if comes_first and asks.get("number") == number and asks.get("reach") == "public":
         # The world knocks at this number, as at an edge's 80. Of two that insist, a seat's holder wins.
-        answers.insert(0, place_fix(other.assignment, other.requirement, f"place {holder} at another port"))
+        answers.insert(0, place_fix(other.assignment, other.requirement, f"move {holder} to another port"))
     return Refusal(
         Code.PORT_HELD,
         f"{each.assignment.id}.{name}",
-        f"port {number} of `{each.assignment.node}` is held by {holder} already",
+        f"port {number} on `{each.assignment.node}` is already used by {holder}",
         each.at,
-        related=(RelatedPlace(each.requirement.at, "required here"), RelatedPlace(other.at, "held here")),
+        related=(
+            RelatedPlace(each.requirement.at, "required here"),
+            RelatedPlace(other.at, "already used here"),
+        ),
         answers=tuple(answers),
     )
 

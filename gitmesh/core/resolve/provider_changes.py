@@ -32,11 +32,11 @@ def _changed(mesh: Mesh, moved: list[ImplicitProviderChange]) -> Refusal:
     old, new = first.recorded, first.choice
     subject = f"{first.consumer.id}.{first.requirement.name}"
     also = [f"{each.consumer.id}.{each.requirement.name}" for each in moved[1:]]
-    others = f", as {'are' if len(also) > 1 else 'is'} {first_and_more(also)}" if also else ""
+    others = f" (also for {first_and_more(also)})" if also else ""
     return Refusal(
         Code.PROVIDER_CHANGED,
         subject,
-        f"answered by {old} so far{others}, and this commit would make it {new.provider} ({new.rule})",
+        f"this commit would change the provider{others} from {old} to {new.provider} ({new.rule})",
         first.consumer.at,
         f"no pin for `{first.requirement.name}`" if first.requirement.seat is None else "",
         related=(
@@ -51,11 +51,11 @@ def _stay(first: ImplicitProviderChange, also: list[str]) -> Fix:
     old, seat = first.recorded, first.requirement.seat
     module, _, node = old.partition("@")
     if not first.able:
-        return Fix(f"stay with {old}: let it provide `{first.requirement.contract}` as before")
+        return Fix(f"to keep using {old}, have it provide `{first.requirement.contract}` as before")
     if seat is not None:
-        text = f"stay with {old}: let it hold `{seat}`, and {first.choice.provider} not"
+        text = f"to keep using {old}, have it hold `{seat}` instead of {first.choice.provider}"
         return Fix(text, f"gitmesh assign {module} {node} --hold {seat}")
-    return Fix(f"stay with {old}", _pin(first, old, also))
+    return Fix(f"keep using {old}", _pin(first, old, also))
 
 
 def _move(first: ImplicitProviderChange, also: list[str], cost: Cost | None) -> Fix:
@@ -134,21 +134,25 @@ def _in_use(
     return Refusal(
         Code.PROVIDER_IN_USE,
         provider,
-        f"unassigned, and still used by {first_and_more(names, _SHOWN)}",
+        f"this provider was unassigned but is still used by {first_and_more(names, _SHOWN)}",
         consumers[0][0].at,
-        "this consumer stands",
+        "this consumer is still assigned",
         answers=(
             *(
-                Fix(f"{each} is the same one", f"gitmesh move {provider} {each}", cost=Cost.NEEDS_DATA_MOVED)
+                Fix(
+                    f"if {each} is the same service, declare the move",
+                    f"gitmesh move {provider} {each}",
+                    cost=Cost.NEEDS_DATA_MOVED,
+                )
                 for each in new
             ),
             Fix(
-                f"assign it again, or bring assignments/{node}/{module}.yaml back as it was",
+                f"assign the provider again, or restore assignments/{node}/{module}.yaml",
                 f"gitmesh assign {module} {node}{hold}",
             ),
             Fix(
-                "then let another answer its consumers, and unassign it once that is done"
-                + (": their data is in it, and is brought over first" if data else ""),
+                "then move its consumers to another provider before you unassign it"
+                + (", so that their data can be copied first" if data else ""),
                 cost=Cost.NEEDS_DATA_MOVED if data else None,
             ),
             Fix("or unassign its consumers as well", cost=Cost.STOPS_SERVICE),
@@ -164,13 +168,13 @@ def _not_left(mesh: Mesh, provider: str, names: list[str]) -> Refusal:
     return Refusal(
         Code.PROVIDER_IN_USE,
         provider,
-        f"unassigned, and {', '.join(names)} moved away from it and did not confirm its new provider yet",
+        f"this provider was unassigned before the move of {', '.join(names)} to a new provider was confirmed",
         consumer.at,
-        "this consumer moves",
+        "this consumer is moving",
         answers=(
-            Fix("assign it again until that is confirmed", f"gitmesh assign {module} {node}"),
+            Fix("assign the provider again until the move is confirmed", f"gitmesh assign {module} {node}"),
             Fix(
-                f"or let it go all the same: `allow: {{drop: [{node}]}}` in mesh.yaml",
+                f"or remove it anyway with `allow: {{drop: [{node}]}}` in mesh.yaml",
                 edits=(Put(mesh.at.child("allow", "drop"), [*mesh.allow_drop, node]),),
                 cost=Cost.LOSES_DATA,
             ),

@@ -154,7 +154,7 @@ def check_renames(draft: ResolutionDraft) -> Iterator[Refusal]:
             seen.add((assignment.module, name))
             at = requires[name].at
             if not can_read(draft.formats, V0_2):
-                feature = f"`{name}` goes on with what `{first}` had"
+                feature = f"`{name}` is renamed from `{first}`"
                 yield release_needed(f"{assignment.module}.{name}", feature, at.child("was"), mesh.gitmesh)
             elif first in requires and first not in names:
                 yield _taken(assignment.module, requires[first], requires[name])
@@ -165,11 +165,16 @@ def _too_late(assignment: Assignment, new: Requirement) -> Refusal:
     return Refusal(
         Code.RENAME_REFUSED,
         f"{assignment.id}.{name}",
-        f"`{name}` was deployed beside `{old}` and began anew, so `was` can't give it what `{old}` has",
+        f"`{name}` was already deployed alongside `{old}`, so `was` cannot give it the data or secrets of "
+        f"`{old}`",
         new.at.child("was"),
         answers=(
-            Fix(f"to go on with that, call it `{old}` again, without `was`; for a rename, take a third name"),
-            Fix(f"to leave what `{old}` has behind, take `was` out", edits=(Drop(),), cost=Cost.LOSES_DATA),
+            Fix(f"to keep them, use the name `{old}` again without `was`; to rename it, choose a third name"),
+            Fix(
+                f"to abandon the data or secrets of `{old}`, remove `was`",
+                edits=(Drop(),),
+                cost=Cost.LOSES_DATA,
+            ),
         ),
     )
 
@@ -178,10 +183,11 @@ def _taken(module: str, new: Requirement, old: Requirement) -> Refusal:
     return Refusal(
         Code.RENAME_REFUSED,
         f"{module}.{new.name}",
-        f"`{old.name}` was called `{new.name}` first, and its secrets and data are known by that name",
+        f"`{old.name}` was originally named `{new.name}`, and its secrets and data are still stored under "
+        "that name",
         new.at,
-        related=(RelatedPlace(old.at, "it is this one now"),),
-        answers=(Fix("call the new requirement otherwise"),),
+        related=(RelatedPlace(old.at, "the renamed requirement"),),
+        answers=(Fix("choose another name for the new requirement"),),
     )
 
 
@@ -200,9 +206,9 @@ def fallen_out_of_use(mesh: Mesh, record: Record) -> Iterator[Refusal]:
             yield Refusal(
                 Code.MOVE_UNSAID,
                 f"{module}.{name}",
-                f"`{name}` is deployed, and nothing mounts or reads it: the service runs without it",
+                f"`{name}` is deployed, but nothing mounts or reads it, so the service runs without it",
                 mesh.modules[module].requires[name].at,
-                answers=(Fix("bring back the line that used it, or take it out of `requires`"),),
+                answers=(Fix("restore the line that used the requirement, or remove it from `requires`"),),
             )
 
 
@@ -295,42 +301,57 @@ def undeclared_rename_refusal(mesh: Mesh, group: Sequence[SuspectedRename], coun
     first, name = group[0].assignment, group[0].name
     requirement = mesh.modules[first.module].requires[name]
     had = ", ".join(f"`{old}` ({what})" for old, what in group[0].gone.items())
-    more = f"; so it is for {len(group) - 1} more of `{first.module}`" if group[1:] else ""
+    more = f" (also for {len(group) - 1} more of the assignments of `{first.module}`)" if group[1:] else ""
     was, file = next(iter(group[0].gone)), requirement.at.file
     standing = mesh.modules[first.module].requires.get(was)
     if group[0].is_deployed:
-        third = f"to rename it, say `was: {was}` for a name that was never deployed"
-        same = [Fix(f"it is the same one: go on using `{was}` in {file}; {third}")]
+        third = f"to rename it, set `was: {was}` under a name that was never deployed"
+        same = [Fix(f"if it is the same requirement, keep using `{was}` in {file}; {third}")]
     elif standing is not None:
         edits = Drop(standing.at), Put(requirement.at.child("was"), was)
-        same = [Fix(f"it is the same one: take `{was}` out of {file}, and say `was: {was}`", edits=edits)]
+        same = [
+            Fix(
+                f"if it is the same requirement, remove `{was}` from {file} and set `was: {was}`", edits=edits
+            )
+        ]
     elif counts:
         same = [
             Fix(
-                f"it is the same one: say `was: {was}` for it in {file}",
+                f"if it is the same requirement, set `was: {was}` for it in {file}",
                 edits=(Put(requirement.at.child("was"), was),),
             )
         ]
     else:
         same = [
-            Fix(f"it is the same one: go on calling it `{was}` in {file}"),
-            raise_release_fix(mesh.gitmesh, f"say `was: {was}` for it"),
+            Fix(f"if it is the same requirement, keep the name `{was}` in {file}"),
+            raise_release_fix(mesh.gitmesh, f"set `was: {was}` for the requirement"),
         ]
     if group[0].place is not None and standing is None and not group[0].is_deployed:
-        same.append(Fix("or say so here", f"gitmesh place {first.id} {name} {group[0].gone[was]}"))
+        same.append(
+            Fix(
+                "or point this assignment at the old path",
+                f"gitmesh place {first.id} {name} {group[0].gone[was]}",
+            )
+        )
     if other := group[0].replaced_by:
-        back = f"to have what `{name}` had before `{other}` began anew, as after a revert"
-        same.insert(0, Fix(f"{back}: deploy {file} with both, and take `{other}` out in the next commit"))
+        back = f"to return to the data that `{name}` had before `{other}` replaced it, as after a revert"
+        same.insert(
+            0, Fix(f"{back}, deploy {file} with both requirements, and remove `{other}` in the next commit")
+        )
     new = "was never used" if group[0].is_deployed else "is new"
-    since = "" if counts or not is_fixed_secret(requirement) else ", once that is deployed"
+    since = "" if counts or not is_fixed_secret(requirement) else " (after that deploy)"
     return Refusal(
         Code.MOVE_UNSAID,
         f"{first.id}.{name}",
-        f"`{name}` {new} and would begin anew, and {had} is {'unused' if standing else 'gone'}{more}",
+        f"`{name}` {new} and would start from scratch, while {had} is "
+        f"{'unused' if standing else 'gone'}{more}",
         first.at,
         related=(RelatedPlace(requirement.at, "required here"),),
         answers=(
             *same,
-            Fix(f"it is another one{since}", f"gitmesh assign {first.module} {first.node} --fresh {name}"),
+            Fix(
+                f"if it is a different requirement, start from scratch{since}",
+                f"gitmesh assign {first.module} {first.node} --fresh {name}",
+            ),
         ),
     )

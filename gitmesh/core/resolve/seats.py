@@ -38,7 +38,7 @@ def _refuse(
         return Refusal(
             Code.SEAT_UNKNOWN,
             assignment.id,
-            f"`{seat}` is no seat of this mesh",
+            f"the mesh has no seat `{seat}`",
             at,
             answers=(suggest(seat, sorted(mesh.seats), "seat"),),
             root=f"seat {nearest(seat, mesh.seats) or seat}",
@@ -51,17 +51,17 @@ def _refuse(
             f"module `{module.name}` does not declare the seat `{seat}`",
             at,
             related=(RelatedPlace(module.at, "its `seats` are declared here"),),
-            answers=(drop_fix(f"remove it from `holds`, or let `{module.name}` declare it in `seats`"),),
+            answers=(drop_fix(f"remove the seat from `holds`, or add it to the `seats` of `{module.name}`"),),
         )
     if seat in holders:
         first = mesh.assignments[holders[seat]]
         return Refusal(
             Code.SEAT_TWICE,
             assignment.id,
-            f"the seat `{seat}` is held by {first.id} already",
+            f"the seat `{seat}` is already held by {first.id}",
             at,
             related=(RelatedPlace(first.at.child("holds", first.holds.index(seat)), "held here"),),
-            answers=(drop_fix("let one of the two hold it"),),
+            answers=(drop_fix("remove the seat from one of the two assignments"),),
         )
     return None
 
@@ -89,13 +89,13 @@ def check_guarded(draft: ResolutionDraft) -> Iterator[Refusal]:
         yield Refusal(
             Code.SEAT_BREAK_GLASS,
             after,
-            f"`{seat}` is held by {before}, and an assignment alone does not move it",
+            f"`{seat}` is held by {before} and cannot be moved just by changing an assignment",
             holder.at.child("holds", holder.holds.index(seat)),
             answers=(
                 _leave(mesh, holder, seat, before),
                 Fix(
-                    f"if `{node}` is lost, break the glass: say `state: revoked` in nodes/{node}.yaml, keep "
-                    "that file, and raise the seat here",
+                    f"if `{node}` is lost, set `state: revoked` in nodes/{node}.yaml, keep that file, and "
+                    "follow the break-glass procedure",
                     "gitmesh explain seat-break-glass",
                     cost=Cost.STOPS_SERVICE,
                 ),
@@ -108,7 +108,7 @@ def awaits_root(mesh: Mesh) -> str:
     signed names the vault where its seat is."""
     for each in mesh.assignments.values():
         if "mesh-vault" in each.holds and mesh.vault is not None and each.node != mesh.vault:
-            return f"the root that names the vault on {each.node} waits to be signed"
+            return f"the trust root that moves the vault to {each.node} is not signed yet"
     return ""
 
 
@@ -116,10 +116,10 @@ def _leave(mesh: Mesh, holder: Assignment, seat: str, before: str) -> Fix:
     """What lets the seat stay with who had it `before`."""
     module, _, node = before.partition("@")
     if before not in mesh.assignments and module == holder.module:
-        return Fix(f"leave it on {node}", f"gitmesh move {holder.id} {node}")
+        return Fix(f"keep the seat on {node}", f"gitmesh move {holder.id} {node}")
     holds = before in mesh.assignments and seat in mesh.assignments[before].holds
     return Fix(
-        f"leave it with {before}: take `{seat}` out of `holds` in {holder.at.file}",
+        f"to keep the seat with {before}, remove `{seat}` from `holds` in {holder.at.file}",
         None if holds else f"gitmesh assign {module} {node} --hold {seat}",
     )
 
@@ -130,7 +130,7 @@ def _elsewhere(mesh: Mesh, holder: Assignment, vault: str) -> Refusal:
     answers = [
         _leave(mesh, holder, "mesh-vault", f"{holder.module}@{vault}"),
         Fix(
-            f"if it is to be on {holder.node}, name that vault in a new root, in the same commit",
+            f"to move the vault to {holder.node}, add a new trust root that names it in the same commit",
             "gitmesh explain seat-break-glass",
             cost=Cost.STOPS_SERVICE,
         ),
@@ -139,11 +139,11 @@ def _elsewhere(mesh: Mesh, holder: Assignment, vault: str) -> Refusal:
         del answers[0]
         if node is not None and node.was == vault:
             rename = f"gitmesh node rename {vault} {holder.node}"
-            answers = [Fix("it is the same machine, which the next root has to say", rename)]
+            answers = [Fix("if it is the same machine, record the rename in the next trust root", rename)]
     return Refusal(
         Code.SEAT_BREAK_GLASS,
         holder.id,
-        f"`mesh-vault` is held on {holder.node}, and the vault that the newest root names is on {vault}",
+        f"`mesh-vault` is held on {holder.node}, but the latest trust root names the vault on {vault}",
         holder.at.child("holds", holder.holds.index("mesh-vault")),
         answers=tuple(answers),
     )
@@ -166,14 +166,14 @@ def seat_candidates(mesh: Mesh, seat: str) -> tuple[Fix, ...]:
     standing = [each for each in _in_order(mesh) if each.module in able]
     if standing:
         return tuple(
-            Fix(f"let {each.id} hold it", f"gitmesh assign {each.module} {each.node} --hold {seat}")
+            Fix(f"give the seat to {each.id}", f"gitmesh assign {each.module} {each.node} --hold {seat}")
             for each in standing
         )
     if able:
         nodes = sorted(mesh.nodes)
         node = nodes[0] if len(nodes) == 1 else "NODE"
         return tuple(
-            Fix(f"assign `{name}`, which can hold it", f"gitmesh assign {name} {node} --hold {seat}")
+            Fix(f"assign `{name}`, which can hold the seat", f"gitmesh assign {name} {node} --hold {seat}")
             for name in able
         )
     return (Fix(f"no module of this mesh declares `{seat}` in its `seats`; add one that does"),)

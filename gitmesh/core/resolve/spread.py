@@ -30,4 +30,4 @@ def _counted(mesh: Mesh, group: list[Refusal]) -> Refusal:
         return first
     spread = mesh.assignments[assignment_of(first.subject)].spread
     nodes = "1 more node" if more == 1 else f"{more} more nodes"
-    return replace(first, message=f"{first.message}; the same on {nodes} of the spread `{spread}`")
+    return replace(first, message=f"{first.message} (also on {nodes} of the spread `{spread}`)")

@@ -214,13 +214,13 @@ def check_older(
             yield Refusal(
                 Code.ORPHAN_FOUND,
                 f"{each.assignment}.{name}",
-                f"{id_}, {describe_orphan(each.orphan)}, is an older copy: its data was last {last}, "
+                f"{id_} ({describe_orphan(each.orphan)}) is an older copy: the latest data was {last}, "
                 "which is purged or not assigned",
                 assignment.at,
                 answers=(
-                    Fix("assign that provider again, or put a backup in the older copy's place"),
+                    Fix("assign that provider again, or replace the older copy with a backup"),
                     Fix(
-                        "go on with what is there",
+                        "continue with the data that is there",
                         f"gitmesh assign {assignment.module} {assignment.node} --moved {name}",
                         cost=Cost.LOSES_DATA,
                     ),

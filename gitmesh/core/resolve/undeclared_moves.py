@@ -77,11 +77,11 @@ def left_data_warnings(mesh: Mesh, record: Record) -> Iterator[Refusal]:
             continue
         for as_, gone in sorted(left.items()):
             if module_of(gone) == each.module and as_ not in in_use:
-                same = f"if it is the same one, say `as: {as_}` in {each.at.file}"
+                same = f"if it is the same service, set `as: {as_}` in {each.at.file}"
                 yield Refusal(
                     Code.MOVE_UNSAID,
                     each.id,
-                    f"{each.id} begins empty, with new keys, and {gone} has left data",
+                    f"{each.id} starts empty with new secrets, although the data of {gone} still exists",
                     each.at,
                     answers=(Fix(same, edits=(Put(each.at.child("as"), as_),), cost=Cost.NEEDS_DATA_MOVED),),
                 )
@@ -99,9 +99,10 @@ def paused_target_warnings(mesh: Mesh, record: Record, now: int) -> Iterator[Ref
             yield Refusal(
                 Code.MOVE_UNSAID,
                 each.id,
-                f"{each.module} stops on {left} at once, and runs nowhere while {each.node} is paused",
+                f"{each.module} stops on {left} immediately and does not run anywhere while {each.node} is "
+                "paused",
                 each.at,
-                answers=(Fix("end that pause", f"gitmesh node resume {each.node}"),),
+                answers=(Fix("resume the node", f"gitmesh node resume {each.node}"),),
             )
 
 
@@ -171,26 +172,30 @@ def undeclared_move_refusals(
             yield _machine(each, first)
             continue
         new = " and ".join(one.id for one in each.like) + (" is new" if len(each.like) == 1 else " are new")
-        also = f", as is the {' '.join(each.renamed)}" if each.renamed else ""
+        also = f" along with the {' '.join(each.renamed)}" if each.renamed else ""
         anew = "".join(
             f" --fresh {name}" for name in with_content(mesh.modules[first.module], mesh.contracts)
         )
         same = tuple(
             Fix(
-                f"{one.id} is the same one",
+                f"if {one.id} is the same service, keep its data",
                 _command(each, one),
                 cost=None if each.renamed else Cost.NEEDS_DATA_MOVED,
             )
             for one in each.like
         )
         back = _comes_back(first, record)
-        other = Fix(f"{first.id} is another one", f"gitmesh assign {first.module} {first.node}" + anew)
+        other = Fix(
+            f"if {first.id} is a different service, start empty",
+            f"gitmesh assign {first.module} {first.node}" + anew,
+        )
         yield Refusal(
             Code.MOVE_UNSAID,
             first.id,
-            f"{each.gone} is gone{also}, and {new}: its data would be left, and this begin empty",
+            f"{each.gone} was removed{also} and {new}, so the service would start empty and leave its data "
+            "behind",
             first.at,
-            related=tuple(RelatedPlace(one.at, "or is it this one?") for one in each.like[1:]),
+            related=tuple(RelatedPlace(one.at, "another possible successor") for one in each.like[1:]),
             answers=(back, *same) if back else (*same, other),
         )
 
@@ -202,7 +207,7 @@ def _comes_back(new: Assignment, record: Record) -> Fix | None:
     if not left or any(each.as_ == own for each in record.assignments.values()):
         return None
     return Fix(
-        f"{new.id} goes on with what it had before ({', '.join(left)}): say `as: {own}` in {new.at.file}",
+        f"to give {new.id} its previous data ({', '.join(left)}), set `as: {own}` in {new.at.file}",
         edits=(Put(new.at.child("as"), own),),
     )
 
@@ -212,13 +217,16 @@ def _machine(unsaid: SuspectedMove, successor: Assignment) -> Refusal:
     return Refusal(
         Code.MOVE_UNSAID,
         successor.id,
-        f"its data is that of {unsaid.gone}, whose node is gone: was that only called otherwise?",
+        f"this assignment needs the data of {unsaid.gone}, whose node was removed or renamed",
         successor.at,
         answers=(
-            Fix(f"{successor.node} is the same machine, after `git fetch`", _command(unsaid, successor)),
-            Fix(f"it is another one: keep nodes/{node}.yaml until the data is copied"),
             Fix(
-                "it is another one, and the data is there",
+                f"if {successor.node} is the same machine, run `git fetch` and rename the node",
+                _command(unsaid, successor),
+            ),
+            Fix(f"if it is a different machine, keep nodes/{node}.yaml until the data is copied"),
+            Fix(
+                "if it is a different machine that already has the data, confirm the move",
                 f"gitmesh assign {successor.module} {successor.node}"
                 + "".join(f" --moved {name}" for name in unsaid.places),
             ),

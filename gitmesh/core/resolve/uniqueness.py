@@ -65,17 +65,17 @@ def _held(binding: Binding, first: Binding, asked: list[str]) -> Refusal:
     return Refusal(
         Code.NAME_HELD,
         subject if name is None else f"{binding.consumer.id}.{name}",
-        f"`{' '.join(asked)}` is held by {first.consumer.id} already",
+        f"`{' '.join(asked)}` is already used by {first.consumer.id}",
         _asked_at(binding).of_value(),
-        related=(RelatedPlace(_asked_at(first), "held here"),),
+        related=(RelatedPlace(_asked_at(first), "already used here"),),
         answers=(
-            Fix("let one of the two ask for something else")
+            Fix("change the value for one of the two consumers")
             if name is None
             else value_fix(
                 binding.consumer.id,
                 name,
                 binding.contract.asks[name.partition(".")[2]].schema,
-                "choose another",
+                "set another value",
             ),
         ),
     )
@@ -102,7 +102,7 @@ def check_places(draft: ResolutionDraft) -> Iterator[Refusal]:
             if not inner.startswith(outer):
                 outer, first = inner, second
             elif _claim(draft, second) > _claim(draft, first):
-                yield _overlap(second, first, "holds")
+                yield _overlap(second, first, "contains")
             else:
                 yield _overlap(first, second)
 
@@ -125,10 +125,10 @@ def check_left_places(draft: ResolutionDraft) -> Iterator[Refusal]:
                 yield Refusal(
                     Code.PLACE_HELD,
                     f"{new.consumer.id}.{new.requirement.name}",
-                    f"no deploy has heard yet that the data of {id_}.{name} has left {origin.location}",
+                    f"no deploy has recorded yet that the data of {id_}.{name} has left {origin.location}",
                     new.consumer.at.child("place", new.requirement.name).of_value(),
                     answers=(
-                        place_fix(new.consumer, new.requirement, "place it elsewhere"),
+                        place_fix(new.consumer, new.requirement, "choose another path"),
                         _later(draft, id_),
                     ),
                 )
@@ -136,8 +136,11 @@ def check_left_places(draft: ResolutionDraft) -> Iterator[Refusal]:
 
 def _later(draft: ResolutionDraft, holder: str) -> Fix:
     if holder not in draft.mesh.assignments:
-        return Fix(f"or deploy first that {holder} is unassigned, and purge or take up what it leaves")
-    return Fix(f"or take this place later: once `gitmesh status` calls {holder} well, deploy and `git fetch`")
+        return Fix(f"or first deploy the removal of {holder}, then purge or reuse its data")
+    return Fix(
+        f"or use this path later: when `gitmesh status` reports {holder} as healthy, deploy and run "
+        "`git fetch`"
+    )
 
 
 def _directories(draft: ResolutionDraft) -> dict[str, list[tuple[str, Binding]]]:
@@ -162,18 +165,16 @@ def _is_deployed(draft: ResolutionDraft, directory: Binding) -> bool:
     return was.rstrip("/") == str(directory.fields["location"]).rstrip("/")
 
 
-def _overlap(first: Binding, second: Binding, how: str = "lies in") -> Refusal:
+def _overlap(first: Binding, second: Binding, how: str = "is inside") -> Refusal:
     name, other = second.requirement.name, first.requirement.name
-    answers = [place_fix(second.consumer, second.requirement, "place it elsewhere")]
+    answers = [place_fix(second.consumer, second.requirement, "choose another path")]
     if name in second.consumer.place and second.consumer.id != first.consumer.id:
         access = f"`{name}: {{host: access, allow: write}}`"
-        answers.append(
-            Fix(f"or, if both are to have these files, write {access} in {second.requirement.at.file}")
-        )
+        answers.append(Fix(f"or, to share the files, set {access} in {second.requirement.at.file}"))
     return Refusal(
         Code.PLACE_HELD,
         f"{second.consumer.id}.{name}",
-        f"its directory {how} the one of {first.consumer.id}.{other}, or is the same",
+        f"this directory {how} or is the same as the directory of {first.consumer.id}.{other}",
         second.consumer.at.child("place", name).of_value(),
         related=(RelatedPlace(first.consumer.at.child("place", other), "the other directory"),),
         answers=tuple(answers),

@@ -39,7 +39,7 @@ _MOST = 8
 """Assignments whose command a refusal names at most."""
 _RECIPE = "docs/how-to/upgrade-database.md"
 REBUILT = (
-    "another base system sorts text otherwise, so that its indexes have to be rebuilt "
+    "the new base system sorts text differently, so the indexes must be rebuilt "
     "(docs/how-to/upgrade-database.md)"
 )
 
@@ -382,12 +382,12 @@ def check_held(mesh: Mesh, before: Record, now: Record) -> Iterator[Refusal]:
             yield Refusal(
                 Code.UPGRADE_UNSAID,
                 id_,
-                f"version {version} is to run on until its data is brought over, and {lost[0]}",
+                f"version {version} must keep running until its data is migrated, but {lost[0]}",
                 each.at,
                 answers=(
-                    Fix(f"make this change first, with the image and the place of version {version}"),
+                    Fix(f"make this change first, with the image and the path of version {version}"),
                     Fix(
-                        f"or finish the upgrade first ({_RECIPE}), and say that the data is there",
+                        f"or finish the upgrade first ({_RECIPE}), and confirm that the data is migrated",
                         f"gitmesh assign {each.module} {node}{moved}",
                         cost=Cost.NEEDS_DATA_MOVED,
                     ),
@@ -401,20 +401,20 @@ def _cut_off(
     """The addresses that an assignment which stays as it `was` would go on with, and others would not."""
     for name, port in was.ports.items():
         if kept.ports.get(name, port) != port:
-            yield f"would go on listening at port {port}"
+            yield f"would keep listening on port {port}"
     for name in sorted(kept.resources.keys() & was.providers.keys()):
         old, new = was.providers[name], kept.providers[name]
         if node_of(old) != node_of(new):
-            yield f"would go on looking for its `{name}` on {node_of(old)}"
+            yield f"would keep looking for its `{name}` on {node_of(old)}"
         elif before.of(old).as_ == now.of(new).as_:
             had, has = before.of(old).ports, now.of(new).ports
             unused = _not_served(mesh, new, kept.resources[name].contract, has)
             for port in sorted({had[each] for each in had.keys() - unused} - set(has.values())):
-                yield f"would go on looking for its `{name}` at port {port}"
+                yield f"would keep looking for its `{name}` on port {port}"
     for name, address in sorted(was.addresses.items()):
         if kept.addresses.get(name, address) != address:
             what = "listening" if name in was.ports else f"looking for its `{name}`"
-            yield f"would go on {what} at {address}"
+            yield f"would keep {what} at {address}"
 
 
 def _not_served(mesh: Mesh, provider: str, contract: str, ports: Iterable[str]) -> set[str]:
@@ -436,17 +436,17 @@ def _refusals(changes: Iterable[VersionChange]) -> Iterator[Refusal]:
 
 def _refusal(group: list[VersionChange]) -> Refusal:
     first, others = group[0], [each.assignment.id for each in group[1:]]
-    also = f", as is that of {first_and_more(others)}" if others else ""
-    reads_ = f"reads version {first.new}{' alone' if first.manual else ' and earlier ones'}"
+    also = f" (also for {first_and_more(others)})" if others else ""
+    reads_ = f"reads only version {first.new}{'' if first.manual else ' and earlier'}"
     if first.needs_consent:
-        reads_ = f"migrates it to version {first.new} at its start, with no way back"
+        reads_ = f"irreversibly migrates it to version {first.new} on startup"
     return Refusal(
         Code.UPGRADE_UNSAID,
         first.assignment.id,
-        f"its data is of version {first.old}{also}, and this image {reads_}",
+        f"the data is from version {first.old}{also}, but this image {reads_}",
         first.container.place("image"),
         f"version {first.new}",
-        related=(RelatedPlace(first.assignment.at, "whose data it is"),),
+        related=(RelatedPlace(first.assignment.at, "the data belongs to this assignment"),),
         answers=tuple(_answers(group)),
     )
 
@@ -457,13 +457,13 @@ def _answers(group: list[VersionChange]) -> Iterator[Fix]:
         if each.manual and each.directory is not None and compare(each.new, each.old) < 0:
             yield _never_brought(each)
     if len(group) > _MOST:
-        yield Fix(f"and so on for {len(group) - _MOST} more")
+        yield Fix(f"repeat for the {len(group) - _MOST} remaining")
     if any(each.is_revert for each in group):
         yield Fix(
             f"if the image of version {group[0].old} could not be downloaded, try again after the node has "
             "reported that and the controller has run"
         )
-    yield Fix(f"or stay with version {group[0].old}")
+    yield Fix(f"or keep version {group[0].old}")
 
 
 def _bring_over(change: VersionChange) -> Fix:
@@ -473,17 +473,17 @@ def _bring_over(change: VersionChange) -> Fix:
     if change.manual and change.directory is not None:
         name, where = change.directory
         place = f"{where.rstrip('/').removesuffix(f'-{change.old}')}-{change.new}"
-        text = f"bring it over, to a directory that nothing starts in before ({_RECIPE})"
+        text = f"migrate the data to a new directory; the new version waits until that is done ({_RECIPE})"
         return Fix(text, f"gitmesh place {id_} {name} {place}", cost=Cost.NEEDS_DATA_MOVED)
     if change.again:
-        once = "backed up" if change.needs_consent else f"of version {change.new}"
+        once = "backed up" if change.needs_consent else f"migrated to version {change.new}"
         return Fix(
-            f"remove `moved` from {file}, where it is left over, and deploy that with the image still at "
-            f"version {change.old}; once the data is {once}, change the image and add `moved` in one commit"
+            f"remove the leftover `moved` from {file}, and deploy that with the image still at version "
+            f"{change.old}; once the data is {once}, change the image and add `moved` in one commit"
         )
-    text = f"if the data is of version {change.new}, as that of a backup is"
+    text = f"if the data is already at version {change.new}, for example from a backup, confirm it"
     if change.needs_consent:
-        text = f"back it up, then say that it is to move on ({_RECIPE})"
+        text = f"back up the data, then confirm the upgrade ({_RECIPE})"
     moved = "".join(f" --moved {name}" for name in change.data)
     return Fix(text, f"gitmesh assign {change.assignment.module} {change.assignment.node}{moved}")
 
@@ -492,11 +492,11 @@ def _never_brought(change: VersionChange) -> Fix:
     """The way back from a commit that said `moved` of data which stayed as it was: the newer image does not
     start on it, and so can't dump it."""
     each = change.assignment
-    condition = f"if the data of {each.id} was never brought over, and still is of version {change.new}"
+    condition = f"if the data of {each.id} was never migrated and is still at version {change.new}"
     moved = "".join(f" --moved {name}" for name in change.data)
     return Fix(
-        f"{condition}: say so with `gitmesh assign {each.module} {each.node}{moved}`; if `moved` stands in "
-        f"the deployed {each.at.file}, first deploy version {change.old} without it"
+        f"{condition}, confirm that with `gitmesh assign {each.module} {each.node}{moved}`; if the deployed "
+        f"{each.at.file} contains `moved`, first deploy version {change.old} without it"
     )
 
 
@@ -527,7 +527,7 @@ def upgrade_steps(
                 data = _kept_by(new, _directories(new.modules[assignment.module], container), entry)
                 migrates = can_read_data(had, has, container.upgrade)
                 if not migrates and _newly_moved(assignment, earlier, data):
-                    fate = f"`moved` confirms that the data is already of version {has}"
+                    fate = f"`moved` confirms that the data is already at version {has}"
                 else:
                     fate = _fate(container, entry, assignment, had, has)
                 yield Step(Verb.UPGRADE_DATA, f"{id_} {name}", (f"{had} to {has}", fate))
@@ -539,10 +539,16 @@ def upgrade_steps(
 def _fate(container: Container, entry: AssignmentRecord, assignment: Assignment, old: str, new: str) -> str:
     if container.upgrade is not None and container.upgrade.manual:
         nodes = {each.node for each in entry.moving.values()}
-        fate = "runs on" if nodes == {assignment.node} else "is stopped, and nothing runs"
+        fate = "keeps running" if nodes == {assignment.node} else "is stopped, and the service is down"
         if nodes == {assignment.node} and server_in(container.image) is POSTGRESQL and compare(old, new) < 0:
-            return f"{old} {fate} until `gitmesh pull --upgrade {assignment.module}` there brings it over"
+            return (
+                f"{old} {fate} until `gitmesh pull --upgrade {assignment.module}` on the node migrates the "
+                "data"
+            )
         if not nodes:
-            return f"nobody brings it over; `fresh` removes none, and {new} does not start on data of {old}"
-        return f"{old} {fate} until a person has brought it over"
-    return "at its next start, and there is no way back"
+            return (
+                f"the data is not migrated; `fresh` deletes nothing, and version {new} does not start on "
+                f"data from version {old}"
+            )
+        return f"{old} {fate} until you migrate the data"
+    return "at the next start, irreversibly"
