@@ -30,10 +30,11 @@ def _not_kept(module: Module, container: Container, facts: ImageFacts) -> Iterat
         yield module_refusal(
             module,
             Code.IMAGE_DIFFERS,
-            f"`{container.name}` keeps its data in {folder}, where nothing is mounted: a restart loses it",
+            f"`{container.name}` stores its data in {folder}, where nothing is mounted, so a restart loses "
+            "the data",
             container.place("image"),
-            f"require `data: {{host: directory}}`, and say `mounts: {{{folder}: data}}`",
-            f"or list it: `exceptions: {{'{folder}': REASON}}`",
+            f"require `data: {{host: directory}}` and set `mounts: {{{folder}: data}}`",
+            f"or add an exception: `exceptions: {{'{folder}': REASON}}`",
         )
 
 
@@ -43,9 +44,9 @@ def _lost_by_rename(module: Module, container: Container) -> Iterator[Refusal]:
         yield module_refusal(
             module,
             Code.IMAGE_DIFFERS,
-            f"`{container.name}` finds its data by its host name: it would not start once renamed",
+            f"`{container.name}` locates its data by host name, so it would not start after a rename",
             container.place("image"),
-            f"say `hostname: {container.name}`, and never change that",
+            f"set `hostname: {container.name}` and never change it",
         )
 
 
@@ -57,8 +58,8 @@ def _could_be_files(module: Module, container: Container, facts: ImageFacts) -> 
                 yield module_refusal(
                     module,
                     Code.IMAGE_DIFFERS,
-                    f"`{container.name}` can read `{name}` from a file, outside the environment",
+                    f"`{container.name}` can read `{name}` from a file instead of the environment",
                     part.place("env-file", "env", name),
-                    f"say `{variable}: {{file: …}}` in `env` instead",
-                    f"or name `{name}`, in backticks, in the `reason`",
+                    f"set `{variable}: {{file: …}}` in `env` instead",
+                    f"or mention `{name}`, in backticks, in the `reason`",
                 )

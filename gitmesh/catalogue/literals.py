@@ -78,12 +78,12 @@ def literal_warnings(module: Module, mesh_literals: MeshLiterals) -> Iterator[Re
     for spot in module.texts:
         for name, code, what, answer in _found(module, spot, mesh_literals, own_hosts):
             if name not in module.exceptions:
-                listed = f"or list it: `exceptions: {{'{name}': REASON}}`"
+                listed = f"or add an exception: `exceptions: {{'{name}': REASON}}`"
                 yield module_refusal(module, code, f"`{name}` is {what}", spot.where, answer, listed)
     for container in module.runs:
         if "/" in container.image_paths:
-            message = "`/` under `image-paths` lets every path pass, those of the host too"
-            answer = "list the folders that the image brings along"
+            message = "`/` under `image-paths` allows every path, including host paths"
+            answer = "list only the directories that the image contains"
             yield module_refusal(
                 module, Code.HOST_PATH_EXPOSED, message, container.place("image-paths"), answer
             )
@@ -112,10 +112,10 @@ def _literal(module: Module, found: Literal) -> Refusal:
     return Refusal(
         Code.NAME_WRITTEN_OUT,
         f"module {module.name}",
-        f"`{found.name}` is written out, and a definition names no domain, no node and no mesh",
+        f"`{found.name}` is hard-coded, but a module must not name a domain, node or mesh",
         found.at,
         answers=(
-            Fix("read it from a requirement: `${web:name}` of a route, or an operator's value"),
+            Fix("read the name from a requirement, such as a route's `${web:name}` or an operator value"),
             _excepted(found.name),
         ),
     )
@@ -125,17 +125,19 @@ def _fallback(module: Module, found: Fallback) -> Refusal:
     return Refusal(
         Code.PATH_WRITTEN_OUT,
         f"module {module.name}",
-        f"`{found.path}` is taken where the environment has no `{found.variable}`",
+        f"`{found.path}` is a hard-coded fallback for the environment variable `{found.variable}`",
         found.at,
         answers=(
-            Fix(f"stop where `{found.variable}` is missing, such as `${{{found.variable}:?}}` in a shell"),
+            Fix(
+                f"fail if `{found.variable}` is unset, for example with `${{{found.variable}:?}}` in a shell"
+            ),
             _excepted(found.path),
         ),
     )
 
 
 def _excepted(what: str) -> Fix:
-    return Fix(f"or list it, and it is counted: `exceptions: {{'{what}': REASON}}`")
+    return Fix(f"or add an exception, which is counted: `exceptions: {{'{what}': REASON}}`")
 
 
 def _found(
@@ -149,7 +151,12 @@ def _found(
             yield host, Code.NAME_WRITTEN_OUT, "a node of this mesh", read
         elif spot.place in _ADDRESSES and not spot.on_host:
             near = suggest(host, module.containers, "container")
-            yield host, Code.CONTAINER_UNKNOWN, "named as a host, and is no container of the module", near
+            yield (
+                host,
+                Code.CONTAINER_UNKNOWN,
+                "used as a host name, but is not a container of the module",
+                near,
+            )
     for found in _SLIP.finditer(text):
         name, key = (each for each in found.groups() if each)
         contract = (
@@ -163,18 +170,18 @@ def _found(
         if word in mesh_literals.addresses:
             yield word, Code.NAME_WRITTEN_OUT, "the address of a node of this mesh", read
         elif _is_derived(word, mesh_literals):
-            answer = "read the field that has it, such as `${database:database}`"
-            yield word, Code.NAME_WRITTEN_OUT, "made of the names of a module and its node", answer
+            answer = "read the name from a requirement's field, such as `${database:database}`"
+            yield word, Code.NAME_WRITTEN_OUT, "derived from the names of a module and its node", answer
     for address in _IP.findall(text):
         if address not in mesh_literals.addresses and _is_machine(address):
             yield address, Code.NAME_WRITTEN_OUT, "the address of a machine", read
-    mount = "mount it and write the container's side; a job on the host reads `${data:location}`"
+    mount = "mount the path and use the container path (a job on the host reads `${data:location}`)"
     for path in named_paths(spot.text):
         if any(is_at_or_below(path, each) for each in mesh_literals.paths) and not _has(module, path):
-            yield path, Code.HOST_PATH_EXPOSED, "a path of the host", mount
+            yield path, Code.HOST_PATH_EXPOSED, "a host path", mount
         elif path.startswith(_HOST_FOLDERS) and not _has(module, path) and not _is_declared(module, path):
-            answer = f"{mount}; what the image brings along goes under `image-paths`"
-            yield path, Code.HOST_PATH_EXPOSED, "on no mount, and looks like a path of the host", answer
+            answer = f"{mount}; list paths that belong to the image under `image-paths`"
+            yield path, Code.HOST_PATH_EXPOSED, "outside every mount and looks like a host path", answer
 
 
 def _is_machine(text: str) -> bool:

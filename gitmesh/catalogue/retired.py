@@ -17,7 +17,7 @@ from gitmesh.repo.yaml.parse import YamlNode, parse, span
 
 _REFERENCE = re.compile(rf"(?<!\$)\$\{{({'|'.join(RETIRED)})(?=[:}}])[^}}\s]*\}}?", re.ASCII)
 _SECRET = re.compile(r"(?:PASSWORD|PASSWD|SECRET|TOKEN|API_?KEY|PRIVATE_?KEY)", re.ASCII)
-_SECRET_LITERAL = "require it, `key: {module: secret}`, and say `{file: '${key:value}'}`"  # noqa: S105 - an answer
+_SECRET_LITERAL = "require a secret with `key: {module: secret}` and use `{file: '${key:value}'}`"  # noqa: S105 - an answer
 
 
 def retired_uses(files: Mapping[str, bytes]) -> tuple[Exemption, ...]:

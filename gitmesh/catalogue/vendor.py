@@ -73,7 +73,7 @@ def fetch_catalogue(remote: str, revision: str | None = None) -> CatalogueCommit
     files = {path: blob for path, blob in tree.files.items() if path.startswith(PARTS)}
     refusals = tuple(each for each in tree.refusals if each.at.file.startswith(PARTS))
     if not files and not refusals:
-        raise RepoError(f"{remote} holds no modules/ and no contracts/ at {tree.commit}")
+        raise RepoError(f"{remote} has no modules/ or contracts/ directory at {tree.commit}")
     assert tree.commit is not None
     return CatalogueCommit(tree.commit, files, refusals)
 
@@ -85,9 +85,9 @@ def _chosen(remote: str, revision: str | None, refs: Mapping[str, str]) -> str:
     for ref in (f"refs/{kind}/{name}" for name in branches for kind in ("tags", "heads")):
         if ref in refs:
             return refs[ref]
-    named = ", ".join(sorted(each.split("/", 2)[2] for each in refs)[:20]) or "none at all"
+    named = ", ".join(sorted(each.split("/", 2)[2] for each in refs)[:20]) or "none"
     wanted = "branch main or master" if revision is None else f"tag or branch {revision}"
-    raise RepoError(f"{remote} has no {wanted}; it has {named}")
+    raise RepoError(f"{remote} has no {wanted}; available: {named}")
 
 
 def vendored_files(files: Mapping[str, bytes], name: str) -> dict[str, bytes]:
@@ -116,7 +116,7 @@ def _diff(before: Mapping[str, bytes], after: Mapping[str, bytes], folder: str, 
     try:
         one, other = (files.get(path, b"").decode().splitlines() for files in (before, after))
     except UnicodeDecodeError:
-        return [f"{folder}/{path} is no text, and differs"]
+        return [f"binary file {folder}/{path} differs"]
     old = f"a/{folder}/{path}" if path in before else "/dev/null"
     new = f"b/{folder}/{path}" if path in after else "/dev/null"
     return list(difflib.unified_diff(one, other, old, new, lineterm=""))

@@ -28,7 +28,7 @@ _FILE = re.compile(r"(?i)_+(?:FILE)?$|^FILE_+")
 """What sets the forms of one variable apart. `NAME_` is the one that a command reads beside `NAME_FILE`."""
 _PLACES = ("env", "env-file", "when", "mounts", "files", "publish")
 _PROGRAM = ("entrypoint", "command", "health")
-_TRUST = ". Then write `scram-sha-256` for `trust` in its pg_hba.conf, and restart it"
+_TRUST = ". Then replace `trust` with `scram-sha-256` in pg_hba.conf and restart the server"
 
 
 class RenamedServiceError(Exception):
@@ -57,11 +57,14 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
 
     def tell(about: str, *, is_lost: bool, values: Collection[Json] = ()) -> None:
         now = "".join(f", as `{each}`" for each in values)
-        how = "no longer have it" if is_lost else f"now say it otherwise{now}"
-        do = "take it out of" if is_lost else "write it anew in"
+        how = "no longer contain this setting" if is_lost else f"now define this setting differently{now}"
+        do = "remove it from" if is_lost else "update it in"
         again = ", and import again" if _READ.search(str(values)) else ""  # which requires what it reads
         ledger.ask(
-            at, about, f"the files {how}, and it stays in the module; if that is meant, {do} {at.file}{again}"
+            at,
+            about,
+            f"the Compose files {how}, but the module keeps the old definition; if the change is "
+            f"intended, {do} {at.file}{again}",
         )
 
     _refuse_two_names(draft.module, before, current)
@@ -78,8 +81,15 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
             added = {each: new[each][1] for each in new if each not in standing}
             _refuse_twin(name, service, added, section(before, "requires"))
             for other in (each for each in added if repository_of(added[each]) == repository_of(service)):
-                how = f"take this import back, call it `{other}` in {at.file}, and import again"
-                ledger.ask(at, other, f"it begins anew beside `{name}`; if it is that one, {how}")
+                how = (
+                    f"revert this import, rename the old service to `{other}` in {at.file}, and import again"
+                )
+                ledger.ask(
+                    at,
+                    other,
+                    f"this service starts without data alongside `{name}`; if they are the same service, "
+                    f"{how}",
+                )
             module.setdefault(heading, {})[name] = deepcopy(service)
             tell(f"{heading}.{name}", is_lost=True)
             continue
@@ -98,11 +108,15 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
     for name in sorted(ways):
         imported, went, goes = (each.get(name) for each in targets)
         if went and goes and went != goes and went == imported:
-            why = f"the route led to `{went}`, and leads to `{goes}` now, under the name that it has"
-            ledger.ask(at, f"requires.{name}", f"{why}: is that one for everybody?")
+            why = f"the route keeps its host name, but its target changes from `{went}` to `{goes}`"
+            ledger.ask(at, f"requires.{name}", f"{why}; check that the new target should be public")
         was_off, is_off = ("optional" in _map(each, ("requires", name)) for each in (current, module))
         if goes and was_off and not is_off and "optional" in before["requires"][name]:
-            ledger.ask(at, f"requires.{name}", "the route was off, and is on now: is it for everybody?")
+            ledger.ask(
+                at,
+                f"requires.{name}",
+                "the route was disabled and is now enabled; check that the service should be public",
+            )
     # What was drafted only for a place that keeps its old binding has no reader.
     unread = requirements_in_use(draft.module) - requirements_in_use(module) - {*section(before, "requires")}
     for name in unread & module["requires"].keys():
@@ -113,16 +127,19 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
     for entry in _untrue(ledger, draft.module, module):
         del ledger.entries[entry]
         ledger.ask(
-            entry.at, entry.about, f"the module keeps what it had there, and does not get: {entry.message}"
+            entry.at,
+            entry.about,
+            f"the module keeps its previous setting, so this change is not applied: {entry.message}",
         )
     for name, is_lost in lost.items():
         tell(f"requires.{name}", is_lost=is_lost)
     closing = _TRUST if "HOST_AUTH_METHOD" in str(before) else ""
     for name in _late_passwords(module, before):
         why = (
-            "a server reads a new password only while it has no data: else set it there by its own tools too"
+            "a server only reads a new password if it has no data yet; if it has data, also set the "
+            "password with the server's own tools"
         )
-        ledger.ask(at, f"requires.{name}", f"{why}; `gitmesh reveal` shows it{closing}")
+        ledger.ask(at, f"requires.{name}", f"{why} (`gitmesh reveal` prints it){closing}")
     folders = {**before.get(FOLDERS, {}), **draft.folders}
     assignment = {
         key: {name: each for name, each in entries.items() if name.partition(".")[0] not in unread}
@@ -164,7 +181,10 @@ def why_unseen(module: Json, before: Json, unseen: Mapping[str, str]) -> str:
             # Where the file has the digest, only what else was copied tells that the registry had answered.
             lost = {"user", "entrypoint"} & (had.keys() - service.keys())
             if lost or "@" not in image:
-                return f"`{name}` would lose what its registry said the last time: {unseen[image]}"
+                return (
+                    f"`{name}` would lose the image details that the last import read from the registry: "
+                    f"{unseen[image]}"
+                )
     return ""
 
 
@@ -190,14 +210,17 @@ def note_edits(draft: ModuleDraft, current: Json, written: Json, edited: Collect
         (drafted - used) & (section(written, "requires").keys() - section(current, "requires"))
     ):
         at = ComposeLine(f"modules/{draft.module['module']}/module.yaml", 1)
-        why = "it is new, and your edit keeps it from its container: add it there, or take it out"
+        why = (
+            "this new requirement is unused because you edited its container; use it in the container, or "
+            "remove it"
+        )
         draft.account.ask(at, f"requires.{name}", why)
     gone = section(draft.module, "requires").keys() - section(written, "requires").keys()
     answered = [each for each in draft.account.of(Disposition.ASKS) if _asked_for(each) & gone]
     copies = [each for each in draft.account.of(Disposition.TAKEN) if each.drafted.copy in edited]
     for entry in dict.fromkeys((*_untrue(draft.account, draft.module, written), *answered, *copies)):
         del draft.account.entries[entry]
-        draft.account.take(entry.at, entry.about, "your edit of the module stands in its place")
+        draft.account.take(entry.at, entry.about, "overridden by your edit of the module")
 
 
 def note_names(draft: ModuleDraft, values: Mapping[str, Json]) -> None:
@@ -208,7 +231,7 @@ def note_names(draft: ModuleDraft, values: Mapping[str, Json]) -> None:
     for entry in draft.account.of(Disposition.TAKEN):
         if entry.topic is Topic.ROUTE and (name := names.get(to_module_name(entry.about))):
             del draft.account.entries[entry]
-            draft.account.take(entry.at, entry.about, f"people reach it as {name}", topic=Topic.ROUTE)
+            draft.account.take(entry.at, entry.about, f"publicly reachable at {name}", topic=Topic.ROUTE)
 
 
 def mounts_file(module: Json, name: str) -> bool:
@@ -412,15 +435,15 @@ def _restore(new: dict[str, Json], old: dict[str, Json], keys: Keys, value: Json
 def _refuse_twin(
     name: str, service: dict[str, Json], added: dict[str, dict[str, Json]], requires: Json
 ) -> None:
-    how = f"if it takes that one's place, take `{name}` out of module.yaml, and import again"
+    how = f"if the new service replaces it, remove `{name}` from module.yaml and import again"
     kinds = {each: entry.get("module") for each, entry in requires.items()}
     data = {each for each in _READ.findall(str(service)) if kinds.get(each) not in (None, "route")}
     has_directory = any(_map(requires, (each,)).get("host") == "directory" for each in _mounted(service))
     for other, each in added.items():
         if shared := sorted({*_mounted(service)} & {*_mounted(each)}):
             raise RenamedServiceError(
-                f"`{other}` would run beside `{name}`, which the files no longer have, on its `{shared[0]}`: "
-                f"{how}"
+                f"`{other}` would share `{shared[0]}` with `{name}`, which is no longer in the Compose "
+                f"files; {how}"
             )
         images = {repository(str(one.get("image"))) for one in (service, each)}
         if (len(images) > 1 or has_directory) and data.isdisjoint(_READ.findall(str(each))):
@@ -432,8 +455,8 @@ def _refuse_twin(
                 kept := [one for one in _bindings(had) if kinds.get(one) == "secret" and one not in has]
             ):
                 raise RenamedServiceError(
-                    f"`{other}` would get a new secret for {slot[1]}, while `{name}`, which the files no "
-                    f"longer have, keeps `{kept[0]}`: {how}"
+                    f"`{other}` would get a new secret for {slot[1]}, while `{name}`, which is no longer in "
+                    f"the Compose files, keeps `{kept[0]}`; {how}"
                 )
 
 
@@ -466,8 +489,8 @@ def _refuse_other_key(
     come = [each for each, key in has.items() if ("variable", each) not in said and key not in had.values()]
     if gone and come:
         raise RenamedServiceError(
-            f"`{name}` would get a new key for {', '.join(come)}, and the files no longer have "
-            f"{', '.join(gone)}: rename those in module.yaml too, or take them out there, and import again"
+            f"`{name}` would get a new key for {', '.join(come)}, and the Compose files no longer contain "
+            f"{', '.join(gone)}; rename or remove the old variables in module.yaml, and import again"
         )
 
 
@@ -480,10 +503,10 @@ def _refuse_two_names(drafted: Json, before: Json, current: Json) -> None:
         successor = max(added, key=lambda name: likeness(new[name][1], old[gone][1]), default=None)
         other = gone if gone in new else successor
         if other and new[other] != old.get(other) and likeness(standing[own][1], old[gone][1]):
-            unless = "" if other == gone else ", or, if it is another, take it out while you import"
+            unless = "" if other == gone else ", or remove it during the import if it is a different service"
             raise RenamedServiceError(
-                f"`{own}` of module.yaml seems to be what the import calls `{other}`: call it `{other}` "
-                f"there too{unless}"
+                f"`{own}` in module.yaml appears to be the service that the import names `{other}`; rename "
+                f"it to `{other}` in module.yaml{unless}"
             )
 
 
@@ -507,8 +530,8 @@ def _refuse_stranger(new: dict[str, str], before: dict[str, str], current: dict[
     staying = sorted(before.keys() & current.keys())
     if new and staying and new.keys().isdisjoint(before) and {*new.values()}.isdisjoint(before.values()):
         raise RenamedServiceError(
-            "the files have no service and no image of the last import: if they are another project's, give "
-            f"it a --name; else take `{'`, `'.join(staying)}` out of module.yaml, and import again"
+            "the Compose files share no service or image with the last import; pass --name if this is a "
+            f"different project, or remove `{'`, `'.join(staying)}` from module.yaml and import again"
         )
 
 

@@ -44,8 +44,8 @@ def validate_document(document: ComposeValue, problems: list[ComposeProblem]) ->
     if not isinstance(document.content, dict):
         raise ComposeSyntaxError(
             document.at,
-            "this is no compose file",
-            "one begins with a map, such as `services:`",
+            "this is not a Compose file",
+            "start the file with a mapping, such as `services:`",
         )
     document = _with_services_key(document)
     for keys, message, answer in _faults(document):
@@ -125,11 +125,14 @@ def _faults(document: ComposeValue) -> Iterator[tuple[Keys, str, str]]:
             near = nearest(key, _known(path), 0.7)
             hint = f"did you mean `{near}`?" if near else ""
             if (below := document.get(*map(str, path), key)) is not None and "image" in below.map:
-                hint = "if it is a service, indent it as the others"
-            found[*path, key] = ("compose knows no such key", hint)
+                hint = "if this is a service, indent it like the other services"
+            found[*path, key] = ("unknown Compose key", hint)
         if unexpected is None and path:
             for keys in _nearer(at_keys(document, path), path):
-                found[keys] = ("not of the form that compose takes here", _right_form(document, keys))
+                found[keys] = (
+                    "the value does not match the Compose specification",
+                    _right_form(document, keys),
+                )
     for keys in sorted(
         found, key=lambda keys: [(isinstance(each, int), each) for each in keys], reverse=True
     ):
@@ -150,9 +153,9 @@ def _right_form(document: ComposeValue, keys: Keys) -> str:
     if not isinstance(keys[-1], int) or len(at_keys(document, keys).map) != 1:
         return ""
     return (
-        "in a list write `NAME=value`, in quotes if it has `: `"
+        "write list items as `NAME=value`, and quote items that contain `: `"
         if keys[-2] in _TEXTS
-        else "write no blank after `:`"
+        else "remove the space after `:`"
     )
 
 

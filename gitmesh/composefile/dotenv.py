@@ -52,7 +52,7 @@ def read_variables(
             continue
         value, position = _value(text, head.end(), end)
         if value is None:
-            bad.append(ComposeProblem(at, "a quote that is never closed"))
+            bad.append(ComposeProblem(at, "a quote is never closed"))
             continue
         try:
             if not text.startswith("'", head.end()):
@@ -72,7 +72,7 @@ def _line_end(text: str, position: int) -> int:
 
 
 def _no_variable(at: ComposeLine) -> ComposeProblem:
-    return ComposeProblem(at, "this is no variable", "write `NAME=value`")
+    return ComposeProblem(at, "this line is not a variable assignment", "write `NAME=value`")
 
 
 def _key_ends(found: Mapping[str, ComposeValue]) -> list[str]:
@@ -123,11 +123,11 @@ def _expanded(
     if "$" not in text:
         return text
     variables = {**{name: each.text for name, each in before.items()}, **known}
-    answer = "put the value in single quotes to have it as it is"
+    answer = "put the value in single quotes to keep it literal"
     try:
         return substitute(without_stray_dollars(text, variables, at, answer, problems), variables, [])
     except InterpolationError:
-        raise ComposeSyntaxError(at, "a `${` that compose can't read", answer) from None
+        raise ComposeSyntaxError(at, "invalid `${` interpolation", answer) from None
 
 
 def _raw(text: str, file: str) -> dict[str, ComposeValue]:

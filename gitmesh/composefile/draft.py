@@ -72,8 +72,8 @@ _ORDER = (
 """How a container's keys are ordered: what runs, what it is told, what it has, who reaches it."""
 _USUAL_RESTART = ("always", "unless-stopped", "no", "")
 """`find_once` asks about services with `no`."""
-_ANYWAY = "a mesh does so anyway"
-_NO_JOBS = "only a job that is `like` a container has that"
+_ANYWAY = "already the default in a mesh"
+_NO_JOBS = "a job can only inherit this setting from a container, using `like`"
 _NONE: Mapping[str, str] = {}
 
 
@@ -235,14 +235,14 @@ def _put_container(
 ) -> None:
     if not image_of(value):
         why = (
-            "it is built: push the image to a registry, and say `image`"
+            "gitmesh does not build images; push the image to a registry and set `image`"
             if value.get("build")
-            else "it has no image"
+            else "the service has no image"
         )
         context.account.leave(value.at, part, why)
         return
     if not IMAGE_NAME.fullmatch(image_of(value)):
-        why = "no image is called so: look for curly quotes or a blank in its name"
+        why = "the image name is invalid; check it for curly quotes or spaces"
         context.account.leave(value.map["image"].at, part, why)
         return
     into: dict[str, Json] = {"image": _image(context, part, value)}
@@ -274,8 +274,8 @@ def _ask_of_unmounted_data(
     """compose keeps a container's own layer when it restarts; a node makes the container anew."""
     for name, setting in value.under("environment").items():
         if name in into.get("env", ()) and names_data_outside(name, setting.text, own_paths(into)):
-            how = "if that is data, mount its folder in your files, and import again with --yes"
-            why = f"what is written at its path is lost at each start: {how}"
+            how = "to keep the data, mount its directory in the Compose file and import again with --yes"
+            why = f"data written to this path is lost at each start; {how}"
             context.account.ask(setting.at, f"{part}.environment.{name}", why)
 
 
@@ -305,7 +305,7 @@ def _take_setting(
         context.account.leave(value.at, about, unsupported)
     else:
         if once and "tty" in written:
-            context.account.take(value.at, about, "nobody types into a job")
+            context.account.take(value.at, about, "not needed: jobs are not interactive")
             return
         if once and written.keys() - _OF_JOBS:
             context.account.leave(value.at, about, _NO_JOBS)
@@ -326,18 +326,23 @@ def _key_paths(settings: dict[str, Json]) -> Iterable[tuple[str, ...]]:
 def _image(context: ImportContext, part: str, value: ComposeValue) -> str:
     image, name = value.map["image"], image_of(value)
     for variable, _ in unset_variables(image):
-        question = f"nothing gives `{variable}` a value, so that this is {name} now"
+        question = f"`{variable}` is not set, so the image is {name}"
         context.account.ask(image.at, f"{part}.image", question)
     if "@" in name:
         context.account.take(image.at, f"{part}.image", "`image`")
         return name
     seen = context.images.get(name)
     if seen is not None:
-        context.account.take(image.at, f"{part}.image", f"{name}, with the digest that it has now")
+        context.account.take(image.at, f"{part}.image", f"{name}, pinned to its current digest")
         return f"{name}@{seen.digest}"
-    why = context.unseen.get(name, "its registry was not asked")
-    how = "mend that and import again with --yes, which takes its user and ports too; for the digest alone"
-    context.account.ask(image.at, f"{part}.image", f"its digest: {why}; {how}", "gitmesh image pin")
+    why = context.unseen.get(name, "the registry was not queried")
+    how = (
+        "once the registry is available, import again with --yes to also read the image's user and ports, "
+        "or pin only the digest"
+    )
+    context.account.ask(
+        image.at, f"{part}.image", f"the image digest is unknown: {why}; {how}", "gitmesh image pin"
+    )
     return name
 
 
@@ -394,18 +399,23 @@ def _make_job(context: ImportContext, part: str) -> None:
     context.jobs[context.names[part]] = {"at": "init"} | {
         key: container[key] for key in _OF_JOBS if key in container
     }
-    context.account.take(value.at, part, "a job that runs before the containers, at each of their starts")
+    context.account.take(value.at, part, "a job that runs before every start of the containers")
     if not is_awaited(context, part):
-        why = "a node runs it at each start, also after a boot, and starts no container while it fails"
+        why = "this job runs at each start, including after a reboot, and no container starts while it fails"
         how = (
-            "if it may run only once, as a seed or what makes a first user, take it out of `jobs` once it has"
+            "if it must run only once (to seed data or create a first user), remove it from `jobs` after "
+            "it has run"
         )
-        context.account.ask(value.at, f"{part}.restart", f"{why}: {how}, or now if your data has had it")
+        context.account.ask(
+            value.at, f"{part}.restart", f"{why}; {how}, or now if it has already run on your data"
+        )
     if "tmpfs" in container:
         context.account.leave(value.at, f"{part}.tmpfs", _NO_JOBS)
     for key in sorted(value.map.keys() & {"ports", "healthcheck"}):
-        where = f" at {port_numbers(value)}" if key == "ports" and port_numbers(value) else ""
-        context.account.take(value.map[key].at, f"{part}.{key}", f"a job ends, and nobody reaches it{where}")
+        where = f" on {port_numbers(value)}" if key == "ports" and port_numbers(value) else ""
+        context.account.take(
+            value.map[key].at, f"{part}.{key}", f"not needed: a job exits and accepts no connections{where}"
+        )
 
 
 # --- the rest --------------------------------------------------------------------------------------------
@@ -419,7 +429,7 @@ def _tell_rest(context: ImportContext) -> None:
             continue  # it was told as a whole
         for key, setting in value.map.items():
             if key == "working_dir" and context.config(value).get("WorkingDir") == setting.text:
-                context.account.take(setting.at, f"{part}.{key}", "its image starts there anyway")
+                context.account.take(setting.at, f"{part}.{key}", "already the image's working directory")
             elif (
                 key == "restart"
                 and setting.text not in _USUAL_RESTART
@@ -432,9 +442,7 @@ def _tell_rest(context: ImportContext) -> None:
             else:
                 _tell_key(context, f"{part}.{key}", key, setting, left)
     for part, value in context.project.asleep.items():
-        context.account.take(
-            value.at, part, "its profile is not on, so that compose does not start it either"
-        )
+        context.account.take(value.at, part, "skipped, as in Compose, because its profile is not active")
     for key, setting in context.project.rest.items():
         if key in REFUSED and setting.map:
             context.account.leave(setting.at, key, REFUSED[key])
@@ -442,12 +450,14 @@ def _tell_rest(context: ImportContext) -> None:
         context.account.take(
             setting.at,
             key,
-            "compose reads it for itself" if not key.startswith("x-") else "compose does not read it either",
+            "only used by Compose itself" if not key.startswith("x-") else "ignored, as in Compose",
         )
     for heading, entries in context.project.sections.items():
         for name, setting in entries.items():
             if not _tell_options(context, f"{heading}.{name}", OF_SECTIONS, heading, setting):
-                context.account.take(setting.at, f"{heading}.{name}", "it is where it is used")
+                context.account.take(
+                    setting.at, f"{heading}.{name}", "imported with the services that use it"
+                )
 
 
 def _tell_key(
@@ -461,11 +471,11 @@ def _tell_key(
     if key in NEEDLESS:
         context.account.take(value.at, about, NEEDLESS[key])
     elif key.startswith("x-"):
-        context.account.take(value.at, about, "compose does not read it either")
+        context.account.take(value.at, about, "ignored, as in Compose")
     elif is_usual(key, value):
         context.account.take(value.at, about, _ANYWAY)
     else:
-        context.account.leave(value.at, about, REFUSED.get(key, "no such key is known"))
+        context.account.leave(value.at, about, REFUSED.get(key, "unknown key"))
 
 
 def _tell_options(

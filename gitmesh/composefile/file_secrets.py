@@ -74,8 +74,8 @@ def without_secrets(
     if doubted:
         lines = ", ".join(map(str, sorted(doubted)[:_MOST_LINES])) + (" …" * (len(doubted) > _MOST_LINES))
         why = (
-            f"line {lines} of {target} may have a secret, and is written in clear; "
-            "if it has, let the file read it from a variable, and import again"
+            f"line {lines} of {target} may contain a secret and is written in plain text; if it is a "
+            "secret, make the file read it from an environment variable and import again"
         )
         context.account.ask(whole.at, about, why)
     return hidden
@@ -110,7 +110,9 @@ def _answer(
         secret = secrets.add(found.variable, value, whole.at, found.kind)
         # A bare `password` does not tell whose it is, and no other service is given this one.
         secret.is_own = False
-        secrets.hand_over(secret, "only a mounted file has it, and others may ask for the old one")
+        secrets.hand_over(
+            secret, "this secret only appears in a mounted file, and other systems may expect the old value"
+        )
         secret.in_doubt = found.in_doubt
     secret.aliases |= found.aliases
     return secrets.read(secret)

@@ -67,9 +67,9 @@ def _without_slips(key: str, value: ComposeValue, problems: Problems) -> Compose
     rest = []
     for each in value.items:
         if found := _VARIABLE.match(each.text):
-            message = f"`{found[0]}…` under `{key}` looks like a variable"
+            message = f"`{found[0]}…` under `{key}` looks like an environment variable"
             problems.append(ComposeProblem(each.at, message, "put it under `environment`"))
-        elif not _is_typeset(each, f"one of `{key}`", problems):
+        elif not _is_typeset(each, f"an entry under `{key}`", problems):
             rest.append(each)
     return value if len(rest) == len(value.items) else value.of(rest)
 
@@ -78,8 +78,8 @@ def _is_typeset(value: ComposeValue, what: str, problems: Problems) -> bool:
     """Whether a text in it has curly quotes or a long dash, which would be a part of a path or a word."""
     found = next((each for each in scalars(value) if _TYPESET.search(each.text)), None)
     if found is not None:
-        why = f"{what} has curly quotes or a long dash"
-        problems.append(ComposeProblem(found.at, why, "write straight ones, and `-` or `--`"))
+        why = f"{what} contains curly quotes or a long dash"
+        problems.append(ComposeProblem(found.at, why, "use straight quotes, and `-` or `--`"))
     return found is not None
 
 
@@ -134,12 +134,12 @@ def _words(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue
         end = word.end()
     rest = value.content[end:].strip()
     if rest.startswith(("'", '"', "\\")):
-        problems.append(ComposeProblem(value.at, "a quote in this command that is never closed"))
+        problems.append(ComposeProblem(value.at, "a quote in this command is never closed"))
         return value.of(None)
     if rest:
-        message = "compose ends this command at its first `;`, `&`, `|`, `<` or `>` outside quotes"
+        message = "Compose truncates this command at the first unquoted `;`, `&`, `|`, `<` or `>`"
         problems.append(
-            ComposeProblem(value.at, message, "to run the rest, give all of it to `sh -c` in quotes")
+            ComposeProblem(value.at, message, "to run the whole command, quote it and pass it to `sh -c`")
         )
     return value.of(found)
 
@@ -189,14 +189,14 @@ def _port(value: ComposeValue, problems: Problems) -> Iterator[ComposeValue]:
     text = value.text
     found = _PORT.fullmatch(text)
     if found is None:
-        answer = "say the container's port: `target: 80`" if value.map else "write `8080:80`"
-        problems.append(ComposeProblem(value.at, "no port", answer))
+        answer = "set the container port, such as `target: 80`" if value.map else "write `8080:80`"
+        problems.append(ComposeProblem(value.at, "invalid port", answer))
         return
     targets, published = _numbers(found["target"]), _numbers(found["published"] or "")
     if len(published) > 1 and len(targets) == 1:
         published = [found["published"]]
     if len(published) > 1 and len(published) != len(targets):
-        problems.append(ComposeProblem(value.at, "two ranges of ports that are not equally long"))
+        problems.append(ComposeProblem(value.at, "the host and container port ranges differ in length"))
         return
     for index, target in enumerate(targets):
         entry = {"target": value.of(int(target) if target.isdecimal() else target)}
@@ -248,19 +248,23 @@ def _volumes(value: ComposeValue, base: Path, problems: Problems) -> ComposeValu
 def _volume(value: ComposeValue) -> ComposeValue:
     """`[SOURCE:]TARGET[:MODE]`. Raises ComposeSyntaxError."""
     if re.match(r"[A-Za-z]:(?:\\|/[^:]*:/)", value.text):
-        raise ComposeSyntaxError(value.at, "a path of Windows", _AS_VOLUME)
+        raise ComposeSyntaxError(value.at, "Windows paths are not supported", _AS_VOLUME)
     parts = value.text.split(":")
     source, target, *mode = parts if len(parts) > 1 else ("", parts[0])
     if source and _MODE.fullmatch(target.split(",")[0]) and source.startswith("/"):
         source, target, mode = "", source, [target]
     if len(mode) > 1 or not target or (not source and target.startswith((".", "~"))):
-        raise ComposeSyntaxError(value.at, "no volume", _AS_VOLUME)
+        raise ComposeSyntaxError(value.at, "invalid volume", _AS_VOLUME)
     if source and not target.startswith(("/", UNSET)):
-        why = "the path in the container comes second, and begins with `/`"
+        why = "the container path must come second and start with `/`"
         raise ComposeSyntaxError(value.at, why, _AS_VOLUME)
     if _RUN_ON.search(target) or any(re.search(r"[/\s;#]|read-?only", each) for each in mode):
-        why = "more than a path follows the `:`, so what the service writes would not be kept here"
-        raise ComposeSyntaxError(value.at, why, "write `- ./folder:/path`, or with `:ro`, a line each")
+        why = (
+            "extra text follows the container path, so the service's data would not be stored in this volume"
+        )
+        raise ComposeSyntaxError(
+            value.at, why, "write one `- ./folder:/path` per line, optionally with `:ro`"
+        )
     # No volume has a `/` in its name, so `data/files` lacks only its `./`.
     is_path = source.startswith((UNSET, ".", "~")) or "/" in source
     entry = {

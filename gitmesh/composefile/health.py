@@ -26,7 +26,7 @@ def put_health(context: ImportContext, part: str, value: ComposeValue, into: dic
     UnsupportedValueError."""
     test = value.get("test")
     if value.text_at("disable") == "true" or [each.text for each in value.items_at("test")] == ["NONE"]:
-        return "it has none"
+        return "the health check is disabled"
     times = {
         key: seconds(value.map[key].text)
         for key in ("interval", "timeout", "start_period")
@@ -46,12 +46,12 @@ def put_health(context: ImportContext, part: str, value: ComposeValue, into: dic
         if times or retries:
             why = "the image's health check is used without these timings; add `test` to import them"
             context.account.leave(value.at, f"{part}.healthcheck", why)
-        return "`health`, the image's own"
+        return "`health`, using the image's health check"
     within = f"{min(patience, 3600)}s"
     timing = f"; its timings only set the startup deadline, {within}" if times or retries else ""
     if asked := _asked(context, into, test):
         into["health"] = {"http": asked, "within": within}
-        return f"`health`; the node asks for {asked['path']}, from outside the container{timing}"
+        return f"`health`; the node requests {asked['path']} from outside the container{timing}"
     command = _command(test)
     written = command_without_secrets(context, part, command, into, literal=True)
     into["health"] = {"command": written, "within": within}
@@ -89,5 +89,5 @@ def _command(test: ComposeValue) -> ComposeValue:
     if how.text == "CMD-SHELL":
         return test.of([how.of("sh"), how.of("-c"), *words])
     if how.text != "CMD" or not words:
-        raise UnsupportedValueError("it begins with `CMD` or `CMD-SHELL`")
+        raise UnsupportedValueError("`test` must be `CMD` or `CMD-SHELL` followed by a command")
     return test.of(words)

@@ -61,12 +61,12 @@ def _read(
     used: list[str] = []
     text = value.content
     if any(not name or is_secret(name, "$") for name in _BEFORE_DOLLAR.findall(said)):
-        text = without_stray_dollars(text, variables, value.at, "write `$$` for it", problems)
+        text = without_stray_dollars(text, variables, value.at, "write `$$`", problems)
     try:
         text = substitute(text, variables, used)
     except InterpolationError:
-        answer = "write `${NAME}`, or `$$` where a dollar is meant"
-        problems.append(ComposeProblem(value.at, "a `${` that compose can't read", answer))
+        answer = "write `${NAME}`, or `$$` for a literal dollar sign"
+        problems.append(ComposeProblem(value.at, "invalid `${` interpolation", answer))
         return None
     apart = tuple((each, variables[each]) for each in used if each in variables)
     insists = _INSISTS.search(value.content) is not None
@@ -85,8 +85,8 @@ def without_stray_dollars(
 
     rest = _START.sub(kept, text)
     if rest != text:
-        message = "compose takes a `$` here for a variable that nobody set, and drops the word behind it"
-        problems.append(ComposeProblem(at, message, f"if it is meant as a dollar, {answer}"))
+        message = "Compose reads a `$` here as an unset variable and drops the word after it"
+        problems.append(ComposeProblem(at, message, f"for a literal dollar sign, {answer}"))
     return rest
 
 

@@ -38,7 +38,7 @@ def seconds(text: str) -> int:
     UnsupportedValueError."""
     found = _DURATION.fullmatch(text)
     if found is None or not text:
-        raise UnsupportedValueError("no length of time")
+        raise UnsupportedValueError("invalid duration")
     hours, minutes, rest, small = (float(each or 0) for each in found.groups())
     return max(1, round(hours * 3600 + minutes * 60 + rest + small / 1000))
 
@@ -47,7 +47,7 @@ def size(text: str) -> Json:
     """Bytes as a module says them. Raises UnsupportedValueError."""
     found = _SIZE.fullmatch(text.lower())
     if found is None or float(found[1]) == 0:
-        raise UnsupportedValueError("no size")
+        raise UnsupportedValueError("invalid size")
     amount, unit = Fraction(found[1]), found[2]
     if amount.denominator > 1 and unit in _SMALLER:
         amount, unit = amount * 1024, _SMALLER[unit]
@@ -93,9 +93,9 @@ def user_in(text: str) -> str:
 def _user(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
     user = user_in(value.text)
     if not re.fullmatch(r"[A-Za-z0-9_][\w.-]*(:[A-Za-z0-9_][\w.-]*)?", user):
-        raise UnsupportedValueError("no user and group")
+        raise UnsupportedValueError("invalid user or group")
     into["user"] = user
-    return "`user`" if user == value.text else f"`user`; no file gives it a whole value, so it becomes {user}"
+    return "`user`" if user == value.text else f"`user`; it uses an unset variable, so it becomes {user}"
 
 
 def put_known_name(context: ImportContext, part: str, into: Container) -> None:
@@ -119,7 +119,9 @@ def put_known_name(context: ImportContext, part: str, into: Container) -> None:
 
 def _hostname(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
     if not _HOSTNAME.fullmatch(value.text):
-        raise UnsupportedValueError("no host name in lower case: the container is called by its own name")
+        raise UnsupportedValueError(
+            "not a valid lower-case host name, so the container's name is used instead"
+        )
     into["hostname"] = value.text
     return "`hostname`"
 
@@ -135,7 +137,7 @@ def _limit(key: str) -> KeyHandler:
 def _number(value: ComposeValue) -> Json:
     text = re.sub(r"\.0*$", "", value.text)
     if not re.fullmatch(r"[0-9]{1,4}(\.[0-9]{1,3})?", text) or float(text) == 0:
-        raise UnsupportedValueError("no number")
+        raise UnsupportedValueError("invalid number")
     return int(text) if text.isdecimal() else text
 
 
@@ -151,7 +153,7 @@ def _stop_within(_scene: ImportContext, _part: str, value: ComposeValue, into: C
 
 def _stop_signal(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
     if not re.fullmatch(r"[\w+-]+", value.text):
-        raise UnsupportedValueError("no signal")
+        raise UnsupportedValueError("invalid signal")
     into.setdefault("stop", {})["signal"] = value.text.upper()
     return "`stop: {signal}`"
 
@@ -171,10 +173,10 @@ def _ulimits(_scene: ImportContext, _part: str, value: ComposeValue, into: Conta
     if nofile is not None:
         hard = nofile.get("hard") or nofile
         if not hard.text.isdecimal():
-            raise UnsupportedValueError("`nofile` is no number of files")
+            raise UnsupportedValueError("`nofile` is not a whole number")
         into.setdefault("limits", {})["nofile"] = int(hard.text)
     if rest:
-        raise UnsupportedValueError(f"a module has no limit of {', '.join(map(quotable, rest))}")
+        raise UnsupportedValueError(f"a module cannot limit {', '.join(map(quotable, rest))}")
     if nofile is not None and nofile.text_at("soft") != nofile.text_at("hard"):
         raise UnsupportedValueError(
             "`nofile.soft` is raised to the hard limit, because a module has one value for both"
@@ -186,7 +188,7 @@ def _grant(context: ImportContext, part: str, value: ComposeValue, what: str, *g
     context.account.ask_for(
         value.at,
         f"{part}.{what}",
-        "reaches beyond the container: only a person grants that",
+        "this setting gives access beyond the container, so it needs an explicit grant",
         *(ImportAnswer("grant", each) for each in grants),
     )
     return "; ".join(f"needs the grant `{each}`" for each in grants)
@@ -194,7 +196,7 @@ def _grant(context: ImportContext, part: str, value: ComposeValue, what: str, *g
 
 def _privileged(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
     if value.text != "true":
-        raise UnsupportedValueError("neither true nor false")
+        raise UnsupportedValueError("the value must be true or false")
     into["privileged"] = True
     return _grant(context, part, value, "privileged", "privileged")
 
@@ -202,7 +204,7 @@ def _privileged(context: ImportContext, part: str, value: ComposeValue, into: Co
 def _capabilities(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
     names = list(dict.fromkeys(each.upper().removeprefix("CAP_") for each in value.map))
     if schema_problem({"capabilities": names}):
-        raise UnsupportedValueError("one of these is no capability")
+        raise UnsupportedValueError("the list contains an invalid capability")
     into["capabilities"] = names
     return _grant(context, part, value, "cap_add", *(f"cap:{each}" for each in names))
 
@@ -212,14 +214,14 @@ def _network_mode(context: ImportContext, part: str, value: ComposeValue, into: 
         into["network"] = "host"
         return _grant(context, part, value, "network_mode", "host-network")
     raise UnsupportedValueError(
-        "a module's containers share a network, and none is another's or without one: "
-        "it reaches the internet directly, and through no VPN"
+        "this network mode is not supported, so the container joins the module's network and reaches the "
+        "internet directly, without a VPN"
     )
 
 
 def _pid(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
     if value.text != "host":
-        raise UnsupportedValueError("a container sees its own processes or the machine's")
+        raise UnsupportedValueError("only `pid: host` is supported")
     into["pid"] = "host"
     return _grant(context, part, value, "pid", "host-pid")
 
@@ -230,7 +232,7 @@ def _tmpfs(_scene: ImportContext, _part: str, value: ComposeValue, into: Contain
         path, _, options = each.partition(":")
         if not path.startswith("/"):
             raise UnsupportedValueError(
-                "one of them is no path: in `[…]` a comma ends an entry, so quote each"
+                "an entry is not an absolute path; quote each entry, because commas separate entries in `[…]`"
             )
         into.setdefault("tmpfs", {})[path] = "256m"
         for option in options.split(","):
@@ -241,14 +243,14 @@ def _tmpfs(_scene: ImportContext, _part: str, value: ComposeValue, into: Contain
                 dropped.add(name)
     if dropped & {"uid", "gid", "mode"}:
         raise UnsupportedValueError(
-            "its `tmpfs` is there, but is root's, with the mode of the image's folder or else 1777: where "
-            "that won't do, mount a directory with `owner` and `mode` in its place"
+            "the tmpfs is mounted, but is owned by the root user and has the mode of the image's directory "
+            "(default: 1777); to change that, mount a directory with `owner` and `mode` instead"
         )
     if dropped:
         raise UnsupportedValueError(
             f"the tmpfs is mounted without these options: {', '.join(map(quotable, sorted(dropped)))}"
         )
-    return f"`tmpfs`, of the size {', '.join(map(str, into['tmpfs'].values()))}"
+    return f"`tmpfs` of size {', '.join(map(str, into['tmpfs'].values()))}"
 
 
 def _tty(_context: ImportContext, _part: str, _value: ComposeValue, into: Container) -> str:
@@ -291,60 +293,71 @@ DRAFTED = frozenset(
 """What `draft` makes more of than a key."""
 
 NEEDLESS: Mapping[str, str] = {
-    "expose": "the containers of a module reach each other",
-    "env_file": "its variables are among the others",
+    "expose": "not needed: a module's containers can reach each other",
+    "env_file": "merged into the environment variables",
     "restart": "a node keeps its containers running",
     "networks": "the containers of a module share a network",
-    "container_name": "a container is called by its name in the module",
-    "extends": "what it extends is in it",
-    "profiles": "it is taken as it is on",
-    "links": "the containers of a module reach each other",
-    "labels": "they are for a proxy, whose work a route does",
-    "logging": "the node's journal has what it says",
-    "pull_policy": "a digest never changes",
-    "pull_refresh_after": "a digest never changes",
-    "platform": "the digest has the machine's own",
-    "build": "the image is taken as it is",
-    "develop": "it is for who writes the software",
-    "attach": "it is for who watches it in a terminal",
+    "container_name": "the container uses its name in the module",
+    "extends": "merged with the extended service",
+    "profiles": "imported because its profile is active",
+    "links": "not needed: a module's containers can reach each other",
+    "labels": "a route replaces the proxy labels",
+    "logging": "logs go to the node's journal",
+    "pull_policy": "not needed: images are pinned by digest",
+    "pull_refresh_after": "not needed: images are pinned by digest",
+    "platform": "the node pulls the image for its own architecture",
+    "build": "the image is pulled instead of built",
+    "develop": "only used during development",
+    "attach": "only affects Compose's terminal output",
 }
 """What makes no difference to what runs."""
 
 REFUSED: Mapping[str, str] = {
-    **dict.fromkeys(("dns", "dns_opt", "dns_search"), "a container asks the node's DNS"),
+    **dict.fromkeys(("dns", "dns_opt", "dns_search"), "containers use the node's DNS settings"),
     **dict.fromkeys(
         ("ipc", "uts", "userns_mode", "cgroup", "cgroup_parent", "isolation", "runtime"),
-        "a module says nothing of it",
+        "modules do not support this setting",
     ),
     **dict.fromkeys(
         ("cpu_count", "cpu_percent", "cpu_period", "cpu_quota", "cpu_rt_period", "cpu_rt_runtime", "cpuset"),
-        "write `limits: {cpus: …}`",
+        "this CPU setting is not supported; use `limits: {cpus: …}`",
     ),
-    **dict.fromkeys(("blkio_config", "oom_kill_disable", "storage_opt"), "a module has no such limit"),
+    **dict.fromkeys(("blkio_config", "oom_kill_disable", "storage_opt"), "modules do not support this limit"),
     **dict.fromkeys(
         ("mem_reservation", "memswap_limit", "mem_swappiness", "cpu_shares", "oom_score_adj"),
         "a module cannot set reservations, priorities or swap limits",
     ),
-    "pids_limit": "the node's containers.conf says it for all: 2048 unless that is changed",
-    **dict.fromkeys(("post_start", "pre_stop"), "write a job `in` the container"),
-    **dict.fromkeys(("cap_drop", "security_opt"), "a container has the engine's usual confinement"),
+    "pids_limit": "the node's containers.conf sets this limit for all containers (default: 2048)",
+    **dict.fromkeys(
+        ("post_start", "pre_stop"),
+        "lifecycle hooks are not supported; define a job that runs `in` the container",
+    ),
+    **dict.fromkeys(("cap_drop", "security_opt"), "containers run with the engine's default confinement"),
     **dict.fromkeys(("annotations", "label_file"), "a module's containers have no labels"),
-    "init": "if it leaves processes behind, begin its entrypoint with an init that the image has",
-    "read_only": "a module's container may write to its own layer",
-    "scale": "a module has one of each container: assign it to several nodes",
-    "extra_hosts": "a module names no machine; require what is there",
-    "external_links": "a module reaches others by what it requires of them",
-    "working_dir": "begin its command with `cd`",
-    "domainname": "a container has one name",
-    "mac_address": "a container's network is the node's business",
-    "group_add": "a container has its user's group alone",
-    "volumes_from": "mount the same requirement in both",
-    "sysctls": "the machine's settings are its own",
-    "gpus": "require `{host: device}`, and mount it",
-    "device_cgroup_rules": "require `{host: device}`, and mount it",
-    "credential_spec": "it is for Windows",
-    "provider": "another program would make it",
-    "models": "another program would run them",
-    "use_api_socket": "require `{host: access}` to the socket, and grant it",
+    "init": (
+        "no init process is added; if the container leaves zombie processes, start its entrypoint with an "
+        "init program from the image"
+    ),
+    "read_only": "the container's root filesystem stays writable",
+    "scale": "a module runs one instance of each container; for more, assign the module to several nodes",
+    "extra_hosts": (
+        "a module cannot refer to specific machines; add a requirement for the service on that host"
+    ),
+    "external_links": "external links are not supported; add a requirement for the other service",
+    "working_dir": "a module cannot set the working directory; start the command with `cd`",
+    "domainname": "a module cannot set a container's domain name",
+    "mac_address": "the node assigns MAC addresses",
+    "group_add": "a module cannot add supplementary groups",
+    "volumes_from": "a container cannot inherit volumes; mount the same requirement in both containers",
+    "sysctls": "a module cannot set kernel parameters",
+    "gpus": "GPU requests are not supported; require `{host: device}` and mount the device",
+    "device_cgroup_rules": "device rules are not supported; require `{host: device}` and mount the device",
+    "credential_spec": "this setting only applies to Windows",
+    "provider": "Compose provider plugins are not supported",
+    "models": "Compose models are not supported",
+    "use_api_socket": (
+        "the engine's socket is not mounted automatically; require `{host: access}` to the socket and "
+        "grant it"
+    ),
 }
 """What would be another thing without it, and what does the same in a mesh."""

@@ -24,7 +24,8 @@ def format_document(document: dict[str, Json]) -> bytes:
     parsed, refusals = read("module.yaml", blob)
     if refusals or parsed != document:
         raise UnwritableModuleError(
-            f"the module cannot be written: {refusals[0].message if refusals else 'it reads as another'}"
+            "the module cannot be written: "
+            f"{refusals[0].message if refusals else 'its YAML parses differently'}"
         )
     return blob
 

@@ -16,8 +16,8 @@ from gitmesh.composefile.value import ComposeLine, ComposeProblem
 def plaintext_warning(module: str, files: Iterable[str]) -> str:
     """The warning that goes with the written `files` of a module: no rule finds every secret."""
     return (
-        "values that were not recognised as secrets are written in clear: "
-        f"before you commit, read {', '.join(files)} in modules/{module}"
+        "values that were not recognised as secrets are written in plain text; before you commit, review "
+        f"{', '.join(files)} in modules/{module}"
     )
 
 

@@ -48,19 +48,21 @@ _HOST = re.compile(
 _USUAL = ("PASSWORD", "TZ", "PGDATA", "UID", "GID", "HOST", "URL")
 """How the variables of a server end that make no difference to its users."""
 _PINGS = re.compile(r"\b(?:ping[', ]+-\w*c|fping|arping|traceroute|nmap|tcpdump)")
-_INSTEAD = "require what it reaches there, or write an address of that machine"
+_INSTEAD = "add a requirement for the service on the host, or use the host's address"
 _OF_DOCKER = {
     r"127\.0\.0\.11": (
-        "a node has not Docker's DNS server: ask the `nameserver` of the container's /etc/resolv.conf, or do "
-        "without (nginx needs no `resolver` where `proxy_pass` has no variable)"
+        "nodes do not have Docker's DNS server, so use the `nameserver` in the container's "
+        "/etc/resolv.conf or remove the setting (nginx needs no `resolver` if `proxy_pass` has no variable)"
     ),
-    r"(?:host|gateway)\.docker\.internal|172\.17\.0\.1": f"a node has not Docker's gateway: {_INSTEAD}",
-    r"docker\.sock": "Docker's socket knows none of the containers that a node runs: do without it",
+    r"(?:host|gateway)\.docker\.internal|172\.17\.0\.1": f"nodes do not have Docker's gateway, so {_INSTEAD}",
+    r"docker\.sock": (
+        "Docker's socket does not show the containers that gitmesh runs, so avoid depending on it"
+    ),
     r"/etc/hosts": (
-        "unlike Docker's, /etc/hosts is read-only and lacks its own name; what is mounted there hides the "
-        "mesh's machines, and with them its providers (docs/reference/runtimes.md)"
+        "unlike in Docker, /etc/hosts is read-only and lacks the container's own name, and mounting over "
+        "it hides the mesh's nodes and providers (docs/reference/runtimes.md)"
     ),
-    r"/\.dockerenv": "a node has not Docker's /.dockerenv: give it one under `files`",
+    r"/\.dockerenv": "containers on a node do not have Docker's /.dockerenv, so add that file under `files`",
 }
 
 
@@ -91,7 +93,7 @@ def ask_of_leftovers(context: ImportContext) -> None:
         if context.service(each.part)
     ]
     built_in = [
-        _Setting(part, f"`{name}` of the image of `{part}`", text, name)
+        _Setting(part, f"`{name}` in the image of `{part}`", text, name)
         for part in filter(context.service, parts)
         for name, text in image_variables(context, part).items()
     ]
@@ -109,10 +111,10 @@ def ask_of_leftovers(context: ImportContext) -> None:
         return
     _ask_of_open_stores(context)
     for part in [*context.public, *(each for each in parts if parts[each].under("ports"))][:1]:
-        change = "its ports have other numbers"
+        change = "the service's port numbers change"
         if context.public:
-            change += ", and its route is HTTPS at 443 behind a proxy"
-            change += " (`${web:url}`, `${web:name}`)" if context.routed else ", once it is on"
+            change += ", and its route uses HTTPS on port 443 behind a proxy"
+            change += " (`${web:url}`, `${web:name}`)" if context.routed else " once enabled"
         if staying := _staying(filter(_of_address(context), settings)):
             context.account.ask(parts[part].at, f"{part}'s address", change + staying)
     for server in context.servers.values():
@@ -128,7 +130,10 @@ def _ask_of_raw_sockets(context: ImportContext) -> None:
         may_need = pings or "NET_ADMIN" in has or "network" in service or (facts and facts.raw_sockets)
         if service and may_need and "NET_RAW" not in has and "privileged" not in service:
             why = f"`{part}` has no raw sockets on a node, which ping, DHCP and iptables may need"
-            how = "for those, list NET_RAW under its `capabilities` in the module, and grant `cap:NET_RAW`"
+            how = (
+                "to allow them, add NET_RAW to the container's `capabilities` in the module and grant "
+                "`cap:NET_RAW`"
+            )
             context.account.ask(value.at, "Docker", f"{why}: {how}", topic=Topic.DOCKER_ONLY)
 
 
@@ -146,8 +151,11 @@ def _ask_of_lost_names(context: ImportContext, settings: Sequence[_Setting]) -> 
         lost = [each for each in context.other_names(part) if each not in kept]
         if lost and name in context.containers and len(context.containers) > 1:
             now, old = (" or ".join(f"`{each}`" for each in names) for names in (kept, lost))
-            why = f"the others reach it as {now} alone: an image or a stored setting may still say {old}"
-            why += f": change it there to `{name}` when the mesh takes over"
+            why = (
+                f"other containers reach this service only as {now}, but an image or a stored setting may "
+                f"still use {old}"
+            )
+            why += f"; change such references to `{name}` when the mesh takes over"
             named = rf"(?<![\w./-])(?:\w+://)?{any_of(lost)}(?![\w.-])"
             found = [
                 each
@@ -188,7 +196,7 @@ def _staying(settings: Iterable[_Setting]) -> str:
         lines.setdefault(each.place, {}).update({str(each.line): None} if each.line else {})
     files = [f"{place}:{_few(list(found), ',')}" for place, found in lines.items() if found]
     places = ", ".join(filter(None, (*(each for each in lines if not lines[each]), _few(files, ", "))))
-    return places and f"; look at what stays as it was: {places}"
+    return places and f"; review these unchanged settings: {places}"
 
 
 def _few(items: list[str], between: str) -> str:
@@ -248,33 +256,38 @@ def _ask_of_server(context: ImportContext, server: Server, staying: str) -> None
     mounted = [each.target for each in context.mounted(server.part) if not each.is_written]
     lost = [*settings, *mounted, *value.under("configs"), *value.map.keys() & {"command"}]
     rights = _lost_rights(context, server)
-    again = "and, before it has data, remove the module and import anew"
+    again = "then remove the module and import again before it has data"
     if isinstance(server, RedisServer):
-        lost, again = [], "and import again with --yes"
-        change = "the mesh's Redis begins empty, and refuses keys without the prefix, FLUSHDB and PSUBSCRIBE"
+        lost, again = [], "then import again with --yes"
+        change = "the mesh's Redis starts empty and rejects unprefixed keys, FLUSHDB and PSUBSCRIBE"
     elif MYSQL in server.facts.images:
-        change = "the mesh's server is MariaDB, and gives one database with one login"
+        change = "the mesh's server is MariaDB and provides one database with one login"
     elif lost or staying:
-        change = "the mesh's server has its own version and settings, and gives one database with one login"
+        change = (
+            "the mesh's server has its own version and settings, and provides one database with one login"
+        )
     elif rights:
-        change = "the mesh's server gives one database with one login"
+        change = "the mesh's server provides one database with one login"
     else:
         return
     change += rights
-    change += f"; it runs without {', '.join(f'`{each}`' for each in lost)}" if lost else ""
-    how = f"If that won't do, say `{OWN_KEY}: container` in this service, {again}"
+    change += f"; the server runs without {', '.join(f'`{each}`' for each in lost)}" if lost else ""
+    how = f"To keep your own server, set `{OWN_KEY}: container` in this service, {again}"
     context.account.ask(value.at, server.part, f"{change}{staying}. {how}")
 
 
 def _lost_rights(context: ImportContext, server: Server) -> str:
     """A clause where its users were administrators, as the one user of PostgreSQL's image is."""
     if server.facts.contract == "postgres-database":
-        return f", which is no superuser: list what it creates under `extensions` of `{server.requirement}`"
+        return (
+            ", which is not a superuser (list the extensions that the application creates under "
+            f"`extensions` of `{server.requirement}`)"
+        )
     variables = (
         each for user in server.users for each in context.project.parts[user].under("environment").values()
     )
     is_root = any(re.search(r"(?:^|//|=)root(?:$|[:@;&])", each.text) for each in variables)
-    return ", which is not root" if is_root and not isinstance(server, RedisServer) else ""
+    return ", which is not the root user" if is_root and not isinstance(server, RedisServer) else ""
 
 
 def _ask_of_open_stores(context: ImportContext) -> None:
@@ -284,5 +297,8 @@ def _ask_of_open_stores(context: ImportContext) -> None:
         if service is None or not is_store(value) or "files" in service or part in context.public:
             continue
         if context.secrets.used.isdisjoint(requirements_read(str(service))):
-            why = "nothing gives it a password, and the node's other containers reach it: do you trust them?"
+            why = (
+                "this service has no password, and the node's other containers can reach it; check that "
+                "you trust them"
+            )
             context.account.ask(value.at, f"{part}'s network", why)

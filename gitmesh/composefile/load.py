@@ -192,7 +192,7 @@ def _text(path: Path) -> str:
         return blob.decode("utf-16" if blob.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8")
     except UnicodeDecodeError as wrong:
         at = ComposeLine(str(path), blob.count(b"\n", 0, wrong.start) + 1)
-        raise ComposeSyntaxError(at, "this is no text in UTF-8", "save the file as UTF-8") from None
+        raise ComposeSyntaxError(at, "the file is not valid UTF-8", "save the file as UTF-8") from None
 
 
 # --- one file --------------------------------------------------------------------------------------------
@@ -252,7 +252,7 @@ def _included(
     for each in included.items if included is not None else ():
         entry = each if each.map else each.of({"path": each})
         if "path" not in entry.map:
-            problems.append(ComposeProblem(each.at, "`include`: it names no file", "say `path: FILE`"))
+            problems.append(ComposeProblem(each.at, "`include`: the entry names no file", "set `path: FILE`"))
             continue
         paths = entry.map["path"].items or [entry.map["path"]]
         files = [base / one.text for one in paths]
@@ -280,11 +280,13 @@ def _included(
 def _unopened(source: str, path: Path, opened: tuple[Path, ...]) -> str:
     """Why a file that another one names is not read; empty where it is."""
     if _REMOTE.match(source):
-        return f"{source.partition('://')[0]} is not fetched; download it, and name the file"
+        return (
+            f"{source.partition('://')[0]} sources are not fetched; download the file and use its local path"
+        )
     if not path.is_file():
-        return f"{path} is not there"
+        return f"{path} does not exist"
     if path.resolve() in opened:
-        return f"{path} leads back to itself"
+        return f"{path} is part of a cycle"
     return ""
 
 
@@ -321,7 +323,7 @@ def _extended(
         way = (*way, path.resolve())
     step = Path(of)
     if of not in parts or (step in way and (file is None or way.count(step) > 1)):
-        why = "leads back to itself" if of in parts else "is not there"
+        why = "is part of a cycle" if of in parts else "does not exist"
         problems.append(
             ComposeProblem(extends.at, f"`extends`: the service `{of}` {why}", hides_settings=True)
         )
@@ -338,7 +340,7 @@ def _with_environment(
         path, required = Path(each.map["path"].text), each.get("required")
         if not path.is_file():
             if required is None or required.content is not False:
-                why, how = f"`env_file`: {path} is not there", "put it there, or remove it"
+                why, how = f"`env_file`: {path} does not exist", "create the file or remove the entry"
                 problems.append(ComposeProblem(each.at, why, how, hides_settings=True))
             continue
         try:

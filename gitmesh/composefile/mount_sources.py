@@ -58,7 +58,7 @@ def put_mounts(
     files, mounts = into.get("files", {}), into.get("mounts", {})
     for target in [each for each in files if any(is_at_or_below(each, side) for side in mounts)]:
         del files[target]
-        message = f"{target} lies in a directory that is kept: bring it along there"
+        message = f"{target} is inside a persistent directory; copy the file into that directory"
         context.account.leave(value.at, f"{part}.volumes", message)
     if not into.get("files", True):
         del into["files"]
@@ -73,8 +73,8 @@ def _ask_of_nested(context: ImportContext, mount: ServiceMount) -> None:
     ):
         is_apart = "directory" in (outer.source.kind, mount.source.kind) and not outer.shows(mount)
         if is_apart and (outer.is_written or mount.is_written):
-            message = f"{mount.target} lies inside what `{outer.part}` has at {outer.target}"
-            why = "they share files only where both stay where they are"
+            message = f"{mount.target} is inside the directory that `{outer.part}` mounts at {outer.target}"
+            why = "the two mounts only share files if both keep their current host paths"
             context.account.ask(mount.value.at, mount.about, f"{message}: {why}")
 
 
@@ -103,7 +103,7 @@ def _of_image(
             )
         elif target in volumes and target not in mounted and not is_cache(*target.split("/")):
             # Whoever mounts a part may have chosen what to keep, or may not know that compose kept the rest.
-            kept = f"compose kept all of {target}, a node keeps only {', '.join(sorted(mounted))}"
+            kept = f"Compose kept all of {target}, but a node keeps only {', '.join(sorted(mounted))}"
             how = f"if the rest has data that you need, mount a named volume at {target} and import again"
             context.account.ask(value.map["image"].at, f"{part}.image", f"{kept}: {how}")
 
@@ -137,18 +137,18 @@ def _put(context: ImportContext, part: str, mount: ServiceMount, into: dict[str,
         mount = replace(mount, source=MountSource("directory", mount.source.path))
     account, at, path = context.account, mount.value.at, Path(mount.source.path)
     if mount.source.kind in ("file", "folder") and _is_inside_mount(context, part, mount.target):
-        message = f"{mount.target} lies inside another mount, so it is not copied or rewritten"
-        account.ask(at, mount.about, f"{message}: has the node {path.resolve()}?")
+        message = f"{mount.target} is inside another mount, so it is not copied or rewritten"
+        account.ask(at, mount.about, f"{message}; check that {path.resolve()} exists on the node")
         mount = replace(mount, source=MountSource("access", str(path.resolve())))
     is_copied = mount.source.kind == "folder" or (mount.source.kind == "file" and text_of(path) is not None)
     if is_copied and not mount.read_only:
         message = (
-            f"{mount.target} is read-only from now on; if the application writes there, mount a directory"
+            f"{mount.target} becomes read-only; if the application writes there, mount a directory instead"
         )
         account.ask(at, mount.about, message)
     match mount.source.kind:
         case "clock":
-            account.take(at, mount.about, "its time zone is the mesh's: `TZ`")
+            account.take(at, mount.about, "`TZ` is set to the mesh's time zone")
             into.setdefault("env", {}).setdefault("TZ", "${mesh:timezone}")
             context.requires.setdefault("mesh", {"mesh": "facts"})
         case "file":
@@ -159,10 +159,10 @@ def _put(context: ImportContext, part: str, mount: ServiceMount, into: dict[str,
                 put_file(context, part, str(inside), each, at, into)
         case "missing":
             account.leave(
-                at, mount.about, f"{path} is not there: put the file or folder there, and import again"
+                at, mount.about, f"{path} does not exist; create the file or directory and import again"
             )
         case "log":
-            account.leave(at, mount.about, f"{path.name} is a log: to keep it, mount a directory for it")
+            account.leave(at, mount.about, f"{path.name} is a log file; to keep it, mount a directory for it")
         case "tmpfs":
             _put_tmpfs(context, mount, into)
         case "directory" | "volume" | "access" | "device":
@@ -177,10 +177,12 @@ def _put(context: ImportContext, part: str, mount: ServiceMount, into: dict[str,
                 DraftedAs(reads=(name,), target=mount.target),
             )
             if mount.source.kind == "volume" and not is_cache(mount.spelling, *mount.target.split("/")):
-                how = f"if it has data that you need, make `{name}` `{{host: directory}}`"
-                account.ask(at, mount.about, f"{mount.target} is a volume, which may be lost: {how}")
+                how = f"to keep the data, change `{name}` to `{{host: directory}}`"
+                account.ask(
+                    at, mount.about, f"{mount.target} is a disposable volume, so its data may be lost; {how}"
+                )
         case _:
-            account.leave(at, mount.about, f"a module mounts no {mount.source.kind}")
+            account.leave(at, mount.about, f"modules do not support mounts of type {mount.source.kind}")
 
 
 def _is_inside_mount(context: ImportContext, part: str, target: str) -> bool:
@@ -196,15 +198,15 @@ def _put_tmpfs(context: ImportContext, mount: ServiceMount, into: dict[str, Json
         sizes[mount.target] = size(mount.value.text_at("tmpfs", "size", default=sizes[mount.target]))
     except UnsupportedValueError as why:
         context.account.leave(mount.value.at, mount.about, f"`tmpfs.size`: {why}")
-    context.account.take(mount.value.at, mount.about, f"`tmpfs`, of the size {sizes[mount.target]}")
+    context.account.take(mount.value.at, mount.about, f"`tmpfs` of size {sizes[mount.target]}")
 
 
 _NUMBERS = {"node": "1000", "nobody": "65534", "nonroot": "65532"}
 """Users that have one number in all images."""
 _KINDS = {
-    "directory": "a directory that is kept",
-    "volume": "a volume that may be lost",
-    "access": "a folder that is somebody else's",
+    "directory": "a persistent directory",
+    "volume": "a disposable volume",
+    "access": "a host path that gitmesh does not manage",
     "device": "a device",
 }
 
@@ -232,32 +234,42 @@ def _requirement(context: ImportContext, part: str, mount: ServiceMount) -> str:
         beside = context.project.folder.resolve()
         text = os.path.relpath(key, beside) if key.startswith("/") else f"volume {key}"
         context.folders[name] = sha256(text.encode(errors="replace")).hexdigest()[:16]
-    becomes = ", with the owner {owner} and the mode {mode}".format_map(asks) if "mode" in asks else ""
+    becomes = ", with owner {owner} and mode {mode}".format_map(asks) if "mode" in asks else ""
     if source.kind in ("access", "device"):
         if source.path:
             context.place[name] = source.path
         else:
-            context.account.ask_for(at, mount.about, f"where is `{name}`?", ImportAnswer("place", name))
+            context.account.ask_for(
+                at, mount.about, f"the host path of `{name}` is unknown", ImportAnswer("place", name)
+            )
         if source.kind == "device" or _reaches_beyond(source.path):
-            text = "reaches beyond the container: only a person grants that"
+            text = "this mount gives access beyond the container, so it needs an explicit grant"
             context.account.ask_for(at, mount.about, text, ImportAnswer("grant", f"{source.kind}:{name}"))
     elif source.path:
         where = Path(source.path).resolve()
-        text = f"what is in {where} stays there: bring it along"
+        text = f"the data in {where} is not moved automatically; copy it to the new directory"
         if other := _overlapping(context, mount):
-            how = f"make `{name}` `{{host: access, allow: write}}` and place it there"
-            context.account.ask(at, mount.about, f"{text}, or {how}, since no directory may overlap {other}")
+            how = f"change `{name}` to `{{host: access, allow: write}}` and place it at the old path"
+            context.account.ask(
+                at, mount.about, f"{text}, or {how}, because a managed directory cannot overlap {other}"
+            )
         else:
-            text += f", or let `{name}` be there{becomes}"
+            text += f", or place `{name}` at the old path{becomes}"
             context.account.ask_for(at, mount.about, text, ImportAnswer("place", name, str(where)))
     elif source.kind == "directory" and (mount.spelling.startswith("~") or UNSET in mount.spelling):
         # Only the shell that ran compose knew where that is.
-        text = f"what is in its folder stays there: bring it along, or let `{name}` be there{becomes}"
+        text = (
+            "the data in this directory is not moved automatically; copy it to the new directory, or place "
+            f"`{name}` at the old path{becomes}"
+        )
         context.account.ask_for(at, mount.about, text, ImportAnswer("place", name))
     if source.kind in ("directory", "volume") and _is_outside(context, mount):
         access = f"`{{host: access, allow: {'read' if mount.read_only else 'write'}}}`"
-        how = f"keep one module's directory, make `{name}` {access} in the others, and place it there"
-        why = f"{mount.target} is this module's alone from now on; if other projects have the same, {how}"
+        how = (
+            f"keep the directory in one module, change `{name}` to {access} in the others, and place them "
+            "at that directory's path"
+        )
+        why = f"{mount.target} now belongs to this module only; if other projects share it, {how}"
         context.account.ask(at, f"{mount.about}.{name}", why)
     return name
 
@@ -342,7 +354,8 @@ def _is_unnumbered(context: ImportContext, part: str) -> bool:
 
 def _ask_for_release(context: ImportContext, part: str) -> None:
     why = (
-        f"nodes find its number in the image from {V0_2} on: update them, and name that release in mesh.yaml"
+        f"nodes need gitmesh {V0_2} or later to look up this user's ID in the image; upgrade the nodes and "
+        "set that release in mesh.yaml"
     )
     context.account.ask(context.project.parts[part].at, f"{part}.user", why, "gitmesh check")
 
@@ -358,7 +371,7 @@ def reader_of(context: ImportContext, part: str) -> str | None:
             return owner
     elif context.says_owners:
         _ask_for_release(context, part)
-    context.account.take(value.at, f"{part}.user", "each user of its container may read its secret files")
+    context.account.take(value.at, f"{part}.user", "every user in the container can read its secret files")
     return ANYBODY
 
 
@@ -390,7 +403,9 @@ def put_file(
     that is a private key is handed over."""
     about, text, files = f"{part}.volumes", text_of(path), into.setdefault("files", {})
     if text is None:
-        why = "is too large:" if path.stat().st_size > LARGEST else "is no text in UTF-8: save it so, or else"
+        why = (
+            "is too large;" if path.stat().st_size > LARGEST else "is not UTF-8 text; convert it to UTF-8, or"
+        )
         how = "move it into a folder, mount that folder instead, and import again"
         context.account.leave(at, about, f"{path} {why} {how}")
         return
@@ -402,7 +417,7 @@ def put_file(
         key = f"secret file {path.resolve()}"
         if (name := context.sources.get(key)) is not None:
             context.account.take(
-                at, about, f"{target} is the secret `{name}` too", DraftedAs(reads=(name,), target=target)
+                at, about, f"{target} also uses the secret `{name}`", DraftedAs(reads=(name,), target=target)
             )
         else:
             asks = {"module": "secret", "source": "operator", "lines": "many"}
@@ -410,7 +425,9 @@ def put_file(
             context.secrets.names.add(name)
             context.handed.append(text)
             how = ImportAnswer("hand", name)
-            context.account.ask_for(at, about, f"{path} holds a key or logins: hand it over", how)
+            context.account.ask_for(
+                at, about, f"{path} contains a key or credentials; supply it as a secret", how
+            )
         files[target] = _as_readable(f"${{{name}:value}}", path)
         return
     whole = ComposeValue(text, at)
@@ -420,7 +437,7 @@ def put_file(
         context.account.take(
             at,
             about,
-            f"in {target}, other names of containers become those that they have now",
+            f"container aliases in {target} are replaced with the new container names",
             DraftedAs(target=target),
         )
     if references(hidden):
@@ -434,7 +451,9 @@ def put_file(
         return
     name = _file_name(context, path, "".join(map(str, hidden)).encode())
     files[target] = {"from": name, **({"mode": "0555"} if path.stat().st_mode & 0o111 else {})}
-    context.account.take(at, about, f"{name}, beside the module", DraftedAs(target=target, copy=name))
+    context.account.take(
+        at, about, f"copied into the module's directory as {name}", DraftedAs(target=target, copy=name)
+    )
 
 
 def _ask_of_certificate(context: ImportContext, at: ComposeLine, about: str, target: str, text: str) -> None:
@@ -449,10 +468,10 @@ def _ask_of_certificate(context: ImportContext, at: ComposeLine, about: str, tar
     # `openssl req -x509` calls a server's own an authority too; no other's key is mounted.
     keys = (each for each in context.mounts if re.search(r"(?:\.key|key\.pem)$", each.target))
     if not is_authority or any(keys):
-        why = f"{target} is a copy that nothing renews, of a certificate that ends on"
-        how = "require `{host: access, allow: read}` for it and for its key, and mount those instead"
+        why = f"{target} is a certificate copy that is never renewed and expires on"
+        how = "require `{host: access, allow: read}` for the certificate and its key, and mount those instead"
         context.account.ask(
-            at, about, f"{why} {first.not_valid_after_utc:%Y-%m-%d}: to follow the file, {how}"
+            at, about, f"{why} {first.not_valid_after_utc:%Y-%m-%d}; to pick up renewals, {how}"
         )
 
 
@@ -496,7 +515,7 @@ def _put_granted(
     about = f"{part}.{section}"
     where = target if target.startswith("/") else f"{_ROOT if section == 'secrets' else '/'}{target}"
     if entry is None:
-        context.account.leave(grant.at, about, f"`{section}` has no `{quotable(source)}`")
+        context.account.leave(grant.at, about, f"`{section}` does not define `{quotable(source)}`")
         return
     content, file = entry.get("content"), entry.get("file")
     if section == "secrets":
@@ -520,7 +539,7 @@ def _put_granted(
         context.account.take(
             grant.at,
             about,
-            f"a file of the module's{answers_in(into['files'][where])}",
+            f"a file defined in the module{answers_in(into['files'][where])}",
             DraftedAs(reads=requirements_read(into["files"][where]), target=where),
         )
     elif file is not None and Path(file.text).is_file():
@@ -538,7 +557,10 @@ def _put_granted(
         for each in context.mounts:
             is_inside = Path(file.text).resolve().is_relative_to(each.same)
             if is_inside and each.is_written and not is_project_folder(context.project, each):
-                why = f"the module has a copy of {where}: does `{each.part}` change it in {each.target}?"
+                why = (
+                    f"the module uses a copy of {where}; check whether `{each.part}` changes the original "
+                    f"in {each.target}"
+                )
                 context.account.ask(grant.at, about, why)
     else:
-        context.account.leave(grant.at, about, f"what `{to_module_name(source)}` holds is not there")
+        context.account.leave(grant.at, about, f"the content of `{to_module_name(source)}` is not available")

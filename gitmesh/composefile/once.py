@@ -28,20 +28,28 @@ def find_once(context: ImportContext, public: Collection[str]) -> list[str]:
         if beside := [each for each in named_by(context, part) if _waits_for(context, each, part)]:
             # As a job it would run either before or after that one, and each would wait for the other.
             why = (
-                f"it speaks to `{beside[0]}`, which waits for it, so it stays a container; if it ends, a "
-                "node starts it again: end its command with `sleep infinity`, say `restart: always`, "
+                f"this service connects to `{beside[0]}`, which waits for it, so it stays a container and "
+                "restarts whenever it exits; end its command with `sleep infinity`, set `restart: always`, "
                 "and import again"
             )
         elif len(ending) < len(rest) and part not in public and _is_errand(context, part):
             once.add(part)
-            why = "it seems to run once: a job; if it never ends, say `restart: always`, and import again"
+            why = (
+                "this service seems to run once, so it becomes a job; if it should keep running, set "
+                "`restart: always` and import again"
+            )
         else:
-            why = "a node starts it again whenever it ends; if it is to run once, make it one of the `jobs`"
+            why = "a node restarts this container whenever it exits; if it should run once, move it to `jobs`"
         context.account.ask(parts[part].at, part, why)
     for part in rest:
         if len(rest) > 1 and part not in ending and part not in public and _is_idle(context, part):
-            why = "nobody uses it, and no `restart` keeps it running; a node starts it again whenever it ends"
-            context.account.ask(parts[part].at, part, f"{why}: if it does end, take it out of the module")
+            why = (
+                "no service uses this container and no `restart` policy keeps it running, but a node "
+                "restarts it whenever it exits"
+            )
+            context.account.ask(
+                parts[part].at, part, f"{why}; if it is meant to exit, remove it from the module"
+            )
     return [part for part in parts if part in once]
 
 

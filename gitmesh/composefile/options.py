@@ -43,20 +43,23 @@ OF_SECTIONS: KnownOptions = {
 _ON_BY_DEFAULT = frozenset(("required", "create_host_path", "enable_ipv4"))
 
 ALWAYS_RESTARTS = "a node restarts a container whenever it exits, even after success"
-_SEVERAL = "a module has one of each container: assign it to several nodes"
-_DRIVER = "a driver mounts it: let the node do that, and place the directory there"
+_SEVERAL = "a module runs one instance of each container; for more, assign the module to several nodes"
+_DRIVER = "volume drivers are not supported; mount the storage on the node and place the directory there"
 _INSTEAD = {
     "deploy.replicas": _SEVERAL,
-    "deploy.mode": "one on each machine: a file in `spreads/` does that",
+    "deploy.mode": "deployment modes are not supported; to run on every node, add a file to `spreads/`",
     "deploy.resources.reservations": "nothing is reserved; for a device, require `{host: device}`",
     **dict.fromkeys(
         ("deploy.update_config.order", "deploy.rollback_config.order"),
         "a node stops the old container before it starts the new one, so the service is briefly unavailable",
     ),
     "deploy.restart_policy.condition": ALWAYS_RESTARTS,
-    "labels": "a module's containers have no labels, so a program that read it will miss it",
-    "logging": "the node's journal has what a container says",
-    "networks": "a module's containers share one ordinary network of their own: does it run without this?",
+    "labels": "a module's containers have no labels, so programs that read this label will not find it",
+    "logging": "container logs go to the node's journal",
+    "networks": (
+        "a module's containers share one network with default settings; check that the service works "
+        "without this option"
+    ),
     "volumes.driver": _DRIVER,
     "volumes.driver_opts": _DRIVER,
 }
@@ -68,7 +71,7 @@ def unknown_options(known: KnownOptions, key: str, value: ComposeValue) -> Itera
         return
     for path, option in _unknown([each.split("/") for each in known[key].split()], value, ()):
         name = ".".join(path)
-        instead = _INSTEAD.get(f"{key}.{name}") or _INSTEAD.get(key, "a module has no such option")
+        instead = _INSTEAD.get(f"{key}.{name}") or _INSTEAD.get(key, "modules do not support this option")
         yield option, f"`{quotable(name)}`: {instead}"
 
 

@@ -45,17 +45,19 @@ def put_order(context: ImportContext, once: Collection[str]) -> None:
             context.account.leave(at, about, f"there is no service `{quotable(each)}`")
         jobs = [each for each in needs.map if each in once and context.service(each)]
         if late := [each for each in jobs if _comes_later(context, each, part, once)]:
-            why = f"a node does not run `{late[0]}` before it: let its own command wait for that"
+            why = (
+                f"a node does not run `{late[0]}` before this service; make the service's command wait for it"
+            )
             context.account.leave(at, about, why)
         elif jobs and part in once:
-            how = f"by their names, a node runs `{context.names[part]}` after `{context.names[jobs[0]]}`"
+            how = f"jobs run in name order, so `{context.names[part]}` runs after `{context.names[jobs[0]]}`"
             context.account.take(at, about, how)
         else:
             has_after = "after" in context.service(part)
             context.account.take(
                 at,
                 about,
-                "`after`" if has_after else "a node waits for what it requires",
+                "`after`" if has_after else "a node waits for the module's requirements",
                 DraftedAs(keys=(("after",),)),
             )
 

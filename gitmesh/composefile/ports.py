@@ -45,13 +45,15 @@ def put_ports(
         listens, protocol = port.map["target"].text, port.text_at("protocol", default="tcp")
         if not listens.isdecimal():
             if listens.replace("-", "", 1).isdecimal():
-                context.account.leave(port.at, f"{part}.ports", f"{listens}: a module can't have this range")
+                context.account.leave(
+                    port.at, f"{part}.ports", f"{listens}: modules do not support this port range"
+                )
             else:
-                why = "its number has no value, or is none"
+                why = "the port number is unset or invalid"
                 context.account.leave(port.at, f"{part}.ports", why, topic=Topic.INVALID_PORT)
             continue
         if protocol not in ("tcp", "udp"):
-            why = f"{listens}/{quotable(protocol)}: a module's port is for TCP or UDP"
+            why = f"{listens}/{quotable(protocol)}: modules only support TCP and UDP ports"
             context.account.leave(port.at, f"{part}.ports", why)
             continue
         key = (int(listens), port.text_at("published"))
@@ -61,20 +63,20 @@ def put_ports(
         context.account.leave(
             at,
             f"{part}.ports",
-            f"{len(excess)} ports: let the software use fewer, or the machine's own network (`network: host`)"
-            f"; they are {port_numbers(value, excess)}",
+            f"{len(excess)} ports are too many to publish ({port_numbers(value, excess)}); use fewer ports, "
+            "or host networking (`network: host`)",
         )
         found = {key: each for key, each in found.items() if key[0] not in excess}
     for (target, number), (port, protocols) in found.items():
         if public is not None and target == public.port and "tcp" in protocols:
-            context.account.take(port.at, f"{part}.ports", "its route reaches it")
+            context.account.take(port.at, f"{part}.ports", "reachable through the route")
             if "udp" in protocols:
                 ports.append(_put_port(context, part, port, target, number, {"udp"}))
         elif public is not None and target in (443, 8443) and "tcp" in protocols:
             why = (
-                f"its route has TLS, and leads to {public.port}: does it answer there without a redirect? "
-                "If not, let it serve plain HTTP, as a Caddy does whose site is `:80`; or, if it has its own "
-                f"certificate, say `listens: {target}` for that port and `scheme: https` for the route"
+                f"the route terminates TLS and forwards to port {public.port}, which must respond without a "
+                "redirect; serve plain HTTP there (in Caddy, use the site `:80`), or, if the service has "
+                f"its own certificate, set `listens: {target}` on that port and `scheme: https` on the route"
             )
             if number in ("443", ""):
                 why = f"{port_numbers(value, {target})} is not published: {why}"
@@ -108,14 +110,14 @@ def note_dropped_names(context: ImportContext, part: str, public: PublicService 
         settings = (each for each in proxy.proxy_settings(value) if not each[1].startswith(_NO_ROUTE))
         for key, _, setting in islice(settings, 1):
             context.account.leave(
-                setting.at, f"{part}.{key}", "it is for a proxy, and this service has no route"
+                setting.at, f"{part}.{key}", "this setting is for a proxy, but the service has no route"
             )
         return
     for key, name, setting in proxy.names(value):
         # Of a first name that is nobody's, or one at home, the route's own entry speaks.
         if name != public.name or not (_is_name(name) or UNSET in name or name.isalnum()):
-            shown = name if UNSET not in name else "a further name"
-            why = "a route has one whole name; require another route for this one"
+            shown = name if UNSET not in name else "an additional host name"
+            why = "a route has exactly one full host name; require another route for this name"
             context.account.leave(setting.at, f"{part}.{key}", f"{shown}: {why}")
 
 
@@ -133,25 +135,32 @@ def _put_route(context: ImportContext, part: str, public: PublicService, into: d
         name = "web"
         context.requires[name] = asks
     for each in proxy.unsupported_settings(value):
-        gate = f"a route lets everybody in; use `{name}` only if the application has a login"
-        why = gate if each.is_gate else "a route does not do that"
+        gate = f"routes do not restrict access; use `{name}` only if the application has its own login"
+        why = gate if each.is_gate else "routes do not support this setting"
         context.account.leave(each.value.at, f"{part}.{each.key}", f"{each.what}: {why}")
     facts = context.facts(value)
     if not public.sure:
         context.account.ask(
             value.at,
             f"{part}.ports",
-            f"nothing says at which port it answers; `{port}` listens on 80 until you say another",
+            f"the service's port is unknown, so `{port}` uses port 80; change `listens` if that is wrong",
         )
     elif is_guess(value, public.port) and (facts is None or facts.port != public.port):
-        why = f"unless it speaks HTTP at {public.port}, change `{port}`, or take its route `{name}` out"
+        why = (
+            f"the import assumes that port {public.port} serves HTTP; if it does not, change `{port}` or "
+            f"remove the route `{name}`"
+        )
         context.account.ask(value.at, f"{part}.ports", why)
     if public.rivals:
         others = " or ".join(f"`{each}`" for each in public.rivals[:_MOST])
         how = (
-            "give each that people reach the label `caddy: NAME`, with its name, and import again with --yes"
+            "add the label `caddy: NAME` with a host name to each public service, and import again with --yes"
         )
-        context.account.ask(value.at, part, f"it has the route, though {others} could be meant; if so, {how}")
+        context.account.ask(
+            value.at,
+            part,
+            f"this service gets the route, but {others} could be the intended target; if so, {how}",
+        )
     host = public.name.lower() if public.name and not public.name_owner else None
     if public.name_owner:
         why = (
@@ -160,7 +169,10 @@ def _put_route(context: ImportContext, part: str, public: PublicService, into: d
         context.account.leave(value.at, f"{part}.labels", f"{why}; `{name}` needs another name")
     if public.private:
         context.requires[name]["optional"] = True
-        why = f"{public.private}, so its route is off: the mesh's machines reach it; is it for everybody?"
+        why = (
+            f"{public.private}, so the route is disabled and only the mesh's nodes can reach the service; "
+            "enable the route if the service should be public"
+        )
         answers = [ImportAnswer("use", name)]
         if host and _is_name(host) and not is_local_name(host):
             answers.append(ImportAnswer("set", f"{name}.name", host))
@@ -169,23 +181,23 @@ def _put_route(context: ImportContext, part: str, public: PublicService, into: d
         context.account.ask_for(value.at, part, why, *answers)
         return port
     if not was_public(value):
-        why = f"its route lets everybody in; if it is for your own network, take `{name}` out of the module"
+        why = f"the route makes this service public; to keep it private, remove `{name}` from the module"
         if f"${{{name}:" in str(into):
-            why += ", and write its address where variables read that"
+            why += " and put the service's address in the environment variables that refer to the route"
         context.account.ask(value.at, part, why)
     if host is not None and _is_name(host):
         context.values[f"{name}.name"] = host
-        context.account.take(value.at, part, f"people reach it as {host}", topic=Topic.ROUTE)
+        context.account.take(value.at, part, f"publicly reachable at {host}", topic=Topic.ROUTE)
     elif context.domain is not None:
         context.account.take(
             value.at,
             part,
-            f"people reach it: its assignment gets a name in {context.domain}",
+            f"publicly reachable; the assignment gets a host name under {context.domain}",
             topic=Topic.ROUTE,
         )
     else:
         context.account.ask_for(
-            value.at, part, "people reach it: under which name?", ImportAnswer("set", f"{name}.name")
+            value.at, part, "this public service needs a host name", ImportAnswer("set", f"{name}.name")
         )
     return port
 
@@ -214,23 +226,24 @@ def _put_port(
     is_private = bool(address) or (seems_private and not context.project.runs)
     if address.startswith("127.") or address in ("::1", "localhost"):
         entry["reach"] = "local"
-        message = "this machine reaches it, at a number of its own"
+        message = "only the node itself can reach this port, at an allocated port number"
     elif number == _DNS:
         entry["number"] = int(number)
         message = (
-            "it answers everybody who asks at its node's address in the mesh: do its clients ask there? "
-            "With `reach: public` it can't start, since podman's name server has port 53 at other addresses"
+            "this port only answers on the node's mesh address; check that clients use that address "
+            "(`reach: public` would fail, because Podman's DNS server uses port 53 on other addresses)"
         )
     elif is_private:
         keys = f"reach: public, number: {number}" if number.isdecimal() else "reach: public"
         message = (
-            f"only the mesh's machines reach it, at a number of its own; if others need it, say `{keys}`"
+            "only the mesh's nodes can reach this port, at an allocated port number; to make it public, "
+            f"set `{keys}`"
         )
     else:
         entry["reach"] = "public"
-        moved = "" if number.isdecimal() else ", at a number of its own unless you say `number`"
-        message = f"everybody who reaches its node reaches it{moved}"
-        message += "; if it is for the mesh alone, say `reach: mesh`"
+        moved = "" if number.isdecimal() else ", at an allocated port number unless you set `number`"
+        message = f"anyone who can reach the node can reach this port{moved}"
+        message += "; to restrict it to the mesh, set `reach: mesh`"
     if number.isdecimal() and entry.get("reach") == "public":
         entry["number"] = int(number)
     name = context.require(PORTS.get(target, f"port-{target}"), entry)

@@ -89,7 +89,7 @@ def unsupported_settings(part: ComposeValue) -> Iterator[UnsupportedProxySetting
     if len({each.text for each in ports}) > 1:
         # The name of one router must not lead to the port of another.
         yield UnsupportedProxySetting(
-            "labels", ports[-1], "several ports, of which one has the route", is_gate=True
+            "labels", ports[-1], "several ports, only one of which gets the route", is_gate=True
         )
 
 

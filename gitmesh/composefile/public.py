@@ -144,17 +144,17 @@ def why_private(part: ComposeValue, port: int, name: str | None) -> str:
     if any(each.is_gate for each in proxy.unsupported_settings(part)) or (
         _labelled(part) and _is_hidden(part)
     ):
-        return "its proxy may have kept people out"
+        return "the old proxy may have restricted access"
     if name is not None and not was_public(part) and is_local_name(name):
-        return "its name is one of a home network"
+        return "the host name belongs to a private network"
     if name not in (None, "localhost"):
         return ""  # its variables need the route, or it had a name of the internet
     bound = [bound_to(each) for each in part.under("ports").values() if each.map["target"].text == str(port)]
     if bound and all(bound):
-        return "it was bound to one address"
+        return "the port was bound to one address"
     if any(_LAN.search(each.text) for each in part.under("environment").values()):
-        return "it names an address of a home network"
-    return "it controls its machine or a device" if _reaches_machine(part) else ""
+        return "the service refers to a private network address"
+    return "the service controls the host or a device" if _reaches_machine(part) else ""
 
 
 def _reaches_machine(part: ComposeValue) -> bool:

@@ -34,7 +34,7 @@ _HARMLESS = re.compile(
 """The parts of its command that make no difference to an application."""
 _PASSWORD = re.compile(r"""--requirepass +["']?([^\s"']+)""")
 _PINNED = re.compile(r"@|:v?[0-9]+\.[0-9][^/]*$")
-_CELERY = "Celery subscribes to channels by a pattern, which the mesh's Redis lets nobody do"
+_CELERY = "Celery subscribes to channels by pattern, which the mesh's Redis does not allow"
 
 
 @dataclass(slots=True)
@@ -74,7 +74,7 @@ class RedisServer(Server):
                 self.numbers |= {each["database"] or "0" for each in self.address.finditer(value.text)}
         if not found:
             is_unseen = self.part in part.under("depends_on")
-            return {}, "waits for it, and names it in no variable" if is_unseen else ""
+            return {}, "depends on this server but names it in no environment variable" if is_unseen else ""
         stems = Stems(variables, found)
         beside = self._beside(stems)
         is_told_prefix = "prefix" not in self._unread(beside)
@@ -83,17 +83,21 @@ class RedisServer(Server):
         # All is rewritten even where that is not enough: a Redis that is the mesh's already stays so.
         found = {name: self._wanted(wants[name]) for name in free} | found | beside
         if user is not None and user.own_redis:
-            return found, f"needs its own: {user.own_redis}"
+            return found, f"needs its own Redis: {user.own_redis}"
         if any("CELERY" in words(each) for each in variables):
-            return found, f"needs its own: {_CELERY}"
+            return found, f"needs its own Redis: {_CELERY}"
         prefixes = " and ".join(f"`{name}`" for name, form in wants.items() if "{prefix}" in form)
         # What is known of an image is known of its latest version, and prefixes come late.
         if prefixes and not is_told_prefix and _PINNED.search(part.map["image"].text):
-            return found, f"may be too old for a key prefix: if it reads {prefixes}, set that in the file"
+            return (
+                found,
+                f"may be too old to support a key prefix; if it supports one, set {prefixes} in the Compose "
+                "file",
+            )
         if shared := self._shared(stems, {name: found[name] for name in (*beside, *free)}):
-            return found, f"has another Redis: {shared}"
+            return found, f"also uses another Redis: {shared}"
         if len(self.numbers) > 1:
-            return found, "uses several of its databases, and the mesh's gives one"
+            return found, "uses several Redis databases, but the mesh provides only one"
         return found, self._lacking(found)
 
     def _shared(self, stems: Stems, fields: Mapping[str, Text]) -> str:
@@ -136,7 +140,11 @@ class RedisServer(Server):
     def _lacking(self, found: Mapping[str, Text]) -> str:
         called = {"prefix": "key prefix", "db": "database number"}
         lacking = [called.get(each, each) for each in self._unread(found)]
-        return f"needs a {lacking[0]} at the mesh's: nothing says in which variable" if lacking else ""
+        return (
+            f"needs a {lacking[0]} for the mesh's Redis, but no environment variable is known for it"
+            if lacking
+            else ""
+        )
 
     def unfit(self, part: ComposeValue) -> str:
         """As `Server.unfit`."""
@@ -144,7 +152,7 @@ class RedisServer(Server):
         if rest and rest[0].startswith("--"):
             return f"the mesh's Redis runs without `{rest[0].partition('=')[0]}`"
         mounted = {*part.under("volumes"), *part.under("configs")} - {"/data"}
-        return "it has settings of its own" if rest or mounted else ""
+        return "the server has custom settings" if rest or mounted else ""
 
 
 def redis_logins(part: ComposeValue) -> dict[str, frozenset[str]]:

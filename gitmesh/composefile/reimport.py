@@ -45,11 +45,11 @@ class ComposeChange(Struct, frozen=True):
     def outcome(self) -> str:
         """What becomes of it in the module, in words."""
         if self.by_hand and self.removed and not self.old:
-            return "is mounted no more, so that your edits of it have no effect: carry them over"
+            return "is no longer mounted, so your edits have no effect; reapply them if you still need them"
         if self.by_hand:
-            values = f"; the import had {self.old or 'nothing'}, and now {self.new or 'nothing'}"
-            other = "; the project's file has changed too: carry that over"
-            return "stays as you wrote it" + (values if self.old or self.new else other)
+            values = f"; the imported value changed from {self.old or 'nothing'} to {self.new or 'nothing'}"
+            other = "; the project's file also changed, so merge that change manually"
+            return "keeps your edit" + (values if self.old or self.new else other)
         if self.removed:
             return f"is removed; it was {self.old}" if self.old else "is removed"
         if self.old:
@@ -120,8 +120,11 @@ def why_unread(project: Project, blob: bytes) -> str:
     had = _remembered(blob, _ENV_FILES)
     for name in had if isinstance(had, list) else ():
         if project.env_files.get(str(name)) is False:
-            how = "put it there, or an empty one if it is gone for good; give another project a --name"
-            return f"{project.folder / name} was read the last time, and is not there: {how}"
+            how = (
+                "restore the file, create an empty one if it is no longer needed, or pass --name if this "
+                "is a different project"
+            )
+            return f"{project.folder / name} was read by the last import but no longer exists; {how}"
     return ""
 
 
@@ -129,12 +132,15 @@ def why_damaged(there: Mapping[str, bytes]) -> str:
     """Which of an imported module's own files is gone, empty or no such file any more; else empty."""
     if KEPT not in there:
         return ""
-    back = "bring it back from git, by either side of a conflict; if git never had it, remove the folder"
+    back = (
+        "restore the file from git (either side of a merge conflict works), or remove the module's "
+        "directory if it was never committed"
+    )
     if not isinstance(_remembered(there[KEPT], "drafted"), dict):
-        return f"{KEPT} is damaged: {back}"
+        return f"{KEPT} is damaged; {back}"
     current, refusals = read("module.yaml", there.get("module.yaml", b""))
     is_module = "module.yaml" in there and (refusals or (current and isinstance(current, dict)))
-    return "" if is_module else f"module.yaml is gone or has no module: {back}"
+    return "" if is_module else f"module.yaml is missing or defines no module; {back}"
 
 
 def initial_files(draft: ModuleDraft) -> dict[str, bytes]:
@@ -151,7 +157,7 @@ def reimport_files(
     blob = there["module.yaml"]
     current, refusals = read("module.yaml", blob)
     if refusals:  # else all of it would count as edited, and the news as told
-        raise UneditableError(f"the file is refused: {refusals[0].message}", refusals)
+        raise UneditableError(f"the file is invalid: {refusals[0].message}", refusals)
     changes: list[ComposeChange] = []
     for keys, old, new in _differences(before["drafted"], draft.module):
         has = _at(current, keys)
@@ -191,9 +197,9 @@ def standing_edits(draft: ModuleDraft, written: Mapping[str, bytes | None]) -> d
         # What a person has put an answer in the place of may be a secret that was not recognised.
         shown = "plain text" if "${" in str(has) and "${" not in str(drafted) else _shown(drafted)
         if drafted is not _ABSENT:
-            how = "stays out" if has is _ABSENT else f"stays as you wrote it; the import has {shown}"
+            how = "stays removed" if has is _ABSENT else f"keeps your edit; the imported value is {shown}"
             found[".".join(keys)] = how
-    how = "stays as you wrote it; to have the project's, remove it and import again"
+    how = "keeps your edit; to use the project's version, delete this file and import again"
     return found | {name: how for name, blob in draft.files.items() if written.get(name) not in (blob, None)}
 
 

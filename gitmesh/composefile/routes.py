@@ -54,9 +54,9 @@ def find_routes(context: ImportContext) -> dict[str, PublicService]:
         if not why and (
             not is_whole or (each.part not in enabled and _may_be_guarded(context.project, each.part))
         ):
-            why = "what could not be read may have kept people out"
+            why = "settings that could not be read may have restricted access"
         if not (why or own) and is_store(parts[each.part]):
-            why = "it is a store, which may ask for no login"
+            why = "this data store may not require a login"
         public[each.part] = replace(each, name=own, private=why)
     _resolve_shared_names(public, enabled)
     for part, each in public.items():
@@ -67,8 +67,14 @@ def find_routes(context: ImportContext) -> dict[str, PublicService]:
     if not public[first.part].private and IMAGE_NAME.fullmatch(image_of(parts[first.part])):
         context.routed = RouteTarget(ways, first.part, first.port, name or "")
         if name and "." in name and not first.name and all(each.host != name for each, _ in ways.plainly):
-            how = "If not, give it the label `caddy: NAME` with its own, and import again with --yes"
-            why = f"its route's name is from a variable that may mean another server: is it its own? {how}"
+            how = (
+                "if the name is wrong, add the label `caddy: NAME` with the correct name and import again "
+                "with --yes"
+            )
+            why = (
+                "the route's host name comes from an environment variable that may refer to another "
+                f"server; {how}"
+            )
             context.account.ask(parts[first.part].at, first.part, why)
     return public
 

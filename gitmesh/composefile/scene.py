@@ -224,9 +224,7 @@ class ImportContext:
         name = to_module_name(variable)
         if name not in self.requires:
             name = self.require(variable, {"operator": {"type": "string"}})
-            self.account.ask_for(
-                at, variable, "no file gives this variable a value", ImportAnswer("set", name)
-            )
+            self.account.ask_for(at, variable, "no file sets this variable", ImportAnswer("set", name))
         return (Ref(name, "value"),)
 
 

@@ -51,8 +51,8 @@ class SecretAffixes(Struct, frozen=True):
     def twice(self) -> AmbiguousAffixError:
         """The refusal of a value that repeats this."""
         return AmbiguousAffixError(
-            f"the value has what {self.file} writes around `{self.read}`, which would stand twice; "
-            "hand over that part alone, or let it stand alone in the module"
+            f"the value includes the text that {self.file} puts around `{self.read}`, so that text would "
+            "appear twice; supply only the secret part, or remove the surrounding text from the module"
         )
 
 

@@ -16,10 +16,10 @@ from gitmesh.composefile.words import (
 )
 
 _SHARED = (
-    "they had one value, so both are `{}`, and whoever signs in knows the server's password; "
-    "unless that is meant, require another secret for `{}` in the module"
+    "these variables had the same value and both use `{}`, so anyone who can sign in knows the server's "
+    "password; to separate them, require another secret for `{}` in the module"
 )
-_UNTOLD = "`{}` is not told it, and may ask for the old one"
+_UNTOLD = "`{}` does not receive this secret and may expect the old value"
 
 
 def put_secrets(context: ImportContext) -> None:
@@ -47,7 +47,7 @@ def put_secrets(context: ImportContext) -> None:
             context.account.take(
                 secret.at,
                 secret.variable,
-                f"no file has its value; `{secret.name}` stays",
+                f"no file sets this variable; the secret `{secret.name}` is kept",
                 DraftedAs(reads=(secret.name,)),
             )
         elif secret.kind is SecretOrigin.HANDED:
@@ -61,7 +61,7 @@ def put_secrets(context: ImportContext) -> None:
         else:
             is_handed = secret.name in context.secrets.handed_since
             why = (
-                "the module says that you hand it over"
+                "the module expects you to supply this secret"
                 if is_handed
                 else _why_made(secret, untold.get(secret.name))
             )
@@ -70,33 +70,33 @@ def put_secrets(context: ImportContext) -> None:
 
 def _why_handed(secret: ComposeSecret, server: str | None) -> str:
     if secret.optional:
-        return "nobody gave it a value: use it once there is one"
+        return "this optional secret has no value; enable it once you have one"
     if secret.in_doubt:
         return (
-            f"it may be a secret: hand over what `${{{secret.name}:value}}` stands for in the module; "
-            "if it is none, write it there, and remove the requirement"
+            f"this value may be a secret; supply the text that `${{{secret.name}:value}}` replaces in the "
+            "module, or, if it is not secret, write it in the module and remove the requirement"
         )
-    why = _UNTOLD.format(server) if server else secret.why_handed or "others made this one"
+    why = _UNTOLD.format(server) if server else secret.why_handed or "this secret was issued outside the mesh"
     if secret.is_unset:
-        why = "nobody gave it a value, and it can't stay unset"
+        why = "this secret has no value and cannot stay unset"
     if secret.has_two_forms:
-        why = "this password stands both plain and percent-encoded, and each place keeps its form"
-    return f"{why}: hand over what `${{{secret.name}:value}}` stands for in the module"
+        why = "this password appears both plain and percent-encoded, and each use keeps its encoding"
+    return f"{why}; supply the text that `${{{secret.name}:value}}` replaces in the module"
 
 
 def _why_made(secret: ComposeSecret, server: str | None) -> str:
     usual = (
-        "if you go on with data that you have, or anything else knows the old one, "
-        "or only the application can make one"
+        "if you keep existing data, another system uses the old value, or only the application can "
+        "generate a valid one"
     )
-    when = f"{_UNTOLD.format(server)}: if the login fails" if server else usual
-    how = f"say `source: operator` for `{secret.name}` in the module, as adopt does, and hand it over"
-    return f"the vault makes its own; {when}, {how}"
+    when = f"{_UNTOLD.format(server)}, so if the login fails" if server else usual
+    how = f"set `source: operator` for `{secret.name}` in the module (as adopt does) and supply the value"
+    return f"the vault generates a new value; {when}, {how}"
 
 
 def _why_unset(secret: ComposeSecret) -> str:
-    what = "it stays unset until you use it, and then" if secret.optional else "it can't stay unset, so"
+    what = "stays unset until you enable it, and then" if secret.optional else "cannot stay unset, so"
     return (
-        f"nobody gave it a value: {what} the vault makes one; if your shell had one that is still needed, "
-        f"say `source: operator` for `{secret.name}` in the module, and hand it over"
+        f"this secret has no value and {what} the vault generates one; to keep a value from your shell, set "
+        f"`source: operator` for `{secret.name}` in the module and supply the value"
     )

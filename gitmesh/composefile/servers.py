@@ -174,7 +174,7 @@ class Server:
             or self._second(variables, found, stems)
             or self._lacking({name: found[name] for name in found.keys() - unread})
         )
-        return found, why and f"can't follow: {why}"
+        return found, why and f"cannot switch to the mesh's server: {why}"
 
     def _wanted(self, form: str) -> Text:
         pieces = _FIELD.split(form)
@@ -203,7 +203,10 @@ class Server:
                 last = last_word(name) if is_ours and value.text.lower() not in ("", "true", "false") else ""
                 fields = [each for each, ends in _ENDS.items() if last.endswith(ends)]
             if fields:
-                return f"`{name}` uses another {'database' if fields[0] == 'database' else 'login'} of it"
+                return (
+                    f"`{name}` uses another {'database' if fields[0] == 'database' else 'login'} on this "
+                    "server"
+                )
         return ""
 
     def others_in(self, text: str, fields: Container[str] = ("user", "database")) -> dict[str, str]:
@@ -219,17 +222,17 @@ class Server:
     def _lacking(self, found: Mapping[str, Text]) -> str:
         read = {each for text in found.values() for each in fields_read(text, self.requirement)}
         lacking = sorted({"host", "port", "user", "password", "database"} - read)
-        return f"nothing says in which variable its {lacking[0]} would go" if lacking else ""
+        return f"no environment variable is known for the {lacking[0]}" if lacking else ""
 
     def unfit(self, part: ComposeValue) -> str:
         """Why a server is one that no provider stands in for; empty where one does."""
         if any(target.startswith(_OWN_DATA) for target in (*part.under("volumes"), *part.under("configs"))):
-            return "it begins with data or scripts of its own"
+            return "the server is initialised with custom data or scripts"
         for name in part.under("environment"):
             if name in ("POSTGRES_INITDB_ARGS", "POSTGRES_MULTIPLE_DATABASES"):
-                return f"`{name}` asks for what no provider is asked"
+                return f"providers do not support `{name}`"
         if any("shared_preload_libraries" in each.text for each in part.items_at("command")):
-            return "it loads libraries of its own"
+            return "the server preloads custom libraries"
         return ""
 
 

@@ -51,7 +51,7 @@ class Stems:
             # A whole address has its own port and login.
             is_bare = "://" not in self.variables[other].text
             if not has_own and (other in also or (is_bare and stem(name) and stem(name) <= stem(other))):
-                return f"`{name}` may count for the server in `{other}` too"
+                return f"`{name}` may also apply to the server in `{other}`"
         return ""
 
 

@@ -24,7 +24,7 @@ def without_invalid_paths(part: str, service: ComposeValue, ledger: Ledger) -> C
         valid = {}
         for path, entry in kept[key].map.items():
             if found := MARKED.search(path):
-                ledger.leave(entry.at, f"{part}.{key}", _why(found[1], "its path in the container"))
+                ledger.leave(entry.at, f"{part}.{key}", _why(found[1], "the container path"))
             elif problem := _path_problem(key, path):
                 ledger.leave(entry.at, f"{part}.{key}", problem)
             else:
@@ -55,4 +55,4 @@ def as_written(text: str) -> str:
 
 
 def _why(variable: str, what: str) -> str:
-    return f"`{variable}` has no value, and is part of {what}: put it into `.env`, and import again"
+    return f"`{variable}` has no value but is used in {what}; set it in `.env` and import again"

@@ -50,9 +50,9 @@ def _why_outside(context: ImportContext, service: str, names: list[str], own_nam
     if any(ours.search(variables[each].text) for each in hosts):
         return ""
     if hosts:
-        return f"the host in `{hosts[0]}` is not of this project"
+        return f"the host in `{hosts[0]}` is outside this project"
     works = is_worker(service) or is_worker(short_image(part))
-    return f"`{service}` works for a server, and none of this project is told it" if works else ""
+    return f"`{service}` is a worker, and no server in this project receives this secret" if works else ""
 
 
 def _hosts_of(secret: str, variables: Mapping[str, ComposeValue], ours: str) -> list[str]:

@@ -33,12 +33,12 @@ from gitmesh.core.model.reference import Ref, Text, references, with_placeholder
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 _OF_FILE = re.compile(r"(?i)_+FILE$|^FILE_+")
 _SECRETS = "/run/secrets/"
-_SHELL_QUESTION = "has the image `sh`?"
+_SHELL_QUESTION = "does the image include `sh`?"
 """Asked wherever a module starts a shell that the service did without."""
 _SHELLS = frozenset(("sh", "bash", "ash", "/bin/sh", "/bin/bash", "/bin/ash", "/usr/bin/bash"))
 _IN_SINGLE_QUOTES = re.compile(r"""(?s)(?>(?:(?<!\S)#[^\n]*|\\.|'[^']*'|"(?:\\.|[^"\\])*"|[^'"\\])*)'[^']*""")
 """A script up to a place at which a shell reads no variable."""
-COPIED = "copied from the image; `gitmesh image update` says when a later one differs"
+COPIED = "copied from the image; `gitmesh image update` reports if a newer image differs"
 _LONGEST = 200
 _DOCKERS_DNS = "127.0.0.11"
 _NAME_SERVER = 'sed -n "/^nameserver/{s/.* //p;q;}" /etc/resolv.conf'
@@ -66,13 +66,13 @@ def put_variables(context: ImportContext, part: str, into: dict[str, Json]) -> N
         about = f"{part}.environment.{quotable(value.text_at(FILED, name, default=name))}"
         if not _NAME.fullmatch(name):
             context.account.leave(
-                setting.at, about, "no variable is called so in a module; write `NAME=value`"
+                setting.at, about, "the environment variable name is invalid; write `NAME=value`"
             )
             continue
         if _stays_unset(context, part, name, setting):
-            how = "if your shell had one, put it into `.env`, and import again with --yes"
-            context.account.take(setting.at, about, "unset, as under compose")
-            context.account.ask(setting.at, name, f"no file gives it a value, so it stays unset: {how}")
+            how = "if your shell set it, add it to `.env` and import again with --yes"
+            context.account.take(setting.at, about, "unset, as in Compose")
+            context.account.ask(setting.at, name, f"no file sets this variable, so it stays unset; {how}")
             continue
         text = _text(context, part, name, setting)
         try:
@@ -85,10 +85,16 @@ def put_variables(context: ImportContext, part: str, into: dict[str, Json]) -> N
         context.account.take(setting.at, about, taken, DraftedAs(reads=requirements_read(format_text(text))))
         zone = setting.text.removeprefix("Etc/") if name == "TZ" and UNSET not in setting.text else ""
         if zone not in ("", context.timezone):
-            why = f"it becomes the mesh's, {context.timezone}: for another, say `timezone` in mesh.yaml"
+            why = (
+                f"the service now uses the mesh's time zone, {context.timezone}; to change it, set "
+                "`timezone` in mesh.yaml"
+            )
             context.account.ask(setting.at, "TZ", why)
         if UNSET in setting.text and fields_read(text, "web"):
-            why = "no file gives it a whole value, so it has the route's address: was it another one?"
+            why = (
+                "this value uses an unset variable, so the route's address is filled in; check that this "
+                "is the intended address"
+            )
             context.account.ask(setting.at, about, why)
         # Of `TZ` the module has the mesh's, and nothing of what went on behind it.
         if not context.project.runs and (doubt := _doubt(name, (zone,) if zone else text)):
@@ -110,7 +116,7 @@ def _stays_unset(context: ImportContext, part: str, name: str, value: ComposeVal
 def _abridged(written: str) -> str:
     """What a module says, for a list: of a long text the answers alone."""
     if len(written) > _LONGEST or "\n" in written:
-        return f"another text{answers_in(written)}"
+        return f"a rewritten value{answers_in(written)}"
     return f"`{written}`"
 
 
@@ -125,16 +131,16 @@ def _doubt(name: str, value: Text) -> str:
     """Why a value that is taken as it is may not do; empty where nothing tells."""
     text = with_placeholders(value)
     if not text and needs_value(name):
-        return "it is empty; if it needs a value, give it one in your files, and import again"
+        return "the value is empty; if one is needed, set it in the Compose files and import again"
     if re.match(r"(?!-)[^\s=]+ [A-Z][A-Z0-9_]{2,}=", text):
-        return "its value goes on with what looks like another variable: is a `-` missing in the next line?"
+        return "the value seems to run into another variable; check for a missing `-` on the next line"
     if re.fullmatch("[\u201c\u201e\u2018].*[\u201d\u201c\u2019]", text):
-        return "its curly quotes are a part of its value: are they meant?"
+        return "the curly quotes are part of the value; remove them if that is not intended"
     if name.endswith("HOST_AUTH_METHOD") and text == "trust":
         return (
-            "it lets in without a password, and the node's other containers reach it: give it one. "
-            "With data that takes `ALTER ROLE … PASSWORD`, `scram-sha-256` for `trust` in its "
-            "pg_hba.conf, and a restart"
+            "the server accepts logins without a password, and the node's other containers can reach it; "
+            "set a password (with existing data, run `ALTER ROLE … PASSWORD`, replace `trust` with "
+            "`scram-sha-256` in pg_hba.conf, and restart)"
         )
     return ""
 
@@ -179,14 +185,14 @@ def _put(context: ImportContext, part: str, name: str, text: Text, into: dict[st
     if file is None and name.isidentifier() and not _fits_env_file(context, name, text):
         file = f"{name}_FILE"
         if file in value.under("environment"):
-            raise UnwritableError(f"no `env-file` can hold it, and `{file}` is taken")
+            raise UnwritableError(f"an `env-file` cannot hold this value, and `{file}` is already in use")
         context.exported.setdefault(part, {})[name] = (value.get("environment", name) or value).at
     optional = _optional(context, text)
     there = into if optional is None else into.setdefault("when", {}).setdefault(optional, {})
     if file is not None:
         there.setdefault("env", {})[file] = {"file": format_text(text)}
-        where = "" if optional is None else f", where an assignment uses `{optional}`"
-        return f"a secret, as a file that `{file}` names{where}"
+        where = "" if optional is None else f", if the assignment uses `{optional}`"
+        return f"a secret, in the file named by `{file}`{where}"
     write_env({name: with_placeholders(text)})
     if reader:
         reason = f"{reader.capitalize()} may read `{name}`, and knows of no file."
@@ -196,7 +202,7 @@ def _put(context: ImportContext, part: str, name: str, text: Text, into: dict[st
     return (
         "a secret, in the environment"
         if optional is None
-        else f"a secret, where an assignment uses `{optional}`"
+        else f"a secret, if the assignment uses `{optional}`"
     )
 
 
@@ -254,15 +260,21 @@ def put_exports(context: ImportContext, part: str) -> None:
     for name, text in {**image_variables(context, part), **into.get("env", {})}.items():
         if text == _DOCKERS_DNS and name.isidentifier() and start is not None:
             script += f"{name}=$({_NAME_SERVER}); export {name}; "
-            why = "it has Docker's DNS server, and `sh` gives it the node's before the entrypoint"
+            why = (
+                "this variable names Docker's DNS server, so `sh` sets it to the node's DNS server before "
+                "the entrypoint"
+            )
             context.account.ask(
                 line, f"{part}.environment.{name}", f"{why}: {_SHELL_QUESTION}", topic=Topic.NEEDS_SHELL
             )
     for name, at in names.items():
-        about, why = f"{part}.environment.{name}", f"no `env-file` can hold it, so it is in `{name}_FILE`"
+        about, why = (
+            f"{part}.environment.{name}",
+            f"an `env-file` cannot hold this value, so it is passed through `{name}_FILE`",
+        )
         if start is None:
-            how = "say the image's `entrypoint` and `command` in the compose file, and import again"
-            context.account.leave(at, about, f"{why}; if the image does not read that, {how}")
+            how = "set the image's `entrypoint` and `command` in the Compose file and import again"
+            context.account.leave(at, about, f"{why}; if the image does not read that variable, {how}")
         else:
             context.account.ask(
                 at,
@@ -349,17 +361,20 @@ def command_without_secrets(
     first = texts[0][0] if texts and texts[0] and isinstance(texts[0][0], str) else ""
     if first.startswith("-") or not first:
         raise UnsupportedValueError(
-            "a secret among the arguments of its entrypoint: give it as a variable or a file"
+            "the entrypoint's arguments contain a secret; pass it as an environment variable or a file"
         )
     known = {each: _variable(context, part, each, into) for each in sorted(read, key=str)}
     is_script = not literal and into.get("entrypoint", [])[-1:] == ["-c"]
     if _is_script(value) or is_script:
         return [format_text(_by_variables(text, known, quoted=False)) for text in texts]
     if first not in _SHELLS and not first.endswith(".sh"):
-        how = "If not, give the value as a variable or a file"
+        how = "If not, pass the value as an environment variable or a file"
         about = f"{part}.{'healthcheck' if literal else 'command'}"
         context.account.ask(
-            value.at, about, f"`sh` fills in this command: {_SHELL_QUESTION} {how}", topic=Topic.NEEDS_SHELL
+            value.at,
+            about,
+            f"`sh` expands the variables in this command: {_SHELL_QUESTION} {how}",
+            topic=Topic.NEEDS_SHELL,
         )
     line: list[str | Ref] = ["exec"]
     for text in texts:

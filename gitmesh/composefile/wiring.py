@@ -26,7 +26,7 @@ from gitmesh.images import ImageFacts, facts_of
 _SCHEMES = {
     "postgres-database": "a PostgreSQL database",
     "mariadb-database": "a MariaDB database",
-    CONTRACT: "a Redis",
+    CONTRACT: "a Redis database",
 }
 _TOLD_VERSION = re.compile(r"(?i)(?:^|[_?&;])(?:server|db|database|mysql)_?version=[0-9]")
 _RUN = ("entrypoint", "command", "healthcheck", "post_start", "pre_stop")
@@ -55,23 +55,23 @@ def _choose(context: ImportContext, mesh: Mesh, part: str) -> str:
     facts = context.facts(value)
     if facts is None:
         official = _official(value)
-        return official and f"only {official} is known to be a server that the mesh may stand in for"
+        return official and f"only the image {official} is known to be replaceable by a mesh provider"
     if facts.contract is None or facts.contract not in mesh.contracts:
         return facts.stays or ""
     able = sorted(name for name, module in mesh.modules.items() if facts.contract in module.provides)
     if not able:
         return f"no module provides `{facts.contract}`"
     if _was_container(context, part):
-        return "the last import made it one, and its data is there"
+        return "the last import kept this container, and it holds the data"
     found = _server(context, mesh, part, facts)
     if any(type(each) is type(found) for each in context.servers.values()):
-        return "there is another one"
+        return "the mesh already replaces another server of this kind"
     wired, why = _wired(context, found)
     why = found.unfit(value) or why
     if not why:
         _require(context, found, facts.contract, wired)
         if not any(each.module in able for each in mesh.assignments.values()):
-            question = f"`{able[0]}` runs on no node yet: which is to have it?"
+            question = f"the provider `{able[0]}` is not assigned to any node yet"
             context.account.ask(value.at, part, question, f"gitmesh assign {able[0]} NODE")
     return why
 
@@ -94,13 +94,18 @@ def _keep(context: ImportContext, part: str, *, was_required: bool) -> None:
     """A person says that it stays a container. A word that is misspelt means no other."""
     setting = context.project.parts[part].map[OWN_KEY]
     if setting.text == "container":
-        context.account.take(setting.at, f"{part}.{OWN_KEY}", "it stays a container")
+        context.account.take(setting.at, f"{part}.{OWN_KEY}", "the service stays a container")
     else:
         context.account.leave(
-            setting.at, f"{part}.{OWN_KEY}", "it can only say `container`, and it stays one"
+            setting.at,
+            f"{part}.{OWN_KEY}",
+            "the only valid value is `container`; the service stays a container",
         )
     if was_required:
-        why = "it was the mesh's so far, and its container begins empty: is there data to copy over first?"
+        why = (
+            "the mesh provided this server until now, and the new container starts empty; copy any data "
+            "that you need first"
+        )
         context.account.ask(setting.at, part, why)
 
 
@@ -146,11 +151,18 @@ def _require_again(context: ImportContext, mesh: Mesh, part: str, contract: str)
         return
     found = _server(context, mesh, part, facts)
     wired, why = _wired(context, found)
-    why = (found.unfit(value) or why) if is_known else "its image may have what the mesh's lacks"
+    why = (
+        (found.unfit(value) or why)
+        if is_known
+        else "its image may have features that the mesh's server lacks"
+    )
     _require(context, found, contract, wired)
     if why:
-        how = f"mend that in the module, or say `{OWN_KEY}: container` for one that begins empty"
-        message = f"it stays the mesh's, where its data is since the last import, though {why}; {how}"
+        how = f"fix that in the module, or set `{OWN_KEY}: container` to start an empty server"
+        message = (
+            "the mesh's server stays in use because it has held the data since the last import, although "
+            f"{why}; {how}"
+        )
         context.account.leave(value.at, part, message)
 
 
@@ -166,7 +178,10 @@ def _require(context: ImportContext, found: Server, contract: str, wired: dict[s
     else:
         context.requires[found.requirement] = {"module": contract, **_extensions(context, found)}
     if value.under("ports"):
-        why = "the mesh's server has another port and other logins: does anything outside use this one?"
+        why = (
+            "the mesh's server has a different port and different logins; check whether external clients "
+            "use this port"
+        )
         context.account.ask(value.map["ports"].at, f"{part}.ports", f"{port_numbers(value)}: {why}")
     message = f"`{found.requirement}`: the mesh provides {_SCHEMES.get(contract, contract)}"
     context.account.take(value.at, part, message, DraftedAs(reads=(found.requirement,)))
@@ -187,19 +202,19 @@ def _wired(context: ImportContext, found: Server) -> tuple[dict[str, dict[str, T
         value = context.project.parts[part]
         texts, why = found.wired(value, context.facts(value))
         if texts and not isinstance(found, RedisServer) and (folder := _installation(context, part)):
-            why = f"is installed into {folder}, and may keep the login there, where no new one would reach it"
+            why = f"is installed into {folder} and may store its login there, where gitmesh cannot update it"
         if why:
             whys.append(f"`{part}` {why}")
         if both := sorted(texts.keys() & context.wired.get(part, {}).keys()):
-            whys.append(f"`{both[0]}` of `{part}` speaks of another server too")
+            whys.append(f"`{both[0]}` of `{part}` also refers to another server")
         if texts:
             wired[part] = texts
             whys += _needs_mysql(found, value)
     if whys or not wired:
-        return wired, whys[0] if whys else "no variable of another service names it"
+        return wired, whys[0] if whys else "no other service names this server in an environment variable"
     for part in others:
         if where := next(_missing(context, found, part, wired.get(part, {})), ""):
-            return wired, f"{where} of `{part}` speaks of it, and would not reach the mesh's"
+            return wired, f"{where} of `{part}` refers to this server and would not reach the mesh's server"
     return wired, ""
 
 
@@ -221,7 +236,7 @@ def _needs_mysql(found: Server, user: ComposeValue) -> Iterator[str]:
     """Why MariaDB would not do: an application that is told its server's version speaks that dialect."""
     for name, setting in user.under("environment").items():
         if MYSQL in found.facts.images and _TOLD_VERSION.search(f"{name}={setting.text}"):
-            yield f"`{name}` has the version of MySQL, and the mesh's server is MariaDB"
+            yield f"`{name}` specifies a MySQL version, but the mesh's server is MariaDB"
 
 
 def _extensions(context: ImportContext, found: Server) -> dict[str, Json]:

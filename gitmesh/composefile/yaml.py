@@ -39,7 +39,7 @@ _FALSE_SPACE = re.compile(rf"""(?: *-)? *(?:["']?[\w.-]+["']?:)?([{_FALSE_SPACES
 """A character that only looks like a space, used as indentation or after a `-` or a key."""
 _TOO_DEEP = f"the file is nested more than {_DEPTH} levels deep"
 CONFLICT = re.compile(r"<{7} |={7}\s*$|>{7} ")
-OPEN_MERGE = "git has left two versions here: finish the merge"
+OPEN_MERGE = "unresolved git merge conflict; finish the merge"
 
 
 def documents(text: str, file: str, problems: list[ComposeProblem]) -> Iterator[ComposeValue]:
@@ -58,7 +58,7 @@ def documents(text: str, file: str, problems: list[ComposeProblem]) -> Iterator[
             at, f"YAML does not allow the character U+{error.character:04X}", "remove it"
         ) from None
     except (YAMLError, ValueError, LookupError, TypeError, AttributeError):
-        raise ComposeSyntaxError(ComposeLine(file, 1), "this is no YAML") from None
+        raise ComposeSyntaxError(ComposeLine(file, 1), "invalid YAML") from None
 
 
 def false_space_problem(line: str) -> str:
@@ -163,7 +163,9 @@ def _by_keys(
             if key in ("", "image", "extends", "<<") and not stays:
                 return None
             faults[
-                f"what stands below `{name}.image`" if stays else f"all of `{quotable(name)}.{quotable(key)}`"
+                f"the text nested under `{name}.image`"
+                if stays
+                else f"all of `{quotable(name)}.{quotable(key)}`"
             ] = error
             kept += stays + [""] * (end - start - len(stays))
     anchors |= known
@@ -202,7 +204,7 @@ def _fault(error: MarkedYAMLError, lines: list[str], file: str, before: int = 0)
         if problem := false_space_problem(line):
             return ComposeLine(file, number), problem
         if re.match(r" *[\u2013\u2014\u2022] ", line):
-            return ComposeLine(file, number), "a long dash or a bullet, as from a web page: write `-`"
+            return ComposeLine(file, number), "a list item must start with `-`, not a long dash or a bullet"
     return ComposeLine(file, before + _line_of(error)), _error_message(error)
 
 
@@ -215,17 +217,17 @@ def _error_message(error: MarkedYAMLError) -> str:
     """In words of our own: the parser's may quote the file, and there are passwords in it."""
     problem = str(error.problem or error.context or "")
     for part, message in (
-        ("mapping values are not allowed", "a `: ` where no key can stand: quote the text that holds it"),
-        ("'\\t'", "a tab where only spaces may stand"),
-        ("undefined alias", "an alias (`*`) of what no anchor (`&`) names before it"),
-        ("expected <block end>", "a line whose indentation fits no line above"),
-        ("expected '<document start>'", "a line whose indentation fits no line above"),
-        ("could not find expected ':'", "a line that is neither `key: value` nor part of one"),
-        ("unexpected end of stream", "quoted text that never ends"),
+        ("mapping values are not allowed", "unexpected `: `; quote the text that contains it"),
+        ("'\\t'", "a tab is not allowed here; use spaces"),
+        ("undefined alias", "an alias (`*`) has no earlier anchor (`&`)"),
+        ("expected <block end>", "the indentation does not match any line above"),
+        ("expected '<document start>'", "the indentation does not match any line above"),
+        ("could not find expected ':'", "expected `key: value`"),
+        ("unexpected end of stream", "a quote is never closed"),
     ):
         if part in problem:
             return message
-    return "this is no YAML; see the line above it too"
+    return "invalid YAML on this line or the line above"
 
 
 class _Reader(Struct):
@@ -262,8 +264,11 @@ class _Reader(Struct):
         found = _NEXT_ITEM.search(written)
         if found:
             at = ComposeLine(self.file, _line(item) + written.count("\n", 0, found.end()))
-            why = f"indented further than line {_line(item)}, it is one text with that; both are left out"
-            how = "put its `-` right below the other"
+            why = (
+                f"this item is indented further than line {_line(item)}, so YAML joins the two and both are "
+                "left out"
+            )
+            how = "align the `-` with the item above"
             self.problems.append(ComposeProblem(at, why, how, hides_settings="=" in written))
         return found is not None
 
@@ -274,14 +279,14 @@ class _Reader(Struct):
             line = _line(key)
             name = key.value if isinstance(key, ScalarNode) else None
             if name is None:
-                raise ComposeSyntaxError(ComposeLine(self.file, line), "a key that is no text")
+                raise ComposeSyntaxError(ComposeLine(self.file, line), "a key must be a string")
             if name == _MERGE and not key.style:
                 self._merge(merged, self.value(value, line, depth + 1))
             elif name in own:
-                message = f"`{quotable(name)}` stands here a second time, and that of line "
-                message += f"{own[name].at.line} is taken"
+                message = f"duplicate key `{quotable(name)}`, so the value on line "
+                message += f"{own[name].at.line} is used"
                 self.problems.append(
-                    ComposeProblem(ComposeLine(self.file, line), message, "join the two, or rename one")
+                    ComposeProblem(ComposeLine(self.file, line), message, "merge the two keys or rename one")
                 )
             else:
                 own[name] = self.value(value, line, depth + 1)
@@ -290,7 +295,7 @@ class _Reader(Struct):
     def _merge(self, into: dict[str, ComposeValue], value: ComposeValue) -> None:
         for each in value.items or [value]:
             if not isinstance(each.content, dict):
-                raise ComposeSyntaxError(value.at, "`<<` takes a map, or a list of them")
+                raise ComposeSyntaxError(value.at, "`<<` must be a mapping or a list of mappings")
             for key, inner in each.content.items():
                 into.setdefault(key, inner)
 

@@ -106,7 +106,7 @@ def facts_in(name: str, blob: bytes) -> ImageFacts:
     """The facts that a file says. Raises `ValueError` for what none can say."""
     document, refusals = read(name, blob)
     if refusals or not isinstance(document, dict):
-        raise ValueError(f"{name} is no file of facts")
+        raise ValueError(f"{name} is not a valid image facts file")
     keys: dict[str, Any] = {key.replace("-", "_"): _frozen(value) for key, value in document.items()}
     try:
         return ImageFacts(**keys)

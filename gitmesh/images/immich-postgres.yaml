@@ -1,4 +1,4 @@
 images: [ghcr.io/immich-app/postgres]
 source: 'immich-app/base-images: postgres/Dockerfile'
 port: 5432
-stays: it has the extension `vchord`, which PostgreSQL's own image lacks
+stays: the image has the extension `vchord`, which the official PostgreSQL image lacks

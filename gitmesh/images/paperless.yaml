@@ -9,6 +9,6 @@ wants:
   postgres-database: {PAPERLESS_DBPORT: '{port}', PAPERLESS_DBNAME: '{database}', PAPERLESS_DBUSER: '{user}', PAPERLESS_DBPASS: '{password}'}
   mariadb-database: {PAPERLESS_DBPORT: '{port}', PAPERLESS_DBNAME: '{database}', PAPERLESS_DBUSER: '{user}', PAPERLESS_DBPASS: '{password}'}
 content: [/usr/src/paperless/data, /usr/src/paperless/media]
-own-redis: its Celery subscribes to channels by a pattern, which the mesh's Redis lets nobody do
+own-redis: Celery subscribes to channels by pattern, which the mesh's Redis does not allow
 open-setup: true
 setup-variables: [PAPERLESS_ADMIN_USER, PAPERLESS_ADMIN_PASSWORD]

@@ -2,5 +2,5 @@ images: [docker.io/pgvector/pgvector]
 source: 'pgvector/pgvector: Dockerfile; docker-library/postgres: docker-entrypoint.sh, 17/Dockerfile'
 port: 5432
 owner: '999:999'
-stays: it has the extension `vector`, which PostgreSQL's own image lacks
+stays: the image has the extension `vector`, which the official PostgreSQL image lacks
 takes-file: [POSTGRES_PASSWORD, POSTGRES_USER, POSTGRES_DB, POSTGRES_INITDB_ARGS]

@@ -1,4 +1,4 @@
 images: [docker.io/postgis/postgis]
 source: 'postgis/docker-postgis: Dockerfile.template'
 port: 5432
-stays: it has the extension `postgis`, which PostgreSQL's own image lacks
+stays: the image has the extension `postgis`, which the official PostgreSQL image lacks

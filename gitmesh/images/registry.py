@@ -131,7 +131,7 @@ def _document(name: str, blob: bytes) -> dict[str, Json]:
     except ValueError:
         document = None
     if not isinstance(document, dict):
-        raise RegistryError(f"{registry_of(name)} does not answer as a registry does")
+        raise RegistryError(f"{registry_of(name)} did not return a valid registry response")
     return document
 
 
@@ -147,24 +147,24 @@ def _run(image: str, registries: Mapping[str, Registry], *arguments: str) -> byt
         return done.stdout
     errors = done.stderr.decode(errors="replace").strip()
     if _MALFORMED in errors:
-        raise RegistryError(f"`{image}` is no name of an image: one is in lower case, as docker.io/a/b:1.2")
+        raise RegistryError(f"`{image}` is not a valid image name; use lower case, as in docker.io/a/b:1.2")
     if _DENIED.search(errors):
-        why = f"{name} is private, or is not there"
+        why = f"{name} is private or does not exist"
         if login is not None:
-            why += f"; the mesh's credential `{spec.credential}` does not open it either"
+            why += f"; the mesh's credential `{spec.credential}` was also rejected"
         elif spec.credential is not None:
             # Whoever has a clone must not have the mesh's secrets by that alone.
             why += (
-                f"; the mesh's credential `{spec.credential}` is used once a node pulls with it, if "
-                "your ssh is root on the vault's node: sign in with an account of your own, or ask for that "
-                f"one by `gitmesh reveal mesh@NODE.{spec.credential}`"
+                f"; the mesh's credential `{spec.credential}` is only available after a node pulls with it, "
+                "and if you have root SSH access to the vault's node; log in with your own account, or "
+                f"request the credential with `gitmesh reveal mesh@NODE.{spec.credential}`"
             )
         raise RegistryError(why, f"{_PROGRAM} login {host}")
     if _UNKNOWN.search(errors):
-        raise RegistryError(f"{name} is not there")
+        raise RegistryError(f"{name} does not exist")
     # skopeo tells each step on its way, and the cause last.
     cause = (_MESSAGE.findall(errors) or [errors])[-1].rpartition(": ")[2]
-    raise RegistryError(f"{host} can't be asked ({cause}); it takes a network, or a mirror in mesh.yaml")
+    raise RegistryError(f"cannot query {host} ({cause}); check the network or set a mirror in mesh.yaml")
 
 
 def _signed_in(name: str, arguments: Sequence[str], login: Secret) -> subprocess.CompletedProcess[bytes]:
@@ -178,4 +178,4 @@ def _skopeo(name: str, arguments: Sequence[str], reads: bytes = b"") -> subproce
     try:
         return subprocess.run(command, input=reads, capture_output=True, timeout=_PATIENCE, check=False)
     except subprocess.TimeoutExpired:
-        raise RegistryError(f"{registry_of(name)} did not answer within {_PATIENCE} seconds") from None
+        raise RegistryError(f"{registry_of(name)} did not respond within {_PATIENCE} seconds") from None

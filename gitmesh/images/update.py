@@ -152,11 +152,17 @@ def _assumed(line: ImageLine, old: RemoteImage | None, new: RemoteImage) -> Iter
         return
     had = () if old is None else old.config.get("Volumes") or ()
     for path in unmounted_paths(sorted({*(new.config.get("Volumes") or ())} - {*had}), line.mounted):
-        yield f"the new image has a volume at {path}, and with no mount there each start loses what it holds"
+        yield f"the new image has a volume at {path} with no mount, so its data is lost at each start"
     if old is not None and "user" not in line.start and line.mounted and new.user != old.user:
-        yield f"the new image runs as `{new.user or 'root'}`, who may not write to its data without a `user`"
+        yield (
+            f"the new image runs as `{new.user or 'root'}`, who may be unable to write to the existing data "
+            "unless you set `user`"
+        )
     if old is not None and new.ports and (gone := sorted({*old.ports} - {*new.ports})):
-        yield f"the new image names the ports {sorted(new.ports)}, and a `listens` may still say {gone[0]}"
+        yield (
+            f"the new image exposes the ports {sorted(new.ports)}, but `listens` may still be set to "
+            f"{gone[0]}"
+        )
 
 
 def _repeated(line: ImageLine, old: Json, new: Json) -> list[str]:
@@ -172,11 +178,11 @@ def _repeated(line: ImageLine, old: Json, new: Json) -> list[str]:
         wanted = new.get(_START[key]) or nothing
         if has != wanted and (old is None or has == (old.get(_START[key]) or nothing)):
             how = (
-                "may repeat the old image's, which can't be read"
+                "may be copied from the old image, which cannot be read"
                 if old is None
-                else "repeats the old image's"
+                else "is copied from the old image"
             )
-            found.append(f"its `{key}` {how}, and the new one says {json.dumps(wanted)}")
+            found.append(f"`{key}` {how}, but the new image uses {json.dumps(wanted)}")
     return found
 
 
@@ -185,7 +191,7 @@ def why_unfit(image: str, seen: RemoteImage, node: Node) -> str:
     arch = node.machine.get("arch")
     if arch is None or not seen.architectures or _ARCHITECTURES.get(arch, arch) in seen.architectures:
         return ""
-    return f"{image} is built for {', '.join(seen.architectures)} alone, and {node.name} is {arch}"
+    return f"{image} is built only for {', '.join(seen.architectures)}, but {node.name} is {arch}"
 
 
 def _update(line: ImageLine, tag: str, mesh: Mesh, major: str | None = None) -> ImageUpdate:
@@ -201,8 +207,8 @@ def _update(line: ImageLine, tag: str, mesh: Mesh, major: str | None = None) -> 
             unstated.append(f"nodes/{name}.yaml")
     warning = ""
     if unstated and len(seen.architectures) == 1:
-        files = f"{', '.join(unstated)} {'does' if len(unstated) == 1 else 'do'} not say an architecture"
-        alone = f"{image} is built for {seen.architectures[0]} alone"
-        warning = f"{alone}, and {files}: write `machine: {{arch: …}}`, as `uname -m` says it there"
+        files = f"{', '.join(unstated)} {'does' if len(unstated) == 1 else 'do'} not specify an architecture"
+        alone = f"{image} is built only for {seen.architectures[0]}"
+        warning = f"{alone}, and {files}; set `machine: {{arch: …}}` to the node's `uname -m` output"
     stale = _stale(line, seen, mesh)
     return ImageUpdate(line=line, tag=tag, digest=seen.digest, major=major, stale=stale, warning=warning)

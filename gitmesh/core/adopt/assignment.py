@@ -85,9 +85,9 @@ def adopt(
         container = module.containers[name]
         if running.is_rootless:
             adoption.against.append(
-                f"{running.name} is of a user's own {running.engine}: its data belongs to other "
-                "numbers there, and the node does not see it run. End it, give its data to whom the module "
-                f"says, then gitmesh assign {module.name} {node.name} and gitmesh place"
+                f"{running.name} runs under rootless {running.engine}, so its data has different user IDs "
+                "and the node cannot see the container; stop it, change the data's owner to the module's "
+                f"user, then run gitmesh assign {module.name} {node.name} and gitmesh place"
             )
         alike = [
             each
@@ -95,7 +95,7 @@ def adopt(
             if repository(each.image) == repository(container.image)
         ]
         if len(alike) > 1 and not is_called(running, name):
-            adoption.notes.append(f"{running.name} is taken for `{name}`, though it is called otherwise")
+            adoption.notes.append(f"{running.name} is matched to `{name}`, although the names differ")
         _directories(adoption, node, module, container, running, is_imported=is_imported)
         _ports(adoption, module, container, running, insisted_ports(mesh, node.name, module.name))
     learnt = infer_values(mesh, module, there)
@@ -123,7 +123,8 @@ def _not_running(module: Module, there: Collection[str], placed: Collection[str]
     """`docker ps` does not list a container that is stopped, so nothing tells where its data is."""
     seen = {mount.requirement for name in there for mount in module.containers[name].mounts.values()}
     return [
-        f"`{each}` begins empty: nothing runs as `{name}`; if that is only stopped, start it and adopt again"
+        f"`{each}` starts empty because no running container matches `{name}`; if that container is "
+        "stopped, start it and adopt again"
         for name, container in module.containers.items()
         for each in sorted({mount.requirement for mount in container.mounts.values()} - {*seen, *placed})
         if module.requires[each].contract == "directory"
@@ -154,13 +155,13 @@ def _directories(
             _place(adoption, node, requirement, mount, running, running.mounts[path])
         elif data:
             adoption.against.append(
-                f"the module has its `{mount.requirement}` at {path}, and what runs has "
-                f"{', '.join(data)}: mount it at the same path in modules/{module.name}/module.yaml"
+                f"the module mounts `{mount.requirement}` at {path}, but the running container mounts "
+                f"{', '.join(data)}; use the same path in modules/{module.name}/module.yaml"
             )
         elif requirement.contract == "directory":
             adoption.notes.append(
-                f"`{requirement.name}` begins empty: {running.name} has nothing mounted at {path}, so "
-                f"what it wrote there goes with it, unless you save that by `{running.engine} cp`"
+                f"`{requirement.name}` starts empty: {running.name} has nothing mounted at {path}, so data "
+                f"written there is deleted with the container; save it with `{running.engine} cp`"
             )
     adoption.unbound += [(running, path) for path in sorted(unbound)]
     adoption.against += _elsewhere(module, container, running)
@@ -178,25 +179,28 @@ def _place(
     if running.goes_with_volumes and it.is_anonymous:
         keeper = f"{running.name}-volumes"
         adoption.against.append(
-            f"`{requirement.name}` is a volume that goes with {running.name} (`--rm`): keep it by "
-            f"`{running.engine} create --name {keeper} --volumes-from {running.name} {running.image}`, stop "
-            f"{running.name}, start it anew with `--volumes-from {keeper}` for `--rm`, and run this again"
+            f"`{requirement.name}` is a volume that is deleted with {running.name} (`--rm`); to keep it, "
+            f"run `{running.engine} create --name {keeper} --volumes-from {running.name} {running.image}`, "
+            f"stop {running.name}, recreate it with `--volumes-from {keeper}` instead of `--rm`, and run "
+            "this command again"
         )
         return
     if mount.sub:
         source, slash, sub = source.rpartition(f"/{mount.sub}")
         if not slash or sub:
             adoption.against.append(
-                f"`{requirement.name}` has to have its {mount.sub} in a folder of that name"
+                f"`{requirement.name}` needs the data for {mount.sub} in a subdirectory of that name"
             )
             return
     if adoption.place.setdefault(requirement.name, source) != source:
-        adoption.against.append(f"`{requirement.name}` is one directory, and what runs has several")
+        adoption.against.append(
+            f"`{requirement.name}` is one directory in the module, but the running containers use several"
+        )
     if source == f"{node.root.rstrip('/')}/{adoption.module}/{requirement.name}":
         del adoption.place[requirement.name]
     if it.volume:
         adoption.notes.append(
-            f"`{requirement.name}` is the volume {it.volume} of {running.engine}: nobody may prune it"
+            f"`{requirement.name}` is the {running.engine} volume {it.volume}; do not prune it"
         )
 
 
@@ -206,8 +210,8 @@ def _elsewhere(module: Module, container: Container, running: RunningContainer) 
     for name, plain in _other_literals(container, running):
         if any(is_at_or_below(plain, path) for path in container.mounts):
             yield (
-                f"its data is in another folder of the container than {plain}: let {name} in "
-                f"modules/{module.name}/module.yaml be an operator's value, with that as its default"
+                f"the running container does not store its data in {plain}; make {name} an operator value "
+                f"in modules/{module.name}/module.yaml, with that path as the default"
             )
 
 
@@ -250,15 +254,15 @@ def _ports(
         if not found or (port := found[0][0].port) == asks.get("number"):
             continue
         if port in insisted:
-            lost = f"port {port} is that of {insisted[port]}, so its `{name}` gets another"
+            lost = f"port {port} is reserved by {insisted[port]}, so `{name}` gets a different port"
             if "tcp" not in protocols:
-                adoption.first.append(f"{lost}; for others to reach it, say `reach: public` and a `number`")
+                adoption.first.append(f"{lost}; to make it public, set `reach: public` and a `number`")
             elif any(each.contract == "route" for each in module.requires.values()):
                 adoption.notes.append(lost)
             else:
                 route = f"web: {{module: route, upstream: '${{{name}:address}}'}}"
                 adoption.first.append(
-                    f"{lost}; for people to reach it by a name, let its module require `{route}`"
+                    f"{lost}; to publish it under a host name, add the requirement `{route}` to the module"
                 )
         else:
             adoption.place[name] = port
@@ -288,8 +292,8 @@ def _new_names(module: Module, standing: Assignment, there: Iterable[RunningCont
     for key in (f"{each.name}.name" for each in module.requires.values() if each.contract == "route"):
         if (name := str(standing.values.get(key, ""))) not in told:
             yield (
-                f"people will reach it as {name}; if it has had another name, its data may lead them there: "
-                f"gitmesh set {standing.id} {key} VALUE"
+                f"the service will be reachable at {name}, but its data may still link to an earlier host "
+                f"name; to keep that name, run: gitmesh set {standing.id} {key} VALUE"
             )
 
 
@@ -299,8 +303,8 @@ def _identity(adoption: Adoption, mesh: Mesh, module: Module, node: Node, learnt
     names = {name for _, name in _called(mesh, module, learnt)}
     if len(names) > 1 or not all(map(_AS.fullmatch, names)):
         adoption.against.append(
-            "what its providers made for it has several names, or one that no identity can have "
-            "(a-z, 0-9 and _, at most 18): rename it there first"
+            "the service's databases and logins must share one name that is a valid identity (a-z, 0-9 and "
+            "_, at most 18 characters); rename them at the provider first"
         )
     elif names:
         adoption.made = supplied
@@ -340,23 +344,23 @@ def _secrets(adoption: Adoption, mesh: Mesh, module: Module, node: str, *, is_im
         hand = _hand(adoption, module, node, name)
         if is_handed(requirement):
             if f"{module.name}@{node}.{name}" not in mesh.handed:
-                adoption.first.append(f"hand over its `{name}`{_where(module, name)}: {hand}")
+                adoption.first.append(f"supply the secret `{name}`{_where(module, name)}: {hand}")
             else:
                 adoption.handed[name] = hand
         elif is_imported and not requirement.optional and _ran_without(adoption, mesh, module, name):
             adoption.notes.append(
-                f"what runs has no `{name}`, and gets one of the vault's; to go on without, take it out of "
-                f"modules/{module.name}/module.yaml"
+                f"the running service has no `{name}`, so the vault generates one; to run without it, "
+                f"remove it from modules/{module.name}/module.yaml"
             )
         elif requirement.takes is RotationMode.APPLY:
             adoption.notes.append(
-                f"its `{name}` is the vault's from then on, and has to be set in it once "
+                f"the vault manages `{name}` after adoption; set the new value in the service once "
                 "(docs/how-to/adopt-databases.md)"
             )
         else:
             adoption.needed.append(name)
             adoption.first.append(
-                f"its data may depend on its `{name}`: say `source: operator` for it in "
+                f"existing data may depend on the secret `{name}`; set `source: operator` for it in "
                 f"modules/{module.name}/module.yaml, then {hand}"
             )
 
@@ -365,7 +369,7 @@ def _where(module: Module, secret: str) -> str:
     """The file that has a secret, as a clause: a name such as `password` does not tell."""
     files = (each for container in module.containers.values() for each in container.files.items())
     ref = Ref(secret, "value")
-    return next((f", which stands in {path[0]}" for path, file in files if ref in (file.text or ())), "")
+    return next((f", which is stored in {path[0]}" for path, file in files if ref in (file.text or ())), "")
 
 
 def _with_all(container: Container) -> Container:

@@ -67,8 +67,8 @@ def data_obstacles(
             yield _unreadable(module, *versions)
         if _has_snapshot_alone(container, running) and not _loads_it(module):
             yield (
-                f"the module's Redis writes an append-only file, and would ignore the snapshot of "
-                f"{running.name} and write over it: let the module load that first ({_PAGE})"
+                "the module's Redis uses an append-only file, so it would ignore and overwrite the "
+                f"snapshot of {running.name}; make the module load the snapshot first ({_PAGE})"
             )
 
 
@@ -79,32 +79,35 @@ def first_start_warnings(mesh: Mesh, module: Module, there: Mapping[str, Running
         requirement = module.requires[name]
         is_provided = requirement.kind is ProviderKind.MODULE and requirement.contract != "secret"
         if is_provided and not requirement.optional and name not in lasting:
-            yield f"its `{name}` begins empty: what it has at a `{requirement.contract}` so far stays there"
+            yield f"`{name}` starts empty: data in the existing `{requirement.contract}` is not copied"
     for name, running in there.items():
         for variable, text in running.env.items():
             if names_data_outside(variable, text, running.mounts):
                 yield (
-                    f"`{variable}` names a path in no mount of {running.name}, so what it wrote there goes "
-                    f"with it: save that by `{running.engine} cp`, mount the copy, and run this again"
+                    f"`{variable}` names a path outside the mounts of {running.name}, so data written there "
+                    f"is deleted with the container; save it with `{running.engine} cp`, mount the copy, "
+                    "and run this command again"
                 )
         versions = _versions(module.containers[name], running)
         if versions is not None and can_read_data(*versions) and compare(versions[0], versions[1]):
             old, new, _ = versions
-            yield f"its data goes from version {old} to {new}, and there is no way back: save it before"
+            yield (
+                f"the data is upgraded from version {old} to {new}, which cannot be undone; back it up first"
+            )
         image = module.containers[name].image
         if versions is None and (news := _other_version(running.image, image)):
             yield f"{running.name} runs {tag_of(running.image)}, and the module's {tag_of(image)} is {news}"
         if versions is not None and versions[2].manual and collation_differs(running.image, image):
-            yield f"its image goes from {tag_of(running.image)} to {tag_of(image)}: {REBUILT}"
+            yield f"the image changes from {tag_of(running.image)} to {tag_of(image)}: {REBUILT}"
         if _has_snapshot_alone(module.containers[name], running) and _loads_it(module):
-            yield "its snapshot is loaded first, and an append-only file is written from then on"
+            yield "Redis loads the existing snapshot first, then switches to an append-only file"
 
 
 def _other_version(old: str, new: str) -> str:
     """What the tags alone tell of an image whose module says nothing of its data; empty if harmless."""
     had, has = (version_of(each, Upgrade(3, manual=False)) for each in (old, new))
     if had and has and compare(has, had) < 0:
-        return "OLDER, and may not read its data"
+        return "OLDER and may be unable to read the data"
     return "another MAJOR version" if len({major_of(old), major_of(new)} - {None}) > 1 else ""
 
 
@@ -137,9 +140,9 @@ def _without_database(
         if name not in supplied and not (standing is not None and standing.begins_anew(name)):
             file = f"assignments/{node}/{module.name}.yaml"
             yield (
-                f"the module has its data in a `{module.requires[name].contract}`, and what runs tells of "
-                f"none. If it is in files, as with SQLite, bring it into one first ({_PAGE}); if it has one, "
-                f"say what that is called, `as: NAME` in {file}"
+                f"the module stores its data in a `{module.requires[name].contract}`, but the running "
+                "containers name none; if the data is in files (as with SQLite), migrate it to a database "
+                f"first ({_PAGE}); if a database exists, set `as: NAME` to its name in {file}"
             )
 
 
@@ -153,17 +156,17 @@ def _database_behind(module: Module, container: Container, running: RunningConta
     path = innermost(folder, (*running.mounts, *in_memory))
     if path is None:
         yield (
-            f"{running.name} has its database in no volume, and a take-over would remove it: stop it, "
-            f"`{running.engine} cp {running.name}:{folder} FOLDER`, start it anew with FOLDER mounted "
-            f"at {folder}, and run this again"
+            f"{running.name} stores its database outside any volume, so adoption would delete it; stop the "
+            f"container, run `{running.engine} cp {running.name}:{folder} FOLDER`, recreate it with FOLDER "
+            f"mounted at {folder}, and run this command again"
         )
     elif path in running.mounts and (
         path not in container.mounts
         or module.requires[container.mounts[path].requirement].contract == "volume"
     ):
         yield (
-            f"{running.name} has its database in {running.mounts[path].source}: "
-            f"mount a directory at {path} in {module.at.file}"
+            f"{running.name} stores its database in {running.mounts[path].source}; mount a directory at "
+            f"{path} in {module.at.file}"
         )
 
 
@@ -176,8 +179,8 @@ def _other_hostname(module: Module, container: Container, running: RunningContai
     (called,) = _plain((container.hostname or (container.name,),))
     if was and was != called and finds_data_by_hostname(running.image, running.env):
         yield (
-            f"{running.name} finds its data by its host name, and would begin empty under another: "
-            f"say `hostname: '{was}'` for `{container.name}` in {module.at.file}"
+            f"{running.name} locates its data by host name and would start empty under a different name; "
+            f"set `hostname: '{was}'` for `{container.name}` in {module.at.file}"
         )
 
 
@@ -212,11 +215,11 @@ def _versions(container: Container, running: RunningContainer) -> tuple[str, str
 
 
 def _unreadable(module: Module, old: str, new: str, upgrade: Upgrade) -> str:
-    what = f"its data is of version {old}, and the module's image, of version {new}, can't read it"
+    what = f"the data is from version {old}, and the module's image (version {new}) cannot read it"
     if upgrade.manual:
-        first = f"let {module.at.file} have an image of version {old}, and upgrade it in the mesh"
-        return f"{what}: {first}; or bring it over to a directory of its own first ({_PAGE})"
-    return f"{what}: let {module.at.file} have an image of version {old} or later"
+        first = f"use an image of version {old} in {module.at.file} and upgrade after adoption"
+        return f"{what}; {first}, or first migrate the data to a separate directory ({_PAGE})"
+    return f"{what}; use an image of version {old} or later in {module.at.file}"
 
 
 def _has_snapshot_alone(container: Container, running: RunningContainer) -> bool:

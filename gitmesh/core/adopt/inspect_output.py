@@ -120,9 +120,9 @@ def parse_inspect_output(output: Json, *, stopped: bool = False) -> tuple[Runnin
 
     Raises `InspectOutputError`."""
     if not isinstance(output, list) or not all(isinstance(each, dict) for each in output):
-        raise InspectOutputError("expected a list, as `podman inspect` and `docker inspect` print it")
+        raise InspectOutputError("expected a list, as printed by `podman inspect` or `docker inspect`")
     if any("Config" not in each or "State" not in each for each in output):
-        raise InspectOutputError("expected containers, as `podman inspect` and `docker inspect` print them")
+        raise InspectOutputError("expected containers, as printed by `podman inspect` or `docker inspect`")
     running = [each for each in output if stopped or _map(each, "State").get("Running")]
     links = [link for each in running for link in _links(each)]
     return tuple(_inspected(each, links) for each in running)

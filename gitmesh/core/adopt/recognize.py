@@ -49,7 +49,7 @@ def recognize(
         if len(modules) == 1:
             _take(found, modules[0], each, each.name in matches)
         else:
-            why = "several modules run its image" if modules else f"no module runs {repository(each.image)}"
+            why = "several modules run this image" if modules else f"no module runs {repository(each.image)}"
             found.rest.append(UnrecognizedContainer(each, why, tuple(module.name for module in modules)))
     return found
 
@@ -127,10 +127,10 @@ def _take(found: Recognition, module: Module, there: RunningContainer, is_said: 
         found.modules.setdefault(module.name, {})[best.name] = there
         return
     others = ", ".join(sorted(each.name for each in taken.values()))
-    why = f"`{module.name}` is once on a node, and taken to be {others}"
+    why = f"`{module.name}` can run only once per node and is already matched to {others}"
     if is_said:
         why += (
-            f"; give modules/{module.name}/module.yaml a container for this one too, or, if that is a draft "
-            "which is not deployed, remove it and its assignment, and name all containers at once"
+            f"; add this container to modules/{module.name}/module.yaml, or, if the module is an undeployed "
+            "draft, remove it and its assignment and name all containers in one command"
         )
     found.rest.append(UnrecognizedContainer(there, why, () if is_said else (module.name,)))

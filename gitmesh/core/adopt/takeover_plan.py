@@ -32,19 +32,19 @@ def takeover_changes(spec: AssignmentSpec, there: Mapping[str, RunningContainer]
 def _program(container: ContainerSpec, running: RunningContainer) -> Iterator[str]:
     image, was = (qualify_image(each.partition("@")[0]) for each in (container.image, running.image))
     if image not in (was, f"{was}:latest"):
-        yield f"its image is {image}, and was {was}"
+        yield f"the image changes from {was} to {image}"
     if container.user is not None and container.user != running.user:
-        before = f"as {running.user}" if running.user else "as whom its image says"
-        yield f"it runs as {container.user}, and did {before}: its data has to belong to that"
+        before = f"as {running.user}" if running.user else "as the image's default user"
+        yield f"the container runs as {container.user} instead of {before}; the new user must own the data"
     if running.has_terminal and not container.plain.get("tty"):
-        yield "it has no terminal, and had one: a console needs `tty: true` in the module"
+        yield "the container no longer has a terminal; for a console, set `tty: true` in the module"
     command = (*container.entrypoint, *container.command)
     if command and running.command[-len(command) :] != command:
-        yield "its command is the module's, and was another"
+        yield "the module's command replaces the current command"
     options = () if command else dict.fromkeys(_options(running.command))
     if options:
         # What a person added to the image's own command nobody can tell apart from here.
-        yield f"it has the options {', '.join(options)}: those that are not its image's own are gone"
+        yield f"the options {', '.join(options)} are dropped unless they are the image's defaults"
 
 
 def _options(command: tuple[str, ...]) -> Iterator[str]:
@@ -59,16 +59,19 @@ def _mounts(container: ContainerSpec, running: RunningContainer) -> Iterator[str
     for path, mount in container.mounts.items():
         was = running.mounts.get(path)
         if was is None:
-            yield f"{path} begins empty: nothing is mounted there"
+            yield f"{path} starts empty: nothing is currently mounted there"
         elif mount.kind == "volume":
-            yield f"{path} begins empty: the module has a volume there; a directory would keep what it has"
+            yield (
+                f"{path} starts empty because the module mounts a volume there; use a directory to keep the "
+                "data"
+            )
         elif was.source != mount.location:
-            yield f"{path} is {mount.location}, and was {was.source}"
+            yield f"{path} is mounted from {mount.location} instead of {was.source}"
         elif was.writable is mount.read_only:
-            yield f"{path} is {'read-only' if mount.read_only else 'writable'}, and was not"
+            yield f"{path} becomes {'read-only' if mount.read_only else 'writable'}"
     for path, each in sorted(running.mounts.items()):
         if path in container.folders or (path not in container.mounts and holds_any(path, container.files)):
-            yield f"{path} is the module's own, and was {each.source}: what that says counts no more"
+            yield f"{path} now comes from the module, so {each.source} is no longer used"
         elif path not in container.mounts:
             yield f"the module does not mount {each.source} at {path}"
 
@@ -79,7 +82,7 @@ def _ports(container: ContainerSpec, running: RunningContainer) -> Iterator[str]
         for protocol in port.protocol.split("+"):
             yield from _port(port, left.pop((port.listens, protocol), ()))
     for number, protocol in sorted(left):
-        yield f"port {number}/{protocol} of the container is published no more"
+        yield f"container port {number}/{protocol} is no longer published"
 
 
 def _port(port: PublishSpec, published: tuple[PublishedPort, ...]) -> Iterator[str]:
@@ -88,11 +91,11 @@ def _port(port: PublishSpec, published: tuple[PublishedPort, ...]) -> Iterator[s
         return
     was = published[0]
     if was.port != port.port:
-        yield f"port {port.port} is what port {was.port} was"
+        yield f"port {port.port} replaces port {was.port}"
     if not was.address and port.reach == "mesh":
-        yield f"port {port.port} is reached from the mesh alone, and was from anywhere"
+        yield f"port {port.port} was public and becomes reachable only from the mesh"
     elif was.address not in ("", port.address):
-        yield f"port {port.port} is reached at {port.address}, and was at {was.address}"
+        yield f"port {port.port} is bound to {port.address} instead of {was.address}"
 
 
 def _environment(container: ContainerSpec, running: RunningContainer) -> Iterator[str]:
@@ -103,14 +106,14 @@ def _environment(container: ContainerSpec, running: RunningContainer) -> Iterato
         elif name not in running.env:
             more.append(name)
         elif running.env[name] != value:
-            yield f"{name} is {value}"
+            yield f"{name} changes to {value}"
     from_mesh += container.env_file
     if more:
-        yield f"the module sets {', '.join(more)} besides"
+        yield f"the module also sets {', '.join(more)}"
     if from_mesh:
-        yield f"the mesh says {', '.join(from_mesh)}"
+        yield f"the mesh provides {', '.join(from_mesh)}"
     known = {*container.env, *container.env_file}
     known |= {each.removesuffix("FILE").rstrip("_") for each in known if each.endswith("_FILE")}
     gone = sorted(running.env.keys() - known - _OF_ANY_IMAGE)
     if gone:
-        yield f"the module does not set {', '.join(gone)}; its image may"
+        yield f"the module does not set {', '.join(gone)}; the image may provide defaults"
