@@ -21,22 +21,24 @@ from gitmesh.report.safe import safe
 from gitmesh.report.wording import join_with_and
 
 _FOR_ALL = {
-    "vault": "the vault: no secret is made or sealed until another machine has it",
-    "git": "the accounts on git, which stays as it is: no node joins or is put out there",
+    "vault": "the vault: no secrets are generated or sealed until another node runs it",
+    "git": "the git accounts: git is unchanged, but nodes can no longer be added or revoked there",
 }
 """By its adapter, what the whole mesh loses with this machine."""
 
 
 @click.command(epilog="Example: gitmesh leave --keep-running")
-@click.option("--keep-running", is_flag=True, help="Its services go on, as units of the machine's own.")
-@click.option("--yes", is_flag=True, help="Don't ask.")
+@click.option("--keep-running", is_flag=True, help="Keep the services running as ordinary systemd units.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @root_option
 @format_option
 def leave(keep_running: bool, yes: bool, root: Path, form: str) -> None:
-    """Take gitmesh off this machine: end its services, and remove its units, its state and the node's keys.
+    """Uninstall gitmesh from this node.
 
-    It says first what goes and what stays, and asks. No directory of a service is removed. The mesh is not
-    told: that is a commit, and the last lines name it.
+    Stops the node's services and removes gitmesh's systemd units, its state and the node's keys. Service
+    directories are kept. Lists what will be removed and kept, and asks for confirmation first.
+
+    The node remains in the mesh repository. The output ends with the command that revokes it there.
     """
     again = f"gitmesh leave{' --keep-running' * keep_running}"
     with report_errors_as(form):
@@ -52,7 +54,7 @@ def leave(keep_running: bool, yes: bool, root: Path, form: str) -> None:
                     with progress_line() as doing:
                         uninstall(files, footprint, kept_in, doing)
         except KeyboardInterrupt:
-            click.echo(f"\nit may be half done; this ends it: sudo {again}", err=True)
+            click.echo(f"\nthe uninstall may be incomplete; to finish it, run: sudo {again}", err=True)
             raise
         except PermissionError as wrong:
             raise needs_root_error(wrong, again) from None
@@ -66,39 +68,43 @@ def leave(keep_running: bool, yes: bool, root: Path, form: str) -> None:
 
 
 def _agree(yes: bool, again: str) -> None:
-    if not yes and not (sys.stdin.isatty() and click.confirm("Take gitmesh off this machine?", err=True)):
+    if not yes and not (
+        sys.stdin.isatty() and click.confirm("Uninstall gitmesh from this machine?", err=True)
+    ):
         raise UsageError("nothing was changed", f"sudo {again} --yes")
 
 
 def _before(footprint: Footprint, kept_in: str) -> Iterator[str]:
     if not footprint.anything:
-        yield "gitmesh has nothing on this machine"
+        yield "gitmesh is not installed on this machine"
     if kept_in:
         own = [each for each in footprint.assignments if not each.startswith("gitmesh-controller@")]
-        yield f"restarts, and is yours from then on: {', '.join(own)}"
-        yield f"  their files and secrets will lie in /{kept_in}; logins work until the mesh takes them back"
+        yield f"will restart as services that you manage: {', '.join(own)}"
+        yield (
+            f"  their files and secrets will be stored in /{kept_in}; logins work until the mesh revokes them"
+        )
     elif footprint.assignments:
-        yield f"ends, with its volumes and images: {', '.join(footprint.assignments)}"
+        yield f"will remove, with their volumes and images: {', '.join(footprint.assignments)}"
     if footprint.anything:
-        yield "goes: gitmesh's units and its state, the node's keys, and its secrets"
+        yield "will remove: gitmesh's units and state, and the node's keys and secrets"
     if footprint.declaration is not None and footprint.declaration.wireguard is not None:
-        yield f"{'stays, with the peers of today' if kept_in else 'goes'}: its WireGuard interface"
-    yield from (f"stays: {path}  ({what})" for path, what in footprint.stays.items())
+        yield f"will {'keep, with its current peers' if kept_in else 'remove'}: the WireGuard interface"
+    yield from (f"will keep: {path}  ({what})" for path, what in footprint.stays.items())
     for id_, spec in ({} if footprint.declaration is None else footprint.declaration.assignments).items():
         for each in spec.provides.values():
             if each.adapter in _FOR_ALL:
-                yield f"BEWARE: when it pulled last, this machine held {_FOR_ALL[each.adapter]}"
+                yield f"warning: at its last pull, this node managed {_FOR_ALL[each.adapter]}"
             elif each.consumers and not kept_in:
-                yield f"BEWARE: {id_} serves {join_with_and(sorted(one.to for one in each.consumers))}"
+                yield f"warning: {id_} serves {join_with_and(sorted(one.to for one in each.consumers))}"
         if id_.startswith("gitmesh-controller@"):
-            yield "BEWARE: when it pulled last, this machine was the controller, and deploys end with it"
+            yield "warning: at its last pull, this node was the controller, so deployments will stop"
 
 
 def _after(footprint: Footprint) -> Iterator[str]:
     node = "NODE" if footprint.declaration is None else footprint.declaration.node
-    yield f"gitmesh is off this machine, but for the program itself, in {sys.prefix}"
-    yield "older data in other places is found by: sudo find / -name .gitmesh -printf '%h\\n'"
+    yield f"gitmesh is uninstalled, except for the program itself in {sys.prefix}"
+    yield "to find older data in other locations, run: sudo find / -name .gitmesh -printf '%h\\n'"
     yield (
-        f"if the mesh still has it, and no other machine is {node}, in the mesh's repository: "
+        f"if {node} is still in the mesh and no other machine replaced it, run in the mesh repository: "
         f"gitmesh what-if {node}; gitmesh node revoke {node}"
     )

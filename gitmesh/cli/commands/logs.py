@@ -25,9 +25,11 @@ _LINES = 100
 
 @click.command(epilog="Example: gitmesh logs gitea --since 10m --follow")
 @assignment_options
-@click.option("--follow", "-f", is_flag=True, help="Stay, and show what comes.")
+@click.option("--follow", "-f", is_flag=True, help="Keep printing new log entries.")
 @click.option(
-    "--since", metavar="TIME", help="Such as 10m, 2h, 12:30 or 2027-01-31; else the last 100 lines."
+    "--since",
+    metavar="TIME",
+    help="Show entries since TIME, such as 10m, 2h, 12:30 or 2027-01-31. Default: the last 100 lines.",
 )
 @format_option
 def logs(
@@ -41,10 +43,11 @@ def logs(
     since: str | None,
     form: str,
 ) -> None:
-    """Show the log of the module or assignment NAME, from its node's journal.
+    """Show a service's logs.
 
-    Away from that node it goes there by your own ssh. Times are the node's. JSON is the journal's, a line
-    each.
+    Reads the systemd journal for NAME, a module or assignment. From another machine, connects to the node
+    with your SSH login. Times are in the node's time zone. JSON output uses the journal's format, with one
+    entry per line.
     """
     from gitmesh.host.runtimes.base import unit_of_job
     from gitmesh.host.runtimes.last_run import journal_matches
@@ -66,5 +69,5 @@ def logs(
         sys.exit(subprocess.run(command, check=False).returncode)
     except FileNotFoundError:
         raise CommandError(
-            "this machine has no journal, and gitmesh starts nothing on it", "gitmesh doctor"
+            "this machine has no systemd journal, so gitmesh runs no services on it", "gitmesh doctor"
         ) from None

@@ -33,12 +33,15 @@ from gitmesh.repo.yaml.edit import put
 @repo_option
 @format_option
 def move(assignment: str, to: str, repo: Path | None, form: str) -> None:
-    """Move an ASSIGNMENT to NODE, with its identity, its values and its consumers; or let all that is said of
-    a MODULE be said of the NAME that it has now.
+    """Move a service to another node, or rename a module.
 
-    Databases and logins stay what they are, since it keeps its identity. Its directories have to be copied to
-    another node: there it waits until they are there. Where files were renamed already, by hand, it writes
-    what is missing. All of it is one commit.
+    Moves ASSIGNMENT to NODE with its identity, values and consumers, so its databases and logins do not
+    change. You must copy its directories to the new node; the service waits there until you have.
+
+    With MODULE and NAME, updates every reference to a module whose folder you renamed to NAME.
+
+    If you already renamed some files by hand, only the remaining changes are written. Commit all the changes
+    together.
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo, fetch=True)
@@ -59,21 +62,25 @@ def _check_move(checkout: Checkout, old: str, new: str) -> None:
     module, _, node = new.partition("@")
     known_node(mesh, node)
     if old == new:
-        raise UsageError(f"{old} is on `{node}` already")
+        raise UsageError(f"{old} is already on `{node}`")
     if old not in mesh.assignments:
         if old not in checkout.record.assignments:
             known_assignment(checkout, old)
         if new not in mesh.assignments:
             raise UsageError(
-                f"{old} is gone, and {new} is not there either", f"gitmesh assign {module} {node}"
+                f"{old} was removed, and {new} does not exist", f"gitmesh assign {module} {node}"
             )
         return
     known_module(mesh, module)
     if new in mesh.assignments:
-        raise UsageError(f"`{module}` is assigned to `{node}` already, and is at most once on a node")
+        raise UsageError(
+            f"`{module}` is already assigned to `{node}`, and a module can run only once per node"
+        )
     standing = mesh.assignments[old]
     if standing.spread is not None:
-        raise CommandError(f"{old} comes from {standing.at.file}; edit that, or the nodes' labels")
+        raise CommandError(
+            f"{old} is defined by the spread {standing.at.file}\n  edit that file or the nodes' labels"
+        )
 
 
 def _rename_module(checkout: Checkout, old: str, new: str, form: str) -> None:
@@ -87,18 +94,24 @@ def _rename_module(checkout: Checkout, old: str, new: str, form: str) -> None:
     if new not in mesh.modules:
         if old not in mesh.modules and (old in mesh.nodes or new in mesh.nodes):
             raise UsageError(
-                f"`{old}` is no module; a node is renamed otherwise", f"gitmesh node rename {old} {new}"
+                f"`{old}` is not a module, and this command does not rename nodes",
+                f"gitmesh node rename {old} {new}",
             )
         if new in mesh.nodes and there not in checkout.files:
             ids = [id_ for id_ in mesh.assignments if module_of(id_) == old]
             id_ = ids[0] if len(ids) == 1 else f"{old}@NODE"
-            raise UsageError(f"`{new}` is a node; say where `{old}` is now", f"gitmesh move {id_} {new}")
+            raise UsageError(
+                f"to move `{old}` to the node `{new}`, specify its current node", f"gitmesh move {id_} {new}"
+            )
         fix = (
-            f"gitmesh check, for {there}"
+            f"gitmesh check  # shows the errors in {there}"
             if there in checkout.files
             else f"git mv modules/{old} modules/{new}"
         )
-        raise UsageError(f"no module is called `{new}` yet: its folder and its `module:` come first", fix)
+        raise UsageError(
+            f"module `{new}` does not exist yet\n  rename the module's folder and its `module:` key first",
+            fix,
+        )
     names = assignment_renames(checkout, lambda id_: _renamed(id_, old, new))
     changes |= rename_in_files(checkout, names)
     for path, blob in checkout.files.items():
@@ -109,9 +122,13 @@ def _rename_module(checkout: Checkout, old: str, new: str, form: str) -> None:
     if values in checkout.files:
         changes |= {values: None, f"values/{new}.yaml": checkout.files[values]}
     if not changes:
-        raise UsageError(f"nothing speaks of a module `{old}`{did_you_mean(old, list(mesh.modules))}")
+        raise UsageError(f"no file refers to a module named `{old}`{did_you_mean(old, list(mesh.modules))}")
     save_and_check(
-        before, changes, list(names.values()), form, ["its identities, databases and directories stay"]
+        before,
+        changes,
+        list(names.values()),
+        form,
+        ["the module's identities, databases and directories are unchanged"],
     )
 
 
@@ -139,26 +156,28 @@ def _to_bring(after: Checkout, old: str, new: str, directories: list[str]) -> It
     for node, names in by_node.items():
         listed, target = ", ".join(names), after.mesh.nodes.get(node)
         if target is not None and target.state == "revoked":
-            yield f"its directories were on {node}, which is revoked: {listed}; restore them from a backup,"
+            yield f"its directories were on {node}, which is revoked: {listed}; restore them from a backup"
         else:
             ran = "" if known else ", if it ran there"
-            yield f"its directories are on {node}{ran}: {listed}; copy them while it is stopped,"
+            yield f"its directories are on {node}{ran}: {listed}; copy them while the service is stopped"
     away = [name for names in by_node.values() for name in names]
     if away:
         done = f"gitmesh assign {new.replace('@', ' ')}" + "".join(f" --moved {name}" for name in away)
         if known:
-            yield f"then say so: {done}; until then it waits there"
+            yield f"the service waits on the new node until you confirm the copy: {done}"
         else:
-            yield "and BEFORE you deploy: what was never deployed does not wait, and would begin empty;"
-            yield f"if it was deployed, which this clone does not know of, say after the copy: {done}"
+            yield (
+                "do this BEFORE you deploy: a service that was never deployed starts without waiting for data"
+            )
+            yield f"if it was deployed and this clone has no record of that, confirm the copy: {done}"
     here = [name for name in directories if name not in away]
     if here:
-        yield f"there already: {', '.join(here)}"
+        yield f"already on the new node: {', '.join(here)}"
 
 
 def _to_do(checkout: Checkout, after: Checkout, old: str, new: str) -> list[str]:
     """What is left for a person: the data that no commit moves, as it is `after` the edit."""
-    notes = ["it keeps its identity there, so that its databases and logins stay"]
+    notes = ["the service keeps its identity, so its databases and logins are unchanged"]
     node, there = node_of(old), node_of(new)
     module = checkout.mesh.modules.get(module_of(new))
     standing = checkout.mesh.assignments.get(old) or checkout.mesh.assignments[new]
@@ -173,9 +192,7 @@ def _to_do(checkout: Checkout, after: Checkout, old: str, new: str) -> list[str]
         and not (kept.has_moved(name) or now.has_moved(name) or is_fixed_secret(module.requires[name]))
     ]
     if unsaid:
-        notes.append(
-            f"`moved` is taken out for {', '.join(unsaid)}: it spoke of {node}, and was not deployed"
-        )
+        notes.append(f"removed `moved` for {', '.join(unsaid)}: it referred to {node} and was not deployed")
     provisioners = [each.provisioner for each in module.provides.values() if each.provisioner is not None]
     stores = {each.at for each in provisioners if each.adapter == "vault"}
     directories = [
@@ -185,11 +202,11 @@ def _to_do(checkout: Checkout, after: Checkout, old: str, new: str) -> list[str]
     ]
     if stores:
         notes.append(
-            "its store comes from its backup, once a root of this same commit names the vault there:"
+            "name the new vault in a trust root in this same commit, and restore its store from the backup:"
         )
         notes.append("gitmesh explain seat-break-glass")
     if directories:
         notes += _to_bring(after, old, new, directories)
     if standing.place:
-        notes.append(f"see whether its placements are right for the new node: {', '.join(standing.place)}")
+        notes.append(f"check that these paths and ports suit the new node: {', '.join(standing.place)}")
     return notes

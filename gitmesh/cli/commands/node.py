@@ -43,15 +43,19 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 
 @click.group(epilog="Example: gitmesh node add athens --address 10.7.0.11")
 def node() -> None:
-    """A node's life in the mesh repo: its token, its keys, what ran before, a pause, its end."""
+    """Add, rename, pause, replace and revoke nodes."""
 
 
 @node.command(epilog="Example: gitmesh node add athens --on root@198.51.100.4")
 @click.argument("name", shell_complete=completers.nodes)
-@click.option("--address", help="Its address in a private network of yours; else it gets one on WireGuard.")
-@click.option("--public", help="Its public name or address; else that of --on.")
-@click.option("--ports", metavar="FROM-TO", help="The ports that are given out on it; else 31000-31999.")
-@click.option("--label", "labels", multiple=True, help="A label of it.")
+@click.option(
+    "--address", help="The node's address in your private network. Default: a new WireGuard address."
+)
+@click.option("--public", help="The node's public host name or address. Default: the host in --on.")
+@click.option(
+    "--ports", metavar="FROM-TO", help="The range of ports to allocate on the node. Default: 31000-31999."
+)
+@click.option("--label", "labels", multiple=True, help="Add a label to the node. Can be repeated.")
 @enrol_on_option
 @token_file_option
 @repo_option
@@ -65,25 +69,24 @@ def add(
     token_file: Path | None,
     repo: Path | None,
 ) -> None:
-    """Add the node NAME to the mesh, and give out the one-time token that its machine enrols with.
+    """Add a node to the mesh.
 
-    The token is printed once, alone on standard output, and kept nowhere; the mesh holds its public half. A
-    node that is there and has no keys yet gets a new token, and the one before counts no more.
+    With `--on`, enrols the machine as NAME over SSH and writes its public keys to the mesh repository. In a
+    terminal, offers to commit and push. Run it again to install this version of gitmesh on the node.
 
-    With `--on` the token goes to the machine at once, over ssh, and its public keys come back and are
-    written: there is nothing to carry, and nothing to compare. At a terminal it offers to commit and push.
-    Run again, it brings this gitmesh to that machine.
+    Without `--on`, prints a one-time enrolment token, alone on standard output. Only the token's public key
+    is stored. If the node exists but has no keys yet, a new token replaces the previous one.
 
-    The first node without `--address` begins a private network of WireGuard, and every later one joins it.
+    The first node added without `--address` creates a private WireGuard network, and later nodes join it.
     """
     if host is not None and token_file is not None:
-        raise UsageError("with --on the token goes to the machine: leave --token-file out")
+        raise UsageError("--token-file cannot be used with --on, which sends the token to the machine")
     checkout = open_mesh(repo)
     check_name(checkout, name)
     there = checkout.mesh.nodes.get(name)
     if there is not None and there.keys is not None:
         if host is None or address or public or ports or labels or not _upgraded(checkout, name, host):
-            raise CommandError(f"`{name}` has its keys already", f"gitmesh node replace {name}")
+            raise CommandError(f"`{name}` already has keys", f"gitmesh node replace {name}")
         return
     entries: dict[str, Json] = {} if address is None else {"address": address}
     entries |= {} if public is None else {"public": public}
@@ -108,7 +111,7 @@ def _upgraded(checkout: Checkout, name: str, host: str) -> bool:
     if (survey.one("node"), survey.one("root")) != (name, root_digest(checkout.folder)):
         return False
     upgrade(survey)
-    click.echo(f"{name} is a node already, and has this gitmesh")
+    click.echo(f"{name} is already a node and now has this version of gitmesh")
     return True
 
 
@@ -134,23 +137,23 @@ def _ports(text: str) -> dict[str, int]:
 
 @node.command(epilog="Example: gitmesh node accept athens")
 @click.argument("name", shell_complete=completers.nodes)
-@click.option(
-    "--fingerprint", help="The one that the machine shows; else it is asked whether it is the same."
-)
+@click.option("--fingerprint", help="The fingerprint printed on the node. Default: ask you to compare it.")
 @click.option(
     "--document",
     type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
-    help="The enrolment, where no mailbox brings it: a file, or `-` for the line that the machine prints.",
+    help="Read the enrolment from this file instead of the mailbox. Pass `-` to paste the line "
+    "that the node printed.",
 )
 @credentials_option
 @repo_option
 def accept(
     name: str, fingerprint: str | None, document: Path | None, credentials: Path | None, repo: Path | None
 ) -> None:
-    """Take up the keys that the machine NAME made: from the mailbox, or as they were handed over.
+    """Accept the keys of a newly enrolled node.
 
-    They count where its one-time token signed them, or the keys that it had before. Compare the fingerprint
-    with the one on the machine: then nobody who saw the token was faster.
+    Reads the public keys of NAME from the mailbox or from --document. They must be signed with the node's
+    one-time token or its previous keys. Compare the fingerprint with the one printed on the node, to confirm
+    that nobody else used the token first.
     """
     checkout = open_mesh(repo)
     standing = readable_node(checkout.mesh, name)
@@ -159,24 +162,29 @@ def accept(
     try:
         keys = open_enrolment(blob, checkout.mesh.id, name, vouching, next_epoch(standing.keys))
     except VerificationError as wrong:
-        message = f"the enrolment of {name} does not count: {wrong.message}"
+        message = f"the enrolment of {name} failed verification: {wrong.message}"
         if wrong.why is not VerificationReason.EPOCH:
             raise RefusedError(message) from None
         again = enrol_line(checkout, name, root_digest(checkout.folder))
-        raise RefusedError(f"{message}. On the machine, with the same token", f"sudo {again}") from None
+        raise RefusedError(
+            f"{message}\n  enrol again on the node with the same token", f"sudo {again}"
+        ) from None
     check_keys_are_new(standing, keys)
     shown = spoken(checkout.mesh.id, name, keys)
-    click.echo(f"{name} shows this fingerprint:\n  {shown}")
+    click.echo(f"the enrolment of {name} has this fingerprint:\n  {shown}")
     _compare(name, shown, fingerprint, asks=document != Path("-"))
     file = NodeFile(name, checkout.files[f"nodes/{name}.yaml"]).with_keys(keys, standing)
     file.check(checkout)
     write(checkout, {file.path: file.blob})
-    click.echo(f"wrote {file.path}: its keys, epoch {keys.epoch}")
+    click.echo(f"wrote {file.path}: node keys, epoch {keys.epoch}")
     if keys.git is not None and "mesh-git" not in checkout.resolve()[0].holders:
         # At a forge no module grants accounts: a person does (C6).
-        click.echo("nobody holds mesh-git; where git is, let this key read origin and write to the mailbox:")
+        click.echo(
+            "no assignment holds mesh-git; on your git host, let this key read origin "
+            "and write to the mailbox:"
+        )
         click.echo(f"  {keys.git}")
-    click.echo("next: commit it, and let a deploy approve it")
+    click.echo("next: commit and deploy this change")
 
 
 def _vouching(standing: Node) -> str:
@@ -185,11 +193,11 @@ def _vouching(standing: Node) -> str:
     if standing.enrol is not None:
         return standing.enrol
     if standing.keys is None:
-        raise CommandError(f"no token of `{name}` was given out", f"gitmesh node add {name}")
+        raise CommandError(f"no enrolment token was issued for `{name}`", f"gitmesh node add {name}")
     if standing.state == "revoked":
         # Whoever has the machine has its key, and must not come back with it.
         raise CommandError(
-            f"`{name}` is revoked: what its keys sign counts no more", f"gitmesh node replace {name}"
+            f"`{name}` is revoked, so its signatures are no longer trusted", f"gitmesh node replace {name}"
         )
     return standing.keys.sign
 
@@ -203,10 +211,10 @@ def _mailed(checkout: Checkout, name: str, credentials: Path | None) -> bytes:
         try:
             blob = None if commit is None else read_file(cache, commit, FILE, LIMIT)
         except MalformedCommitError as wrong:
-            raise RefusedError(f"the enrolment of {name} does not count: {wrong.message}") from None
+            raise RefusedError(f"the enrolment of {name} failed verification: {wrong.message}") from None
     if blob is None:
         raise CommandError(
-            f"the mailbox has no enrolment of `{name}`", f"gitmesh node accept {name} --document -"
+            f"the mailbox has no enrolment for `{name}`", f"gitmesh node accept {name} --document -"
         )
     return blob
 
@@ -224,14 +232,18 @@ def _compare(name: str, shown: str, given: str | None, asks: bool) -> None:
     if given is not None:
         if given.strip().lower() != shown:
             raise RefusedError(
-                f"the fingerprint of {name} is another one: somebody else may have used its token"
+                f"the fingerprint of {name} does not match, so someone else may have used its token"
             )
     elif asks and sys.stdin.isatty():
-        if not click.confirm("Is it the same on the machine?"):
-            raise RefusedError("nothing was written: give out a new token", f"gitmesh node add {name}")
+        if not click.confirm("Does the node show the same fingerprint?"):
+            raise RefusedError(
+                "the fingerprint was not confirmed, so nothing was written\n  issue a new token",
+                f"gitmesh node add {name}",
+            )
     else:
         raise UsageError(
-            "nobody can be asked whether the machine shows the same: say the one that it shows",
+            "cannot ask you to compare fingerprints without terminal input\n"
+            "  pass the fingerprint printed on the node",
             f"gitmesh node accept {name} --fingerprint FINGERPRINT",
         )
 

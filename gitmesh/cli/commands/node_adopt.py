@@ -62,7 +62,7 @@ from gitmesh.repo.yaml.edit import put
 from gitmesh.report import json as as_json
 from gitmesh.report.adopt_result import adopt_lines
 
-_STOPPED = "it is stopped; if it is a service that the mesh does not run yet, start it, and inspect again"
+_STOPPED = "the container is stopped; if the mesh does not run this service yet, start it and inspect again"
 
 
 @click.command(
@@ -74,23 +74,26 @@ _STOPPED = "it is stopped; if it is a service that the mesh does not run yet, st
     "--from",
     "source",
     type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
-    help="What `podman inspect` or `docker inspect` printed there: a file, or `-`. Else it is asked here.",
+    help="A file with the node's `podman inspect` or `docker inspect` output, or `-` for standard input. "
+    "Default: inspect this machine.",
 )
 @click.option(
     "--match",
     "pairs",
     multiple=True,
     metavar="CONTAINER=MODULE",
-    help="Say which module a container is. One that is not there is drafted.",
+    help="Match a container to a module. If the module does not exist, a draft is generated.",
 )
 @repo_option
 @format_option
 def adopt_node(name: str, source: Path | None, pairs: tuple[str, ...], repo: Path | None, form: str) -> None:
-    """Write assignments for the containers that run on the machine of the node NAME already.
+    """Write assignments for a node's existing containers.
 
-    A container is known by its image. Its assignment says where its data lies, on which ports it is reached
-    and what its database is called, so that all of that stays. Nothing is changed on the machine: there each
-    module waits, its image pulled, until you end the container whose data it takes over.
+    Matches the containers running on the node NAME to modules by image. Each assignment keeps the container's
+    data paths, ports and database name.
+
+    This command changes nothing on the node. After deployment, each new service pulls its image and waits
+    until you stop the container whose data it takes over.
     """
     with report_errors_as(form):
         _adopt(open_to_edit(repo).with_settings(), name, source, pairs, form)
@@ -112,7 +115,9 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
         save_and_check(before, modules, [], form, besides=found)
         if form == "json":
             sys.exit(1)
-        raise CommandError("what was drafted is refused: mend it, and run this again", "gitmesh check")
+        raise CommandError(
+            "the drafted module is invalid\n  fix the module and run this command again", "gitmesh check"
+        )
     adoptions, rest = _adoptions(checkout, name, running, matches)
     if handing := _with_keys_handed(checkout, name, adoptions):
         modules, checkout = modules | handing, checkout.with_files(handing)
@@ -127,7 +132,7 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
         if draft.blob != before.files.get(draft.path):
             # These may be other containers than those whose secrets were handed over.
             each.first += (
-                f"its `{key}` was handed over before; unless that was the value of what runs here: {hand}"
+                f"the secret `{key}` was supplied earlier; if these containers use another value, run: {hand}"
                 for key, hand in each.handed.items()
             )
         each.first += _rivals(checkout, name, each, adoptions)
@@ -142,7 +147,7 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
     found["take_over"] = _take_over(resolution.mesh, name, adopted, used)
     _tell(found, form)
     if not drafts:
-        message = f"nothing that runs on {name} could be taken up"
+        message = f"no running container on {name} could be adopted"
         if form != "json":
             raise CommandError(message)
         click.echo(as_json.dump(as_json.failed(message) | found))
@@ -169,7 +174,8 @@ def _inspected(source: Path | None) -> tuple[RunningContainer, ...]:
         blob = sys.stdin.buffer.read() if source == Path("-") else source.read_bytes()
         if blob.strip() in (b"", b"[]"):
             raise UsageError(
-                f"{source}: it names no container: did ssh get in, and does `docker ps` list any?"
+                f"{source} lists no containers\n"
+                "  check that ssh connected and that `docker ps` lists containers"
             )
         if b"\nservices:" in b"\n" + blob:
             raise UsageError(
@@ -177,13 +183,16 @@ def _inspected(source: Path | None) -> tuple[RunningContainer, ...]:
             )
         return parse_inspect_output(json.loads(blob), stopped=True)
     except FileNotFoundError:
-        raise UsageError(f"{source} is not there") from None
+        raise UsageError(f"{source} does not exist") from None
     except (ValueError, InspectOutputError) as wrong:
         # What a parser says of JSON can quote it, and there are secrets in this.
         why = (
             str(wrong)
             if isinstance(wrong, InspectOutputError)
-            else "it is no JSON; give it all that `docker inspect $(docker ps -q)` prints, and no banner"
+            else (
+                "the input is not valid JSON\n"
+                "  pass the complete output of `docker inspect $(docker ps -q)`, without a login banner"
+            )
         )
         raise UsageError(f"{source}: {why}") from None
 
@@ -199,7 +208,7 @@ def _matches(pairs: Iterable[str], inspected: Sequence[RunningContainer]) -> dic
             if any(one.name == container for one in inspected):
                 raise UsageError(f"{container}: {_STOPPED}")
             meant = next((one.name for one in running if one.part == container), container)
-            raise UsageError(f"no container that runs is called `{container}`{did_you_mean(meant, names)}")
+            raise UsageError(f"no running container is named `{container}`{did_you_mean(meant, names)}")
         matches[container] = module
     return matches
 
@@ -283,9 +292,9 @@ def _volumes_behind(module: Module, adoption: Adoption, matched: Collection[str]
         is_data = it.volume and it.writable and not it.is_anonymous and path not in mounted[running.name]
         if is_data and running.name not in matched:
             yield (
-                f"{running.name} has {it.source} at {path}: mount a directory there in "
-                f"modules/{module.name}/module.yaml, or leave it behind: "
-                f"--match {running.name}={module.name}"
+                f"{running.name} mounts {it.source} at {path}, but the module does not; mount a directory "
+                f"there in modules/{module.name}/module.yaml, or leave the data behind: --match "
+                f"{running.name}={module.name}"
             )
 
 
@@ -296,10 +305,10 @@ def _rivals(checkout: Checkout, node: str, adoption: Adoption, all_: Sequence[Ad
             continue
         if other.id not in checkout.record.assignments:
             undo = f"gitmesh unassign {other.module} {other.node}"
-            yield f"{other.id} is assigned too, and not deployed; if that was the wrong node: {undo}"
+            yield f"{other.id} is also assigned but not deployed; if that was the wrong node, run: {undo}"
         elif _is_imported(checkout, other.module):
             undo = f"gitmesh unassign {other.module} {node}"
-            yield f"{other.id} is deployed too; if these are the containers of {other.node}: {undo}"
+            yield f"{other.id} is already deployed; if these containers run on {other.node}, run: {undo}"
     images = {repository(each.image) for each in adoption.there.values()}
     for name in sorted(checkout.mesh.modules.keys() - {each.module for each in all_}):
         id_, own = f"{name}@{node}", checkout.mesh.modules[name].containers.values()
@@ -307,8 +316,8 @@ def _rivals(checkout: Checkout, node: str, adoption: Adoption, all_: Sequence[Ad
         is_empty = is_new and not checkout.mesh.assignments[id_].place
         if is_empty and _is_imported(checkout, name) and {repository(each.image) for each in own} <= images:
             yield (
-                f"{id_} runs the same images, and would begin empty; if that one is to have the data, remove "
-                f"{adoption.module}@{node}, and its module if that is a draft, and adopt again with --match"
+                f"{id_} uses the same images and would start without data; to give it the data instead, "
+                f"remove {adoption.module}@{node} (and its module, if drafted) and adopt again with --match"
             )
 
 
@@ -349,14 +358,15 @@ def _draft(checkout: Checkout, node: str, adoption: Adoption) -> AssignmentDraft
     for key, text in list(adoption.values.items()):
         if holds_password(text):
             del adoption.values[key]
-            adoption.notes.append(f"its `{key}` seems to hold a password, and is not written: {AS_SECRET}")
+            adoption.notes.append(f"`{key}` appears to contain a password and was not written: {AS_SECRET}")
             continue
         try:
             wanted["values", key] = parse_value(checkout.mesh, module, key, text)
         except UsageError:
             del adoption.values[key]
             adoption.notes.append(
-                f"what runs has no valid `{key}`, so the assignment's counts: `gitmesh set`"
+                f"the container has no valid `{key}`, so the assignment's value applies; "
+                "change it with `gitmesh set`"
             )
             continue
         if _is_default(checkout, adoption.module, key, wanted["values", key]):
@@ -377,9 +387,9 @@ def _draft(checkout: Checkout, node: str, adoption: Adoption) -> AssignmentDraft
 
 def _say_differs(draft: AssignmentDraft, adoption: Adoption, key: str, said: Json, found: Json) -> None:
     """An earlier adopt may have been given other containers, such as those of a test."""
-    how = f"for that to count, take `{key}` out of {draft.path}, and run this again"
+    how = f"to use that value, remove `{key}` from {draft.path} and run this command again"
     is_data = key.startswith("from.") or (key.startswith("place.") and isinstance(found, str))
-    message = f"its assignment says `{key}: {said}`, and what runs has {found}; {how}"
+    message = f"the assignment sets `{key}: {said}`, but the running service uses {found}; {how}"
     (adoption.first if is_data else adoption.notes).append(message)
 
 
@@ -428,9 +438,9 @@ def _put_sources(
         elif said and (more := [each.name for each in there if each.name not in said.stop]):
             draft.put(["from", name, "stop"], [*more, *said.stop])  # they were stopped the last time
     for each in gone:
-        end = f"; once that runs: {each.engine} rm -f {shlex.quote(each.name)}"
+        end = f"; once the new Redis is running: {each.engine} rm -f {shlex.quote(each.name)}"
         adoption.notes.append(
-            f"the mesh's Redis takes the place of {each.name}, without its keys{'' if is_stopped else end}"
+            f"the mesh's Redis replaces {each.name}, whose keys are not copied{'' if is_stopped else end}"
         )
 
 
@@ -445,20 +455,22 @@ def _say_apart(resolution: Resolution, node: str, adopted: Sequence[Adoption]) -
     for id_, adoption in ids.items():
         awaited = _awaited(resolution.mesh, id_)
         adoption.notes += [
-            f"its `{name}` is a copy of `{each.database}` of {each.container}: "
-            "it does not start before that is made"
+            f"`{name}` will be a copy of the database `{each.database}` in {each.container}; the "
+            "service waits for that copy"
             for name, each in awaited.items()
         ]
         units = (each.labels.get("PODMAN_SYSTEMD_UNIT") for each in adoption.there.values() if awaited)
         adoption.notes += [
-            f"systemd would start it again: end {each} before the copy" for each in units if each
+            f"stop {each} before the copy, or systemd will restart the old container"
+            for each in units
+            if each
         ]
         for requirement, called in adoption.made.items():
             binding = bindings.get((id_, requirement))
             if binding is not None and binding.by not in ids and requirement not in awaited:
                 adoption.first.append(
-                    f"its `{requirement}` will be that of {binding.by}: copy `{called}` there, "
-                    "or take up the server that has it"
+                    f"`{requirement}` will be provided by {binding.by}; copy `{called}` there, or "
+                    "adopt its current server"
                 )
     return {module_of(each.by) for (id_, _), each in bindings.items() if id_ in ids and each.by != id_}
 
@@ -480,7 +492,7 @@ def _described(
     if adoption.against:
         return said
     unbound = [
-        f"{running.mounts[path].source}, at {path} of {running.name}, is not taken along"
+        f"{running.mounts[path].source}, mounted at {path} in {running.name}, is not adopted"
         for running, path in (adoption.unbound if declared is None else ())
     ]
     return said | {
@@ -499,17 +511,19 @@ def _left_alone(
 ) -> Json:
     it = left.container
     ways = [
-        {"text": "if it is one", "options": f"--match {it.name}={each}"}
+        {"text": "to use an existing module", "options": f"--match {it.name}={each}"}
         for each in left.modules or ("MODULE",)
     ]
-    ways.append({"text": "to draft a module of it", "options": draft_options(mesh, it, running)})
+    ways.append({"text": "to draft a new module", "options": draft_options(mesh, it, running)})
     if files := it.labels.get("com.docker.compose.project.config_files"):
         command = f"gitmesh import compose {shlex.join(files.split(','))}"
-        ways.append({"text": "or, with a route and the mesh's database", "command": command})
+        ways.append({"text": "or, to get a route and use the mesh's database", "command": command})
     for id_, adoption in adopted.items() if it.project else ():
         if any(one.project == it.project for one in adoption.there.values()):
             undo = f"gitmesh unassign {id_.replace('@', ' ')}"
-            ways.append({"text": f"before that, since {id_} has a part of its project", "command": undo})
+            ways.append(
+                {"text": f"before that, because {id_} covers part of the same project", "command": undo}
+            )
     return {"name": it.name, "engine": it.engine, "why": left.why, "ways": ways}
 
 
@@ -517,7 +531,11 @@ def _passed_over(containers: Iterable[RunningContainer]) -> Iterator[Json]:
     """What is stopped, and what `compose run` started."""
     for each in containers:
         if not each.is_of_gitmesh and (each.runs or not each.is_one_off):
-            why = "`compose run` started it: end it before a take-over" if each.runs else _STOPPED
+            why = (
+                "the container was started by `compose run`; stop it before the takeover"
+                if each.runs
+                else _STOPPED
+            )
             yield {"name": each.name, "engine": each.engine, "why": why, "ways": []}
 
 
@@ -535,16 +553,16 @@ def _next(mesh: Mesh, node: str, adopted: Sequence[Adoption], take_over: str | N
     """What happens then."""
     copied = [each.module for each in adopted if _awaited(mesh, f"{each.module}@{node}")]
     if any(one.engine == "docker" for each in adopted for one in each.there.values()):
-        yield f"Docker's firewall may keep everybody from the mesh's ports; on {node}: sudo gitmesh doctor"
+        yield f"Docker's firewall may block the mesh's ports; to check, run on {node}: sudo gitmesh doctor"
     if take_over:
         yield (
-            f"once this is deployed, {node} pulls the images and waits: "
-            "what runs goes on, and nothing is moved"
+            f"after deployment, {node} pulls the images and waits; the old containers keep "
+            "running and no data is moved"
         )
-        yield f"then, when it suits you, on {node}: {take_over}"
+        yield f"when you are ready to switch, run on {node}: {take_over}"
         yield "this recreates each container once, with its existing data (docs/how-to/adopt-containers.md)"
     for module in copied:
         yield (
-            f"once {module}@{node} is deployed, `gitmesh status` has the one command that stops what ran "
-            "before and copies its database (docs/how-to/adopt-databases.md)"
+            f"once {module}@{node} is deployed, `gitmesh status` prints the command that stops the old "
+            "containers and copies the database (docs/how-to/adopt-databases.md)"
         )

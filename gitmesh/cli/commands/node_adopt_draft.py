@@ -31,12 +31,16 @@ def draft_module_file(
 ) -> tuple[bytes, Json]:
     """The file of the module `name`, and what there is to say of it. Raises CommandError."""
     if to_module_name(name) != name:
-        raise UsageError(f"`{name}` is no name of a module; `{to_module_name(name)}` is one")
+        raise UsageError(
+            f"`{name}` is not a valid module name\n  use a name such as `{to_module_name(name)}`"
+        )
     images = _images(mesh, running)
     project = project_of(name, [(each, images[full_image_name(each.image)].config) for each in running])
     done = draft(project, name, mesh, images)
     if done.tells_secret:
-        raise CommandError(f"a secret of what runs would stand in the module `{name}`; nothing was written")
+        raise CommandError(
+            f"module `{name}` would contain a secret from a running container; nothing was written"
+        )
     insisted = insisted_ports(mesh, node, name)
     for port in done.module["requires"].values():
         if port.get("number") in insisted:
@@ -46,7 +50,7 @@ def draft_module_file(
         "module": name,
         "containers": [each.name for each in running],
         "notes": [
-            "each image is what its tag names today, which may be later than what runs",
+            "each image is pinned to its tag's current digest, which may be newer than the running image",
             plaintext_warning(name, ["module.yaml"]),
         ],
         # A take-over removes the old container before the new one shows that it can't start.
@@ -58,8 +62,8 @@ def draft_module_file(
         "left_out": [f"{each.about}: {each.message}" for each in done.account.of(Disposition.LEFT)],
     }
     said["first"] += [
-        f"it depends on `{each}`, which the draft lacks: unless it can do without, remove the draft and its "
-        "assignment, start that, and name it too"
+        f"the service depends on `{each}`, which the draft lacks; if it is needed, remove the draft and its "
+        "assignment, start that container and include it with --match"
         for each in sorted(
             {part for one in running for part in one.depends_on} - {one.part for one in running}
         )
@@ -69,7 +73,7 @@ def draft_module_file(
 
 def _images(mesh: Mesh, running: Sequence[RunningContainer]) -> Mapping[str, RemoteImage]:
     if why := why_unavailable():
-        raise CommandError(f"{why}, which tells what an image brings along", "sudo apt-get install skopeo")
+        raise CommandError(f"cannot read the images' default settings: {why}", "sudo apt-get install skopeo")
     try:
         return {
             name: inspect(name, mesh.registries) for name in {full_image_name(each.image) for each in running}

@@ -50,10 +50,10 @@ def strangers(
         for name, each in adoption.there.items()
     )
     if not is_known and _other_places(checkout, node, adoption):
-        why = f"{adoption.module}@{node} has its image, and is deployed with other data or ports"
+        why = f"{adoption.module}@{node} uses the same image but is deployed with other data or ports"
         return [UnrecognizedContainer(each, why) for each in adoption.there.values()]
     if not is_known and project and projects:
-        why = f"`{adoption.module}` has its image, and was imported from another project, `{project}`"
+        why = f"`{adoption.module}` uses the same image but was imported from another project, `{project}`"
         return [UnrecognizedContainer(each, why, (adoption.module,)) for each in adoption.there.values()]
     return []
 
@@ -65,9 +65,9 @@ def second_data(checkout: Checkout, node: str, adoption: Adoption) -> Iterator[s
     if other := [name for name in _other_places(checkout, node, adoption) if name in own]:
         moved = "".join(f" --moved {name}" for name in other)
         yield (
-            "unless `gitmesh status` shows it waiting for these containers, it has data of its own, at "
-            f"{', '.join(own[name] for name in other)}; to leave that behind: gitmesh assign "
-            f"{adoption.module} {node}{moved}; once that is deployed, status asks whether this data is meant"
+            "unless `gitmesh status` shows the service waiting for these containers, it has its own data "
+            f"at {', '.join(own[name] for name in other)}; to leave that data behind: gitmesh assign "
+            f"{adoption.module} {node}{moved}; after deployment, status asks you to confirm the adopted data"
         )
 
 
@@ -91,14 +91,14 @@ def mind_clients(
         for server, client in product(there, staying):
             if client in there or not may_use(client, server, unnamed):
                 continue
-            lost = f"{client.name} is not taken up, and would no longer reach {server.name} by its name"
+            lost = f"{client.name} is not adopted and would no longer reach {server.name} by name"
             if contract_of(server) and client in alone and server.name not in matched:
                 adoption.against.append(
-                    f"{lost}: take up both, as is said of {client.name} below, or this one all the same: "
-                    f"--match {server.name}={adoption.module}"
+                    f"{lost}; adopt both (see {client.name} below), or adopt only the server: --match "
+                    f"{server.name}={adoption.module}"
                 )
             else:
-                adoption.first.append(f"{lost}: take it up too, or give it the node's address")
+                adoption.first.append(f"{lost}; adopt it too, or configure it with the node's address")
 
 
 def require_whole_draft(
@@ -121,7 +121,8 @@ def require_whole_draft(
         options = " ".join(f"--match {each.name}={name}" for each in lacking)
         raise UsageError(
             f"`{name}` would no longer reach {', '.join(each.name for each in lacking)}; nothing was "
-            f"written: {start}add `{options}`, or, if it needs none of that, inspect the others alone"
+            f"written\n  {start}add `{options}`, or omit those containers from the inspect output if they "
+            "are not needed"
         )
 
 
@@ -135,7 +136,10 @@ def lost_peers(
         # In another project the same word may be the name of one of its own.
         is_shadowed = any(peer.name in (each.part, *each.aliases) for each in there)
         if is_apart and not is_shadowed and any(may_use(each, peer, unnamed) for each in there):
-            yield f"it will not reach {peer.name} by its name: if it needs that, give it another address"
+            yield (
+                f"the service will not reach {peer.name} by name; if it needs that container, "
+                "configure another address"
+            )
 
 
 def missing_servers(
@@ -153,13 +157,20 @@ def missing_servers(
         users = (each for each, it in module.containers.items() if name in requirements_read(it))
         absent = ", ".join(f"`{each}`" for each in users if each not in adoption.there)
         if absent and not is_settled:
-            how = f"nothing runs as {absent}, which uses its `{name}`: start that, and run this again"
-            off = f"; or, if it stays off until the database is copied: --match {there[0].name}={module.name}"
+            how = (
+                f"no container is running for {absent}, which uses `{name}`; start it and "
+                "run this command again"
+            )
+            off = (
+                "; or, if it stays stopped until the database is copied: --match "
+                f"{there[0].name}={module.name}"
+            )
             yield how + (off if name in found else "")
         elif name not in found and not is_settled:
             yield (
-                f"the server of its `{name}` is not among what runs: start that, and run this again; "
-                f"or, if it is elsewhere, copy the database yourself: --match {there[0].name}={module.name}"
+                f"the server for `{name}` is not among the running containers; start it and run this "
+                "command again; or, if it runs elsewhere, copy the database yourself: --match "
+                f"{there[0].name}={module.name}"
             )
 
 
@@ -172,7 +183,7 @@ def idle_servers(
         is_its = server.project == (project or module.name) and contract_of(server) in required
         if is_its and server.name not in matched:
             why = (
-                f"it served `{module.name}`, and nothing runs that uses it: stop it if the mesh has taken "
-                "that over, and its database is copied; else start that"
+                f"this server belongs to `{module.name}`, but no running container uses it; stop it if the "
+                "mesh now runs that service and the database is copied, otherwise start the service"
             )
             yield UnrecognizedContainer(server, why)

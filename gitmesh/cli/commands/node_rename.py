@@ -27,13 +27,16 @@ from gitmesh.repo.yaml.edit import put
 @click.argument("new")
 @signing_options
 def rename_node(old: str, new: str, keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str) -> None:
-    """Call the node OLD by the name NEW, wherever the mesh repo names it.
+    """Rename a node.
 
-    Its keys, and the identities, ports and data of its services stay what they are. The machine itself is
-    told once, when that is deployed. Where files were renamed already, by hand, it writes what is missing.
+    Replaces OLD with NEW throughout the mesh repository. After the rename is deployed, you must run `gitmesh
+    enrol NEW --renamed` on the node as the root user.
 
-    The root names the vault's node, so for that one it writes the next root too. Sign it with --key, or later
-    with `gitmesh trust sign`.
+    The node keeps its keys, and its services keep their identities, ports and data. If you already renamed
+    some files by hand, only the remaining changes are written.
+
+    Renaming the vault's node also writes a new trust root. Sign it with --key, or later with `gitmesh trust
+    sign`.
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo, fetch=True)
@@ -49,11 +52,11 @@ def rename_node(old: str, new: str, keys: tuple[Path, ...], yes: bool, repo: Pat
                 )
         notes: list[str] = []
         if old in (checkout.mesh.vault, checkout.mesh.next_vault):
-            otherwise = "under a new name its keys would be trusted again"
+            otherwise = "renaming the node would make its keys trusted again"
             check_vault_stays(checkout, load_root_chain(checkout), otherwise, new)
             root, notes = with_vault_renamed(checkout.with_files(changes), old, new, keys, yes, form)
             changes |= root
-        notes.append(f"once it is deployed, tell the machine: sudo gitmesh enrol {new} --renamed")
+        notes.append(f"after this is deployed, run on the node: sudo gitmesh enrol {new} --renamed")
         save_and_check(checkout, changes, list(names.values()), form, notes)
 
 
@@ -62,7 +65,7 @@ def _node_file(checkout: Checkout, old: str, new: str) -> Changes:
     before, path = f"nodes/{old}.yaml", f"nodes/{new}.yaml"
     check_name(checkout, new)
     if before in checkout.files and path in checkout.files:
-        raise UsageError(f"there is a node `{new}` already")
+        raise UsageError(f"node `{new}` already exists")
     if before not in checkout.files and path not in checkout.files:
         known_node(checkout.mesh, old)
     file = NodeFile(new, checkout.files.get(before) or checkout.files[path])

@@ -47,8 +47,13 @@ def _standing(checkout: Checkout, name: str) -> tuple[Node, NodeFile]:
 
 @click.command(epilog="Example: gitmesh node pause athens --reason repair --until 2027-01-31")
 @click.argument("name", required=False, shell_complete=completers.nodes)
-@click.option("--reason", required=True, help="Why, for whoever reads it later.")
-@click.option("--until", required=True, metavar="DATE", help="A day, or a time in UTC: 2027-01-31T18:00:00Z.")
+@click.option("--reason", required=True, help="The reason for the pause, shown to other operators.")
+@click.option(
+    "--until",
+    required=True,
+    metavar="DATE",
+    help="When the pause ends: a date, or a UTC time such as 2027-01-31T18:00:00Z.",
+)
 @on_option
 @root_option
 @repo_option
@@ -56,11 +61,15 @@ def _standing(checkout: Checkout, name: str) -> tuple[Node, NodeFile]:
 def pause(
     name: str | None, reason: str, until: str, on: str | None, root: Path, repo: Path | None, form: str
 ) -> None:
-    """Leave the node NAME as it is until a day or time: nothing new is applied, and nothing repaired.
+    """Pause changes and repairs on a node or service.
 
-    Without NAME it is this machine, at once, whatever git says. With an assignment, such as gitea@athens, it
-    is that alone, at once: away from its node it goes there by your own ssh. A pause ends by itself, or with
-    `gitmesh node resume`.
+    If NAME is a node, writes the pause to the mesh repository. Without NAME, pauses this machine immediately,
+    regardless of the repository.
+
+    If NAME is an assignment, such as gitea@athens, pauses only that service, immediately. From another
+    machine, connects to the node with your SSH login.
+
+    The pause ends at --until, or when you run `gitmesh node resume`.
     """
     if name is not None and "@" in name:
         ends = _end(until)
@@ -82,7 +91,11 @@ def pause(
             raise RefusedError(f"`{name}` is revoked", f"gitmesh node replace {name}")
         file = file.put({"state": {"paused": {"reason": reason, "until": until}}})
         file.check(checkout)
-        over = [f"{until} is over, so this pauses nothing"] if parse_time(until) <= time.time() else []
+        over = (
+            [f"{until} is in the past, so this pause has no effect"]
+            if parse_time(until) <= time.time()
+            else []
+        )
         save_and_check(checkout, {file.path: file.blob}, [], form, over)
 
 
@@ -90,9 +103,11 @@ def _end(until: str) -> int:
     try:
         ends = parse_time(until)
     except ValueError:
-        raise UsageError("--until takes a day or a time in UTC: 2027-01-31, 2027-01-31T18:00:00Z") from None
+        raise UsageError(
+            "--until takes a date or a UTC time, such as 2027-01-31 or 2027-01-31T18:00:00Z"
+        ) from None
     if ends <= time.time():
-        raise UsageError(f"{until} is over")
+        raise UsageError(f"{until} is in the past")
     return ends
 
 
@@ -104,7 +119,7 @@ def _here(root: Path) -> Iterator[RootDir]:
         with RootDir(root) as files:
             yield files
     except NotEnrolledError as wrong:
-        raise CommandError(f"which node? {wrong}", "gitmesh node pause NAME") from None
+        raise CommandError(f"no node was specified, and {wrong}", "gitmesh node pause NAME") from None
     except PermissionError as wrong:
         raise needs_root_error(wrong, "gitmesh node pause") from None
 
@@ -116,34 +131,36 @@ def _here(root: Path) -> Iterator[RootDir]:
 @repo_option
 @format_option
 def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form: str) -> None:
-    """Let the paused node NAME go on; without NAME this machine, where it was paused on itself.
+    """Resume a paused node or service.
 
-    With an assignment, such as gitea@athens, that one goes on, also where somebody stopped it by systemctl.
+    If NAME is a node, removes its pause from the mesh repository. Without NAME, ends a pause that was set
+    locally on this machine.
+
+    If NAME is an assignment, such as gitea@athens, resumes that service, even if it was stopped with
+    systemctl.
     """
     if name is not None and "@" in name:
         Target.of(name, on, root, repo, None).go_there("node resume")
         with node_errors("node resume"):
             declaration, id_ = local_assignment(root, name)
             if why := resume_assignment(read_installation(root), declaration, id_, int(time.time())):
-                raise CommandError(f"{id_} is still left alone, on its node: {why}")
-        click.echo(f"{id_} goes on with the next pull")
+                raise CommandError(f"{id_} is still paused on its node: {why}")
+        click.echo(f"{id_} resumes at the next pull")
         return
     if name is None:
         with _here(root) as files:
             ended = resume_here(files)
-        click.echo("it goes on with the next pull" if ended else "it was not paused on this machine")
+        click.echo("this node resumes at the next pull" if ended else "this node was not paused locally")
         return
     with report_errors_as(form):
         checkout = open_to_edit(repo)
         node, file = _standing(checkout, name)
         if node.state == "revoked":
-            raise RefusedError(
-                f"`{name}` is revoked: other keys take its place", f"gitmesh node replace {name}"
-            )
+            raise RefusedError(f"`{name}` is revoked and needs new keys", f"gitmesh node replace {name}")
         file = file.drop("state")
         save_and_check(checkout, {file.path: file.blob}, [], form)
         if node.state != "paused" and form != "json":
-            click.echo(f"if it was paused on the machine itself: sudo gitmesh node resume  # on {name}")
+            click.echo(f"if the node was paused locally, run: sudo gitmesh node resume  # on {name}")
 
 
 # --- the end -------------------------------------------------------------------------------------------
@@ -154,13 +171,16 @@ def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form
 @repo_option
 @format_option
 def revoke(name: str, repo: Path | None, form: str) -> None:
-    """Take the stolen node NAME out of the mesh: nothing is sealed to its keys, nobody believes them.
+    """Revoke a node's keys and rotate its secrets.
 
-    Every secret that it ever received is named, wherever that is used by now, and all of the mesh where it
-    was the vault's: new values are asked for in rotations.d/ where the vault makes them; the rest is a
-    person's to change. Old logins are removed without waiting for the services that use them.
+    Use this if the node NAME is stolen or compromised. Once the change is deployed, its keys are no longer
+    trusted and no secrets are sealed to them.
 
-    NAME may be a node whose file was removed, as that of a machine which is given back or sold.
+    Lists every secret that the node ever received, wherever it is used now. For the vault's node, that is
+    every secret in the mesh. Requests new values in rotations.d/ for generated secrets; you must change the
+    others yourself. Old logins are removed without waiting for the services that use them.
+
+    NAME can also be a node whose file was removed, such as a machine that you returned or sold.
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo, fetch=True)
@@ -188,7 +208,7 @@ def _ask_after(checkout: Checkout, name: str, form: str) -> None:
     exposure = received_by_node(checkout, name)
     changes, notes = request_rotations(checkout, exposure), list(manual_steps(exposure))
     if not changes and form == "text":
-        click.echo(f"the vault has nothing to make anew of what {name} had; nothing was written")
+        click.echo(f"{name} had no secrets that the vault needs to rotate; nothing was written")
         for note in notes:
             click.echo(f"  {note}")
         return
@@ -200,15 +220,21 @@ def _next_steps(checkout: Checkout, name: str, exposure: Exposure) -> Iterator[s
     """What is left for a person."""
     yield from manual_steps(exposure)
     if exposure.handed and checkout.mesh.vault == name:
-        yield "hand nothing over before a root names another vault: this one's key would open it"
+        yield (
+            "do not run `gitmesh hand` until the trust root names a new vault: the old vault's key "
+            "could decrypt the value"
+        )
     if exposure.unknown:
-        yield f"once that is mended, it asks for the rest: {REVOKE} {name}"
+        yield f"after fixing that, request the remaining rotations: {REVOKE} {name}"
     for seat, holder in sorted(checkout.resolve()[0].holders.items()):
         if node_of(holder) == name and seat in ("mesh-vault", "mesh-controller", "mesh-git"):
-            yield f"it holds {seat}: its keys there are lost as well: gitmesh explain seat-break-glass"
+            yield (
+                f"the node holds {seat}, so that seat's keys are also compromised: gitmesh "
+                "explain seat-break-glass"
+            )
     stand = sorted(each.id for each in checkout.mesh.assignments.values() if each.node == name)
     if stand:
-        yield f"its assignments stand until they are moved or it is replaced: {', '.join(stand)}"
+        yield f"these assignments remain until you move them or replace the node: {', '.join(stand)}"
 
 
 @click.command(epilog="Example: gitmesh node replace athens --token-file athens.token")
@@ -217,23 +243,27 @@ def _next_steps(checkout: Checkout, name: str, exposure: Exposure) -> Iterator[s
 @token_file_option
 @repo_option
 def replace(name: str, host: str | None, token_file: Path | None, repo: Path | None) -> None:
-    """Let another machine take the place of the lost node NAME, under the next epoch.
+    """Replace a lost node with a new machine.
 
-    The old keys count no more from the next deploy. The new machine enrols with the token; once its keys are
-    accepted and approved, the same secrets are sealed to it, and its providers set their logins again.
+    Issues an enrolment token for the next key epoch of NAME. With `--on`, enrols the new machine immediately
+    over SSH.
 
-    With `--on` it enrols at once, over ssh. If somebody may have the old machine, revoke the node first.
+    The old keys are no longer trusted from the next deployment. Once the new keys are accepted and approved,
+    the node receives the same secrets and its providers set their logins again.
+
+    If someone else may have the old machine, run `gitmesh node revoke` first.
     """
     if host is not None and token_file is not None:
-        raise UsageError("with --on the token goes to the machine: leave --token-file out")
+        raise UsageError("--token-file cannot be used with --on, which sends the token to the machine")
     checkout = open_mesh(repo)
     node, file = _standing(checkout, name)
     if node.keys is None:
-        raise CommandError(f"`{name}` has no keys yet that could be replaced", f"gitmesh node add {name}")
+        raise CommandError(f"`{name}` has no keys to replace yet", f"gitmesh node add {name}")
     if any(each.node == name and "mesh-git" in each.holds for each in checkout.mesh.assignments.values()):
         click.echo(
-            f"warning: {name} has the mesh's git. If that is lost too, nothing can be pushed. Then restore "
-            "its backup on a bare machine instead: docs/how-to/disaster-recovery.md#restore-the-first-node",
+            f"warning: {name} hosts the mesh repository; if that is lost too, you cannot push this "
+            "change\n  in that case, restore the node's backup on a new machine instead: "
+            "docs/how-to/disaster-recovery.md#restore-the-first-node",
             err=True,
         )
     # Its epoch stands in `keys`, which stay for that until the new ones come: revoked, they count for nobody.
@@ -243,16 +273,16 @@ def replace(name: str, host: str | None, token_file: Path | None, repo: Path | N
     else:
         entries = wireguard_entries(checkout.mesh, name, host) if node.wireguard else {}
         enrol_on(checkout, file.put(entries | public_entry(checkout.mesh, name, host)), host)
-        click.echo("next: commit and push this")
+        click.echo("next: commit and push this change")
     aside = host is None and token_file is None  # standard output has the token
     if node.state != "revoked":
         root, notes = without_vault_on(checkout, name)
         if root:
             write(checkout, root)
-            notes.append("commit all of it: git add -A")
+            notes.append("commit all the changes: git add -A")
         for note in notes:
             click.echo(note, err=aside)
-        when = "before you accept the new one" if host is None else "first, in the place of this change"
+        when = "before you accept the new machine" if host is None else "first, instead of this change"
         click.echo(
-            f"if somebody may have the old machine, ask for new secrets {when}: {REVOKE} {name}", err=aside
+            f"if someone else may have the old machine, rotate its secrets {when}: {REVOKE} {name}", err=aside
         )

@@ -25,8 +25,13 @@ from gitmesh.cli.workspace.save_edits import save_and_check
 @click.argument("assignment", shell_complete=completers.assignments)
 @click.argument("requirement", shell_complete=completers.pinnable)
 @click.argument("provider", required=False, shell_complete=completers.providers)
-@click.option("--unset", is_flag=True, help="Take the pin away.")
-@click.option("--also", multiple=True, metavar="ASSIGNMENT.REQUIREMENT", help="Pin this one to it as well.")
+@click.option("--unset", is_flag=True, help="Remove the pin.")
+@click.option(
+    "--also",
+    multiple=True,
+    metavar="ASSIGNMENT.REQUIREMENT",
+    help="Pin another requirement to the same provider. Can be repeated.",
+)
 @repo_option
 @format_option
 def pin(
@@ -38,14 +43,14 @@ def pin(
     repo: Path | None,
     form: str,
 ) -> None:
-    """Choose who answers a REQUIREMENT of an ASSIGNMENT, or take that away with --unset.
+    """Pin a service's requirement to a provider.
 
-    ASSIGNMENT and PROVIDER are called module@node. With --also several are pinned to it at once; all of them
-    are written, or none.
+    Write ASSIGNMENT and PROVIDER as module@node. Pass --unset instead of PROVIDER to remove the pin. With
+    --also, either all the pins are written or none is.
     """
     with report_errors_as(form):
         if unset is (provider is not None):
-            raise UsageError("give a PROVIDER or --unset, one of them")
+            raise UsageError("pass exactly one of PROVIDER and --unset")
         checkout = open_to_edit(repo)
         drafts: dict[str, AssignmentDraft] = {}
         notes = []
@@ -64,7 +69,9 @@ def pin(
                 had = checkout.record.of(id_).resources.get(name)
                 contract = had and checkout.mesh.contracts.get(had.contract)
                 if contract and contract.keeps_content:
-                    notes.append(f"the data of {id_}.{name} does not come along by itself: gitmesh plan")
+                    notes.append(
+                        f"the data of {id_}.{name} is not moved automatically; for details, run: gitmesh plan"
+                    )
         notes += [note for id_, draft in drafts.items() for note in spread_notes(draft, id_)]
         changes = {draft.path: draft.blob for draft in drafts.values()}
         save_and_check(checkout, changes, list(drafts), form, notes)

@@ -23,19 +23,22 @@ from gitmesh.cli.workspace.options import format_option, repo_option
 @click.argument("assignment", shell_complete=completers.assignments)
 @click.argument("requirement", shell_complete=completers.placeable)
 @click.argument("where", metavar="PATH|NUMBER", required=False)
-@click.option("--unset", is_flag=True, help="Back to where the node itself puts it.")
+@click.option("--unset", is_flag=True, help="Return to the default path or port.")
 @repo_option
 @format_option
 def place(
     assignment: str, requirement: str, where: str | None, unset: bool, repo: Path | None, form: str
 ) -> None:
-    """Say where a REQUIREMENT of an ASSIGNMENT is on its node: a directory's PATH, or a port's NUMBER.
+    """Set the host path or port number of a requirement.
 
-    Nothing is moved: a directory that holds data is taken from its new place once the data is there.
+    Pass a PATH if REQUIREMENT is a directory, or a NUMBER if it is a port.
+
+    This command moves no data. If the directory already has data, the service uses the new path once you have
+    moved the data there.
     """
     with report_errors_as(form):
         if unset is (where is not None):
-            raise UsageError("give a PATH, a NUMBER or --unset, one of them")
+            raise UsageError("pass exactly one of PATH, NUMBER and --unset")
         checkout = open_to_edit(repo)
         draft, module = open_assignment(checkout, assignment)
         if where is None:

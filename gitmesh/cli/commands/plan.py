@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from gitmesh.cli.workspace.checkout import Checkout
     from gitmesh.core.plan.mesh_plan import MeshPlan
 
-_NOT_FETCHED = "; origin could not be fetched, so part of this plan may run already: git fetch"
+_NOT_FETCHED = "; origin could not be fetched, so part of this plan may already be deployed: git fetch"
 
 
 class _UnresolvedCommitError(Exception):
@@ -37,17 +37,21 @@ class _UnresolvedCommitError(Exception):
 @click.argument("before", metavar="[BASE", required=False, shell_complete=revisions)
 @click.argument("after", metavar="[HEAD]]", required=False, shell_complete=revisions)
 @repo_option
-@click.option("--base", metavar="REV", shell_complete=revisions, help="The same as BASE.")
-@click.option("--head", metavar="REV", shell_complete=revisions, help="The same as HEAD.")
+@click.option(
+    "--base", metavar="REV", shell_complete=revisions, help="The commit to compare against; same as BASE."
+)
+@click.option("--head", metavar="REV", shell_complete=revisions, help="The commit to preview; same as HEAD.")
 @make_format_option("text", "json", "markdown")
 def plan(
     before: str | None, after: str | None, repo: Path | None, base: str | None, head: str | None, form: str
 ) -> None:
-    """Say what every node will do once HEAD is deployed over BASE.
+    """Preview what a change will do on each node.
 
-    BASE is what the nodes run: the commit that origin's deploy branch names, fetched if possible, else
-    origin/main; in a mesh that was never pushed, its last commit. HEAD is the files as they lie there. It
-    needs no key and no secret. Exit code 0: planned, 3: one of the two is refused, 1: one could not be read.
+    Compares HEAD with BASE, and needs no keys or secrets. HEAD defaults to the working tree. BASE defaults to
+    the deployed commit, which is fetched from origin if possible. If there is no deployment, BASE is
+    origin/main, or the last commit if the mesh was never pushed.
+
+    Exits with 0 on success, 3 if BASE or HEAD is refused, and 1 if either cannot be read.
     """
     from gitmesh.cli.output.progress import progress_line
     from gitmesh.cli.workspace.mesh_warnings import tell_warnings
@@ -56,7 +60,9 @@ def plan(
     from gitmesh.report import plan as faces
 
     if (before and base) or (after and head):
-        raise UsageError("BASE and HEAD are given twice", "gitmesh plan BASE HEAD")
+        raise UsageError(
+            "BASE or HEAD was passed both as an argument and as an option", "gitmesh plan BASE HEAD"
+        )
     try:
         with progress_line() as say:
             old, new, planned, warnings = _planned(repo, before or base, after or head, say)
@@ -99,7 +105,10 @@ def _planned(
     say("reading head")
     new = open_mesh(repo, head, quiet=True)
     if base and (".." in base or base in (f"origin/{new.mesh.branch}", *new.mesh.assignments)):
-        message = f"`{base}` is no commit of the mesh's files; without BASE it is what the nodes run"
+        message = (
+            f"`{base}` is not a commit of the mesh's configuration\n"
+            "  omit BASE to compare against the deployed commit"
+        )
         raise CommandError(message, "gitmesh plan [BASE [HEAD]]")
     if base is None:
         say("fetching origin")

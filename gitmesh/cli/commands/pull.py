@@ -30,27 +30,29 @@ if TYPE_CHECKING:
 
 @click.command(epilog="Example: gitmesh pull --format json")
 @root_option
-@click.option("--retry", is_flag=True, help="Try again what did not work and was put back, or left alone.")
+@click.option("--retry", is_flag=True, help="Retry changes that failed and were rolled back or skipped.")
 @click.option(
     "--take-over",
     "ending",
     multiple=True,
     metavar="CONTAINER",
-    help="End this container of docker's or podman's once one of the mesh takes its place.",
+    help="Stop this Docker or Podman container when a mesh service replaces it.",
 )
 @click.option(
     "--upgrade",
     "upgraded",
     metavar="NAME",
-    help="Stop the PostgreSQL of this module or assignment, and bring its data to the new major version.",
+    help="Stop this PostgreSQL module or assignment and upgrade its data to the new major version.",
 )
 @make_format_option(*FORMS)
 def pull(root: Path, retry: bool, ending: tuple[str, ...], upgraded: str | None, form: str) -> None:
-    """Fetch what is approved for this node, and make the node so.
+    """Fetch and apply this node's approved declaration.
 
-    A document that does not count changes nothing: what runs keeps running, and the exit code is 75. Where
-    another pull is at work here, it waits. `--format journal` is for the service: it says what stands once an
-    hour and why it failed each time, and with nothing new says nothing.
+    If the deployment fails verification, it is not applied, existing services keep running and the exit code
+    is 75. If another pull is running on this node, waits for it to finish.
+
+    The systemd service uses `--format journal`, which logs every failure, repeats ongoing problems once an
+    hour, and otherwise logs only changes.
     """
     from gitmesh.repo.git.transport import RepoError
 
@@ -86,14 +88,17 @@ def _upgrade(root: Path, name: str, form: str) -> None:
             )
         except (UpgradeError, ContainerError, OSError) as wrong:
             raise CommandError(
-                f"{id_} is not upgraded, and its data is as it was: {safe(str(wrong))}"
+                f"{id_} was not upgraded, and its data is unchanged: {safe(str(wrong))}"
             ) from None
     if form == "json":
         click.echo(json.dumps({"v": 1, "assignment": id_, "next": then or None}))
     elif then:
-        click.echo(f"{id_} has its data, and starts once a commit says so. On your machine:\n  {then}")
+        click.echo(
+            f"the data of {id_} is upgraded; to start the service, run this in the mesh repository and "
+            f"deploy the change:\n  {then}"
+        )
     else:
-        click.echo(f"{id_} has its data, and one of the next pulls starts it")
+        click.echo(f"the data of {id_} is upgraded; the service starts within the next few pulls")
 
 
 def _interrupted_once() -> AbstractContextManager[None]:
@@ -131,7 +136,7 @@ class NothingAcceptedError(CommandError):
     word = "refused"
 
     def __init__(self, why: str, command: str | None = None) -> None:
-        super().__init__(f"{why}; nothing was accepted before, so nothing runs", command)
+        super().__init__(f"{why}; this node has never accepted a deployment, so it runs no services", command)
         self.why = why
 
 

@@ -26,15 +26,19 @@ from gitmesh.trust.errors import VerificationError
 
 @click.command(epilog="Example: gitmesh purge o3")
 @click.argument("orphans", nargs=-1, metavar="[ID]...")
-@click.option("--done", is_flag=True, help="Status says that they are purged: take their lines out again.")
-@click.option("--yes", is_flag=True, help="Ask nothing.")
+@click.option(
+    "--done", is_flag=True, help="Remove the purge requests once `gitmesh status` reports the data as purged."
+)
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @repo_option
 @format_option
 def purge(orphans: tuple[str, ...], done: bool, yes: bool, repo: Path | None, form: str) -> None:
-    """Remove orphaned data for good, by its ID; without one list what is orphaned.
+    """List orphaned data, or delete it permanently.
 
-    A directory goes from its node with everything in it, a database from its provider. It is a file in
-    purges.d/, and happens with the next deploy.
+    Without an ID, lists the directories and databases that no assignment uses.
+
+    With an ID, writes a request to purges.d/. The next deployment deletes the directory and all its contents
+    from the node, or the database from its provider.
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo)
@@ -44,17 +48,17 @@ def purge(orphans: tuple[str, ...], done: bool, yes: bool, repo: Path | None, fo
         known, coming, refused = _orphans(checkout)
         if not orphans:
             if form != "text":
-                raise UsageError("say the ID of what to purge", "gitmesh status --format json")
+                raise UsageError("specify the ID of the data to purge", "gitmesh status --format json")
             _list(checkout.record, known, coming, refused, _unrecorded(checkout))
             if not known:
-                click.echo(f"the record is {checkout.where}; for the newest: git fetch")
+                click.echo(f"the record is {checkout.where}; to update it, run: git fetch")
             return
         if not done:
             _check(known, orphans, lines, refused)
             new = [each for each in dict.fromkeys(orphans) if each not in lines]
             if new and is_interactive() and form == "text" and not yes:
                 listed = "".join(f"\n  {each}: {_describe(known[each], checkout.record)}" for each in new)
-                click.confirm(f"This is gone for good once it is deployed:{listed}\nGo on?", abort=True)
+                click.confirm(f"Deploying this change permanently deletes:{listed}\nContinue?", abort=True)
             elif form == "text":
                 for each in new:
                     if purge_warning(checkout.record, known[each]):
@@ -66,9 +70,9 @@ def purge(orphans: tuple[str, ...], done: bool, yes: bool, repo: Path | None, fo
 def _nameless(lines: list[str]) -> UsageError:
     """What is missing where `--done` names nothing, with the ids that are to be purged."""
     if not lines:
-        return UsageError("no purge is asked for, so that no line is to be taken out", "gitmesh purge")
+        return UsageError("there are no purge requests to remove", "gitmesh purge")
     return UsageError(
-        f"say the ID of what `gitmesh status` calls purged; the mesh names {', '.join(lines)}",
+        f"--done needs an ID that `gitmesh status` reports as purged (requested: {', '.join(lines)})",
         f"gitmesh purge {lines[0]} --done",
     )
 
@@ -101,11 +105,11 @@ def _assigned(checkout: Checkout, orphan: Orphan) -> bool:
 def _check(known: dict[str, Orphan], orphans: tuple[str, ...], lines: list[str], refused: bool) -> None:
     unknown = [each for each in orphans if each not in known and each not in lines]
     if unknown:
-        why = "; the mesh is refused now, and that may be why" if refused else ""
+        why = ", possibly because the mesh has validation errors" if refused else ""
         command = "gitmesh check" if refused else "git fetch && gitmesh purge"
         if meant := [id_ for id_, each in known.items() if each.assignment in unknown]:
-            why, command = f"; its data is {', '.join(meant)}", "gitmesh purge"
-        raise RefusedError(f"nothing orphaned has the id {', '.join(unknown)}{why}", command)
+            why, command = f"; that assignment's data is listed as {', '.join(meant)}", "gitmesh purge"
+        raise RefusedError(f"no orphan has the ID {', '.join(unknown)}{why}", command)
 
 
 def _unrecorded(checkout: Checkout) -> list[str]:
@@ -115,7 +119,7 @@ def _unrecorded(checkout: Checkout) -> list[str]:
     try:
         remarks = [] if checkout.record == EMPTY else fetch_remarks(checkout)
     except (CommandError, RepoError, VerificationError) as wrong:
-        click.echo(safe(f"warning: what servers have besides is not known: {wrong.message}"), err=True)
+        click.echo(safe(f"warning: cannot check the servers for unrecorded data: {wrong.message}"), err=True)
         return []
     return [safe(each) for each in remarks if is_unrecorded_resource(each)]
 
@@ -130,11 +134,11 @@ def _list(
     if not (known or unrecorded):
         click.echo("nothing is known to be orphaned" if refused else "nothing is orphaned")
     if coming:
-        click.echo("once this is deployed, and fetched, also:")
+        click.echo("also orphaned once this change is deployed and fetched:")
     for each in coming:
         click.echo(f"    {_describe(each)}")
     if refused:
-        click.echo("the mesh is refused now, so that there may be more: gitmesh check")
+        click.echo("the mesh has validation errors, so this list may be incomplete: gitmesh check")
 
 
 def _describe(orphan: Orphan, record: Record | None = None) -> str:

@@ -33,9 +33,10 @@ def restart(
     root: Path,
     form: str,
 ) -> None:
-    """Restart the module or assignment NAME, and wait until it is healthy.
+    """Restart a service and wait until it is healthy.
 
-    Away from its node it goes there by your own ssh. Exit code 1: it does not come back.
+    NAME is a module or assignment. From another machine, connects to the node with your SSH login. Exits with
+    1 if the service does not become healthy.
     """
     from gitmesh.host.node.installation import read_installation
     from gitmesh.host.pull.restart import restart as restart_here
@@ -53,7 +54,7 @@ def restart(
         wrong = [f"container {each}: {health.why}" for each, health in found.items() if not health.works]
         if wrong:
             raise CommandError(
-                f"{id_} was restarted, and does not work: {'; '.join(wrong)}", f"gitmesh logs {id_}"
+                f"{id_} was restarted but is not healthy: {'; '.join(wrong)}", f"gitmesh logs {id_}"
             )
     document = {"v": 1, "assignment": id_, "restarted": list(found)}
-    click.echo(json.dumps(document) if form == "json" else f"{id_} runs again: {', '.join(found)}")
+    click.echo(json.dumps(document) if form == "json" else f"restarted {id_}: {', '.join(found)}")

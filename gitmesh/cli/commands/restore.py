@@ -30,7 +30,7 @@ _TELLS_AFTER = 15
 @click.command(epilog="Example: gitmesh restore gitea gitea.sql.gz")
 @click.argument("name", shell_complete=completers.assignments_and_modules)
 @click.argument("file", type=click.Path(allow_dash=True))
-@click.option("--database", "source", metavar="NAME", help="What the dump calls it, if that is another name.")
+@click.option("--database", "source", metavar="NAME", help="The database's name in the dump, if it differs.")
 @ssh_forward.on_option
 @repo_option
 @credentials_option
@@ -46,11 +46,13 @@ def restore(
     root: Path,
     form: str,
 ) -> None:
-    """Give the module or assignment NAME its database from the dump FILE; - is standard input.
+    """Restore a service's database from a dump.
 
-    It takes what pg_dump, pg_dumpall, mariadb-dump and mysqldump write, also compressed. A dump that does
-    not load changes nothing, and the database that makes way is kept. Away from the server's node it goes
-    there by your own ssh.
+    NAME is a module or assignment. FILE is the output of pg_dump, pg_dumpall, mariadb-dump or mysqldump, and
+    may be compressed. Pass - to read standard input.
+
+    If the dump fails to load, nothing changes. Otherwise the previous database is kept under another name.
+    From another machine, connects to the database server's node with your SSH login.
     """
     with report_errors_as(form), _opened(file, name) as backup:
         route = ssh_forward.Route(on or ssh_forward.HERE)
@@ -97,10 +99,12 @@ def _meant(name: str, databases: Sequence[Database], where: str) -> Database:
     if not found:
         hint = did_you_mean(name, [one for each in databases for one in names(each)])
         raise UsageError(
-            f"no PostgreSQL or MariaDB of {where} has a database for `{name}`{hint}", "gitmesh status"
+            f"{where} has no PostgreSQL or MariaDB database for `{name}`{hint}", "gitmesh status"
         )
     if found[1:]:
-        raise UsageError(f"say which database: {', '.join(sorted(each.to for each in found))}")
+        raise UsageError(
+            f"several databases match\n  specify one of: {', '.join(sorted(each.to for each in found))}"
+        )
     return found[0]
 
 
@@ -133,10 +137,10 @@ def _restore_here(root: Path, name: str, source: str | None, file: IO[bytes]) ->
                 )
                 return database, load(asked, head, backup)
         except StoppedError as why:
-            raise CommandError(f"the dump is not loaded: {why}\n{database.name} is as it was") from None
+            raise CommandError(f"the dump was not loaded: {why}\n{database.name} is unchanged") from None
         except RestoreError as wrong:
-            state = "" if isinstance(wrong, DroppedError) else f"\n{database.name} is as it was"
-            raise CommandError(f"the dump is not loaded: {wrong}{state}", wrong.command) from None
+            state = "" if isinstance(wrong, DroppedError) else f"\n{database.name} is unchanged"
+            raise CommandError(f"the dump was not loaded: {wrong}{state}", wrong.command) from None
 
 
 @contextmanager
@@ -168,8 +172,10 @@ def _as_text(database: Database, restored: Restored) -> str:
     lines += (f"note: {each}" for each in restored.remarks)
     if restored.kept:
         lines += (
-            f"what it had is kept as the database {restored.kept}, for you to drop once all is well",
-            f"to go back, as root on {database.server.node}: {restored.way_back}",
-            f"if it runs, have it forget what is gone: gitmesh restart {database.to.rpartition('.')[0]}",
+            f"the previous data is kept as the database {restored.kept}; drop it once you "
+            "have checked the restore",
+            f"to roll back, run as root on {database.server.node}: {restored.way_back}",
+            "if the service is running, restart it to clear cached data: gitmesh restart "
+            f"{database.to.rpartition('.')[0]}",
         )
     return "\n".join(map(safe, lines))

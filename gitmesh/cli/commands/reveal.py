@@ -36,37 +36,44 @@ if TYPE_CHECKING:
 @click.command(epilog="Example: gitmesh reveal gitea@athens.admin --now")
 @click.argument("name", shell_complete=completers.secrets)
 @click.option(
-    "--now", is_flag=True, help="Show it at once, as root on the vault's node: here, or by your ssh."
+    "--now",
+    is_flag=True,
+    help="Show the secret immediately. Requires root access to the vault's node, locally or over SSH.",
 )
 @click.option(
     "--back",
     type=click.IntRange(0),
     default=0,
     metavar="N",
-    help="With --now: of a key that was replaced, the Nth value before this one.",
+    help="With --now: show the Nth previous value of a key that was replaced.",
 )
 @on_option
 @hidden_root_option
 @click.option(
-    "--to", metavar="KEY", help="An approver's ssh-ed25519 key or a recovery key: its file or line."
+    "--to",
+    metavar="KEY",
+    help="Encrypt the secret to this approver's ssh-ed25519 key or recovery key (a file or a public key).",
 )
-@click.option("--done", is_flag=True, help="It was read: take the line out again.")
+@click.option("--done", is_flag=True, help="Remove the request after reading the secret.")
 @click.option(
-    "--open", "opens", is_flag=True, help="Open what the vault revealed, and show it on this terminal."
+    "--open", "opens", is_flag=True, help="Decrypt the revealed secret and show it in this terminal."
 )
 @click.option(
     "--key",
     "key_file",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="With --open: the private key's file, without a passphrase.",
+    help="With --open: the private key file, which must not have a passphrase.",
 )
-@click.option("--stdout", is_flag=True, help="Print the value also where no terminal is.")
+@click.option("--stdout", is_flag=True, help="Print the value even if standard output is not a terminal.")
 @click.option(
     "--save",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="With --open: write it to this file, still encrypted, for `age -d -i KEY` to ask for a passphrase.",
+    help="With --open: save the encrypted value to this file. Decrypt it with `age -d -i KEY`, "
+    "which supports passphrases.",
 )
-@click.option("--mailbox", metavar="URL", help="With --open: the mailbox; else mesh.yaml's.")
+@click.option(
+    "--mailbox", metavar="URL", help="With --open: the mailbox URL. Default: the mailbox in mesh.yaml."
+)
 @credentials_option
 @repo_option
 @format_option
@@ -87,28 +94,30 @@ def reveal(
     repo: Path | None,
     form: str,
 ) -> None:
-    """Show the secret NAME (as gitea@athens.admin) to a person.
+    """Show the value of a secret.
 
-    Whoever is root on the vault's node says --now, and the journal there keeps that it was shown.
+    NAME is a secret, such as gitea@athens.admin. If you have root access to the vault's node, pass --now. The
+    access is logged in that node's journal.
 
-    Anybody else asks in git. Once the commit is approved and deployed, the vault seals the value to the key
-    named by --to, which has to stand in the mesh's root; --open shows it. Then take the line out with --done.
+    Otherwise, request the secret through git with --to and a key that is listed in the trust root. Once that
+    commit is approved and deployed, the vault encrypts the value to the key. Read it with --open, then remove
+    the request with --done.
     """
     from gitmesh.cli.workspace.behind_main import open_to_edit
     from gitmesh.cli.workspace.checkout import open_mesh
 
     with report_errors_as(form):
         if now and (to or done or opens or key_file or save or mailbox):
-            raise UsageError("--now needs no key, and asks for nothing in git")
+            raise UsageError("--now cannot be combined with --to, --done, --open, --key, --save or --mailbox")
         if now:
             _at_once(name, back, on, root, repo, credentials, stdout)
             return
         if on or back:
-            raise UsageError(f"{'--on' if on else '--back'} goes with --now")
+            raise UsageError(f"{'--on' if on else '--back'} requires --now")
         if sum((to is not None, done, opens)) > 1:
-            raise UsageError("--to, --done and --open are three things")
+            raise UsageError("--to, --done and --open cannot be combined")
         if not opens and (key_file or stdout or save or mailbox or credentials):
-            raise UsageError("--key, --stdout, --save, --mailbox and --credentials go with --open")
+            raise UsageError("--key, --stdout, --save, --mailbox and --credentials require --open")
         from gitmesh.cli.commands.reveal_request import ask, fetch_revealed, take_out
 
         if opens:
@@ -140,7 +149,9 @@ def _at_once(
     options = ["--now", *(["--back", str(back)] if back else [])]
     typed = f"gitmesh reveal {name} {' '.join(options)}"
     if not (stdout or sys.stdout.isatty()):
-        raise UsageError("no terminal to show a secret on", f"{typed} --stdout")
+        raise UsageError(
+            "the secret was not shown because standard output is not a terminal", f"{typed} --stdout"
+        )
     route = Route(on or HERE)
     # Without a clone to say where the vault is, it can only be meant to be here.
     if on is None and root == Path("/") and (repo or in_a_clone() or not this_node(root)):
@@ -155,7 +166,7 @@ def _at_once(
     except UnknownSecretError as wrong:
         raise UsageError(f"{wrong}{did_you_mean(name, wrong.known)}", "sudo gitmesh vault status") from None
     except (SopsReadError, SopsEncryptError) as wrong:
-        raise CommandError(f"the vault's store: {wrong}", "sudo gitmesh doctor") from None
+        raise CommandError(f"cannot read the vault's store: {wrong}", "sudo gitmesh doctor") from None
     syslog.openlog("gitmesh", facility=syslog.LOG_AUTHPRIV)
     syslog.syslog(syslog.LOG_NOTICE, f"revealed {name} to {os.environ.get('SUDO_USER', 'root')}")
     _show(value, stdout, typed)
@@ -175,10 +186,11 @@ def _open(
     from gitmesh.trust.reveals import open_revealed
 
     if save is None and key_file is None:
-        raise UsageError("say which private key opens it: --key FILE")
+        raise UsageError("--open needs a private key\n  pass --key FILE")
     if save is None and not (stdout or sys.stdout.isatty()):
         raise UsageError(
-            "no terminal to show a secret on", f"gitmesh reveal {name} --open --key FILE --stdout"
+            "the secret was not shown because standard output is not a terminal",
+            f"gitmesh reveal {name} --open --key FILE --stdout",
         )
     document = read()
     if save is not None:
@@ -192,9 +204,9 @@ def _open(
         fix = wrong.fix or f"gitmesh reveal {name} --open --save {name}.age"
         raise CommandError(wrong.message, fix) from None
     except FileNotFoundError:
-        raise UsageError(f"{key_file} is not there") from None
+        raise UsageError(f"{key_file} does not exist") from None
     except VerificationError as wrong:
-        raise CommandError(f"{wrong.message}; it was revealed to {document.to}") from None
+        raise CommandError(f"{wrong.message}; the secret was revealed to {document.to}") from None
     _show(value, stdout, f"gitmesh reveal {name} --open")
     if not stdout:
         click.echo(f"next: gitmesh reveal {name} --done", err=True)
@@ -211,5 +223,7 @@ def _show(value: Secret, stdout: bool, typed: str) -> None:
     except ValueError:
         controls, text = True, ""
     if controls:
-        raise CommandError("a terminal would not show it as it is", f"{typed} --stdout > FILE")
+        raise CommandError(
+            "the secret contains bytes that a terminal cannot display", f"{typed} --stdout > FILE"
+        )
     click.echo(text, nl=not text.endswith("\n"))

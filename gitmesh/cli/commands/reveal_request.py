@@ -29,7 +29,7 @@ def ask(checkout: Checkout, name: str, to: str | None, form: str) -> None:
     check_stays(roots, key)
     notes = (
         f"once this is deployed and the vault has run: gitmesh reveal {name} --open --key FILE",
-        f"and once it was read: gitmesh reveal {name} --done",
+        f"after reading the secret: gitmesh reveal {name} --done",
     )
     save_and_check(checkout, with_entries(checkout, "reveals", {(name,): key}), [name], form, notes)
 
@@ -38,7 +38,7 @@ def take_out(checkout: Checkout, name: str, form: str) -> None:
     """Remove that request. Raises CommandError."""
     reveals = checkout.mesh.reveals
     if name not in reveals:
-        raise UsageError(f"nobody asks to be shown `{name}`{did_you_mean(name, sorted(reveals))}")
+        raise UsageError(f"there is no request to reveal `{name}`{did_you_mean(name, sorted(reveals))}")
     save_and_check(checkout, with_entries(checkout, "reveals", {(name,): None}), [name], form)
 
 
@@ -49,19 +49,23 @@ def _key(root: Root, people: People, to: str | None) -> str:
     if to is None and len(able) == 1:
         return able[0]
     if to is None:
-        raise UsageError(f"say to whom it is revealed: --to one of {these}")
+        raise UsageError(f"no recipient was specified\n  pass --to with one of {these}")
     try:
         text = Path(to).read_text("utf-8") if Path(to).is_file() else to
     except UnicodeDecodeError:
-        raise UsageError(f"{to}: no public key") from None
+        raise UsageError(f"{to} is not a public key") from None
     if to.startswith("AGE-SECRET-KEY-"):
-        raise UsageError("--to: this is a private key; name its file, or its public half")
+        raise UsageError("--to was given a private key\n  pass the key's file name or its public key")
     line = _public(text)
     if line in able:
         return line
     if line.startswith("sk-ssh-"):
-        raise UsageError(f"a token's key only signs: --to one of {these}")
-    raise UsageError(f"{to}: the mesh's root has no such key: --to one of {these}", "gitmesh trust show")
+        raise UsageError(
+            f"a hardware security key can sign but cannot decrypt\n  pass --to with one of {these}"
+        )
+    raise UsageError(
+        f"{to}: the trust root has no such key\n  pass --to with one of {these}", "gitmesh trust show"
+    )
 
 
 def _public(text: str) -> str:
@@ -79,17 +83,20 @@ def fetch_revealed(
     root = root_of(checkout).root
     url, access = mailbox or checkout.mesh.mailbox, access_from(checkout.folder, credentials)
     if not url:
-        raise UsageError("no --mailbox, and mesh.yaml names none")
+        raise UsageError("mesh.yaml defines no mailbox, and --mailbox was not passed")
     blob = (fetch_files(url, REVEAL, access) or {}).get(f"{name}.json")
     if blob is None:
         raise CommandError(
-            f"the vault has revealed no `{name}`: is it approved, deployed, and did its node pull since?",
+            f"the vault has not revealed `{name}`\n  check that the request is approved and deployed, and "
+            "that the vault's node has pulled since then",
             "gitmesh status",
         )
     try:
         document = read_revealed(blob, root.mesh, raw_sign(root.roles.vault.sign))
     except VerificationError as wrong:
-        raise CommandError(f"what the mailbox has of `{name}` is not the vault's: {wrong.message}") from None
+        raise CommandError(
+            f"the mailbox entry for `{name}` cannot be verified as coming from the vault: {wrong.message}"
+        ) from None
     if document.secret != name:
-        raise CommandError(f"what the mailbox has of `{name}` is another secret's")
+        raise CommandError(f"the mailbox entry for `{name}` belongs to another secret")
     return document

@@ -32,13 +32,15 @@ if TYPE_CHECKING:
 @click.command(epilog="Example: gitmesh rotate gitea@athens.database")
 @click.argument("names", nargs=-1, metavar="[SECRET]...", shell_complete=completers.secrets)
 @click.option(
-    "--all-of", metavar="PROVIDER", help="Every login that this assignment gives, as postgres@sparta."
+    "--all-of", metavar="PROVIDER", help="Rotate every login at this provider, such as postgres@sparta."
 )
-@click.option("--abandon", is_flag=True, help="Give up the rotation that runs: readers that moved go back.")
 @click.option(
-    "--emergency", is_flag=True, help="Do not wait for machines that are silent: they lose the login."
+    "--abandon", is_flag=True, help="Cancel the rotation in progress. Consumers return to the old value."
 )
-@click.option("--yes", is_flag=True, help="Ask nothing.")
+@click.option(
+    "--emergency", is_flag=True, help="Do not wait for nodes that are not reporting. They lose their login."
+)
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @repo_option
 @format_option
 def rotate(
@@ -50,18 +52,21 @@ def rotate(
     repo: Path | None,
     form: str,
 ) -> None:
-    """Ask the vault for a new value of each SECRET (as gitea@athens.database), without a moment's outage.
+    """Replace secrets with newly generated values.
 
-    It is a generation in rotations.d/, a commit like any other. Once that is deployed, the provider sets a
-    second login, every reader moves to it and signs in, and then the old one goes; `gitmesh status` says whom
-    that waits on. One that is asked for while another runs comes after it.
+    Writes a request to rotations.d/ for each SECRET, such as gitea@athens.database. Commit and deploy it like
+    any other change.
+
+    To avoid an outage, the provider creates a second login and removes the old one only after every consumer
+    has signed in with the new one. `gitmesh status` shows what the rotation is waiting for. If a rotation is
+    already in progress, the new one starts after it.
     """
     from gitmesh.cli.nodes.mesh_status import fetch_exposed_secrets
     from gitmesh.cli.workspace.behind_main import open_to_edit
 
     with report_errors_as(form):
         if abandon and emergency:
-            raise UsageError("--abandon and --emergency are two things")
+            raise UsageError("--abandon and --emergency cannot be combined")
         checkout = open_to_edit(repo, fetch=True)
         resolution, refused = checkout.resolve()
         secrets = resolution.secrets
@@ -71,7 +76,7 @@ def rotate(
             message = f"the rotation of {', '.join(exposed)} replaces a revoked value and cannot be abandoned"
             raise RefusedError(message, "gitmesh explain credential-exposed")
         if abandon:
-            note = f"the next one is asked for as before, and ends this: gitmesh rotate {chosen[0]}"
+            note = f"to start a new rotation later, run: gitmesh rotate {chosen[0]}"
             _finish(checkout, {("abandon", each): True for each in chosen}, chosen, form, note)
             return
         _check(secrets, chosen)
@@ -82,7 +87,9 @@ def rotate(
         edits |= {("abandon", each): None for each in chosen}
         edits |= {("cut-off", each): silent.get(each, []) if emergency else None for each in chosen}
         edits |= {("cut-off", each): [node_of(each)] for each in exposed if secrets[each].applier}
-        _finish(checkout, edits, chosen, form, "once it is deployed, see whom it waits on: gitmesh status")
+        _finish(
+            checkout, edits, chosen, form, "after this is deployed, follow the rotation with: gitmesh status"
+        )
 
 
 def _chosen(
@@ -94,17 +101,20 @@ def _chosen(
     rotating = [each.id for each in secrets.values() if each.rotation != "never" and each.handed is None]
     for name in names:
         if own := [each for each in rotating if each.startswith(f"{name}.") and name not in secrets]:
-            raise UsageError(f"say which of its secrets: {', '.join(own)}")
+            raise UsageError(f"specify one of this assignment's secrets: {', '.join(own)}")
         if name not in secrets:
             raise unknown_name_error("secret", name, rotating, refused)
     given = [each.id for each in secrets.values() if each.applier == all_of and each.rotation != "never"]
     if all_of is not None and not given:
         givers = sorted({each.applier for each in secrets.values() if each.applier is not None})
-        message = f"`{all_of}` gives no login that can be rotated{did_you_mean(all_of, givers)}"
+        message = f"`{all_of}` provides no login that can be rotated{did_you_mean(all_of, givers)}"
         raise not_found_error(message, refused)
     chosen = list(dict.fromkeys((*names, *(sorted(given) if all_of is not None else ()))))
     if not chosen:
-        raise UsageError("say which secret, or whose: --all-of postgres@sparta", "gitmesh rotate --help")
+        raise UsageError(
+            "no secret was specified\n  pass a secret, or a provider as in --all-of postgres@sparta",
+            "gitmesh rotate --help",
+        )
     return chosen
 
 
@@ -113,15 +123,18 @@ def _check(secrets: Mapping[str, ResolvedSecret], chosen: Iterable[str]) -> None
     for name in chosen:
         secret = secrets[name]
         if secret.handed is not None:
-            handed = f"{name} was handed over by an operator, and the vault makes none"
+            handed = f"{name} was supplied by an operator, so the vault cannot generate a new value"
             if secret.takes in ("first-start", "never"):
-                handed += f"; its data may need the value (`takes: {secret.takes}`): change it there first"
+                handed += (
+                    f"\n  existing data may depend on the value (`takes: {secret.takes}`), so change "
+                    "it in the service first"
+                )
             raise CommandError(handed, f"gitmesh hand {secret.handed}")
         if secret.rotation == "never":
-            why = f"its module takes no new value: `takes: {secret.takes}`"
+            why = f"its module does not accept a new value (`takes: {secret.takes}`)"
             if secret.takes not in ("first-start", "never"):
-                why = f"a credential of `{secret.contract}` is never rotated"
-            raise CommandError(f"{name} can't be rotated: {why}", "gitmesh explain rotation-refused")
+                why = f"`{secret.contract}` credentials are never rotated"
+            raise CommandError(f"{name} cannot be rotated: {why}", "gitmesh explain rotation-refused")
 
 
 def _generations(checkout: Checkout, chosen: Iterable[str]) -> dict[str, int]:
@@ -153,10 +166,12 @@ def _confirm(silent: Mapping[str, list[str]], form: str) -> None:
     from gitmesh.cli.workspace.prompts import is_interactive
 
     listed = "".join(f"\n  {name} on {', '.join(nodes)}" for name, nodes in silent.items())
-    warning = f"These are silent, and lose their login before they have the new one:{listed}"
+    warning = (
+        f"these nodes are not reporting and will lose the old login before they receive the new one:{listed}"
+    )
     if form != "text" or not is_interactive():
         raise UsageError(warning, "gitmesh rotate … --emergency --yes")
-    click.confirm(f"{warning}\nGo on?", abort=True)
+    click.confirm(f"{warning}\nContinue?", abort=True)
 
 
 def _finish(checkout: Checkout, edits: Mapping[Keys, Json], chosen: list[str], form: str, note: str) -> None:

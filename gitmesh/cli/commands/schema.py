@@ -33,17 +33,19 @@ def _whats(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[Comp
 @click.command(epilog="Example: gitmesh schema gitea@athens")
 @click.argument("what", required=False, metavar="[KIND|ASSIGNMENT|FILE]", shell_complete=_whats)
 @click.argument("name", required=False, metavar="[CONTRACT]")
-@click.option("--write", is_flag=True, help="Write every schema of the mesh for an editor.")
+@click.option("--write", is_flag=True, help="Write all of the mesh's schemas for use in an editor.")
 @repo_option
 def schema(what: str | None, name: str | None, write: bool, repo: Path | None) -> None:
-    """Print the JSON Schema of a kind of file, or of one file; without any, list the kinds.
+    """Print JSON Schemas for the mesh's files.
 
-    An ASSIGNMENT, module@node, and a FILE of the mesh repo have the types, providers and names of this mesh.
-    `contract CONTRACT` is what one contract asks and answers.
+    Without arguments, lists the kinds of file. With KIND, prints the schema for that kind.
+
+    The schema for an ASSIGNMENT (module@node) or a FILE in the mesh repository includes this mesh's types,
+    providers and names. `contract CONTRACT` prints the schema of a contract's parameters and results.
     """
     if write:
         if what is not None:
-            raise UsageError("--write writes every schema; name none beside it", "gitmesh schema --write")
+            raise UsageError("--write writes every schema and takes no arguments", "gitmesh schema --write")
         _write(repo)
     elif what is None:
         _list()
@@ -60,7 +62,7 @@ def _list() -> None:
 def _named(repo: Path | None, what: str, name: str | None) -> Mapping[str, Json]:
     if name is not None:
         if what != "contract":
-            raise UsageError("only `contract` is followed by a name", "gitmesh schema contract NAME")
+            raise UsageError("only `contract` takes a second argument", "gitmesh schema contract NAME")
         return _contract(open_mesh(repo).mesh, name)
     if what in validate.KINDS:
         return validate.schema(what)
@@ -69,9 +71,9 @@ def _named(repo: Path | None, what: str, name: str | None) -> Mapping[str, Json]
     if "/" in what or what.endswith(".yaml"):
         found = editor_schemas.schema_of_file(open_mesh(repo).mesh, what)
         if found is None:
-            raise UsageError(f"gitmesh reads no file called `{what}`", "gitmesh schema")
+            raise UsageError(f"`{what}` is not a file that gitmesh reads", "gitmesh schema")
         return found
-    message = f"no kind of file is called `{what}`{did_you_mean(what, validate.KINDS)}"
+    message = f"unknown file kind `{what}`{did_you_mean(what, validate.KINDS)}"
     raise UsageError(message, "gitmesh schema")
 
 
@@ -79,7 +81,7 @@ def _contract(mesh: Mesh, name: str) -> Mapping[str, Json]:
     if name in mesh.contracts:
         return contract_schema(mesh.contracts[name])
     if f"contracts/{name}" in mesh.broken:
-        raise CommandError(f"contract `{name}` is refused itself", "gitmesh check")
+        raise CommandError(f"contract `{name}` is invalid", "gitmesh check")
     raise unknown_name_error("contract", name, mesh.contracts, mesh.broken)
 
 
@@ -104,7 +106,7 @@ def _write(repo: Path | None) -> None:
         _settle(root, schemas)
     if would_commit(checkout.folder, editor_schemas.SETTINGS):
         click.echo(
-            f"{editor_schemas.SETTINGS} names every module, so branches conflict in it; keep it out of git:"
+            f"{editor_schemas.SETTINGS} lists every module, which causes merge conflicts; keep it out of git:"
         )
         untrack = f"git rm --cached --ignore-unmatch {editor_schemas.SETTINGS}"
         click.echo(f"  {untrack} && echo /{editor_schemas.SETTINGS} >> .gitignore")
@@ -124,7 +126,9 @@ def _settle(root: RootDir, schemas: list[editor_schemas.EditorSchema]) -> None:
     before = root.read_if_there(editor_schemas.SETTINGS)
     after = editor_schemas.with_schemas(before, schemas)
     if after is None:
-        click.echo(f"{editor_schemas.SETTINGS} is no plain JSON and stays as it is; let it say:")
+        click.echo(
+            f"{editor_schemas.SETTINGS} is not plain JSON and was not changed; add this setting to it:"
+        )
         click.echo(json.dumps({"yaml.schemas": {each.path: each.files for each in schemas}}, indent=2))
     elif after != before:
         root.write(editor_schemas.SETTINGS, after)

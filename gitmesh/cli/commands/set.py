@@ -33,9 +33,9 @@ from gitmesh.repo.yaml.document import read
 @click.argument("assignment", metavar="ASSIGNMENT|MODULE", shell_complete=completers.assignments_and_modules)
 @click.argument("key", shell_complete=completers.keys)
 @click.argument("value", type=click.UNPROCESSED, required=False)
-@click.option("--unset", is_flag=True, help="Take the value away from where it would be written.")
-@click.option("--mesh", "for_mesh", is_flag=True, help="For every assignment of MODULE.")
-@click.option("--label", metavar="LABEL", help="For the assignments of MODULE on nodes with this label.")
+@click.option("--unset", is_flag=True, help="Remove the value from the assignment, label or mesh.")
+@click.option("--mesh", "for_mesh", is_flag=True, help="Set the value for every assignment of MODULE.")
+@click.option("--label", metavar="LABEL", help="Set the value for MODULE on nodes with this label.")
 @repo_option
 @format_option
 def set_value(
@@ -48,19 +48,20 @@ def set_value(
     repo: Path | None,
     form: str,
 ) -> None:
-    """Give an ASSIGNMENT an operator's VALUE, or take it away with --unset.
+    """Set or remove a service's configuration value.
 
-    KEY is a requirement, `workers`, or one of its asks, `web.name`; ASSIGNMENT is module@node. VALUE is read
-    as YAML, so that 4 is a number and true a boolean; where text is wanted, it is text.
+    Write ASSIGNMENT as module@node. KEY is a requirement, such as `workers`, or one of its parameters, such
+    as `web.name`. Unless KEY expects a string, VALUE is parsed as YAML, so 4 is a number and true is a
+    boolean.
 
-    With --mesh or --label a MODULE is named, and the value is written once for many (values/MODULE.yaml); an
-    assignment's own value comes first, then its label's, then the mesh's.
+    With --mesh or --label, pass a MODULE to write a shared value to values/MODULE.yaml. An assignment's own
+    value overrides a label's value, which overrides the mesh's value.
     """
     with report_errors_as(form):
         if unset is (value is not None):
-            raise UsageError("give a VALUE or --unset, one of them", "gitmesh set ASSIGNMENT KEY VALUE")
+            raise UsageError("pass exactly one of VALUE and --unset", "gitmesh set ASSIGNMENT KEY VALUE")
         if for_mesh and label is not None:
-            raise UsageError("give --mesh or --label, one of them")
+            raise UsageError("--mesh and --label cannot be combined")
         if for_mesh or label is not None:
             _set_shared(repo, assignment, key, value, label, form)
             return
@@ -86,7 +87,7 @@ def _set_shared(
     if label is not None and label not in labels:
         raise not_found_error(f"no node has the label `{label}`{did_you_mean(label, labels)}", mesh.broken)
     if "." in key:
-        raise UsageError(f"`{key}` is each assignment's own to say", f"gitmesh set {module}@NODE {key} VALUE")
+        raise UsageError(f"`{key}` can only be set per assignment", f"gitmesh set {module}@NODE {key} VALUE")
     path = f"values/{module}.yaml"
     draft = AssignmentDraft(checkout, path, checkout.files.get(path, b""))
     keys = ["mesh", key] if label is None else ["labels", label, key]

@@ -32,10 +32,13 @@ def show(
     root: Path,
     form: str,
 ) -> None:
-    """Show what the module or assignment NAME is started with: image, variables, files, mounts and ports.
+    """Show the settings that a service runs with.
 
-    It is what its node applied last, which after a rollback is not what is deployed. Secrets are masked. Away
-    from that node it goes there by your own ssh.
+    Prints the image, environment variables, files, mounts and ports of NAME, a module or assignment. Secrets
+    are masked.
+
+    These are the settings that the node last applied, so after a rollback they differ from the deployment.
+    From another machine, connects to the node with your SSH login.
     """
     from gitmesh.fsops import RootDir
     from gitmesh.host.node.installation import read_installation
@@ -54,7 +57,7 @@ def show(
                     id_
                 )
         if filled is None:
-            raise CommandError(f"nothing of {id_} is applied yet", f"gitmesh status {id_}")
+            raise CommandError(f"{id_} has not been applied on its node yet", f"gitmesh status {id_}")
         found = settings_of(filled, select_containers(container, id_, [*filled.containers, *filled.jobs]))
     if form == "json":
         click.echo(json.dumps({"v": 1, "assignment": id_, "containers": found}))

@@ -34,37 +34,49 @@ from gitmesh.report.safe import safe
 
 _LABEL = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 _HOST = r"[\w:][\w.:-]*"
-_A_NAME = "a-z, 0-9 and - inside, at most 63 characters"
+_A_NAME = "at most 63 characters from a-z, 0-9 and -, and must not start or end with -"
 _FORMS = {
-    "DOMAIN": (rf"{_LABEL}(\.{_LABEL})+", "a domain such as example.org; without one, say home.arpa"),
-    "HOST": (rf"\.|(\w[\w.-]*@)?{_HOST}", "root@NAME-OR-ADDRESS, or `.`; a port goes into ~/.ssh/config"),
+    "DOMAIN": (
+        rf"{_LABEL}(\.{_LABEL})+",
+        "a domain such as example.org\n  if you have no domain, use home.arpa",
+    ),
+    "HOST": (
+        rf"\.|(\w[\w.-]*@)?{_HOST}",
+        "root@NAME-OR-ADDRESS or `.`\n  set a custom port in ~/.ssh/config",
+    ),
     "--name": (NAME, _A_NAME),
     "--node": (NAME, _A_NAME),
-    "--public": (_HOST, "a name or an address"),
+    "--public": (_HOST, "a host name or an address"),
     "--address": (_HOST, "an address"),
-    "--email": (r"[^@\s]+@[^@\s]+", "an address of mail"),
+    "--email": (r"[^@\s]+@[^@\s]+", "an email address"),
 }
 
 
 @click.command(epilog="Example: gitmesh start example.org root@203.0.113.7")
 @click.argument("domain")
 @click.argument("host")
-@click.option("--name", help="The mesh's name; else the first part of DOMAIN.")
-@click.option("--node", help="The machine's name in the mesh; else its own.")
-@click.option("--public", help="The name or address at which other machines reach it; else that of HOST.")
-@click.option("--address", help="Its address in a private network that is there already.")
-@click.option("--email", help="Whom certificate authorities write to; else hostmaster@DOMAIN.")
-@click.option("--folder", type=click.Path(path_type=Path), help="Where the mesh repo is to be; else ./NAME.")
+@click.option("--name", help="The mesh's name. Default: the first part of DOMAIN.")
+@click.option("--node", help="The node's name. Default: the machine's host name.")
+@click.option("--public", help="The node's public host name or address. Default: taken from HOST.")
+@click.option("--address", help="The node's address in an existing private network.")
+@click.option("--email", help="The contact address for certificate authorities. Default: hostmaster@DOMAIN.")
+@click.option(
+    "--folder", type=click.Path(path_type=Path), help="The folder for the mesh repository. Default: ./NAME."
+)
 @click.option(
     "--copy-keys",
     "copy",
     type=click.Path(path_type=Path, exists=True, file_okay=False, writable=True),
-    help="A folder on another disk, for a second copy of the root's key and the recovery key.",
+    help="Copy the root key and the recovery key to this folder, which should be on another disk.",
 )
-@click.option("--dns-check/--no-dns-check", default=True, help="Whether to stop if *.DOMAIN leads elsewhere.")
-@click.option("--dry-run", is_flag=True, help="Look, print the commands, and run none.")
-@click.option("--undo", is_flag=True, help="Take gitmesh off the machine; data and packages stay.")
-@click.option("--yes", is_flag=True, help="Don't ask.")
+@click.option(
+    "--dns-check/--no-dns-check",
+    default=True,
+    help="Stop if *.DOMAIN does not resolve to the machine. Default: enabled.",
+)
+@click.option("--dry-run", is_flag=True, help="Run the checks and print the commands without running them.")
+@click.option("--undo", is_flag=True, help="Uninstall gitmesh from the machine, keeping data and packages.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def start(
     domain: str,
     host: str,
@@ -80,19 +92,22 @@ def start(
     undo: bool,
     yes: bool,
 ) -> None:
-    """Begin a mesh for DOMAIN on a bare Debian 12 or 13, which ssh lets in as root@HOST.
+    """Set up a new mesh on a Debian server.
 
-    It looks first, says all that is in the way, and asks. Then the machine gets packages, gitmesh, the mesh's
-    git, the vault, Caddy and PostgreSQL, and you get the mesh repo in a folder. Each command is printed as it
-    runs. Run it again after an interruption or `--undo`, to mend DOMAIN, to bring this gitmesh there, or on
-    a machine that has the first one's backup.
+    HOST is a fresh Debian 12 or 13 machine that accepts root logins over SSH, or `.` for this machine. If you
+    have no DOMAIN, use `home.arpa`; Caddy then issues certificates from its own authority.
 
-    HOST `.` is this machine. Without a domain say `home.arpa`: certificates are then Caddy's own.
+    Checks the machine, lists any problems and asks for confirmation. Then installs packages, gitmesh, the
+    mesh's git remote, the vault, Caddy and PostgreSQL, and creates the mesh repository in a local folder.
+    Each command is printed as it runs.
+
+    Run it again to continue after an interruption or `--undo`, to correct DOMAIN, to install this version of
+    gitmesh, or to recover the first node on a machine that has its backup.
     """
     domain = domain.lower().removesuffix(".")
     _check_forms(domain, host, name, node, public, address, email)
     if folder is not None and not (above := folder.resolve().parent).is_dir():
-        raise UsageError(f"there is no folder {above}", shlex.join(["mkdir", "-p", str(above)]))
+        raise UsageError(f"folder {above} does not exist", shlex.join(["mkdir", "-p", str(above)]))
     named, name = name is not None, name or _as_name(domain, "mesh")
     survey = survey_first(host, name)
     if undo:
@@ -104,7 +119,9 @@ def start(
         name, survey = begun, survey_first(host, begun)
     reached_at, port = ssh_address(survey)
     if not re.fullmatch(_HOST, public or reached_at, re.ASCII):
-        raise UsageError("say the name or address at which other machines reach it: --public")
+        raise UsageError(
+            "cannot determine the machine's public host name or address\n  pass it with --public"
+        )
     first = FirstMachine(
         domain=domain,
         name=name,
@@ -125,7 +142,7 @@ def _check_forms(*values: str | None) -> None:
     """Raise UsageError for the first that has not the form of its place in `_FORMS`."""
     for (what, (form, expected)), value in zip(_FORMS.items(), values, strict=True):
         if value is not None and not re.fullmatch(form, value, re.ASCII):
-            raise UsageError(f"{what} is {expected}")
+            raise UsageError(f"{what} must be {expected}")
 
 
 def _folder(given: Path | None, name: str) -> Path:
@@ -143,13 +160,13 @@ def _begin(first: FirstMachine, survey: Survey, copy: Path | None, dry_run: bool
     for each in warnings(first, survey):
         click.echo(f"note: {each}")
     if not (dry_run or yes):
-        _agree("Go on?")
+        _agree("Continue?")
         copy = copy or (None if survey.one("main") or is_restored(survey) else _asked_copy())
     _do(list(start_steps(first, survey, copy and copy.absolute())), dry_run)
     if is_restored(survey) and not dry_run:
         # No waiting: until other nodes and the vault agree again, status calls them failed.
-        click.echo(f"\n{first.node} is back. Other nodes may count as failed for a few pulls.")
-        click.echo("next, in some minutes: gitmesh status")
+        click.echo(f"\n{first.node} is restored. Other nodes may be reported as failed for a few pulls.")
+        click.echo("next, in a few minutes: gitmesh status")
         return
     with quick_pulls(set() if dry_run else {Route(first.host)}):
         _do([wait_step(first)], dry_run)
@@ -162,34 +179,37 @@ def _tell_end(first: FirstMachine, copy: Path | None) -> None:
     mesh = first.written()
     if mesh is not None and not all(each.holds for each in mesh.assignments.values()):
         return  # It has applications, so this was an upgrade, and its owner has heard the rest.
-    click.echo(f"The root's key and the recovery key are in {first.keys}.")
+    click.echo(f"The root key and the recovery key are in {first.keys}.")
     if copy is None:
-        click.echo(
-            "BEWARE: copy them to another place. Without them, a lost machine takes every secret along."
-        )
+        click.echo("warning: back up both keys. Without them, losing the node means losing every secret.")
     if first.host == HERE:
-        click.echo("BEWARE: they don't belong on a server. Take them off this machine.")
+        click.echo("warning: these keys should not be stored on a server. Move them off this machine.")
     click.echo(f"next:\n  cd {shlex.quote(str(first.folder))} && gitmesh add gitea")
 
 
 def _tell_plan(first: FirstMachine, survey: Survey) -> None:
     lines = [
-        f"The mesh `{first.name}` for {first.domain} {'goes on' if first.written() else 'begins'}.",
-        f"{first.public} is its node `{first.node}`, with",
-        *([f"  Debian's {', '.join(survey.all('lacks'))}"] if survey.all("lacks") else []),
-        *([f"  this gitmesh, in {VENV}"] if survey.needs_gitmesh() else []),
-        f"  an account `git` and {first.repo}, to which root's ssh keys may push",
-        "  the vault, which makes passwords; PostgreSQL; Caddy at ports 80 and 443",
-        f"Here, the mesh repo is {first.folder}, and its two keys are in {first.keys}.",
+        f"{'Updating' if first.written() else 'Creating'} the mesh `{first.name}` for {first.domain}.",
+        f"{first.public} will be the node `{first.node}`, with:",
+        *([f"  the Debian packages {', '.join(survey.all('lacks'))}"] if survey.all("lacks") else []),
+        *([f"  this version of gitmesh, in {VENV}"] if survey.needs_gitmesh() else []),
+        f"  a `git` account and {first.repo}, to which the root user's SSH keys can push",
+        "  the vault (which generates passwords), PostgreSQL, and Caddy on ports 80 and 443",
+        f"On this machine, the mesh repository is {first.folder} and its two keys are in {first.keys}.",
     ]
     if is_restored(survey):
-        lines.append("The machine has a backup of that node, for which the recovery key is lent to it.")
+        lines.append(
+            "The server has a backup of that node. The recovery key is copied there "
+            "temporarily to restore it."
+        )
     click.echo("\n".join(map(safe, lines)))
 
 
 def _agree(question: str) -> None:
     if not is_interactive():
-        raise UsageError("nothing was changed: there is no terminal to ask at, so say --yes")
+        raise UsageError(
+            "cannot ask for confirmation without a terminal, so nothing was changed\n  pass --yes"
+        )
     if not click.confirm(question):
         raise CommandError("nothing was changed")
 
@@ -197,7 +217,7 @@ def _agree(question: str) -> None:
 def _asked_copy() -> Path | None:
     folder = click.Path(exists=True, file_okay=False, writable=True)
     reply = click.prompt(
-        "A folder on another disk for a second copy of the keys (Enter: I copy them myself)",
+        "Folder on another disk for a backup of the keys (press Enter to copy them yourself)",
         default="",
         show_default=False,
         value_proc=lambda typed: typed and folder.convert(str(Path(typed).expanduser()), None, None),
@@ -214,21 +234,25 @@ def _do(steps: Sequence[ShellStep], dry_run: bool) -> None:
     try:
         run_steps(steps)
     except CommandError as wrong:
-        raise CommandError(wrong.message, wrong.command or f"{again}  # goes on from there") from None
+        raise CommandError(
+            wrong.message, wrong.command or f"{again}  # continues from the failed step"
+        ) from None
     except KeyboardInterrupt:
-        click.echo(f"\nit is half done; this goes on from there: {again}", err=True)
+        click.echo(f"\ninterrupted before all steps finished; to continue, run: {again}", err=True)
         raise
 
 
 def _undo(survey: Survey, name: str, dry_run: bool, yes: bool) -> None:
     check_undo(survey, name)
     click.echo(
-        "ends: every service of the mesh on that machine, and its deploys and vault for all other nodes"
+        "will stop: every mesh service on that machine, including deployments and the vault for all nodes"
     )
-    click.echo("goes: gitmesh, its units, and the hooks of git")
-    click.echo(f"stays: /var/lib/mesh and other data, {bare_repo(name)} and its account, Debian's packages,")
-    click.echo("  the keys in /etc/gitmesh, and here the mesh repo and its keys")
-    click.echo("`gitmesh start` takes all that up again")
+    click.echo("will remove: gitmesh, its systemd units and its git hooks")
+    click.echo(
+        f"will keep: /var/lib/mesh and other data, {bare_repo(name)} and its account, Debian packages,"
+    )
+    click.echo("  the keys in /etc/gitmesh, and your local mesh repository and its keys")
+    click.echo("running `gitmesh start` again reuses everything that is kept")
     if not (dry_run or yes):
-        _agree("Take gitmesh off it?")
+        _agree("Uninstall gitmesh from that machine?")
     _do(list(undo_steps(survey, name)), dry_run)

@@ -27,14 +27,18 @@ _PAUSE = 10
 
 @click.command(epilog="Example: gitmesh status --watch")
 @click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=completers.anything)
-@click.option("--watch", is_flag=True, help="Stay until all is well, or can't get there by itself.")
+@click.option(
+    "--watch",
+    is_flag=True,
+    help="Keep checking until all services are healthy or a problem needs your action.",
+)
 @repo_option
 @click.option(
     "--notify",
     "memory",
     metavar="FILE",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="Tell the webhooks of mesh.yaml what is new since the last time, which FILE remembers.",
+    help="Send changes since the last run to the webhooks in mesh.yaml. FILE stores the state between runs.",
 )
 @credentials_option
 @format_option
@@ -46,15 +50,16 @@ def status(
     credentials: Path | None,
     form: str,
 ) -> None:
-    """Say whether anything is wrong, what it follows from, and what helps.
+    """Show the mesh's health, problems and suggested fixes.
 
-    It goes by the nodes' own signed reports, in a clone that can reach origin. With the NAME of a node, a
-    module or an assignment it says all that is known of that.
+    Reads the nodes' signed reports. Run it in a clone that can reach origin. Pass the NAME of a node, module
+    or assignment to see its details.
 
-    Exit code 0: nothing is wrong, though something may wait; 1: something failed or is overdue, or origin
-    can't be read; 75: what stands on origin has expired or does not count.
+    Exits with 0 if nothing has failed, even if services are waiting; 1 if something failed or is overdue, or
+    origin cannot be read; and 75 if the deployment has expired or fails verification.
 
-    With `--notify` on a timer, people are told each cause once, again daily, and when it is over.
+    Run it with `--notify` on a timer to be notified when a problem starts, daily while it lasts, and when it
+    is resolved.
     """
     from gitmesh.cli.nodes.ssh_forward import printed_ssh
     from gitmesh.report.overview import as_json, render
@@ -90,7 +95,7 @@ def _look(repo: Path | None, credentials: Path | None, form: str, memory: Path |
     except RepoError as wrong:
         _fail(CommandError(wrong.message, wrong.command), form, repo, memory)
     except VerificationError as wrong:
-        stale = f"stale: {wrong}; the nodes keep running what they accepted"
+        stale = f"stale: {wrong}; the nodes keep running their last accepted deployment"
         _fail(StaleError(stale, "gitmesh deploy"), form, repo, memory)
 
 
@@ -100,7 +105,7 @@ def _about(found: Overview, names: Sequence[str], form: str) -> Overview:
     known = [*(node.node for node in nodes), *ids, *(module_of(each) for each in ids)]
     for name in names:
         if name not in known:
-            message = f"nothing that is deployed is called `{name}`{did_you_mean(name, known)}"
+            message = f"no deployed node, module or assignment is named `{name}`{did_you_mean(name, known)}"
             _fail(UsageError(message, "gitmesh status"), form, None, None)
     return found.about(names)
 
@@ -114,7 +119,8 @@ def _stale(found: MeshStatus) -> StaleError:
     if not found.clock:
         return StaleError(found.stale, command)
     return StaleError(
-        f"{found.stale}; {found.clock}; if it is right: {command}", "sudo timedatectl set-ntp true"
+        f"{found.stale}; {found.clock}\n  if the clock is correct, run: {command}",
+        "sudo timedatectl set-ntp true",
     )
 
 
@@ -135,7 +141,7 @@ def _notify(repo: Path | None, found: Overview | CommandError, memory: Path | No
 
     mesh = open_readable(repo).mesh
     if not mesh.notify:
-        raise CommandError("mesh.yaml names nobody to notify", "gitmesh schema mesh")
+        raise CommandError("mesh.yaml lists no webhooks under `notify`", "gitmesh schema mesh")
     seen = unreadable(found.message) if isinstance(found, CommandError) else problems_in(found)
     for wrong in notify(mesh.name, mesh.notify, seen, memory, int(time.time())):
         click.echo(wrong, err=True)

@@ -64,10 +64,11 @@ KEY_FILE = click.Path(path_type=Path, dir_okay=False, exists=True)
     epilog="Example: gitmesh trust approvers --add alice.pub --add bob.pub --threshold 2 --key root.key"
 )
 def trust() -> None:
-    """Say who may sign what in a mesh, and change it.
+    """Manage the mesh's trusted keys and operators.
 
-    A change makes the next root. It takes effect when enough root keys, of the root before it and of its own,
-    have signed it, and it is merged and deployed. Until it is signed it waits as trust/next.root.json.
+    Each change creates a new version of the trust root. It must be signed by enough root keys of both the
+    previous and the new version, and takes effect once it is merged and deployed. Until it is fully signed,
+    it is stored in trust/next.root.json.
     """
 
 
@@ -79,7 +80,7 @@ trust.add_command(leave)
 @repo_option
 @format_option
 def show(repo: Path | None, form: str) -> None:
-    """Show who may sign what, until when, and which root waits to be signed by whom."""
+    """Show trusted keys, expiry and missing signatures."""
     with report_errors_as(form):
         checkout = open_mesh(repo)
         chain = load_root_chain(checkout, keep=False)
@@ -91,26 +92,32 @@ def show(repo: Path | None, form: str) -> None:
             click.echo(f"warning: {each}")
         if chain.newest is None:
             following = "gitmesh genesis" if chain.waits is None else "gitmesh trust sign --key FILE"
-            click.echo(f"this mesh has no root yet; next: {following}")
+            click.echo(f"this mesh has no trust root yet; next: {following}")
         else:
             show_root(chain.newest.root, chain.people)
-            click.echo(f"  first root's sha256: {chain.chain[0].digest}")
+            click.echo(f"  first trust root's sha256: {chain.chain[0].digest}")
         if chain.waits is not None:
-            click.echo(f"root {chain.waits.root.version} waits to be signed:")
+            click.echo(f"trust root {chain.waits.root.version} is waiting for signatures:")
             show_missing_signatures(chain.waits, chain.people)
 
 
 @trust.command(
     epilog="Example: gitmesh trust approvers --add alice.pub --add bob.pub --threshold 2 --key root.key"
 )
-@click.option("--add", "added", multiple=True, type=KEY_FILE, help="The file of a public key.")
-@click.option("--remove", "removed", multiple=True, metavar="KEY", help="A key's file, line or fingerprint.")
-@click.option("--threshold", type=click.IntRange(1), help="How many of them have to sign.")
-@click.option("--merge", is_flag=True, help="Let a merge approve again: the controller's key does.")
+@click.option("--add", "added", multiple=True, type=KEY_FILE, help="Add the public key in this file.")
+@click.option(
+    "--remove",
+    "removed",
+    multiple=True,
+    metavar="KEY",
+    help="Remove a key, given as a file, public key or fingerprint.",
+)
+@click.option("--threshold", type=click.IntRange(1), help="The number of signatures required.")
+@click.option("--merge", is_flag=True, help="Return to approval by merge, signed with the controller key.")
 @click.option(
     "--roots-stay",
     is_flag=True,
-    help="Leave the root's keys as they are, also where one alone can undo this.",
+    help="Keep the current root keys, even if one of them alone could undo this change.",
 )
 @signing_options
 def approvers(
@@ -124,12 +131,14 @@ def approvers(
     repo: Path | None,
     form: str,
 ) -> None:
-    """Let operators approve, k of n, or change who does.
+    """Change who must approve deployments.
 
-    Where the controller's key approved until now, it no longer does: only the operators that you add, or else
-    the people who have a root key. Where more than one has to approve and one root key could undo that, the
-    operators' keys take its place, with the same threshold. Nor does a root key that is no person's stay:
-    whoever has it could sign twice.
+    If the controller key approved deployments until now, the operators that you add replace it. If you add
+    none, the people who have a root key become the approvers.
+
+    If several approvals are required but a single root key could undo that, the approvers' keys replace the
+    root keys, with the same threshold. Root keys that belong to no person are also removed, because their
+    holder could sign twice.
     """
 
     def edit(root: Root) -> Root:
@@ -143,21 +152,27 @@ def approvers(
         role = _changed(kept, added, removed, threshold or roles.approver.threshold, "approvers")
         if set(role.keys) & set(roles.deployer.keys):
             raise UsageError(
-                "the controller's key signs without anybody's asking, and is no operator's",
+                "the controller key signs automatically, so it cannot be an operator's key",
                 "gitmesh trust approvers --merge",
             )
         signs = roles.root if roots_stay else _no_one_alone(roles, role)
         return with_roles(root, approver=role, root=signs)
 
     if merge and (added or removed or threshold or roots_stay):
-        raise UsageError("--merge stands alone: then the controller's key approves")
+        raise UsageError("--merge cannot be combined with --add, --remove, --threshold or --roots-stay")
     change_root(repo, keys, yes, form, edit, added=added)
 
 
 @trust.command(epilog="Example: gitmesh trust roots --add carol.pub --threshold 2 --key root.key")
-@click.option("--add", "added", multiple=True, type=KEY_FILE, help="The file of a public key.")
-@click.option("--remove", "removed", multiple=True, metavar="KEY", help="A key's file, line or fingerprint.")
-@click.option("--threshold", type=click.IntRange(1), help="How many of them have to sign.")
+@click.option("--add", "added", multiple=True, type=KEY_FILE, help="Add the public key in this file.")
+@click.option(
+    "--remove",
+    "removed",
+    multiple=True,
+    metavar="KEY",
+    help="Remove a key, given as a file, public key or fingerprint.",
+)
+@click.option("--threshold", type=click.IntRange(1), help="The number of signatures required.")
 @signing_options
 def roots(
     added: tuple[Path, ...],
@@ -168,7 +183,7 @@ def roots(
     repo: Path | None,
     form: str,
 ) -> None:
-    """Change whose keys sign roots, and how many of them have to."""
+    """Change the root keys or their signature threshold."""
 
     def edit(root: Root) -> Root:
         before = root.roles.root
@@ -182,14 +197,18 @@ def roots(
 @click.option("--set", "public", required=True, metavar="KEY", help="The controller's new public key.")
 @signing_options
 def deployer(public: str, keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str) -> None:
-    """Put another controller's key in the place of one that is lost or stolen; `gitmesh trust key` makes it.
+    """Replace a lost or stolen controller key.
 
-    Where a merge approves, the new key approves as well.
+    Generate the new key with `gitmesh trust key`. If the mesh uses approval by merge, the new key also signs
+    approvals.
     """
     try:
         raw_sign(public)
     except InvalidKeyError as wrong:
-        message = f"--set: {wrong.message}; `gitmesh trust key` prints the controller's, or makes it"
+        message = (
+            f"--set: {wrong.message}\n"
+            "  `gitmesh trust key` prints the controller's public key, and generates the key if needed"
+        )
         raise UsageError(message, "sudo gitmesh trust key /etc/gitmesh/controller/deploy.key") from None
 
     def edit(root: Root) -> Root:
@@ -204,8 +223,11 @@ def deployer(public: str, keys: tuple[Path, ...], yes: bool, repo: Path | None, 
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 @format_option
 def make_key(file: Path, form: str) -> None:
-    """Make a controller's key, or a root's, in the new FILE on the machine where it is used, and print its
-    public half. Where FILE is there it makes none, says so, and prints the half of the key that it holds."""
+    """Generate a controller key or a root key.
+
+    Writes the private key to FILE and prints the public key. Run it on the machine that will use the key. If
+    FILE already exists, reports that and prints its public key instead.
+    """
     with report_errors_as(form):
         there = file.exists()
         found = read_key(file, SigningKey) if there else SigningKey.generate()
@@ -213,27 +235,30 @@ def make_key(file: Path, form: str) -> None:
             make_private(file.absolute().parent)
             write_key(file, found)
         if there and form == "text":
-            click.echo(f"{file} is there already: no key was made, and this is the one it holds", err=True)
+            click.echo(f"{file} already exists, so no key was generated; its public key is:", err=True)
         document = json.dumps({"v": 1, "key": found.public_text, "made": not there})
         click.echo(document if form == "json" else found.public_text)
 
 
 @trust.command(epilog="Example: gitmesh trust vault --node sparta --public vault.json --key root.key")
-@click.option("--node", required=True, shell_complete=completers.nodes, help="The node that it runs on.")
+@click.option(
+    "--node", required=True, shell_complete=completers.nodes, help="The node that runs the new vault."
+)
 @click.option(
     "--public",
     "keys_file",
     required=True,
     type=click.Path(path_type=Path, dir_okay=False, allow_dash=True, exists=True),
-    help="What `gitmesh vault keys --format json` printed there; - for standard input.",
+    help="A file with that node's `gitmesh vault keys --format json` output, or - for standard input.",
 )
 @signing_options
 def vault(
     node: str, keys_file: Path, keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str
 ) -> None:
-    """Let another vault take the place of one that is lost, stolen or moved: it begins a new epoch.
+    """Replace the keys of a lost, stolen or moved vault.
 
-    New values that were asked for since the old one's node was revoked are asked for once more.
+    The new vault starts a new epoch. Rotations requested since the old vault's node was revoked are requested
+    again.
     """
 
     def edit(root: Root) -> Root:
@@ -251,8 +276,8 @@ def vault(
 
 
 @trust.command(epilog="Example: gitmesh trust recovery --add age1… --remove age1… --key root.key")
-@click.option("--add", "added", multiple=True, metavar="RECIPIENT", help="An age recipient, age1….")
-@click.option("--remove", "removed", multiple=True, metavar="RECIPIENT", help="One that no longer can read.")
+@click.option("--add", "added", multiple=True, metavar="RECIPIENT", help="Add an age recipient (age1…).")
+@click.option("--remove", "removed", multiple=True, metavar="RECIPIENT", help="Remove an age recipient.")
 @signing_options
 def recovery(
     added: tuple[str, ...],
@@ -262,9 +287,10 @@ def recovery(
     repo: Path | None,
     form: str,
 ) -> None:
-    """Change who can read the vault's store beside the vault.
+    """Add or remove recovery keys.
 
-    Where one is removed, the command that gives all that it could read another value is printed.
+    Recovery keys can decrypt the vault's store. If you remove one, the output includes the command that
+    rotates every secret that the key could read.
     """
     check_public(*added, *removed)
     for each in added:
@@ -275,10 +301,12 @@ def recovery(
         before = root.recovery.age
         for each in removed:
             if each not in before:
-                raise UsageError(f"{each} is no recovery recipient", "gitmesh trust show")
+                raise UsageError(f"{each} is not a recovery key", "gitmesh trust show")
         after = tuple(dict.fromkeys(each for each in (*before, *added) if each not in removed))
         if not after:
-            raise UsageError("no recovery key would be left, and a lost vault would be lost for good")
+            raise UsageError(
+                "cannot remove the last recovery key, because a lost vault could never be recovered"
+            )
         return replace(root, recovery=replace(root.recovery, age=after))
 
     with report_errors_as(form):
@@ -291,9 +319,10 @@ def recovery(
 @click.argument("release")
 @signing_options
 def client(release: str, keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str) -> None:
-    """Let only gitmesh RELEASE or a later one trust the mesh.
+    """Set the minimum gitmesh version for the mesh.
 
-    Nodes, vault and controller that are older take nothing new from then on, and say so: upgrade them first.
+    Upgrade the nodes, vault and controller first. Any that run a version older than RELEASE reject new
+    deployments and report the reason.
     """
     try:
         decode(Release, release, "RELEASE", strict=True)
@@ -314,21 +343,26 @@ def client(release: str, keys: tuple[Path, ...], yes: bool, repo: Path | None, f
 @trust.command(epilog="Example: gitmesh trust renew --key root.key")
 @signing_options
 def renew(keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str) -> None:
-    """Make the next root say the same as this one for another five years."""
+    """Renew the trust root for another five years."""
     change_root(repo, keys, yes, form, lambda root: root, renews=True)
 
 
 @trust.command(epilog="Example: gitmesh trust sign --key ~/.ssh/id_ed25519")
 @signing_options
 def sign(keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str) -> None:
-    """Add your signature to the root that waits in trust/next.root.json."""
+    """Sign the pending trust root.
+
+    Adds your signature to trust/next.root.json.
+    """
     with report_errors_as(form):
         if not keys:
-            raise UsageError("no --key to sign with", "gitmesh trust sign --key ~/.ssh/id_ed25519")
+            raise UsageError("--key is required to sign", "gitmesh trust sign --key ~/.ssh/id_ed25519")
         checkout = open_mesh(repo)
         chain = load_root_chain(checkout)
         if chain.waits is None:
-            raise CommandError("no root waits to be signed in this clone", "git pull && gitmesh trust show")
+            raise CommandError(
+                "this clone has no pending trust root to sign", "git pull && gitmesh trust show"
+            )
         sign_and_write(checkout, chain, chain.waits, keys, yes, form)
 
 
@@ -357,7 +391,8 @@ def _changed(
     if len(keys) < threshold:
         # Fewer who have to sign would be another mesh than was asked for.
         raise UsageError(
-            f"{threshold} of {len(keys)} keys can never sign: let more people join first",
+            f"the threshold ({threshold}) exceeds the number of keys ({len(keys)})\n"
+            "  add more operators first",
             "gitmesh trust join NAME FILE",
         )
     return Role(tuple(keys), threshold)
@@ -381,8 +416,8 @@ def _to_hand_anew(checkout: Checkout) -> tuple[str, ...]:
     which = names[0] if len(names) == 1 else "NAME"
     of = f" ({', '.join(names[:_NAMED])}{' …' * (len(names) > _NAMED)})" if len(names) > 1 else ""
     return (
-        "the new vault has what was handed over as far as the old one took it; what something else comes to "
-        f"read, hand over anew once this is deployed: gitmesh hand {which}{of}",
+        "the new vault has only the handed secrets that the old vault imported; if another service needs "
+        f"one, supply it again after this is deployed: gitmesh hand {which}{of}",
     )
 
 
@@ -396,7 +431,7 @@ def _vault_role(path: Path, node: str, epoch: int) -> VaultRole:
         raw_sign(role.sign)
         raw_seal(role.seal)
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError, InvalidKeyError):
-        raise UsageError(f"{path}: not what `gitmesh vault keys --format json` prints") from None
+        raise UsageError(f"{path} is not the output of `gitmesh vault keys --format json`") from None
     if not is_age_recipient(role.age):
-        raise UsageError(f"{path}: `age` is no age recipient")
+        raise UsageError(f"{path}: `age` is not a valid age recipient")
     return role

@@ -42,17 +42,20 @@ _AGE = "age1"
 def join(
     name: str, given: tuple[str, ...], keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str
 ) -> None:
-    """Let NAME sign with an SSH key, a public KEY's file or line: roots, and approvals where operators do.
-    With an age recipient, age1…, NAME can read the vault's store should the vault be lost.
+    """Add an operator or replace an operator's keys.
 
-    The keys take the place of those of that kind that NAME had. trust/NAME.pub says whose they are.
+    An SSH public KEY, given as a file or as text, lets NAME sign trust roots, and also approvals if the mesh
+    requires operator approval. An age recipient (age1…) lets NAME decrypt the vault's store for recovery.
 
-    Where nobody said yet whose a KEY of the root is, this does, and replaces none; its fingerprint is enough.
+    New keys replace NAME's previous keys of the same kind. Ownership is recorded in trust/NAME.pub.
+
+    If KEY is already in the trust root without an owner, records NAME as its owner and replaces no key. In
+    that case, KEY can be a fingerprint.
     """
     with report_errors_as(form):
         path = people_file(name)
         if not path:
-            raise UsageError(f"{name}: expected a name of a-z, 0-9 and `-`")
+            raise UsageError(f"{name}: a name may contain only a-z, 0-9 and `-`")
         checkout = open_mesh(repo)
         people = People.read(checkout.files)
         root = _root(checkout)
@@ -60,7 +63,9 @@ def join(
         new = [_key(each, nameless) for each in given]
         for key in new:
             if people.named(key) not in ("", name):
-                raise UsageError(f"{display_key(key)} is {people.named(key)}'s", "gitmesh trust show")
+                raise UsageError(
+                    f"{display_key(key)} already belongs to {people.named(key)}", "gitmesh trust show"
+                )
         known = people.keys.get(name, ())
         lines = "".join(f"{key} {name}\n" for key in dict.fromkeys(new) if key not in known)
         before = checkout.files.get(path, b"").decode("utf-8", "replace")
@@ -73,7 +78,10 @@ def join(
             if not known and people.keys and form == "text":
                 # A misspelt name would leave a stolen key in.
                 others = ", ".join(sorted(people.keys))
-                click.echo(f"{name} is new. To replace somebody's key instead, give their name: {others}")
+                click.echo(
+                    f"{name} is a new operator. To replace an existing operator's key, "
+                    f"use their name: {others}"
+                )
         old = _replaced(known, new)
         if root and form == "text" and (going := [key for key in old if key in keys_of(root)]):
             click.echo(f"this replaces {name}'s key {', '.join(map(display_key, going))}")
@@ -87,15 +95,22 @@ def join(
 
 @click.command(epilog="Example: gitmesh trust leave carol --key ~/.ssh/id_ed25519")
 @click.argument("name")
-@click.option("--threshold", type=click.IntRange(1), help="How many of those who stay have to sign.")
+@click.option(
+    "--threshold",
+    type=click.IntRange(1),
+    help="The number of signatures required from the remaining operators.",
+)
 @signing_options
 def leave(
     name: str, threshold: int | None, keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str
 ) -> None:
-    """Take all keys of NAME out of the root: NAME approves nothing more, signs no root, and reads no store.
+    """Remove an operator's keys from the trust root.
 
-    What was approved with one of them and now misses the threshold has to be signed again. The vault is asked
-    for new values of all that NAME was ever shown, in rotations.d/; what else there is to change is named.
+    NAME can no longer approve deployments, sign trust roots or decrypt the vault's store. Approvals that fall
+    below the threshold without NAME must be signed again.
+
+    Requests new values in rotations.d/ for every secret ever revealed to NAME, and lists anything that you
+    must change yourself.
     """
     with report_errors_as(form):
         checkout = open_mesh(repo)
@@ -104,14 +119,14 @@ def leave(
         _all_named(name, people.nameless(root) if root else ())
         if name not in people.keys:
             raise UsageError(
-                f"nobody is called `{name}`{did_you_mean(name, list(people.keys))}", "gitmesh trust show"
+                f"no operator is named `{name}`{did_you_mean(name, list(people.keys))}", "gitmesh trust show"
             )
         gone = people.keys[name]
         exposure = received_by_person(checkout, gone)
         exposure.at_once.clear()  # who leaves is no thief, whose sessions would have to end
         keys_gone = _signing(gone)
         left = [
-            f"{_where(checkout)}: take {name}'s account and keys away{keys_gone}",
+            f"{_where(checkout)}: remove {name}'s account and keys{keys_gone}",
             *manual_steps(exposure),
         ]
         left += _shared(root, people, name) if root else []
@@ -135,8 +150,8 @@ def _all_named(name: str, nameless: Sequence[str]) -> None:
     if nameless:
         names = ", ".join(map(display_key, nameless))
         raise UsageError(
-            f"nobody said whose these keys of the root are, and one that {name} had would stay in it: "
-            f"{names}; say so of each first",
+            f"these keys have no recorded owner and would stay trusted even if they belong to {name}: "
+            f"{names}\n  record the owner of each key first",
             f"gitmesh trust join NAME {display_key(nameless[0])}",
         )
 
@@ -144,7 +159,7 @@ def _all_named(name: str, nameless: Sequence[str]) -> None:
 def _shared(root: Root, people: People, name: str) -> list[str]:
     """What there is to do about keys that are nobody's own, as those of genesis: anybody may have a copy."""
     return [
-        f"if {name} has a copy of this {kind} key, which is nobody's: gitmesh trust {command} --remove {key}"
+        f"if {name} has a copy of this unowned {kind} key, run: gitmesh trust {command} --remove {key}"
         for kind, command, keys in (
             ("root", "roots", root.roles.root.keys),
             ("recovery", "recovery --add age1…", root.recovery.age),
@@ -163,9 +178,9 @@ def _replaced(known: Sequence[str], new: Sequence[str]) -> list[str]:
 def _in_git(checkout: Checkout, name: str, new: Sequence[str], old: Sequence[str]) -> list[str]:
     """What there is to do where people sign in to git, which no root says."""
     where = _where(checkout)
-    left = [f"{where}: let {name} read the repository, and merge into main{_signing(new)}"] if new else []
+    left = [f"{where}: allow {name} to read the repository and merge into main{_signing(new)}"] if new else []
     if _signing(old):
-        left.append(f"{where}: take the old key away, which still opens git{_signing(old)}")
+        left.append(f"{where}: remove the old key, which still has git access{_signing(old)}")
     return left
 
 
@@ -210,7 +225,7 @@ def _left(root: Root, name: str, gone: Sequence[str], threshold: int | None) -> 
     age = tuple(key for key in root.recovery.age if key not in gone)
     if not age and root.recovery.age:
         raise UsageError(
-            f"only {name} has a recovery key, and a lost vault would be lost for good",
+            f"only {name} has a recovery key, and without one a lost vault could never be recovered",
             "gitmesh trust join OTHER age1…",
         )
     role, approver = (_without(each, name, gone, threshold) for each in (roles.root, roles.approver))
@@ -222,10 +237,10 @@ def _without(role: Role, name: str, gone: Sequence[str], threshold: int | None) 
     if keys == role.keys:
         return role
     if not keys:
-        raise UsageError(f"nobody but {name} could sign", "gitmesh trust join OTHER FILE")
+        raise UsageError(f"{name} is the only operator who can sign", "gitmesh trust join OTHER FILE")
     needed = threshold or role.threshold
     if len(keys) < needed:
-        others = f"{needed} have to sign, and without {name} there are {len(keys)}"
+        others = f"{needed} signatures are required, but removing {name} leaves only {len(keys)} of the keys"
         raise UsageError(others, f"gitmesh trust leave {name} --threshold {len(keys)}")
     return Role(keys, needed)
 
@@ -236,20 +251,26 @@ def _key(text: str, nameless: Sequence[str]) -> str:
     check_public(text)
     text = text.strip("\u201c\u201d\u2018\u2019")  # the quotes of a chat or a mail are none to a shell
     if text in ("ssh-ed25519", "sk-ssh-ed25519@openssh.com"):
-        raise UsageError("a key's line is one argument: put it in straight quotes, or name its file")
+        raise UsageError(
+            "a public key must be a single argument\n  put it in straight quotes, or pass its file name"
+        )
     if text.startswith("SHA256:"):
         found = next((key for key in nameless if display_key(key) == text), None)
         if found is None:
-            raise UsageError(f"{text}: the root has no such key that is nobody's yet", "gitmesh trust show")
+            raise UsageError(
+                f"{text}: the trust root has no unowned key with this fingerprint", "gitmesh trust show"
+            )
         return found
     if text.startswith(_AGE):
         if is_age_recipient(text):
             return text
-        raise UsageError(f"{text}: no age recipient", "age-keygen -y FILE")
+        raise UsageError(f"{text} is not a valid age recipient", "age-keygen -y FILE")
     if not text.startswith(("ssh-", "sk-")):
         found = read_public_key(Path(text), only=True)
         if found.startswith("ed25519:"):
-            raise UsageError(f"{text}: a machine's key, and no person's", "gitmesh trust roots --add FILE")
+            raise UsageError(
+                f"{text} is a machine key, not an operator's SSH key", "gitmesh trust roots --add FILE"
+            )
         return found
     try:
         return str(SshKey.parse(text))

@@ -22,13 +22,14 @@ from gitmesh.core.model.mesh import Mesh
 @click.command(epilog="Example: gitmesh unassign gitea athens")
 @click.argument("module", callback=module_alone, shell_complete=completers.assigned_modules)
 @click.argument("node", shell_complete=completers.assigned_nodes)
-@click.option("--yes", is_flag=True, help="Ask nothing.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @repo_option
 @format_option
 def unassign(module: str, node: str, yes: bool, repo: Path | None, form: str) -> None:
-    """Remove MODULE from NODE. Its data stays on the node until it is purged.
+    """Remove a service from a node, keeping its data.
 
-    A terminal is asked first. What others still use is refused (exit code 3), naming them.
+    The data of MODULE stays on NODE until you delete it with `gitmesh purge`. In a terminal, asks for
+    confirmation first. If other services still use this service, lists them and exits with 3.
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo)
@@ -36,7 +37,8 @@ def unassign(module: str, node: str, yes: bool, repo: Path | None, form: str) ->
         if path not in checkout.files:
             assignment = known_assignment(checkout, f"{module}@{node}")
             raise CommandError(
-                f"{assignment.id} comes from {assignment.at.file}; edit that, or the node's labels"
+                f"{assignment.id} is defined by the spread {assignment.at.file}\n"
+                "  edit that file or the node's labels"
             )
         _refuse_consumers(checkout, f"{module}@{node}")
         if is_interactive() and form == "text" and not yes:
@@ -50,7 +52,7 @@ def _refuse_consumers(checkout: Checkout, id_: str) -> None:
     consumers = _consumers(checkout, id_)
     if consumers:
         lines = [f"  {each}.{name}    {_way_out(checkout.mesh, each, name)}" for each, name in consumers]
-        last = "nothing was written; give them another provider or unassign them first"
+        last = "nothing was written; give these consumers another provider or unassign them first"
         raise RefusedError("\n".join((f"{id_} is still used:", *lines, last)))
 
 
@@ -58,7 +60,7 @@ def _way_out(mesh: Mesh, consumer: str, name: str) -> str:
     """How a requirement gets another provider. Neither a secret nor one that names a seat can be pinned."""
     requirement = mesh.modules[mesh.assignments[consumer].module].requires.get(name)
     if requirement is not None and requirement.contract == "secret":
-        return "a secret of the vault, which can only move (docs/how-to/recover-vault.md)"
+        return "needs the vault, which can be moved but not removed (docs/how-to/recover-vault.md)"
     if requirement is not None and requirement.seat is not None:
         return f"give the seat `{requirement.seat}` to another assignment"
     return f"gitmesh pin {consumer} {name} PROVIDER"

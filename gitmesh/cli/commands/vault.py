@@ -45,16 +45,17 @@ from gitmesh.vault.store import ORPHANED, RECOVER, Store
 
 @click.group(epilog="Example: gitmesh vault status")
 def vault() -> None:
-    """The vault on this machine: its keys, where each secret stands, and how a lost one comes back."""
+    """Inspect or recover the vault on this machine."""
 
 
 @vault.command(epilog="Example: gitmesh vault keys --format json")
 @root_option
 @format_option
 def keys(root: Path, form: str) -> None:
-    """Make the keys of a vault on this machine, and print their public halves.
+    """Generate vault keys and print the public keys.
 
-    They count once a root names them. Run again, it makes no others: it prints those that are there.
+    The keys are stored on this machine, and take effect once the trust root lists them. If keys already
+    exist, prints their public keys instead.
     """
     try:
         vault_keys = make_keys(root)
@@ -63,7 +64,7 @@ def keys(root: Path, form: str) -> None:
     if form == "json":
         click.echo(json.dumps({"v": 1, "made": vault_keys.new, **_by_name(vault_keys)}))
         return
-    click.echo("made:" if vault_keys.new else "they were there already:")
+    click.echo("generated keys:" if vault_keys.new else "existing keys:")
     _show_keys(vault_keys)
 
 
@@ -82,19 +83,23 @@ def _show_keys(of: PublicHalves) -> None:
     "key_file",
     type=click.Path(path_type=Path, dir_okay=False),
     required=True,
-    help="The file of a recovery key.",
+    help="The recovery key file.",
 )
-@click.option("--mailbox", help="The URL of the mailbox; else the one that this node was enrolled with.")
+@click.option("--mailbox", help="The mailbox URL. Default: the mailbox that this node was enrolled with.")
 @repo_option
 @root_option
 @format_option
 def recover(key_file: Path, mailbox: str | None, repo: Path | None, root: Path, form: str) -> None:
-    """Bring the vault's store back from the mailbox, on a machine that has none or an older one.
+    """Restore the vault's store from the mailbox backup.
 
-    Every file is opened with the recovery key and encrypted to the keys of this machine's vault, which are
-    made where they are missing. The next pull takes it up, once a root names them, and says where it keeps
-    the store that was there before; a newer one stays. Which vault made the backup is checked against the
-    roots of the mesh: those of --repo, else those that an enrolled node finds.
+    Run this on a machine whose store is missing or older than the backup. A newer store is kept.
+
+    Decrypts each file with the recovery key and encrypts it to this machine's vault keys, which are generated
+    if needed. Once the trust root lists those keys, the next pull installs the restored store and reports
+    where it kept the previous one.
+
+    The backup's signature is verified against the trust roots in --repo. Without --repo, an enrolled node
+    fetches them from origin.
     """
     try:
         recovery = read_key(key_file, AgeKey).public_text
@@ -103,7 +108,8 @@ def recover(key_file: Path, mailbox: str | None, repo: Path | None, root: Path, 
         # nothing that another opens.
         if not any(recovery in each.root.recovery.age for each in all_roots(roots, trusted)):
             raise CommandError(
-                f"{key_file} holds {recovery}, which no recovery key of root {trusted.root.version} is",
+                f"the key in {key_file} ({recovery}) is not a recovery key of trust root "
+                f"{trusted.root.version}",
                 "gitmesh trust show",
             )
         files = _saved(root, url)
@@ -114,9 +120,9 @@ def recover(key_file: Path, mailbox: str | None, repo: Path | None, root: Path, 
         recipients = (vault_keys.age, *trusted.root.recovery.age)
         done = bring_back(files, mesh, signers, key_file, root / KEYS / "age", recipients, root)
     except FileNotFoundError as wrong:
-        raise UsageError(f"{wrong.filename} is not there") from None
+        raise UsageError(f"{wrong.filename} does not exist") from None
     except VerificationError as wrong:
-        raise CommandError(f"the backup does not count: {wrong.message}") from None
+        raise CommandError(f"the backup failed verification: {wrong.message}") from None
     except (SopsReadError, SopsEncryptError) as wrong:
         raise _not_opened(str(wrong), recovery, trusted.root) from None
     except OSError as wrong:
@@ -127,27 +133,30 @@ def recover(key_file: Path, mailbox: str | None, repo: Path | None, root: Path, 
         click.echo(json.dumps({**document, "keys": _by_name(vault_keys), "in-root": named}))
         return
     when = in_utc(done.issued)
-    click.echo(f"brought back backup {done.seq}, made {when}: {sum(done.secrets.values())} secrets")
+    click.echo(f"restored backup {done.seq}, created {when}: {sum(done.secrets.values())} secrets")
     whose = {ORPHANED: "orphaned data"}
     shown = (f"{whose.get(node, node)} ({count})" for node, count in sorted(done.secrets.items()))
     click.echo(f"  {', '.join(shown)}")
     if named:
         click.echo("next: gitmesh pull")
         return
-    click.echo("next: let the root name this vault, deploy that, and pull here:")
+    click.echo("next: add these vault keys to the trust root, deploy the change, and pull on this node:")
     _show_keys(vault_keys)
     click.echo("  gitmesh explain seat-break-glass")
-    click.echo(f"until then every secret of the mesh lies here; if this is to be no vault: {_removes(root)}")
+    click.echo(
+        "every secret of the mesh is now stored here; if this machine will not be the "
+        f"vault, run: {_removes(root)}"
+    )
 
 
 @vault.command(epilog="Example: gitmesh vault status --format json")
 @root_option
 @format_option
 def status(root: Path, form: str) -> None:
-    """Say when the store was saved, and of each secret its kind and version, for whom it is, its phase, what
-    it waits on, and to whom it is revealed.
+    """Show the state of each secret and the last backup.
 
-    It is read from what the vault's last run on this node left, and shows no value.
+    Lists each secret's kind, version, recipients and rotation phase, what it is waiting for, and to whom it
+    is revealed. The information comes from the vault's last run on this node. Secret values are never shown.
     """
     with report_errors_as(form):
         try:
@@ -171,18 +180,19 @@ def status(root: Path, form: str) -> None:
         click.echo(safe(f"{each.secret}  {each.kind}, {version}; for {readers}"))
         if each.waits:
             since = f", since {in_utc(each.since)}" if each.since else ""
-            click.echo(safe(f"  waits on: {each.waits}{since}"))
+            click.echo(safe(f"  waiting for: {each.waits}{since}"))
         if each.window:
             click.echo(
-                f"  one login, changed in place: a rotation leaves its reader without it {each.window}"
+                "  single login, changed in place: during a rotation, its consumer "
+                f"cannot sign in {each.window}"
             )
         if each.revealed:
-            done = f"once it was read: gitmesh reveal {each.secret} --done"
+            done = f"after reading it: gitmesh reveal {each.secret} --done"
             click.echo(safe(f"  revealed to {each.reveal}; {done}"))
         elif each.reveal is not None:
             click.echo(safe(f"  to be revealed to {each.reveal}"))
     if state.orphans:
-        click.echo(safe(f"kept for data that no assignment has: {', '.join(sorted(state.orphans))}"))
+        click.echo(safe(f"kept for orphaned data: {', '.join(sorted(state.orphans))}"))
 
 
 def _as_json(each: SecretStatus) -> dict[str, object]:
@@ -201,11 +211,11 @@ def _as_json(each: SecretStatus) -> dict[str, object]:
 
 def _standings(root: Path) -> tuple[tuple[SecretStatus, ...], VaultState]:
     if not root.is_dir():
-        raise CommandError(f"{root} is no folder", "give --root the folder that stands for the node's `/`")
+        raise CommandError(f"{root} is not a folder", "pass the node's root directory as --root")
     place, files = _place(root)
     if place is None:
         raise CommandError(
-            "no vault runs on this node: what is approved for it gives it no store", "gitmesh pull"
+            "no vault runs on this node: its approved declaration has no vault store", "gitmesh pull"
         )
     try:
         mine = read_slice(files.get("slice.json", b""))
@@ -216,7 +226,7 @@ def _standings(root: Path) -> tuple[tuple[SecretStatus, ...], VaultState]:
     if damaged := store.damaged():
         raise SopsReadError("; ".join(damaged.values()))
     if not kept and store.nodes():
-        raise SopsReadError("the vault's state is gone, or says nothing")
+        raise SopsReadError("the vault's state is missing or empty")
     state = VaultState.from_json(kept) if kept else VaultState()
     return secret_statuses(mine.secrets, state), state
 
@@ -247,17 +257,17 @@ def _keep_newer(root: Path, files: Mapping[str, bytes], mesh: str, signers: Coll
         return
     here, there = (f"{each.seq} of {in_utc(each.issued)}" for each in (mine, backup))
     raise CommandError(
-        f"the store in {place} stays: it is newer, saved last as backup {here}, and the mailbox has backup "
-        f"{there}. The next pull saves it there again",
+        f"the store in {place} was kept because it is newer (backup {here}) than the mailbox's copy (backup "
+        f"{there})\n  the next pull backs it up to the mailbox again",
         "sudo gitmesh pull",
     )
 
 
 def _not_opened(why: str, recovery: str, root: Root) -> CommandError:
-    message = f"the backup could not be opened: {why}"
+    message = f"the backup could not be decrypted: {why}"
     if recovery in root.recovery.age:
         return CommandError(message)
-    other = f"root {root.version} no longer names this recovery key: take one that it names"
+    other = f"trust root {root.version} no longer lists this recovery key\n  use a current recovery key"
     return CommandError(f"{message}; {other}", "gitmesh trust show")
 
 
@@ -270,9 +280,10 @@ def _say_whose(root: Path, trusted: Root) -> None:
     named = trusted.roles.vault.node
     if node != named:
         message = (
-            f"{node} is no vault: root {trusted.version} names {named}. Every secret of the mesh comes here"
+            f"warning: restoring every secret of the mesh to {node}, although trust root {trusted.version} "
+            f"names {named} as the vault's node"
         )
-        click.echo(f"{message}; to take them away again: {_removes(root)}", err=True)
+        click.echo(f"{message}\n  to remove the secrets again, run: {_removes(root)}", err=True)
 
 
 def _removes(root: Path) -> str:
@@ -293,7 +304,9 @@ def _roots(
     except NotEnrolledError as wrong:
         if repo is None:
             command = "gitmesh vault recover --key RECOVERY.age --repo CLONE"
-            raise CommandError(f"no --repo to read the mesh's roots from, and {wrong}", command) from None
+            raise CommandError(
+                f"--repo is required to read the trust roots, because {wrong}", command
+            ) from None
     else:
         mailbox = mailbox or installation.mailbox
         if repo is None:
@@ -301,7 +314,10 @@ def _roots(
     checkout = open_mesh(repo)
     url = mailbox or checkout.mesh.mailbox
     if not url:
-        raise UsageError("no --mailbox, and mesh.yaml names none", "gitmesh vault recover --mailbox URL …")
+        raise UsageError(
+            "mesh.yaml defines no mailbox, and --mailbox was not passed",
+            "gitmesh vault recover --mailbox URL …",
+        )
     return roots_of(checkout.files), newest_root(checkout.files), url
 
 
@@ -317,7 +333,8 @@ def _pinned(installation: Installation) -> tuple[Mapping[int, bytes], TrustedRoo
     before = installation.root / HOME / "trust/root.json"
     if before.exists() and (seen := open_root(before.read_bytes()).root.version) > trusted.root.version:
         raise CommandError(
-            f"origin has root {trusted.root.version}, and this node has trusted root {seen} before"
+            f"origin has trust root {trusted.root.version}, but this node has already "
+            f"accepted trust root {seen}"
         )
     return roots, trusted
 

@@ -19,10 +19,13 @@ from gitmesh.cli.workspace.options import credentials_option, format_option, rep
 @credentials_option
 @format_option
 def what_if(node: str, repo: Path | None, credentials: Path | None, form: str) -> None:
-    """Say what stops and what waits if NODE is lost, which data is only there, and how it comes back.
+    """Show the impact of losing a node.
 
-    It goes by what is deployed, which it fetches first, and asks no node. Where origin can't be reached, as
-    when it was on that machine, it goes by what this clone fetched last. It changes nothing.
+    Lists the services that would stop or wait if NODE were lost, the data stored only there, and the recovery
+    steps. Changes nothing and does not query the nodes.
+
+    Fetches the current deployment first. If origin is unreachable, for example because it was on the lost
+    node, uses the deployment that this clone last fetched.
     """
     from gitmesh.cli.nodes.mesh_status import fetch_published
     from gitmesh.report.uses import uses_of
@@ -32,9 +35,7 @@ def what_if(node: str, repo: Path | None, credentials: Path | None, form: str) -
         there = fetch_published(repo, credentials)
         declared = there.declarations()
         if node not in declared:
-            raise UsageError(
-                f"no node that is deployed is called `{node}`{did_you_mean(node, list(declared))}"
-            )
+            raise UsageError(f"no deployed node is named `{node}`{did_you_mean(node, list(declared))}")
     counts = [name for name in declared if there.is_active(name)]
     loss = loss_of(node, counts, there.record, uses_of(declared.values(), there.record))
     click.echo(json.dumps(as_json(loss)) + "\n" if form == "json" else render(loss), nl=False)
