@@ -2,7 +2,7 @@
 groups:
   - name: gitmesh
     rules:
-      # A dead machine's series end, and a rule that compares them would find nothing to fire for.
+      # A dead node stops exporting metrics, so this rule uses the samples of the past day.
       - alert: GitmeshNodeSilent
         expr: |
           time() - max_over_time(gitmesh_last_pull_timestamp_seconds[1d]) > 1200
@@ -16,7 +16,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.subject }}: {{ $labels.reason }}; see gitmesh status'
-      # Git is away for minutes now and then, and nothing that runs minds.
+      # Wait 30 minutes, because short outages of the git host do not affect running services.
       - alert: GitmeshTakesNoDeploys
         expr: |
           (gitmesh_last_pull_exit_code == 75 or gitmesh_last_pull_exit_code == 1 unless on (instance) gitmesh_failed)
@@ -24,4 +24,4 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} takes no deploys; see gitmesh doctor there'
+          summary: '{{ $labels.instance }} is not accepting deploys; run gitmesh doctor on that node'

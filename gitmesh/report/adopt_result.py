@@ -11,14 +11,14 @@ from gitmesh.report.safe import safe
 def adopt_lines(found: Mapping[str, Json]) -> Iterator[str]:
     """Of the modules that were drafted, the assignments, and the containers that are left alone."""
     for each in found["drafted"]:
-        yield safe(f"the module `{each['module']}` is drafted of {', '.join(each['containers'])}")
+        yield safe(f"drafted module `{each['module']}` from {', '.join(each['containers'])}")
         yield from _under("note: ", each["notes"])
         yield from _under("first: ", each["first"])
         yield from _under("left out: ", each["left_out"])
     for each in found["adoptions"]:
         id_, there = each["assignment"], ", ".join(map(_named, each["containers"]))
         if each["against"]:
-            yield f"not taken up as {id_}: {there}"
+            yield f"not adopted as {id_}: {there}"
             yield from _under("", each["against"])
             continue
         yield f"{id_} takes over {there}"
@@ -26,7 +26,10 @@ def adopt_lines(found: Mapping[str, Json]) -> Iterator[str]:
         yield from _under("first: ", each["first"])
         yield from _under("note: ", each["notes"])
         if each["changes"] is None:
-            yield "  what changes is shown once the mesh resolves: gitmesh check, then this again"
+            yield (
+                "  cannot show the changes until the mesh resolves: run `gitmesh check`, then repeat this "
+                "command"
+            )
         else:
             yield from _under("changes: ", each["changes"]) or ["  nothing changes"]
     for each in found["left_alone"]:

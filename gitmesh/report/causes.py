@@ -162,7 +162,7 @@ def _unreached(
     # It has just reported something, maybe that it is back, and they have not looked since.
     back = age < _NEXT_LOOK and all(age < (nodes[each].age or 0) for each in theirs)
     failed = any(each.severity.wrong for each in witnesses) and not back
-    message = f"can't be reached from {join_with_and(theirs)}: {parse_unreachable(first.message)}"
+    message = f"cannot be reached from {join_with_and(theirs)}: {parse_unreachable(first.message)}"
     return Condition(
         whom, first.reason, message, Severity.FAILED if failed else Severity.WAITING, first.since
     )
@@ -183,8 +183,8 @@ def silent_nodes(nodes: Sequence[NodeStatus], now: int) -> Iterator[tuple[str, C
         if now - node.age < since and not cut:
             late = any(each.severity.wrong for each in theirs) or node.age > SILENT
             message = (
-                f"has been silent since {short_time(now - node.age, now)}, "
-                f"and {join_with_and(others)} can't reach it"
+                f"has not reported since {short_time(now - node.age, now)}, and {join_with_and(others)} "
+                "cannot reach it"
             )
             severity = Severity.FAILED if late else Severity.WAITING
             yield node.node, Condition(node.node, Reason.NODE_SILENT, message, severity, since)
@@ -315,10 +315,10 @@ def _cause(root: Condition, follow: Sequence[Condition], serves: Iterable[Use]) 
     sites = [each.on for each in follow if each.reason in _UNREACHED and each.on and not _among(each, lacks)]
     sites = [each for each in sites if each not in named]
     effects = list(describe_losses(lacks))
-    effects += [f"{join_with_and(sites)} can't be reached"] * bool(sites)
-    effects += [f"{join_with_and(waiting)} {'waits' if len(set(waiting)) == 1 else 'wait'} for it"] * bool(
-        waiting
-    )
+    effects += [f"{join_with_and(sites)} cannot be reached"] * bool(sites)
+    effects += [
+        f"{join_with_and(waiting)} {'is' if len(set(waiting)) == 1 else 'are'} waiting for it"
+    ] * bool(waiting)
     effects += ["main is not deployed"] * any(each.reason is Reason.AWAITS_DEPLOY for each in follow)
     affects = dict.fromkeys((*(each.consumer for each in lacks), *sites, *waiting))
     return Cause(root, tuple(follow), tuple(effects), tuple(affects))

@@ -28,7 +28,7 @@ class Expiry(Struct, frozen=True):
         return tuple(each for each in self.stages if self.at - each <= now)
 
     def __str__(self) -> str:
-        since = f", which nobody has renewed since {day_of(self.renewed)}," if self.renewed else ""
+        since = f", last renewed on {day_of(self.renewed)}," if self.renewed else ""
         return f"{self.what}{since} expires on {day_of(self.at)}: {self.command}"
 
 

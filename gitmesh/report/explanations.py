@@ -21,11 +21,11 @@ def as_text(rows: Sequence[Explanation], refusals: Iterable[Refusal], record: st
 def _block(row: Explanation) -> Iterator[str]:
     yield f"{row.id}: {row.contract}"
     if not row.used:
-        yield "  not used: the assignment neither uses, pins nor places it"
+        yield "  not used: the assignment does not list it under `uses`, `pins` or `place`"
     elif row.by is None:
-        yield "  not answered"
+        yield "  not satisfied"
     else:
-        yield f"  answered by {row.by} ({row.rule})"
+        yield f"  satisfied by {row.by} ({row.rule})"
     if row.recorded is not None:
         yield f"  recorded: {row.recorded}"
     for other, why in row.others.items():
@@ -36,7 +36,7 @@ def _block(row: Explanation) -> Iterator[str]:
 
 def _value(part: FieldExplanation) -> str:
     if part.hole is not None:
-        return f"<{part.hole}: filled on the node; waits on {part.waits_on} until it is there>"
+        return f"<{part.hole}: filled in on the node once {part.waits_on} provides it>"
     return part.value if isinstance(part.value, str) else json.dumps(part.value)
 
 

@@ -33,12 +33,12 @@ def _of_lists(report: Report, vault: str) -> Iterator[Condition]:
     for failed in report.failed:
         subject, _, requirement = failed.subject.partition(".")
         if subject == "vault" and vault.endswith(f"@{report.node}"):
-            yield Condition(vault, Reason.VAULT_FAILED, f"makes and seals no secrets: {failed.message}")
+            yield Condition(vault, Reason.VAULT_FAILED, f"cannot generate or seal secrets: {failed.message}")
         elif "@" not in subject:
             yield pull_failure(report.node, subject, failed.message)
         elif requirement:
             yield Condition(
-                subject, Reason.PROVIDER_REFUSED, f"has trouble with {requirement}: {failed.message}"
+                subject, Reason.PROVIDER_REFUSED, f"has a problem with {requirement}: {failed.message}"
             )
         else:
             reason = Reason.ROLLED_BACK if subject in back else Reason.APPLY_FAILED
@@ -46,7 +46,7 @@ def _of_lists(report: Report, vault: str) -> Iterator[Condition]:
     for wait in report.waiting:
         one = waiting_condition(wait.assignment, wait.on, wait.requirement)
         if "@" not in wait.on and one.reason is Reason.AWAITS_PROVIDER:
-            one = Condition(wait.assignment, Reason.AWAITS_BACKEND, f"waits on {wait.on}")
+            one = Condition(wait.assignment, Reason.AWAITS_BACKEND, f"is waiting on {wait.on}")
         yield replace(one, since=wait.since or 0)
     for each in _stands(report, RunState.STARTING):
         yield Condition(each.assignment, Reason.STARTING, "is starting", since=each.since or 0)
@@ -95,9 +95,9 @@ def remarks_of(report: Report) -> Iterator[str]:
     drifted = _stands(report, RunState.DRIFTED)
     for each in drifted:
         when = "" if each.since is None else f" at {in_utc(each.since)}"
-        yield f"{each.assignment}: drifted, and repaired{when}: {each.why}"
+        yield f"{each.assignment}: drift repaired{when}: {each.why}"
     reasons = " ".join(each.why or "" for each in drifted)
-    yield from (f"drifted, and repaired: {each}" for each in report.drift if each not in reasons)
+    yield from (f"drift repaired: {each}" for each in report.drift if each not in reasons)
 
 
 def _whose(failed: ApplyFailure, assignments: Collection[str], vault: str) -> str:

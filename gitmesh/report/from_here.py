@@ -31,7 +31,7 @@ def hint_with_ssh(hint: Hint, ssh: Ssh | None) -> str:
     if not hint.node or ssh is None or not (there := ssh(hint.node)).startswith("ssh "):
         return str(hint)
     if hint.needs_key_file:
-        return f"{hint}, with that file; to get there: {there}"
+        return f"{hint}, after copying the key file there; to connect: {there}"
     return str(Hint(f"{there} {shlex.quote(hint.command)}", remark=hint.remark))
 
 
@@ -63,7 +63,7 @@ def _pack(source: str) -> str:
     """The reader's shell may have no pipefail, so the stream tells whether it is whole: gzip refuses one that
     was cut off, which tar alone would take between two files, and one with a word after its end. The copy of
     mere folders, as of a disk that is not mounted, would put a good one aside."""
-    folder, says = shlex.quote(source), 'echo "not done: nothing lies at the source" >&2'
+    folder, says = shlex.quote(source), 'echo "not done: the source has no files" >&2'
     has_any = f"find {folder} ! -type d -print -quit | grep -q . || ! {says}"
     return f"({has_any}) && tar -czS {_KEEPING} -C {folder} . || echo failed"
 

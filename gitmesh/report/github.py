@@ -10,8 +10,8 @@ from gitmesh.report.locations import LocatedRefusal, locate_refusals, plain_text
 MOST = 10
 """How many annotations of one level the runner keeps of a step; what comes after is dropped silently."""
 _THE_REST = {
-    "error": "refusals, which the job's summary and `gitmesh check` show",
-    "warning": "warnings, which `gitmesh catalogue lint` shows",
+    "error": "refusals; see the job summary or run `gitmesh check`",
+    "warning": "warnings; run `gitmesh catalogue lint` to see them",
 }
 
 

@@ -30,7 +30,7 @@ def render(refusals: Iterable[Refusal], files: Mapping[str, bytes]) -> str:
     codes = dict.fromkeys(each.code.value for each in refusals)
     more = ", ".join(f"`gitmesh explain {code}`" for code in codes)
     heading = summary(locate_refusals(refusals, files))
-    rest = f"{left} more, which `gitmesh check` shows\n\n" if left else ""
+    rest = f"{left} more; run `gitmesh check` to see them\n\n" if left else ""
     return f"**gitmesh:** {heading}\n\n{fence}text\n{body}\n{fence}\n\n{rest}More: {more}\n"
 
 

@@ -80,8 +80,8 @@ def message(mesh: str, news: DueNotices) -> dict[str, Json]:
     """What a webhook is sent: `text` for a chat, and the same for programs."""
     lines = [
         *(each.text for each in news.new.values()),
-        *(f"still, since {in_utc(each.since)}: {each.text}" for each in news.again.values()),
-        *(f"over: {each.text}" for each in news.over.values()),
+        *(f"ongoing since {in_utc(each.since)}: {each.text}" for each in news.again.values()),
+        *(f"resolved: {each.text}" for each in news.over.values()),
     ]
     lines = list(dict.fromkeys(lines))  # all that is told of one thing that expires says the same
     more = [f"and {len(lines) - _MOST} more: gitmesh status"] if len(lines) > _MOST else []

@@ -45,14 +45,12 @@ _HELPS: Mapping[Reason, Sequence[Hint]] = {
     Reason.TUNNEL_SILENT: (Hint("wg show gitmesh", "{node}"),),
     Reason.ADDRESS_MISSING: (Hint("ip -brief address", "{node}", as_root=False),),
     Reason.AWAITS_JOB: (_LOGS,),
-    Reason.IMAGE_UNAVAILABLE: (
-        Hint("gitmesh image pin {module}", remark="if it is the digest that is wrong"),
-    ),
+    Reason.IMAGE_UNAVAILABLE: (Hint("gitmesh image pin {module}", remark="if the digest is wrong"),),
     Reason.PORT_TAKEN: (Hint("ss -tulpn", "{node}"),),
     Reason.VALUE_WITHHELD: (Hint("gitmesh explain {subject}"),),
     Reason.ROLLED_BACK: (
         _LOGS,
-        Hint("gitmesh pull --retry", "{node}", remark="unless a commit has to mend it"),
+        Hint("gitmesh pull --retry", "{node}", remark="if the fix does not need a new commit"),
     ),
     Reason.APPLY_FAILED: (_DOCTOR,),
     Reason.START_FAILED: (_LOGS, Hint("gitmesh show {subject}")),
@@ -70,21 +68,23 @@ _HELPS: Mapping[Reason, Sequence[Hint]] = {
     Reason.AWAITS_PROVIDER: (_VAULT,),
     Reason.AWAITS_VAULT: (_VAULT,),
     Reason.AWAITS_PULL: (_DOCTOR,),
-    Reason.AWAITS_DEPLOY: (Hint("sudo gitmesh deploy", remark="on the controller; it says what stops it"),),
+    Reason.AWAITS_DEPLOY: (
+        Hint("sudo gitmesh deploy", remark="on the controller, to see why the deploy is blocked"),
+    ),
     Reason.AWAITS_APPROVAL: (Hint("gitmesh approve"),),
 }
 """What to type. The other reasons have that in their own words, or need nothing."""
 _MISSING = {
-    Reason.AWAITS_TAKE_OVER: "nobody has run that command on its node",
-    Reason.AWAITS_IMAGE: "the way to its registry is slow, or hangs",
-    Reason.AWAITS_JOB: "it has much to do, or hangs; it is ended after its `within`",
-    Reason.AWAITS_BACKEND: "no server serves there",
-    Reason.AWAITS_CERTIFICATE: "no authority has issued it; the name has to lead to ports 80 and 443 here",
-    Reason.AWAITS_PROVIDER: "the provider has not confirmed it, or the vault has not passed that on",
-    Reason.AWAITS_VAULT: "the vault has not sealed it to this node",
-    Reason.AWAITS_PULL: "it is off, its timer does not run, or it can't reach git",
+    Reason.AWAITS_TAKE_OVER: "the command has not been run on the node",
+    Reason.AWAITS_IMAGE: "the connection to the registry is slow or stalled",
+    Reason.AWAITS_JOB: "the job is slow or stuck, and will be stopped at its `within` timeout",
+    Reason.AWAITS_BACKEND: "the server is not responding",
+    Reason.AWAITS_CERTIFICATE: "not issued yet; the host name must reach ports 80 and 443 of this node",
+    Reason.AWAITS_PROVIDER: "the provider has not confirmed, or the vault has not relayed the confirmation",
+    Reason.AWAITS_VAULT: "the vault has not sealed the secret for this node",
+    Reason.AWAITS_PULL: "the node is off, its timer is not running, or it cannot reach the git host",
     Reason.AWAITS_APPROVAL: "signatures have been missing for days",
-    Reason.AWAITS_DEPLOY: "the controller has not run, has failed, or holds it back",
+    Reason.AWAITS_DEPLOY: "the controller has not run, has failed, or is holding the deploy back",
 }
 """What an overdue wait lacks."""
 _AWAITS_SECRET = (Reason.AWAITS_PROVIDER, Reason.AWAITS_VAULT)
@@ -164,7 +164,7 @@ class Overview(Struct, frozen=True):
             parts.append(f"paused: {join_with_and(paused)}")
         if waiting:
             parts = [*(parts or ["nothing is wrong"]), f"waiting for {join_with_and(waiting)}"]
-        return "; ".join(parts) or "all is well"
+        return "; ".join(parts) or "all services are healthy"
 
 
 def _only(node: NodeStatus, names: Collection[str]) -> NodeStatus:
@@ -204,7 +204,7 @@ def commands(condition: Condition, status: MeshStatus) -> list[Hint]:
     ):
         return [Hint(f"{RECOVER_VAULT} --key RECOVERY.age", names["vault"], needs_key_file=True)]
     if condition.reason is Reason.AWAITS_DEPLOY and status.controller:
-        return [Hint("gitmesh deploy", node_of(status.controller), remark="where it says what stops it")]
+        return [Hint("gitmesh deploy", node_of(status.controller), remark="to see why the deploy is blocked")]
     if condition.reason is Reason.PROVIDER_REFUSED and is_data_lost(condition.message):
         # Its data is gone, of which no log tells more. Not every kind of server has a command for a dump.
         restore = find_restore_command(condition.message, subject)
@@ -302,9 +302,9 @@ def _change(overview: Overview) -> str:
     status = overview.status
     nodes, taken, running = progress(overview)
     return (
-        f"deploy {status.seq} of commit {status.commit[:12]}: "
-        f"approved {short_time(status.approved, status.now)}, "
-        f"taken by {_among(taken, nodes)}, running on {_among(running, nodes)}"
+        f"deploy {status.seq} of commit {status.commit[:12]}: approved "
+        f"{short_time(status.approved, status.now)}, accepted by {_among(taken, nodes)}, running on "
+        f"{_among(running, nodes)}"
     )
 
 
@@ -328,7 +328,7 @@ def _well(overview: Overview) -> list[str]:
     names = [
         ids[0] if len(ids) == 1 else f"{name} on {len(ids)} nodes" for name, ids in sorted(modules.items())
     ]
-    return [f"well: {join_with_and(names, 12)}"] if names else []
+    return [f"healthy: {join_with_and(names, 12)}"] if names else []
 
 
 def as_json(overview: Overview) -> Json:

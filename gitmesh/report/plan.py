@@ -30,14 +30,16 @@ def outline(plan: MeshPlan) -> tuple[OutlineItem, ...]:
     found += _section("secrets", (OutlineItem(_secret(each)) for each in plan.secrets))
     found += _section("data", (OutlineItem(_step(each)) for each in plan.kept))
     found += _section("values", (OutlineItem(_changed(each)) for each in plan.values))
-    found += _section("held back until it has worked on the first nodes", map(OutlineItem, plan.held))
+    found += _section("held back until the rollout succeeds on the first nodes", map(OutlineItem, plan.held))
     found += _section("because of", _causes(plan))
     moved = {old: new for old, new in plan.moved.items() if renamed_id(old, plan.renamed) != new}
     found += _section("moved", (OutlineItem(f"{old} to {new}") for old, new in moved.items()))
     found += _section("dropped from the record", (OutlineItem(each) for each in plan.dropped))
     if not found:
         return _NO_CHANGES
-    found += _section("if nothing merges before", (OutlineItem(each) for each in plan.tentative))
+    found += _section(
+        "tentative, if no other change is merged first", (OutlineItem(each) for each in plan.tentative)
+    )
     return tuple(found)
 
 
@@ -59,13 +61,17 @@ def _step(step: Step) -> str:
 
 
 def _changed(value: ValueChange) -> str:
-    major = " (another MAJOR version)" if value.major else ""
+    major = " (MAJOR version change)" if value.major else ""
     same = (
-        f"; the SAME digest, and so the same image: gitmesh image pin {value.module}"
+        f"; the SAME digest, so the image does not change: gitmesh image pin {value.module}"
         if value.same_digest
         else ""
     )
-    earlier = "; an EARLIER version, which may not read the later one's data" if value.downgrade else ""
+    earlier = (
+        "; an EARLIER version, which may be unable to read the newer version's data"
+        if value.downgrade
+        else ""
+    )
     return f"{value.subject}: {value.old} to {value.new}{major}{same}{earlier}"
 
 
@@ -83,7 +89,7 @@ def _secret(secret: SecretPlan) -> str:
 def _causes(plan: MeshPlan) -> Iterator[OutlineItem]:
     changed = plan.changed
     for cause in plan.causes:
-        count = f"touches {pluralize(len(cause.touches), 'assignment')}"
+        count = f"affects {pluralize(len(cause.touches), 'assignment')}"
         below = (
             OutlineItem(
                 f"{each.assignment} {each.why}{'' if each.assignment in changed else ': nothing changes'}"
@@ -122,11 +128,11 @@ def as_summary(plan: MeshPlan) -> str:
 
 _USUAL = (Verb.MAKE_SECRET, Verb.PULL_IMAGE, Verb.ADD_JOB, Verb.WAIT)
 _IN_WORDS = {
-    Verb.MAKE_DIRECTORY: "keeps data in {why}",
+    Verb.MAKE_DIRECTORY: "stores data in {why}",
     Verb.OPEN_PORT: "opens port {} ({why})",
     Verb.START: "starts {}",
     Verb.SERVE: "serves {}",
-    Verb.ENSURE_LOGIN: "makes a login for {}",
+    Verb.ENSURE_LOGIN: "creates a login for {}",
 }
 
 
@@ -176,7 +182,7 @@ def as_markdown(plan: MeshPlan, record: str) -> str:
     kept = text
     if len(text) > LONGEST:
         kept = text[: text.rindex("\n", 0, LONGEST) + 1]
-        kept += f"and {text.count(chr(10)) - kept.count(chr(10))} lines more: run gitmesh plan\n"
+        kept += f"and {text.count(chr(10)) - kept.count(chr(10))} more lines: run gitmesh plan\n"
     fence = fence_for(kept)
     lines = list(_weighty(plan))
     lines[_MOST_ABOVE:] = [f"and {len(lines) - _MOST_ABOVE} more"] if lines[_MOST_ABOVE:] else []
@@ -190,13 +196,13 @@ def _weighty(plan: MeshPlan) -> Iterator[str]:
     new -= set(plan.moved.values())
     for each in (each for planned in plan.nodes.values() for each in planned):
         for step in (step for step in each.steps if step.verb is Verb.BEGIN_EMPTY):
-            yield f"begins EMPTY: {_short(f'{each.assignment} {step.subject} ({step.why[0]})')}"
+            yield f"starts EMPTY: {_short(f'{each.assignment} {step.subject} ({step.why[0]})')}"
     for step in plan.kept:
         if step.verb is Verb.BEGIN_EMPTY and assignment_of(step.subject) not in new:
-            yield f"begins EMPTY: {_short(_step(step).partition(' ')[2])}"
+            yield f"starts EMPTY: {_short(_step(step).partition(' ')[2])}"
         elif step.verb is Verb.PURGE_DATA:
-            yield f"PURGED for good: {_short(step.subject)}"
-    yield from (f"another MAJOR version: {_short(each.subject)}" for each in plan.values if each.major)
+            yield f"PURGED permanently: {_short(step.subject)}"
+    yield from (f"MAJOR version change: {_short(each.subject)}" for each in plan.values if each.major)
     yield from (f"an EARLIER version: {_short(each.subject)}" for each in plan.values if each.downgrade)
 
 

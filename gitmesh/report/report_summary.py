@@ -75,9 +75,9 @@ def read_report(
         standing = [paused(node.node, pause), *_stranded(report, assignments, record)]
         return replace(_all(node, PAUSED), paused=describe_pause(pause), conditions=standing)
     if now - report.issued > SILENT:
-        message = f"has been silent since {short_time(report.issued, now)}"
+        message = f"has not reported since {short_time(report.issued, now)}"
         silent = Condition(node.node, Reason.NODE_SILENT, message, Severity.FAILED, report.issued)
-        text = report.stale or f"its node has said nothing since {in_utc(report.issued)}"
+        text = report.stale or f"its node has not reported since {in_utc(report.issued)}"
         return replace(_all(node, STALE, text), conditions=[silent])
     return _all(node, STALE, report.stale) if report.stale else node
 
@@ -95,7 +95,7 @@ def _stranded(report: Report, assignments: Collection[str], record: Record) -> I
                 if is_local
                 else f"gitmesh node resume {report.node}"
             )
-            message = f"was moved to a paused node, and does not start there: revert that, or run {resume}"
+            message = f"cannot start because it was moved to a paused node; revert the move, or run {resume}"
             yield Condition(id_, Reason.AWAITS_PULL, message, Severity.FAILED)
 
 
@@ -127,7 +127,7 @@ def _believed(
         elif each.severity is Severity.FAILED and runs:
             # Of what could not be taken away, or is nothing of its own: a node blames nobody else. One
             # that is behind may speak of what the deploy has removed.
-            message = f"says that {each.subject} {each.message}"
+            message = f"reports that {each.subject} {each.message}"
             yield Condition(node, Reason.PULL_FAILED, message, each.severity, each.since)
 
 
@@ -180,7 +180,7 @@ def _remarks(report: Report, record: Record, now: int) -> Iterator[str]:
     """What is to be known of a node, each beginning with its assignment where it has one."""
     yield from map(with_purge_command, remarks_of(report))
     if report.issued > now + _APART:
-        yield f"it reported at {in_utc(report.issued)} by its clock, which is wrong, or the one here is"
+        yield f"the report is dated {in_utc(report.issued)}, so the node's clock or the local clock is wrong"
     yield from _orphans(report, record)
 
 
@@ -199,7 +199,7 @@ def _orphans(report: Report, record: Record) -> Iterator[str]:
         if each.kind == "directory" and each.as_ in writes
         else f"kept: {id_}, {describe_orphan(each)}, {warning}"
         if (warning := purge_warning(record, each))
-        else f"kept: {id_}, {describe_orphan(each)}, may be the only copy: {now_at} lacks its data"
+        else f"kept: {id_}, {describe_orphan(each)}, may be the only copy: {now_at} is missing its data"
         if (now_at := moved_to(record, each)) in lacking
         else f"orphaned: {id_}, {describe_orphan(each)}, was {each.assignment}'s {each.requirement}"
         for id_, each in orphans.items()
@@ -210,7 +210,7 @@ def _orphans(report: Report, record: Record) -> Iterator[str]:
     origins = (origin for each in record.assignments.values() for origin in each.moving.values())
     in_use += [each.location for each in origins if each.node == report.node]
     yield from [
-        f"kept, and nobody's: {each}"
+        f"kept, but not used by any assignment: {each}"
         for each in report.orphans
         if each not in listed and not holds_any(each, in_use)
     ]

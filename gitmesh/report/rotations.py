@@ -50,7 +50,7 @@ def _why(node: NodeStatus | None, secret: str, now: int) -> str:
     if node is None or node.age is None:
         return "it has not reported" if node is None else node.note or "it has not reported"
     if node.silent:
-        return f"silent since {in_utc(now - node.age)}"
+        return f"no report since {in_utc(now - node.age)}"
     # The command that copies a database names its requirement, which is called as the login is.
     reasons = (why for texts in node.why.values() for why in texts if secret in GUARDED.sub("", why))
     return next(reasons, "")

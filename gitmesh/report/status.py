@@ -106,7 +106,7 @@ class RotationProgress(Struct, frozen=True):
 
     def __str__(self) -> str:
         nodes = [f"{node} ({why})" if why else node for node, why in self.waits_on.items()]
-        return f"{self.phase}, waits on {', '.join(nodes) or 'the vault'} {ASKED[self.phase]}"
+        return f"{self.phase} phase, waiting for {', '.join(nodes) or 'the vault'} {ASKED[self.phase]}"
 
     @property
     def ways(self) -> Sequence[Hint]:
@@ -114,13 +114,14 @@ class RotationProgress(Struct, frozen=True):
         if self.exposed and not self.leaves:
             return []
         without = Hint(
-            f"gitmesh rotate {self.secret} --emergency", remark="go on without machines that are silent"
+            f"gitmesh rotate {self.secret} --emergency",
+            remark="continue without the nodes that are not reporting",
         )
-        abandoned = Hint(f"gitmesh rotate {self.secret} --abandon", remark="give it up")
+        abandoned = Hint(f"gitmesh rotate {self.secret} --abandon", remark="cancel the rotation")
         if self.leaves:
             abandoned = Hint(
                 f"gitmesh pin {self.secret.replace('.', ' ')} {self.leaves}",
-                remark=f"stay with {self.leaves}",
+                remark=f"keep using {self.leaves}",
             )
         return [
             *([without] if self.silent and not self.leaves else []),
@@ -169,19 +170,27 @@ class MeshStatus(Struct, frozen=True):
         """Why this machine's clock may be wrong: it is before what was signed, or long after all that was
         signed by anybody, and something has expired by it."""
         heard = max([self.signed, *(self.now - each.age for each in self.nodes if each.age is not None)])
-        says = f"this machine's clock says {in_utc(self.now)}"
+        says = f"this machine's clock shows {in_utc(self.now)}"
         if self.now < self.signed - DAY:
-            ways = "set the clock; if it is right, the signer's was ahead, and the next change ends this"
-            return f"{says}, and the mesh signed something on {in_utc(self.signed)}: {ways}"
+            ways = (
+                "set the clock; if it is correct, the signer's clock was ahead, and the next change clears "
+                "this warning"
+            )
+            return f"{says}, but the mesh has a signature dated {in_utc(self.signed)}: {ways}"
         if self.signed and self.stale and self.now > heard + DAY:
-            return f"{says}, and nobody has signed anything since {in_utc(heard)}: if that is wrong, set it"
+            return (
+                f"{says}, but the mesh's latest signature is dated {in_utc(heard)}: set the clock if it is "
+                "wrong"
+            )
         return ""
 
     @property
     def stale(self) -> str:
         """What has expired, so that no node takes anything new; empty where nothing has."""
         found = expired(self.expiries, self.now)
-        return f"stale: {found.what} has expired; the nodes keep running what they accepted" if found else ""
+        return (
+            f"stale: {found.what} has expired; nodes keep running their last accepted deploy" if found else ""
+        )
 
     @property
     def settled(self) -> bool:

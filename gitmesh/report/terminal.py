@@ -42,7 +42,7 @@ def summary(found: tuple[LocatedRefusal, ...], effect: str = DEPLOYS) -> str:
     """How many refusals in how many files."""
     files = {each.place.file for each in found if each.place is not None}
     where = f" in {pluralize(len(files), 'file')}" if files else ""
-    answered = "it is answered" if len(found) == 1 else "they are answered"
+    answered = "it is fixed" if len(found) == 1 else "they are fixed"
     return f"{pluralize(len(found), 'refusal')}{where}; {effect} until {answered}"
 
 
@@ -59,7 +59,7 @@ def _block(found: LocatedRefusal, colour: bool, word: str = "refused", tone: str
         yield from _shown(each, ":::", "-", gutter, colour)
     for answer in refusal.answers:
         way = safe(answer.text) if answer.command is None else f"{safe(answer.text)}: {safe(answer.command)}"
-        yield f"{' ' * gutter} = {_paint('answer', colour, fg='green')}: {way}"
+        yield f"{' ' * gutter} = {_paint('fix', colour, fg='green')}: {way}"
 
 
 def _shown(place: SourceLocation, arrow: str, mark: str, gutter: int, colour: bool) -> Iterator[str]:

@@ -50,4 +50,4 @@ def describe_losses(uses: Iterable[Use]) -> Iterator[str]:
         yield f"{join_with_and(consumers)} {has if what else _NO_ROUTE}"
 
 
-_NO_ROUTE = "can't be reached from outside"
+_NO_ROUTE = "cannot be reached from outside"

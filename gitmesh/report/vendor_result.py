@@ -60,7 +60,7 @@ def as_markdown(moved: VendorResult, refusals: Sequence[Refusal], files: Mapping
 
 
 def _left(moved: VendorResult) -> list[str]:
-    return [f"{moved.left} more lines, which git diff shows"] if moved.left else []
+    return [f"{moved.left} more lines; run `git diff` to see them"] if moved.left else []
 
 
 def as_json(moved: VendorResult, refusals: Sequence[Refusal], files: Mapping[str, bytes]) -> str:

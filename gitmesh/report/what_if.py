@@ -14,9 +14,9 @@ from gitmesh.report.uses import Use, describe_losses
 
 _VAULT, _GIT, _CONTROLLER = "mesh-vault", "mesh-git", "mesh-controller"
 _SEATS = {
-    _VAULT: "new secrets, rotations and reveals, for the vault; all that has its secrets runs on",
-    _GIT: "every deploy and every report, for git; nodes run on with what they accepted",
-    _CONTROLLER: "renewals, and deploys that no hook or workflow makes, for the controller",
+    _VAULT: "new secrets, rotations and reveals need the vault; running services are not affected",
+    _GIT: "deploys and reports need the git host; nodes keep running their last accepted deploy",
+    _CONTROLLER: "renewals need the controller, as do deploys that no hook or workflow runs",
 }
 """What waits without the holder of a seat."""
 _FIRST = {
@@ -108,7 +108,7 @@ def elsewhere(loss: Loss) -> list[str]:
     steps += [f"gitmesh move {each} {loss.to}" for each in moves]
     if _VAULT in loss.seats:
         steps.append(
-            f"# as root on {loss.to}: gitmesh vault keys --format json > ~/vault.json; bring that here"
+            f"# as root on {loss.to}: gitmesh vault keys --format json > ~/vault.json; copy that file here"
         )
         steps.append(f"gitmesh trust vault --node {loss.to} --public ~/vault.json --key ROOT_KEY")
     steps.append(f"git add -A && git commit -m '{loss.node} is lost' && git push")
@@ -119,11 +119,14 @@ def elsewhere(loss: Loss) -> list[str]:
         if each.directory and each.assignment in moves:
             moved[each.assignment] = f"{moved.get(each.assignment, '')} --moved {each.requirement}"
     if moved:
-        steps.append(f"# once {loss.to} has pulled that, restore each backup to where status says; then:")
+        steps.append(
+            f"# once {loss.to} has pulled the deploy, restore each backup to the path that status shows; "
+            "then:"
+        )
         steps.append("git fetch")
         steps += [f"gitmesh assign {module_of(id_)} {loss.to}{options}" for id_, options in moved.items()]
-        steps.append("git add -A && git commit -m 'The backups are there' && git push")
-    return [*steps, f"# once all runs: git rm nodes/{loss.node}.yaml"]
+        steps.append("git add -A && git commit -m 'Confirm the restored data' && git push")
+    return [*steps, f"# once all services are running: git rm nodes/{loss.node}.yaml"]
 
 
 def in_its_place(loss: Loss) -> list[str]:
@@ -136,22 +139,28 @@ def in_its_place(loss: Loss) -> list[str]:
         first.insert(
             0, "# after `gitmesh start`: docs/how-to/disaster-recovery.md#restore-the-first-node. Otherwise:"
         )
-    return [*first, f"gitmesh node replace {loss.node}", f"# it says what follows; all of it: {page}"]
+    return [
+        *first,
+        f"gitmesh node replace {loss.node}",
+        f"# the command prints the next steps; full guide: {page}",
+    ]
 
 
 def render(loss: Loss) -> str:
     """As plain text."""
     parts = {
-        "stops": list(loss.stop),
-        "others lack": list(describe_losses(loss.lack)),
-        "waits": [_SEATS[each] for each in loss.seats],
-        "only there, so that a backup has to have it": [
+        "services that stop": list(loss.stop),
+        "affected services on other nodes": list(describe_losses(loss.lack)),
+        "blocked operations": [_SEATS[each] for each in loss.seats],
+        "data stored only on this node (needs a backup)": [
             f"{each.assignment}.{each.requirement}: {each.where}" for each in loss.kept
         ],
-        "to bring it back on another machine": in_its_place(loss),
-        f"or on {loss.to}" if loss.to != "NODE" else "or on a node of your choice": elsewhere(loss),
+        "to restore the node on another machine": in_its_place(loss),
+        f"or to move its services to {loss.to}"
+        if loss.to != "NODE"
+        else "or to move its services to a node of your choice": elsewhere(loss),
     }
-    lines = [f"without {loss.node}:" if loss.stop else f"without {loss.node} nothing stops"]
+    lines = [f"without {loss.node}:" if loss.stop else f"without {loss.node}, no services stop"]
     for title, entries in parts.items():
         lines += ["", f"{title}:", *(f"  {each}" for each in entries)] if entries else []
     return "\n".join(map(safe, lines)) + "\n"

@@ -16,11 +16,13 @@ def invalid_deploy_error(wrong: VerificationError, url: str, restored: str) -> C
     """What stands on the origin `url` as a failure; the command `restored` goes on from an older state."""
     if wrong.why in (VerificationReason.ROLLBACK, VerificationReason.EQUIVOCATION):
         return CommandError(
-            f"{without_credentials(url)} shows another state than was seen here before: {wrong}; "
-            f"if it was restored from a backup, and only then ({RESTORED})",
+            f"the state of {without_credentials(url)} conflicts with the state seen earlier: {wrong}\n"
+            f"run the following command only if origin was restored from a backup (see {RESTORED})",
             restored,
         )
-    return CommandError(f"what stands on {without_credentials(url)} is not this mesh's: {wrong}")
+    return CommandError(
+        f"the deploy on {without_credentials(url)} failed verification for this mesh: {wrong}"
+    )
 
 
 def key_ids(keys: Iterable[VerifyingKey]) -> list[str]:

@@ -39,13 +39,15 @@ def review_text(proposal: Proposal) -> str:
     found = _with_names(sensitive_changes(proposal.base.files, proposal.files), proposal.there)
     lines = [*_commits(proposal), *_roots(proposal), *_powers(found)]
     if proposal.resolution is None:
-        return "\n".join([*lines, "what stands is approved for another term"]) + "\n"
+        return "\n".join([*lines, "this approval renews the current deployment without changes"]) + "\n"
     known = exposure_to_leavers(proposal.there, proposal.resolution, proposal.base.root)
     lines += [f"warning: {safe(each)}" for each in known]
     planned = _planned(proposal)
     if planned is None:
-        lines.append(f"no plan: commit {proposal.base.commit[:12]}, which runs, is not on main any more")
-    last = f"all of it: git fetch && git diff {_span(proposal)}\n"
+        lines.append(
+            f"no plan is available: the deployed commit {proposal.base.commit[:12]} is no longer on main"
+        )
+    last = f"full diff: git fetch && git diff {_span(proposal)}\n"
     return "\n".join(lines) + "\n" + (planned or "") + last
 
 
@@ -61,7 +63,7 @@ def _span(proposal: Proposal) -> str:
 
 
 def _commits(proposal: Proposal) -> Iterator[str]:
-    yield f"commit {proposal.approval.source.commit} of main, upon {_upon(proposal)}"
+    yield f"commit {proposal.approval.source.commit} of main, based on {_upon(proposal)}"
     before = proposal.base.commit
     if before and not is_ancestor(proposal.there.cache, before, proposal.approval.source.commit):
         yield f"warning: main was rewritten, and does not descend from commit {before[:12]}"
@@ -75,9 +77,9 @@ def _commits(proposal: Proposal) -> Iterator[str]:
 def _upon(proposal: Proposal) -> str:
     base = proposal.base
     if base.approval is None:
-        return "nothing: it is the first deploy"
+        return "an empty mesh (first deploy)"
     if not base.deploy:
-        return f"approval {base.approval.seq}, which waits"
+        return f"pending approval {base.approval.seq}"
     return f"deploy {base.deploy} of commit {base.commit[:12]}"
 
 
@@ -88,12 +90,12 @@ def _roots(proposal: Proposal) -> Iterator[str]:
     if before is None or newest.version == proposal.base.root:
         return
     old: Root = open_root(before).root
-    yield f"root {newest.version} takes the place of root {old.version}"
+    yield f"trust root {newest.version} replaces trust root {old.version}"
     changed = differences(old, newest, People.read(proposal.there.tree.files))
     for name, (was, will_be) in changed.items():
         yield from _both(name, was, will_be)
     if not changed:
-        yield "  it says the same for longer"
+        yield "  only the expiry date changes"
 
 
 def _with_names(found: Sequence[SensitiveChange], there: RemoteState) -> list[SensitiveChange]:
@@ -103,7 +105,7 @@ def _with_names(found: Sequence[SensitiveChange], there: RemoteState) -> list[Se
     def named(text: str | None) -> str | None:
         for key in keys_of(there.trusted.root):
             goes = following is not None and key not in keys_of(following)
-            whose = ", ".join(filter(None, [people.named(key), "whom the root that waits takes out" * goes]))
+            whose = ", ".join(filter(None, [people.named(key), "removed by the pending trust root" * goes]))
             if text is not None and whose:
                 text = text.replace(key, f"{key} ({whose})")
         return text
@@ -118,7 +120,10 @@ def _with_names(found: Sequence[SensitiveChange], there: RemoteState) -> list[Se
 
 def _powers(found: Sequence[SensitiveChange]) -> Iterator[str]:
     if not found:
-        yield "no user, command, file, port, mount, grant, image, recipient, key or setting changes"
+        yield (
+            "no changes to users, commands, files, ports, mounts, grants, images, recipients, keys or "
+            "settings"
+        )
     for title, group in groupby(found, key=lambda each: each.title):
         yield title
         alike: dict[tuple[str | None, str | None], list[str]] = {}
@@ -146,9 +151,9 @@ def _planned(proposal: Proposal) -> str | None:
     there, base = proposal.there, proposal.base
     assert proposal.resolution is not None
     if base.approval is None:
-        mesh, over = replace(there.mesh, assignments={}), "nothing"
+        mesh, over = replace(there.mesh, assignments={}), "empty"
     else:
-        over = f"the approved one of deploy {base.deploy}" if base.deploy else f"approval {base.approval.seq}"
+        over = f"approved with deploy {base.deploy}" if base.deploy else f"approval {base.approval.seq}"
         try:
             mesh, _ = load(open_tree(there.cache, base.commit).files)
         except RepoError:

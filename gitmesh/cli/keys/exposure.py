@@ -39,7 +39,7 @@ class ExposureCheck(Struct, frozen=True):
             name = people.named(key)
             theirs.setdefault(f"a key of {name}" if name else f"the key {display_key(key)}", []).append(key)
         for who, each in theirs.items():
-            yield from self._warnings(f"{who} is taken out", self.past.of_person(each), "", whole)
+            yield from self._warnings(f"{who} was removed", self.past.of_person(each), "", whole)
 
     def of_leaving(self, *, whole: bool) -> Iterator[str]:
         """The same of the nodes that are deployed, and whose files are gone."""
@@ -63,13 +63,16 @@ class ExposureCheck(Struct, frozen=True):
     def _of_node(self, name: str, history: SecretHistory, whole: bool) -> Iterator[str]:
         # Under that name the command would revoke the machine that has it now.
         revoke = "" if name in self.resolution.mesh.nodes else f"gitmesh node revoke {name}"
-        return self._warnings(f"a machine is taken out as {name}", history, revoke, whole)
+        return self._warnings(f"node {name} was removed", history, revoke, whole)
 
     def _warnings(self, gone: str, history: SecretHistory, command: str, whole: bool) -> Iterator[str]:
         exposure = classify_exposure(self.resolution, history)
         if ids := list(exposure.made):
             command = command or f"gitmesh rotate {' '.join(ids)}"
-            yield f"{gone}, and main asks for no new values of what it had ({join_with_and(ids)}): {command}"
+            yield (
+                f"{gone}, but main does not rotate the secrets that it received ({join_with_and(ids)}): "
+                f"{command}"
+            )
         yield from self._handed(gone, history, exposure)
         if whole:
             rest = Exposure(issued=exposure.issued, kept=exposure.kept, waiting=exposure.waiting)
@@ -81,7 +84,10 @@ class ExposureCheck(Struct, frozen=True):
             # A sops file names its recipients in the clear, whatever program wrote it.
             opens = any(key.encode() in self.files.get(f"handed/{name}.yaml", b"") for key in history.opens)
             if opens or digests.get(name) in history.handed:
-                yield f"{gone}, and knows the value of {name}; hand over another: gitmesh hand {name}"
+                yield (
+                    f"{gone}, but had access to the current value of {name}; supply a new value: gitmesh "
+                    f"hand {name}"
+                )
 
 
 def open_exposures(main: RemoteState) -> list[str]:
@@ -110,13 +116,13 @@ def exposure_to_leavers(there: RemoteState, resolution: Resolution, since: int) 
         keys = removed_person_keys(asking.past.roots[max(since - 1, 0) :])
         return [*asking.of_keys(keys, whole=True), *asking.of_leaving(whole=True)]
     except (VerificationError, RepoError) as wrong:
-        return [f"what those know who go with it could not be read: {wrong}"]
+        return [f"cannot determine which secrets the removed keys and nodes received: {wrong}"]
 
 
 def exposure_to_keys(checkout: Checkout, keys: Collection[str]) -> list[str]:
     """For whoever signs a root that takes `keys` out: what is left to do in the clone."""
     warnings = [
-        f"it is to be revealed to a key that is taken out: gitmesh reveal {id_} --done"
+        f"a reveal request names a removed key; close the request: gitmesh reveal {id_} --done"
         for id_, key in checkout.mesh.reveals.items()
         if canonical_key(key) in keys
     ]

@@ -57,8 +57,8 @@ _FILES = {
     f"{KEYS}/sign": "the vault's signing key",
     f"{KEYS}/seal": "the vault's sealing key",
     f"{KEYS}/age": "the vault's age key",
-    CONTROLLER_KEY: "the controller's key: it deploys and approves",
-    RECOVERY_KEY: "the recovery key: take it away, and keep it safe",
+    CONTROLLER_KEY: "the controller key, which signs deploys and approvals",
+    RECOVERY_KEY: "the recovery key: move it to a safe place off this machine",
 }
 
 
@@ -112,29 +112,29 @@ def run_genesis(
     files = {str(root / path): what for path, what in _FILES.items()}
     if signer is None and operators is None:
         signer = making.key(ROOT_KEY, SigningKey)
-        files[str(root / ROOT_KEY)] = "the root's key: take it away, and keep it safe"
+        files[str(root / ROOT_KEY)] = "the root key: move it to a safe place off this machine"
     deployer = DeployerRole((controller.public_text,))
     vault = VaultRole(sign.public_text, seal.public_text, age.public_text, 1, node)
     if operators is not None:
         role = Role(operators.keys, operators.threshold)
         roles = Roles(role, role, deployer, vault)
-        what = "signs deploys; operators approve"
-        files[str(root / CONTROLLER_KEY)] = f"the controller's key: it {what}"
+        what = "signs deploys; operators sign approvals"
+        files[str(root / CONTROLLER_KEY)] = f"the controller key, which {what}"
     else:
         assert signer is not None
         roles = Roles(Role((signer.public_text,), 1), Role(deployer.keys, 1), deployer, vault)
     waits = _signed_root(checkout.mesh.id, now, roles, recovery.public_text, signer)
     if making.token(checkout, node):
-        files[str(root / TOKEN_FILE)] = f"the one-time token that {node} enrols with"
+        files[str(root / TOKEN_FILE)] = f"the one-time enrolment token for {node}"
     fsops.make_directory(checkout.folder / "trust", 0o755)
     for path, blob in (named or {}).items():
         fsops.write(checkout.folder / path, blob, 0o644)
-        files[str(checkout.folder / path)] = "whose key it is"
+        files[str(checkout.folder / path)] = "the public keys of this operator"
     fsops.write(checkout.folder / waits.path, waits.blob, 0o644)
-    files[str(checkout.folder / waits.path)] = "the mesh's first root"
+    files[str(checkout.folder / waits.path)] = "the mesh's first trust root"
     if waits.path != NEXT:
         fsops.write(checkout.folder / RULES, sops_rules(waits.root), 0o644)
-        files[str(checkout.folder / RULES)] = "to whom plain sops encrypts what is handed over"
+        files[str(checkout.folder / RULES)] = "the recipients for secrets that you encrypt directly with sops"
     digest = read_unverified(waits.blob, DocumentKind.ROOT).digest
     lacks = sum(each.count for each in waits.lacks)
     return GenesisResult(
@@ -155,7 +155,7 @@ def run_genesis_from_afar(
     gives their public halves. Interrupted, it is run again, as `run_genesis` is. Raises CommandError."""
     _refuse_again(checkout.folder)
     if removed_roots(checkout.folder):
-        message = "a mesh begins anew on the vault's node, where it is seen whether its secrets are there"
+        message = "trust can only be reset on the vault's node, where genesis can check for existing secrets"
         raise CommandError(message, "sudo gitmesh genesis")
     node = _vault_node(checkout.mesh)
     vault, controller = halves(node)
@@ -167,9 +167,9 @@ def run_genesis_from_afar(
     fsops.write(checkout.folder / RULES, sops_rules(first.root), 0o644)
     fsops.write(checkout.folder / first.path, first.blob, 0o644)
     files = {
-        str(keys / root_file): "the root's key",
+        str(keys / root_file): "the root key",
         str(keys / recovery_file): "the recovery key",
-        str(checkout.folder / first.path): "the mesh's first root",
+        str(checkout.folder / first.path): "the mesh's first trust root",
     }
     return GenesisResult(node, files, root_digest(checkout.folder), frozenset(making.kept))
 
@@ -190,17 +190,23 @@ def _agree_to_new_secrets(checkout: Checkout) -> None:
     secrets = checkout.resolve()[0].secrets.values()
     bound = sorted(each.id for each in secrets if each.takes in ("never", "apply") and each.kind == "made")
     lines = [
-        "This machine lacks the vault's store. A new vault makes every secret anew, and its backup takes the "
-        "place of the old one.",
-        *([f"Data or servers still need the old values of: {', '.join(bound)}"] if bound else []),
-        "To keep them, answer no, and",
-        "  if the vault runs on another machine, begin anew there",
+        "The vault's store is not on this machine. A new vault regenerates every secret and overwrites the "
+        "old vault's backup.",
+        *([f"Existing data or servers still need the old values of: {', '.join(bound)}"] if bound else []),
+        "To keep the existing secrets, answer no, then:",
+        "  if the vault runs on another machine, run genesis there",
         "  or, with the recovery key and a fresh clone: sudo gitmesh vault recover --key FILE --repo CLONE",
-        "If both are lost, answer yes and hand the old values over: docs/how-to/reset-trust.md",
+        "If the store and the recovery key are both lost, answer yes and supply the old values: "
+        "docs/how-to/reset-trust.md",
     ]
     click.echo("\n".join(lines), err=True)
-    message = "nothing was written: there is no terminal to ask at. Run it in one (ssh -t), or pipe a yes"
-    if not confirm("Begin anew without the secrets?", UsageError(message, "echo y | sudo gitmesh genesis")):
+    message = (
+        "cannot ask for confirmation without a terminal; nothing was written\n"
+        "run the command in a terminal (ssh -t), or pipe `y` to it"
+    )
+    if not confirm(
+        "Reset trust without the existing secrets?", UsageError(message, "echo y | sudo gitmesh genesis")
+    ):
         raise CommandError("nothing was written")
 
 
@@ -208,11 +214,12 @@ def _refuse_again(folder: Path) -> None:
     """Raise CommandError where the mesh has its first root, signed or not."""
     if (folder / ROOT_FILE).exists():
         raise CommandError(
-            f"{folder / ROOT_FILE} is there already: this mesh has begun", "gitmesh genesis --show"
+            f"genesis has already run for this mesh: {folder / ROOT_FILE} exists", "gitmesh genesis --show"
         )
     if (folder / NEXT).exists():
         raise CommandError(
-            f"{folder / NEXT} waits to be signed: this mesh has begun", "gitmesh trust sign --key FILE"
+            f"genesis has already run for this mesh: {folder / NEXT} is waiting for signatures",
+            "gitmesh trust sign --key FILE",
         )
 
 
@@ -223,7 +230,10 @@ def _refuse_elsewhere(root: Path, vault: str) -> None:
     except NotEnrolledError:
         return
     if here != vault:
-        raise CommandError(f"this machine is {here}, and genesis names the vault's keys: run it on {vault}")
+        raise CommandError(
+            f"genesis creates the vault's keys, but this machine is {here}, not the vault's node\n"
+            f"run genesis on {vault}"
+        )
 
 
 def _signed_root(mesh: str, now: int, roles: Roles, recovery: str, signer: Signer | None) -> PendingRoot:
@@ -250,8 +260,9 @@ class _KeyMaker(Struct):
         if existing is not None:
             if version := self.out.get(existing.public_text):
                 raise CommandError(
-                    f"{file} holds a key that root {version} took out, and whoever has a copy "
-                    "would be trusted again: move it aside, and genesis makes another",
+                    f"{file} contains a key that trust root {version} removed, so reusing it would trust "
+                    "anyone who has a copy\n"
+                    "move the file aside so that genesis generates a new key",
                     f"mv {_quoted(file)} {_quoted(self.root / f'{path}.old')}",
                 )
             self.kept.add(str(file))
@@ -292,7 +303,7 @@ def _vault_node(mesh: Mesh) -> str:
     nodes = sorted(each.node for each in mesh.assignments.values() if each.module == module)
     command = f"gitmesh assign {module} {nodes[0] if nodes else 'NODE'} --hold mesh-vault"
     raise CommandError(
-        "nobody holds the seat `mesh-vault`, so there is no node to make its keys for", command
+        "cannot create the vault's keys because no assignment holds the seat `mesh-vault`", command
     )
 
 
@@ -311,9 +322,9 @@ def root_digest(folder: Path) -> str:
     except FileNotFoundError:
         if (folder / NEXT).exists():
             raise CommandError(
-                f"{folder / NEXT} is not signed by enough yet", "gitmesh trust sign --key FILE"
+                f"{folder / NEXT} does not have enough signatures yet", "gitmesh trust sign --key FILE"
             ) from None
-        raise CommandError(f"{folder / ROOT_FILE} is not there", "gitmesh genesis") from None
+        raise CommandError(f"{folder / ROOT_FILE} does not exist", "gitmesh genesis") from None
     except VerificationError as wrong:
         raise CommandError(f"{folder / ROOT_FILE}: {wrong.message}", f"git checkout -- {ROOT_FILE}") from None
 
@@ -326,7 +337,7 @@ def install(node: str, root: Path, origin: str, mailbox: str, root_sha256: str) 
     path = root / NODE_FILE
     if path.exists() and path.read_bytes() != blob:
         raise CommandError(
-            f"{path} is there already and says {_otherwise(root, settings)}", f"cat {_quoted(path)}"
+            f"{path} already exists and contains {_otherwise(root, settings)}", f"cat {_quoted(path)}"
         )
     keys = root / ETC / "keys"
     make_private(keys)
@@ -339,12 +350,12 @@ def install(node: str, root: Path, origin: str, mailbox: str, root_sha256: str) 
 def _otherwise(root: Path, settings: dict[str, str]) -> str:
     """What a node was enrolled with before, where that differs, and the way on. Removing the file keeps the
     keys, which is right only for the same node."""
-    again = "remove it and enrol again, which keeps this machine's keys"
-    anew = "run `sudo gitmesh leave` first, which ends its services and removes its keys"
+    again = "remove the file and enrol again, which keeps this machine's keys"
+    anew = "run `sudo gitmesh leave` first, which stops this machine's services and removes its keys"
     try:
         old = read_installation(root)
     except NotEnrolledError:
-        return f"something else. To stay the same node, {again}; to become another, {anew}"
+        return f"different settings\nto remain the same node, {again}\nto become another node, {anew}"
     before = {
         "node": old.node, "origin": old.origin, "mailbox": old.mailbox, "root_sha256": old.root_sha256
     }  # fmt: skip
@@ -352,11 +363,11 @@ def _otherwise(root: Path, settings: dict[str, str]) -> str:
         f"`{key}: {without_credentials(before[key])}`" for key in settings if before[key] != settings[key]
     ]
     if old.root_sha256 != settings["root_sha256"]:
-        return f"{', '.join(other)}. If that was mistyped, {again}; to join another mesh, {anew}"
+        return f"{', '.join(other)}\nif that value was mistyped, {again}\nto join another mesh, {anew}"
     if old.node != settings["node"]:
-        renamed = f"If the mesh renamed it, run `sudo gitmesh enrol {settings['node']} --renamed`"
-        return f"{', '.join(other)}. {renamed}; on a clone, or to become another node, {anew}"
-    return f"{', '.join(other) or 'the same in other words'}; {again}"
+        renamed = f"if the node was renamed, run `sudo gitmesh enrol {settings['node']} --renamed`"
+        return f"{', '.join(other)}\n{renamed}\non a cloned machine, or to become another node, {anew}"
+    return f"{', '.join(other) or 'the same settings in a different format'}\n{again}"
 
 
 def _quoted(path: Path) -> str:
@@ -376,7 +387,7 @@ def node_path(checkout: Checkout, node: str) -> Path:
     if node not in nodes:
         path = f"nodes/{node}.yaml"
         if path in checkout.files:
-            raise CommandError(f"{path} is refused itself", "gitmesh check")
+            raise CommandError(f"{path} is invalid", "gitmesh check")
         raise not_found_error(
             f"{checkout.folder} has no node `{node}`{did_you_mean(node, list(nodes))}", checkout.refused
         )
@@ -392,7 +403,8 @@ def check_unclaimed(checkout: Checkout, node: str, root: Path) -> None:
     sign = _there(root / ETC / "keys/sign", SigningKey)
     if sign is None or sign.public_text != there.sign:
         raise CommandError(
-            f"nodes/{node}.yaml has another machine's `keys:`; remove them there if that machine is gone",
+            f"nodes/{node}.yaml contains another machine's keys\n"
+            "if that machine no longer exists, remove `keys:` from the file",
             f"git log -- nodes/{node}.yaml",
         )
 
@@ -405,13 +417,13 @@ def operator_keys(paths: Sequence[Path], threshold: int | None) -> Operators:
         try:
             key = str(SshKey.parse(key_text(path)))
             if key in keys:
-                raise UsageError(f"{path}: this key was named already, and one key signs once")
+                raise UsageError(f"{path}: duplicate key; each key can sign only once")
             keys.append(key)
         except InvalidKeyError as wrong:
             raise UsageError(f"{path}: {wrong.message}", wrong.fix) from None
     needed = len(keys) if threshold is None else threshold
     if not 1 <= needed <= len(keys):
-        raise UsageError(f"{needed} of {len(keys)} operators can never sign")
+        raise UsageError(f"a threshold of {needed} is invalid for {len(keys)} operator key(s)")
     return Operators(tuple(keys), needed)
 
 

@@ -47,7 +47,7 @@ class Exposure(Struct):
 def received_by_node(checkout: Checkout, name: str) -> Exposure:
     """What the node `name` ever received, on whichever node that is by now; the vault's had every secret.
     Raises RefusedError where this commit does not resolve."""
-    resolution = _resolved(checkout, f"no deploy would take `{name}` out")
+    resolution = _resolved(checkout, f"the revocation of `{name}` could not be deployed")
     node = checkout.mesh.nodes.get(name)
     names = [name] if node is None or node.was is None else [name, node.was]
     history, current = _history(checkout, lambda origin: received.received_by_node(origin, names)), set[str]()
@@ -60,7 +60,7 @@ def received_by_node(checkout: Checkout, name: str) -> Exposure:
 def received_by_person(checkout: Checkout, keys: Collection[str]) -> Exposure:
     """What was ever revealed to one of `keys`: an approver's, `ssh-ed25519 AAAA…`, or a recovery key,
     `age1…`, which could read every secret that the vault had. Raises RefusedError as the other does."""
-    resolution = _resolved(checkout, "no deploy would give another value")
+    resolution = _resolved(checkout, "the secret rotations could not be deployed")
     short = {" ".join(each.split()[:2]) for each in keys}
     history = _history(checkout, lambda origin: received.received_by_person(origin, short))
     current = {id_ for id_, key in checkout.mesh.reveals.items() if " ".join(key.split()[:2]) in short}
@@ -89,7 +89,7 @@ def _resolved(checkout: Checkout, why: str) -> Resolution:
     resolution, refused = checkout.resolve()
     if refused:
         # Written all the same, it would look done, and the list of secrets would be short.
-        message = f"this commit does not resolve, so that {why}: mend it first, or take back what broke it"
+        message = f"this commit does not resolve, so {why}; fix or revert the invalid change first"
         raise RefusedError(message, "gitmesh check")
     return resolution
 
@@ -161,25 +161,28 @@ def stolen_key_advice(checkout: Checkout, keys: Collection[str]) -> list[str]:
     try:
         exposure = received_by_person(checkout, keys)
     except RefusedError as wrong:
-        return [f"if somebody may have the old key, what it could read has to change: {wrong.message}"]
+        return [f"if the old key may be compromised, rotate the secrets that it could read: {wrong.message}"]
     secrets, exposure.made = exposure.made, {}
     rotate = [f"gitmesh rotate {' '.join(secrets)}"] if secrets else []
-    return [f"if somebody may have the old key: {each}" for each in (*rotate, *manual_steps(exposure))]
+    return [f"if the old key may be compromised: {each}" for each in (*rotate, *manual_steps(exposure))]
 
 
 def manual_steps(received: Exposure) -> Iterator[str]:
     """What is left for a person."""
     if received.made:
-        yield f"new values are asked for: {', '.join(received.made)}"
+        yield f"requested rotation of: {', '.join(received.made)}"
     for each in received.handed:
-        yield f"hand over another value: {each}: gitmesh hand {each}"
+        yield f"supply a new value for {each}: gitmesh hand {each}"
     for each in received.unread:
-        yield f"nothing reads it any more; make it worthless where it came from: {each}"
+        yield f"revoke this unused secret at its issuer: {each}"
     for each in received.issued:
-        yield f"have its backend issue another: {each}"
+        yield f"have the provider issue a new value: {each}"
     for each in received.kept:
-        yield f"change it by hand (a key: encrypt its data anew); its software takes it once only: {each}"
+        yield (
+            "change this secret manually, because the application reads it only once (for an encryption "
+            f"key, re-encrypt the data): {each}"
+        )
     for each in received.waiting:
-        yield f"it comes back with its data, so rotate it once that is assigned again: {each}"
+        yield f"rotate this secret if its orphaned data is assigned again: {each}"
     if received.unknown:
-        yield f"it may have received more: {received.unknown}"
+        yield f"more secrets may be exposed: {received.unknown}"

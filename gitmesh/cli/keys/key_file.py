@@ -16,7 +16,8 @@ def check_public(*texts: str) -> None:
     """Raise UsageError, without quoting it, where a private key was typed in the place of a public one."""
     if any("AGE-SECRET-KEY-" in each.upper() or "PRIVATE KEY" in each for each in texts):
         raise UsageError(
-            "this is a private key, now in your shell's history: give its public half", "age-keygen -y FILE"
+            "this is a private key, and it is now in your shell history\npass the public key instead",
+            "age-keygen -y FILE",
         )
 
 
@@ -28,12 +29,15 @@ def key_text(path: Path, *, only: bool = False) -> str:
     except OSError as wrong:
         raise UsageError(f"{path}: {wrong.strerror}") from None
     except UnicodeDecodeError:
-        raise UsageError(f"{path}: not UTF-8 text; if it is a public key, save it as UTF-8") from None
+        raise UsageError(f"{path}: not UTF-8 text\nif the file is a public key, save it as UTF-8") from None
     count = len({key for line in text.splitlines() if (key := canonical_key(line.strip()))})
     if count > 1:
         if only:
-            raise UsageError(f"{path} holds {count} keys: give the line of each that is meant, in quotes")
-        click.echo(f"{path} holds {count} keys, and only the first is taken", err=True)
+            raise UsageError(
+                f"{path} contains {count} keys\n"
+                "pass each intended key as a quoted argument instead of the file"
+            )
+        click.echo(f"{path} contains {count} keys; using only the first", err=True)
     return text
 
 

@@ -28,14 +28,14 @@ def recipients(checkout: Checkout, chain: RootChain) -> tuple[tuple[str, ...], l
     vault = root.roles.vault
     if following.roles.vault.age != vault.age:
         raise RefusedError(
-            f"root {following.version} names another vault and waits to be signed: until then only the old "
-            "one would open the value",
+            f"pending trust root {following.version} names a new vault, which could not decrypt a value "
+            "supplied before that trust root is signed",
             "gitmesh trust sign --key FILE",
         )
-    check_vault_stays(checkout, chain, "whoever has it would open the value")
+    check_vault_stays(checkout, chain, "anyone with that machine could decrypt the value")
     stay = [key for key in root.recovery.age if key in following.recovery.age]
     notes = [
-        f"left out: {chain.people.describe(key)}, which root {following.version} takes out"
+        f"not encrypted to {chain.people.describe(key)}, which trust root {following.version} removes"
         for key in root.recovery.age
         if key not in stay
     ]
@@ -51,8 +51,9 @@ def check_vault_stays(checkout: Checkout, chain: RootChain, otherwise: str, rena
     replaced = chain.waits is not None and chain.waits.root.roles.vault.age != vault.age
     if not replaced and _is_put_out(checkout, chain, renamed):
         raise RefusedError(
-            f"the root's vault is the machine that was revoked or replaced as {vault.node}, and {otherwise}: "
-            "name another vault first",
+            f"the trust root still names the revoked or replaced machine {vault.node} as the vault, and "
+            f"{otherwise}\n"
+            "name a new vault first",
             NAME_VAULT,
         )
 
@@ -82,7 +83,7 @@ def check_stays(chain: RootChain, key: str) -> None:
     """Raise RefusedError where the root that waits takes a person's `key` out."""
     if chain.waits is not None and key not in keys_of(chain.waits.root):
         raise RefusedError(
-            f"root {chain.waits.root.version}, which waits to be signed, takes "
-            f"{chain.people.describe(key)} out: nothing more is revealed to it",
+            f"cannot reveal secrets to {chain.people.describe(key)} because pending trust root "
+            f"{chain.waits.root.version} removes that key",
             "gitmesh trust show",
         )

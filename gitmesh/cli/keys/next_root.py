@@ -55,9 +55,9 @@ _key_option = click.option(
     "keys",
     multiple=True,
     type=click.Path(path_type=Path, dir_okay=False),
-    help="Sign with this root key: an OpenSSH key, or genesis's root.key. Again for another one.",
+    help="Sign with this root key: an OpenSSH private key or the root.key file from genesis. Repeatable.",
 )
-_yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
+_yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 WARNED = 365 * 86400
 """From so many seconds before a root expires it is said."""
 
@@ -124,7 +124,7 @@ def change_root_in(
     newest, waits = chain.newest, chain.waits
     if newest is None:
         sign = "gitmesh genesis" if waits is None else "gitmesh trust sign --key FILE"
-        raise CommandError(f"{checkout.folder} has no root yet", sign)
+        raise CommandError(f"{checkout.folder} has no trust root yet", sign)
     check_not_behind(checkout, newest.root.version)
     now = int(time.time())
     before = newest.root if waits is None else waits.root
@@ -142,8 +142,9 @@ def change_root_in(
         return
     if renews and _ends_sooner(root, newest.root):
         raise CommandError(
-            f"root {root.version} would end on {day_of(root.expires)}, sooner than the one it renews "
-            f"({day_of(newest.root.expires)}); nothing was written: this machine's clock says {day_of(now)}",
+            f"trust root {root.version} would expire on {day_of(root.expires)}, earlier than the current "
+            f"one ({day_of(newest.root.expires)}); nothing was written\n"
+            f"check this machine's clock, which shows {day_of(now)}",
             "sudo timedatectl set-ntp true",
         )
     try:
@@ -201,13 +202,13 @@ def sign_and_write(
 def _signed(chain: RootChain, waits: PendingRoot, signing: Sequence[Signer], asks: bool) -> PendingRoot:
     """With their signatures; `asks`: once a person at a terminal has agreed. Raises CommandError."""
     if asks and sys.stdin.isatty():
-        click.confirm(f"sign root {waits.root.version} with {len(signing)} key(s)?", abort=True)
+        click.confirm(f"sign trust root {waits.root.version} with {len(signing)} key(s)?", abort=True)
     try:
         for each in signing:
             waits = with_signature(chain.newest, waits, each, chain.people)
     except VerificationError:
         raise CommandError(
-            f"{chain.people.describe(each.public_text)} is no root key of this mesh; nothing was written",
+            f"{chain.people.describe(each.public_text)} is not a root key of this mesh; nothing was written",
             "gitmesh trust show",
         ) from None
     return waits
@@ -249,9 +250,11 @@ def with_vault_renamed(
     asks = bool(keys) and not yes and form == "text"
     waits = _signed(chain, waits, [signer_of(each) for each in keys], asks)
     files = {waits.path: waits.blob, **_beside_root(renamed, waits)}
-    notes = [f"root {root.version} names it as the vault's node, and belongs in the same commit"]
+    notes = [f"trust root {root.version} has the new name of the vault's node; include it in the same commit"]
     if waits.lacks:
-        notes.append("nothing is deployed until that is signed by enough: gitmesh trust sign --key FILE")
+        notes.append(
+            "deploys are blocked until the trust root has enough signatures: gitmesh trust sign --key FILE"
+        )
     return renamed.differing(files), notes
 
 
@@ -262,7 +265,7 @@ def _after_keys(checkout: Checkout, chain: RootChain, waits: PendingRoot) -> lis
         return []
     signing = ", ".join(chain.people.describe(key) for key in sorted(gone) if is_person_key(key))
     return [
-        *([f"see that git no longer takes {signing}"] if signing else []),
+        *([f"remove access to the git host for {signing}"] if signing else []),
         *exposure_to_keys(checkout, gone),
     ]
 
@@ -276,8 +279,8 @@ def _check_vault(checkout: Checkout, chain: RootChain, waits: PendingRoot) -> No
     if is_new and node is not None and node.state == "revoked" and node.enrol is None:
         waited = chain.waits is not None and vault == chain.waits.root.roles.vault
         raise CommandError(
-            f"root {waits.root.version} would make `{vault.node}` the vault, which is revoked; "
-            "nothing was written",
+            f"trust root {waits.root.version} would make the revoked node `{vault.node}` the vault; nothing "
+            "was written",
             f"gitmesh node {'revoke' if waited else 'replace'} {vault.node}",
         )
 
@@ -293,15 +296,15 @@ def without_vault_on(checkout: Checkout, node: str) -> tuple[Changes, list[str]]
         return {}, []
     vault = newest.root.roles.vault
     root = with_roles(waits.root, vault=vault)
-    notes = [f"root {root.version}, which waited, no longer makes that machine the vault"]
+    notes = [f"pending trust root {root.version} no longer names that machine as the vault"]
     notes += [
-        f"name another vault, or take the seat back: gitmesh move {each.id} {vault.node}"
+        f"name another vault, or move the vault back: gitmesh move {each.id} {vault.node}"
         for each in checkout.mesh.assignments.values()
         if "mesh-vault" in each.holds and each.node != vault.node
     ]
     if not differences(newest.root, root):
         return {NEXT: None}, notes
-    notes.append("its other changes have to be signed again: gitmesh trust sign --key FILE")
+    notes.append("the trust root's other changes must be signed again: gitmesh trust sign --key FILE")
     return {NEXT: propose(newest, root).blob}, notes
 
 
@@ -318,7 +321,7 @@ def _if_unpublished(checkout: Checkout) -> list[str]:
         return []  # the deploy says it
     if head is None or head.trusted.root.roles.vault.node == roots[-1].roles.vault.node:
         return []
-    return [f"nothing is deployed, since {describe_lost_vault(roots[-1])}: {NAME_VAULT}"]
+    return [f"deploys are blocked because {describe_lost_vault(roots[-1])}: {NAME_VAULT}"]
 
 
 def _say_written(
@@ -326,13 +329,15 @@ def _say_written(
 ) -> None:
     if unasked:
         # Scripts sign so, and the signature stays in the clone until it is pushed.
-        click.echo("signed without asking, since there is no terminal: read the above before you commit it")
+        click.echo(
+            "signed without confirmation because there is no terminal; review the changes before you commit"
+        )
     click.echo(f"wrote {' and '.join([waits.path, *_there(files)])}")
     if waits.lacks:
         show_missing_signatures(waits, people)
-        click.echo("next: commit it; then each of them: gitmesh trust sign --key FILE")
+        click.echo("next: commit the trust root, then have each signer run: gitmesh trust sign --key FILE")
     else:
-        click.echo("it is signed by enough. next: commit it, and let a deploy publish it")
+        click.echo("the trust root has enough signatures\nnext: commit and deploy it")
     for step in left:
         click.echo(f"left to do: {step}")
 
@@ -347,7 +352,9 @@ def _say_signed(waits: PendingRoot, people: People, form: str) -> None:
     if form == "json":
         click.echo(json.dumps({"v": 1, "wrote": None, "lacks": _lacks_json(waits), "void": [], "left": []}))
         return
-    click.echo(f"root {waits.root.version} was signed with that before; nothing was written")
+    click.echo(
+        f"trust root {waits.root.version} is already signed with the given key(s); nothing was written"
+    )
     show_missing_signatures(waits, people)
 
 
@@ -397,9 +404,9 @@ def _say_unchanged(checkout: Checkout, chain: RootChain, form: str, beside: Chan
         click.echo(json.dumps({"v": 1, "wrote": next(iter(new), None), "lacks": []}))
         return
     waits = chain.waits
-    which = "the root" if waits is None else f"root {waits.root.version}, which waits to be signed,"
+    which = "the trust root" if waits is None else f"pending trust root {waits.root.version}"
     wrote = f"wrote {' and '.join(new)}" if new else "nothing was written"
-    click.echo(f"{which} says so already; {wrote}")
+    click.echo(f"{which} is already up to date; {wrote}")
     if waits is not None:
         click.echo("next: gitmesh trust sign --key FILE")
 
@@ -410,11 +417,11 @@ def _say_unchanged(checkout: Checkout, chain: RootChain, form: str, beside: Chan
 def show_root(root: Root, people: People) -> None:
     """Who may sign what."""
     roles = root.roles
-    click.echo(f"root {root.version}, until {day_of(root.expires)}")
+    click.echo(f"trust root {root.version}, valid until {day_of(root.expires)}")
     if root.expires < time.time() + WARNED:
         when = "has expired" if root.expires <= time.time() else "expires soon"
-        click.echo(f"  it {when}: gitmesh trust renew --key FILE")
-    who = "a merge approves: the controller's key does" if roles.merges else "operators approve"
+        click.echo(f"  the trust root {when}: gitmesh trust renew --key FILE")
+    who = "the controller key approves every merge" if roles.merges else "operators approve"
     for name, role in (("root", roles.root), ("approver", roles.approver)):
         suffix = f" ({who})" if name == "approver" else ""
         click.echo(f"  {name}: {role.threshold} of {len(role.keys)}{suffix}")
@@ -432,15 +439,15 @@ def _show_change(chain: RootChain, waits: PendingRoot) -> None:
         show_root(waits.root, people)
         return
     before = chain.newest.root
-    click.echo(f"root {waits.root.version} will say, until {day_of(waits.root.expires)}:")
+    click.echo(f"changes in trust root {waits.root.version}, valid until {day_of(waits.root.expires)}:")
     changes = differences(before, waits.root, people)
     for name, (was, will_be) in changes.items():
         click.echo(f"  {name}\n    was      {was}\n    will be  {will_be}")
     if not changes:
-        click.echo("  the same")
+        click.echo("  no changes to keys or settings")
     _show_weighed(_beware(chain, waits))
     if void := _void(chain, waits):
-        click.echo("signed before it was changed, so that they have to sign again:")
+        click.echo("the pending trust root changed, so these keys must sign again:")
         _show_keys(void, people)
 
 
@@ -451,8 +458,11 @@ def _beware(chain: RootChain, waits: PendingRoot) -> list[str]:
         return list(root_risks(root, people))
     before, warnings = chain.newest.root, []
     if _ends_sooner(root, before):
-        cause = f"it was made by a clock that said {day_of(root.issued)}"
-        warnings.append(f"it ends sooner than root {before.version} ({day_of(before.expires)}): {cause}")
+        cause = f"it was created on a machine whose clock showed {day_of(root.issued)}"
+        warnings.append(
+            f"this trust root expires earlier than trust root {before.version} ({day_of(before.expires)}): "
+            f"{cause}"
+        )
     warnings += readmitted_keys([each.root for each in chain.chain], root, people)
     known = root_risks(before, people)
     return [*warnings, *(each for each in root_risks(root, people) if each not in known)]
@@ -468,13 +478,13 @@ def _changes_json(chain: RootChain, waits: PendingRoot) -> dict[str, dict[str, s
 
 def _show_weighed(sentences: Sequence[str]) -> None:
     for each in sentences:
-        click.echo(f"  beware: {each}")
+        click.echo(f"  warning: {each}")
 
 
 def show_missing_signatures(waits: PendingRoot, people: People) -> None:
     """Whose signatures it lacks."""
     for lack in waits.lacks:
-        click.echo(f"  {lack.count} more of root {lack.version}'s keys:")
+        click.echo(f"  needs {lack.count} more signature(s) from these keys of trust root {lack.version}:")
         _show_keys(lack.keys, people)
 
 

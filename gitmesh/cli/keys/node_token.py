@@ -23,10 +23,13 @@ from gitmesh.trust.enrolment import Token, next_epoch
 token_file_option = click.option(
     "--token-file",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="Write the token into this new file, mode 0600, and not to standard output.",
+    help="Write the token to this new file (mode 0600) instead of standard output.",
 )
 enrol_on_option = click.option(
-    "--on", "host", metavar="[USER@]HOST", help="Enrol that machine now, as root over ssh; `.` is this one."
+    "--on",
+    "host",
+    metavar="[USER@]HOST",
+    help="Enrol this host now, as root over SSH. Use `.` for the local machine.",
 )
 
 
@@ -83,9 +86,11 @@ def is_name(text: str) -> bool:
 def check_name(checkout: Checkout, name: str) -> None:
     """Raise UsageError for what is no node's name, before a file of that name is made (S61)."""
     if not is_name(name):
-        raise UsageError("NAME is a node's name: a-z, 0-9 and - inside, at most 63 characters")
+        raise UsageError(
+            "NAME is not a valid node name\nuse at most 63 characters: a-z, 0-9 and inner hyphens"
+        )
     if f"nodes/{name}" in checkout.mesh.broken:
-        raise CommandError(f"nodes/{name}.yaml is refused itself", "gitmesh check")
+        raise CommandError(f"nodes/{name}.yaml is invalid", "gitmesh check")
 
 
 def check_keys_are_new(node: Node, keys: Keys) -> None:
@@ -95,8 +100,9 @@ def check_keys_are_new(node: Node, keys: Keys) -> None:
         return
     if old.sign == keys.sign or old.seal == keys.seal or (old.wireguard and old.wireguard == keys.wireguard):
         raise RefusedError(
-            f"{node.name} enrolled with the keys that were revoked or replaced, and whoever has a copy would "
-            "get its secrets. Remove them on the machine, then enrol again with the same token",
+            f"{node.name} enrolled with revoked or replaced keys, so anyone with a copy could read its "
+            "secrets\n"
+            "remove the keys on that machine, then enrol again with the same token",
             "sudo rm -r /etc/gitmesh/keys",
         )
 
@@ -111,19 +117,24 @@ def issue_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> 
     after = file.check(checkout)
     if token_file is not None:
         if token_file.exists() and not token_file.is_file():
-            raise CommandError(f"{token_file} is no plain file: name a new one, or leave --token-file out")
+            raise CommandError(
+                f"{token_file} is not a regular file\npass a new file name, or omit --token-file"
+            )
         if token_file.exists():
-            raise CommandError(f"{token_file} is there already", f"rm {shlex.quote(str(token_file))}")
+            raise CommandError(f"{token_file} already exists", f"rm {shlex.quote(str(token_file))}")
         fsops.write(token_file, token.text.reveal() + b"\n", 0o600)
     write(checkout, {file.path: file.blob})
     # Alone on standard output, so that it can be piped to the machine; nothing keeps it.
     if token_file is None:
         click.echo(token.text.text())
     to_stderr = token_file is None
-    click.echo(f"wrote {file.path}; the token counts once that stands on main", err=to_stderr)
-    click.echo(f"on the machine that is to be {file.name}, as root, with the token:", err=to_stderr)
+    click.echo(f"wrote {file.path}; the token becomes valid once this file is on main", err=to_stderr)
+    click.echo(f"run as root on the machine that will be {file.name}, and enter the token:", err=to_stderr)
     click.echo(f"  {enrol_line(after, file.name, sha256)}", err=to_stderr)
-    click.echo(f"next: compare the fingerprint it shows: gitmesh node accept {file.name}", err=to_stderr)
+    click.echo(
+        f"next: compare the fingerprint that the machine prints: gitmesh node accept {file.name}",
+        err=to_stderr,
+    )
 
 
 def enrol_line(checkout: Checkout, node: str, sha256: str, token: Sequence[str] = ("--token", "-")) -> str:

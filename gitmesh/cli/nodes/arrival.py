@@ -46,7 +46,7 @@ def await_arrival(
                 say(f"waiting: {each}")
         printed = set(lacks)
         if monotonic() >= until:
-            raise _ended(id_, "\n  ".join((f"{id_} is not there after {minutes} min:", *lacks)))
+            raise _ended(id_, "\n  ".join((f"{id_} is not ready after {minutes} min:", *lacks)))
         sleep(_PAUSE)
 
 
@@ -74,7 +74,7 @@ def _waits(status: MeshStatus, id_: str, site: Site | None, folder: Path) -> lis
         causes = [each for each in causes if not each.condition.subject.endswith(f"@{node_of(id_)}")]
     if any(each.condition.severity in (Severity.FAILED, Severity.PAUSED) for each in causes):
         overview = render(Overview(status, causes), printed_ssh(folder))
-        raise _ended(id_, f"{id_} does not get there by itself\n\n{overview}")
+        raise _ended(id_, f"{id_} cannot become ready until a problem is fixed\n\n{overview}")
     return list(map(sentence, causes))
 
 
@@ -92,8 +92,8 @@ def _causes(status: MeshStatus, id_: str, site: Site | None) -> list[Cause]:
 
 def _ended(id_: str, why: str) -> CommandError:
     module, _, node = id_.partition("@")
-    back = f"gitmesh unassign {module} {node}, commit and push; its data stays"
+    back = f"gitmesh unassign {module} {node}, then commit and push (the data is kept)"
     return CommandError(
-        f"{why}\nto take it back: {back}\nto go on waiting:",
+        f"{why}\nto undo: {back}\nto continue waiting:",
         shlex.join(("gitmesh", "add", module, "--node", node)),
     )

@@ -57,7 +57,7 @@ if [ -n "$lacks" ] && lists=$(mktemp -d); then
         -o Acquire::IndexTargets::deb::Packages::DefaultEnabled=false -o Acquire::Languages=none \
         -o Acquire::Retries=0 -o Acquire::http::Timeout=15 2>&1 | sed -n 's/^E: /apt /p'
     ls "$lists" | grep -q Release || grep -qrsE '^[^#]*(file|copy):' /etc/apt/sources.list* ||
-        echo "apt it has no sources"
+        echo "apt no sources are configured"
     rm -r "$lists"
 fi
 """
@@ -86,14 +86,16 @@ class Survey(Struct, frozen=True):
         except CommandError as wrong:
             why = wrong.message.rpartition("\n")[2].strip()
             attempt = "ssh-copy-id" if "Permission denied" in why else "ssh"
-            message = f"ssh does not get into {host} with a key, and nothing was changed: {why}"
+            message = f"cannot log in to {host} with an SSH key; nothing was changed: {why}"
             raise CommandError(message, wrong.command or shlex.join([attempt, host])) from None
         facts: dict[str, list[str]] = {}
         for line in output.splitlines():
             name, _, value = line.partition(" ")
             facts.setdefault(name, []).append(value.strip())
         if not facts.get("time", [""])[-1].isdecimal():
-            raise CommandError(f"{host} gives no shell: {output.strip()[:200]}", shlex.join(["ssh", host]))
+            raise CommandError(
+                f"{host} did not provide a shell: {output.strip()[:200]}", shlex.join(["ssh", host])
+            )
         return cls(host, facts, int(facts["time"][-1]) - int(time.time()))
 
     def all(self, name: str) -> Sequence[str]:
@@ -122,31 +124,43 @@ class Survey(Struct, frozen=True):
 def machine_obstacles(survey: Survey) -> Iterator[Obstacle]:
     """Why it can't be a node."""
     if survey.one("user") != "0":
-        yield Obstacle("you are not root there", "say root@HOST; for `.`, run this as root")
+        yield Obstacle(
+            "you are not the root user on the machine", "pass root@HOST; with `.`, run this command as root"
+        )
     if survey.one("system") not in _SYSTEMS:
         system = survey.one("system") or "an unknown system"
-        yield Obstacle(f"it runs {system}, not Debian 12 or 13", "go by hand: docs/how-to/manual-setup.md")
+        yield Obstacle(
+            f"the machine runs {system}, not Debian 12 or 13",
+            "set it up manually: docs/how-to/manual-setup.md",
+        )
     if not survey.one("systemd"):
-        yield Obstacle("systemd does not run it", "take a machine or a VM, not a container")
+        yield Obstacle(
+            "the machine does not run systemd", "use a physical or virtual machine, not a container"
+        )
     free = int(survey.one("free")) if survey.one("free").isdecimal() else _ROOM
     if free < _ROOM and not survey.one("root"):  # a node has its packages and images
-        yield Obstacle(f"/var/lib has {free >> 10} MiB free, and needs {_ROOM >> 10}", "du -xhd2 /var")
+        yield Obstacle(f"/var/lib has {free >> 10} MiB free, but needs {_ROOM >> 10} MiB", "du -xhd2 /var")
     if abs(survey.ahead) > _CLOCKS:
         how = f"{abs(survey.ahead)} s {'ahead of' if survey.ahead > 0 else 'behind'}"
-        yield Obstacle(f"its clock is {how} this one's", "on the one that is wrong: timedatectl set-ntp true")
+        yield Obstacle(
+            f"the machine's clock is {how} the local clock",
+            "on the machine with the wrong time: timedatectl set-ntp true",
+        )
     if survey.release() and numbers(survey.release()) > numbers(__version__):
-        what = f"it has gitmesh {survey.release()}, which is later than this {__version__}"
-        yield Obstacle(what, "here, in a clone of that gitmesh: pipx install --force .")
+        what = f"the machine has gitmesh {survey.release()}, which is newer than the local {__version__}"
+        yield Obstacle(what, "upgrade locally, from a clone of that gitmesh version: pipx install --force .")
     if survey.one("apt") and survey.one("user") == "0":
-        what = f"it does not reach its packages: {survey.one('apt')}"
-        yield Obstacle(what, "mend its network or its sources until this works there: apt-get update")
+        what = f"the machine cannot reach its package repositories: {survey.one('apt')}"
+        yield Obstacle(
+            what, "fix its network or apt sources until this command succeeds there: apt-get update"
+        )
 
 
 def refuse_obstacles(obstacles: Sequence[Obstacle]) -> None:
     """Raise CommandError with all of them, if there are any."""
     if obstacles:
         lines = [f"- {each.what}\n  try: {each.way_out}" for each in obstacles]
-        raise CommandError("\n".join(["nothing was changed, since this is in the way:", *lines]))
+        raise CommandError("\n".join(["preflight checks failed; nothing was changed:", *lines]))
 
 
 def installation_steps(survey: Survey) -> Iterator[ShellStep]:
@@ -162,7 +176,7 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
             "dpkg --configure --pending || true\n"
             "apt-get -qq -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "
             f"install --no-install-recommends {' '.join(lacks)}",
-            purpose="Install Debian's packages; this takes the longest.",
+            purpose="Install Debian packages. This is the slowest step.",
         )
     if not survey.needs_gitmesh():
         return
@@ -173,7 +187,7 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
         host,
         f"{room}\ncat > {VENV}/{WHEEL}",
         own_wheel,
-        "Copy this gitmesh there, and install it.",
+        "Copy this version of gitmesh to the machine and install it.",
     )
     yield ShellStep(
         host,
@@ -200,8 +214,10 @@ def bring_up(host: str) -> None:
 def upgrade(survey: Survey) -> None:
     """Give a node this gitmesh, and the units that go with it. Raises CommandError."""
     if survey.all("gitmesh") and not survey.all("wheel"):
-        message = f"nothing was changed: its {PROGRAM} was installed by hand"
-        raise CommandError(message, f"upgrade it in the same way; or there: rm {PROGRAM}, and this again")
+        message = f"{PROGRAM} on the node was installed manually; nothing was changed"
+        raise CommandError(
+            message, f"upgrade it manually, or run `rm {PROGRAM}` on the node and repeat this command"
+        )
     refuse_obstacles(list(machine_obstacles(survey)))
     run_steps([*installation_steps(survey), ShellStep(survey.host, "gitmesh enrol --timer")])
 

@@ -133,12 +133,14 @@ def obstacles(first: FirstMachine, survey: Survey, dns: bool) -> Iterator[Obstac
     yield from _left_here(first)
     yield from _left_there(first, survey)
     if shutil.which("git") is None and first.host != HERE:
-        yield Obstacle("this computer has no git", "apt-get install git; on a Mac: xcode-select --install")
+        yield Obstacle(
+            "git is not installed on this computer", "apt-get install git; on a Mac: xcode-select --install"
+        )
     leads_to = _addresses(f"any-name.{first.domain}") if dns else set()
     if leads_to and not leads_to & {*_addresses(first.public), *survey.all("address")}:
         yield Obstacle(
-            f"*.{first.domain} leads to {', '.join(sorted(leads_to))}, and not to {first.public}",
-            "change that DNS record; if a proxy or a router passes it on, say --no-dns-check",
+            f"*.{first.domain} resolves to {', '.join(sorted(leads_to))} instead of {first.public}",
+            "change the DNS record; if a proxy or router forwards the traffic, pass --no-dns-check",
         )
 
 
@@ -146,34 +148,40 @@ def _taken(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
     for port in _WEB:
         if f"{port:04X}" in survey.all("listens") and not survey.one("root"):
             yield Obstacle(
-                f"something listens at port {port}", f"see what, and end it: ss -ltnp sport {port}"
+                f"port {port} is already in use", f"find the process and stop it: ss -ltnp sport {port}"
             )
     if (home := survey.one("git-home")) not in ("", GIT_HOME):
         yield Obstacle(
-            f"it has an account `git` already, at {home}", "go by hand: docs/how-to/manual-setup.md"
+            f"the machine already has a `git` account, with home directory {home}",
+            "set it up manually: docs/how-to/manual-setup.md",
         )
     if survey.one("user") != "0":
         return
     if not survey.needs_gitmesh() and survey.release() != __version__:
-        what = f"its {PROGRAM} is not gitmesh {__version__} for every user: {survey.one('gitmesh')}"
-        yield Obstacle(what, f"there: rm {PROGRAM}")
+        what = (
+            f"{PROGRAM} on the machine does not run gitmesh {__version__} for every user: "
+            f"{survey.one('gitmesh')}"
+        )
+        yield Obstacle(what, f"on the machine: rm {PROGRAM}")
     if first.host != HERE and not survey.one("key"):
-        what = "root's authorized_keys has no key without options, so git would let nobody push"
+        what = "the root user's authorized_keys has no key without options, so no key would get push access"
         yield Obstacle(what, shlex.join(["ssh-copy-id", "-f", first.host]))
 
 
 def _left_here(first: FirstMachine) -> Iterator[Obstacle]:
-    mesh, other = first.written(), "say another --folder"
+    mesh, other = first.written(), "pass a different --folder"
     if mesh is None:
         if first.folder.exists() and (not first.folder.is_dir() or any(first.folder.iterdir())):
-            yield Obstacle(f"{first.folder} has something in it already", other)
+            yield Obstacle(f"{first.folder} exists and is not an empty directory", other)
         if first.keys.is_dir() and any(first.keys.iterdir()):
-            what = f"{first.keys} has the keys of an earlier mesh, which is not in {first.folder}"
-            yield Obstacle(what, f"say that mesh's --folder; for a new one: {_aside(str(first.keys))}")
+            what = f"{first.keys} contains the keys of an earlier mesh, which is not in {first.folder}"
+            yield Obstacle(
+                what, f"pass that mesh's --folder, or for a new mesh run: {_aside(str(first.keys))}"
+            )
     elif mesh.origin != first.origin:
-        yield Obstacle(f"{first.folder} has the mesh of {mesh.domain} at {mesh.origin}", other)
+        yield Obstacle(f"{first.folder} already contains the mesh for {mesh.domain} at {mesh.origin}", other)
     elif first.node not in mesh.nodes:
-        way = "say with --node what the mesh calls this machine now"  # a backup may be older than a rename
+        way = "pass this machine's current node name with --node"  # a backup may be older than a rename
         yield Obstacle(f"{first.folder} has no node `{first.node}`", way)
 
 
@@ -183,28 +191,31 @@ def _left_there(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
     if ours and ours == (survey.one("root") or survey.one("undone")):
         edited = filter(None, ("mesh.yaml", first.mail_to_change()))
         if first.other_domain() and survey.one("main") and not is_level_with_origin(first.folder, *edited):
-            what = f"the domain is to change, and {first.folder} is not as origin's main is"
-            yield Obstacle(what, "there: git status; then commit, pull and push")
+            what = f"cannot change the domain while {first.folder} differs from origin's main"
+            yield Obstacle(what, "run `git status` in that directory, then commit, pull and push")
         return
     if survey.one("root"):
         undo = ["gitmesh", "start", first.domain, first.host, "--name", mesh_name(survey), "--undo"]
         yield Obstacle(
-            f"it is a node of the mesh at {survey.one('origin')}, which is not in {first.folder}",
-            f"to go on, say that mesh's --folder; to end it: {shlex.join(undo)}",
+            f"the machine is already a node of the mesh at {survey.one('origin')}, which is not in "
+            f"{first.folder}",
+            f"pass that mesh's --folder to continue with it, or uninstall it: {shlex.join(undo)}",
         )
         return
     mesh = first.written()
     if mesh is not None and first.node in mesh.nodes and mesh.nodes[first.node].keys is not None:
-        what = f"the mesh in {first.folder} has begun, and this machine is not its node"
-        yield Obstacle(what, f"to bring it back: {_RESTORE}; for a new mesh, say another --folder")
+        what = f"the mesh in {first.folder} is already set up, and this machine is not its node"
+        yield Obstacle(
+            what, f"to restore the node, see {_RESTORE}; for a new mesh, pass a different --folder"
+        )
     # Keys without a root in the folder may be this mesh's own, of a run that was interrupted.
     keys = survey.one("undone") or (survey.one("keys") and mesh is None)
     left = {first.repo: survey.one("main"), "/var/lib/mesh": survey.one("data"), f"/{ETC}": keys}
     if paths := [path for path, found in left.items() if found]:
-        back = "to take that mesh up again, say its --folder; " if survey.one("undone") else ""
+        back = "to resume that mesh, pass its --folder; " if survey.one("undone") else ""
         yield Obstacle(
             f"an earlier mesh left its data or its keys in {', '.join(paths)}",
-            f"{back}for a new mesh, there: {' && '.join(map(_aside, paths))}",
+            f"{back}for a new mesh, run on the machine: {' && '.join(map(_aside, paths))}",
         )
 
 
@@ -220,22 +231,30 @@ def mesh_name(survey: Survey) -> str:
 def warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
     """What does not keep the mesh from beginning, and may keep people from its sites."""
     if not _addresses(f"any-name.{first.domain}"):
-        where = "in your router or in /etc/hosts" if first.is_local else "by a DNS record"
-        yield f"*.{first.domain} leads nowhere yet: lead it, or each site's name, to {first.public} {where}"
+        where = "in your router or in /etc/hosts" if first.is_local else "at your DNS provider"
+        yield (
+            f"*.{first.domain} does not resolve yet: point it, or each site's name, to {first.public} {where}"
+        )
     if (old := first.other_domain()) and (mesh := first.written()):
         yield f"the mesh's domain changes from {old} to {first.domain}; its name stays `{first.name}`"
         for id_, assignment in mesh.assignments.items():
             for key, value in assignment.values.items():
                 if key.endswith(".name") and isinstance(value, str) and value.endswith(f".{old}"):
                     rename = ["gitmesh", "set", id_, key, value.removesuffix(old) + first.domain]
-                    yield f"{value} stays, until you commit and push this: {shlex.join(rename)}"
+                    yield (
+                        f"{value} keeps its name; to rename it, run this command, then commit and push: "
+                        f"{shlex.join(rename)}"
+                    )
     if first.is_local:
-        yield "a local name has Caddy's own authority: browsers warn of an unknown issuer until they trust it"
+        yield (
+            "local domains use Caddy's own certificate authority: browsers warn of an unknown issuer until "
+            "you trust that authority"
+        )
     for port in _WEB:
         if first.host != HERE and not _gets_through(first.public, port):
-            yield f"port {port} of {first.public} can't be reached from here: open it in the firewall"
+            yield f"port {port} of {first.public} is unreachable from this computer: open it in the firewall"
     if beside := survey.all("beside"):
-        yield f"{', '.join(beside)} may hide the ports of containers: afterwards run `gitmesh doctor` there"
+        yield f"{', '.join(beside)} may block container ports: run `gitmesh doctor` on the node after setup"
 
 
 def _addresses(name: str) -> set[str]:
@@ -256,7 +275,7 @@ def _gets_through(host: str, port: int) -> bool:
 def check_undo(survey: Survey, name: str) -> None:
     """Raise CommandError where the machine is not one that the mesh `name` began on."""
     if survey.one("user") != "0":
-        raise CommandError("nothing was changed: you are not root there")
+        raise CommandError("you are not the root user on the machine; nothing was changed")
     if survey.one("origin") and not survey.one("origin").endswith(bare_repo(name)):
-        message = f"nothing was changed: it is a node of another mesh, at {survey.one('origin')}"
-        raise CommandError(message, "say that mesh's --name; or there: gitmesh leave")
+        message = f"the machine is a node of another mesh, at {survey.one('origin')}; nothing was changed"
+        raise CommandError(message, "pass that mesh's --name, or run on the machine: gitmesh leave")

@@ -62,14 +62,14 @@ def start_steps(first: FirstMachine, survey: Survey, copy: Path | None) -> Itera
     elif restored:
         yield from _restore(first)
     else:
-        yield from _hooks(first, "Give git the hooks of this gitmesh.")
+        yield from _hooks(first, "Update the git hooks to this version of gitmesh.")
     yield from _new_domain(first, pushed)
     if copy is not None:
         keys, second = (shlex.quote(str(each)) for each in (first.keys, copy / f"{first.name}-keys"))
         yield ShellStep(
             Path(),
             f"test -e {second} || cp -Rp {keys} {second}\ndiff -rq {keys} {second}",
-            purpose="Make the second copy of the keys.",
+            purpose="Make a second copy of the keys.",
         )
     if not pushed:
         yield from _first_node(first)
@@ -82,7 +82,7 @@ def start_steps(first: FirstMachine, survey: Survey, copy: Path | None) -> Itera
     yield ShellStep(
         first.host,
         "gitmesh deploy --restored" if restored else "gitmesh deploy",
-        purpose="Deploy: check main, and sign what each machine is to run.",
+        purpose="Deploy: check main and sign each node's configuration.",
     )
     yield ShellStep(
         first.host,
@@ -92,7 +92,7 @@ def start_steps(first: FirstMachine, survey: Survey, copy: Path | None) -> Itera
         "gitmesh enrol --timer\n"
         # The timer would do the same within a minute; what fails is for status to say.
         f"systemctl start {SERVICE} || true",
-        purpose="Let each push deploy from now on, and let the machine fetch and start its services.",
+        purpose="Enable deployment on every push, and start the node's services.",
     )
     if restored and (recovery := first.keys / "recovery.age").is_file():
         yield ShellStep(
@@ -100,14 +100,14 @@ def start_steps(first: FirstMachine, survey: Survey, copy: Path | None) -> Itera
             f"umask 077; trap 'rm {_LENT_KEY}' EXIT; cat > {_LENT_KEY}\n"
             f"gitmesh vault recover --key {_LENT_KEY}",
             recovery.read_bytes,
-            "Let the vault take from other nodes what it made since the backup, with the recovery key.",
+            "Use the recovery key to recover secrets created since the backup from the other nodes.",
         )
 
 
 def wait_step(first: FirstMachine) -> ShellStep:
     """What follows them."""
     return ShellStep(
-        first.folder, "git fetch -q\ngitmesh status --watch", purpose="Wait until all of it runs."
+        first.folder, "git fetch -q\ngitmesh status --watch", purpose="Wait until all services are running."
     )
 
 
@@ -120,7 +120,7 @@ def _remote(first: FirstMachine) -> Iterator[ShellStep]:
         f"{_AS_GIT} mkdir -p {first.repo}/{HOOKS}",
         *(f"{_AS_GIT} git -C {first.repo} config {key} {value}" for key, value in _SETTINGS.items()),
     ]
-    purpose = "Make the mesh's git, with hooks that check each push and deploy it."
+    purpose = "Create the git repository on the machine, with hooks that check and deploy each push."
     yield ShellStep(first.host, "\n".join(lines), purpose=purpose)
     yield from _hooks(first)
     config = (
@@ -136,7 +136,7 @@ def _remote(first: FirstMachine) -> Iterator[ShellStep]:
         f"  grep -qsF \"$key\" {_AUTHORIZED} || printf '%s %s\\n' '{_OPERATOR}' \"$key\"\n"
         f"done | {_AS_GIT} tee -a {_AUTHORIZED}",
         config.encode,
-        "Let your ssh keys push, and the machine itself.",
+        "Give push access to your SSH keys and to the machine itself.",
     )
 
 
@@ -159,7 +159,7 @@ def _mesh_repo(first: FirstMachine) -> Iterator[ShellStep]:
             first.folder.parent,
             f"rm -rf {shlex.quote(new)}\n{shlex.join(init)}\n"
             f"test ! -e {folder} || rmdir {folder}\nmv {shlex.quote(new)} {folder}",
-            purpose="Make the mesh repo here: the files that say what runs where.",
+            purpose="Create the local mesh repository, which defines the nodes and their services.",
         )
     yield ShellStep(
         first.folder,
@@ -173,7 +173,8 @@ def _mesh_repo(first: FirstMachine) -> Iterator[ShellStep]:
         yield ShellStep(
             first.folder,
             shlex.join(genesis),
-            purpose="Make the keys: two here that you keep, the others on the machine.",
+            purpose="Generate the keys: the root key and recovery key on this computer, the others on the "
+            "machine.",
         )
 
 
@@ -190,7 +191,7 @@ def _first_node(first: FirstMachine) -> Iterator[ShellStep]:
         yield ShellStep(
             first.folder,
             shlex.join(add),
-            purpose="Make the machine a node: it gets a private address, and pulls each minute.",
+            purpose="Enrol the machine as a node. It gets a private address and pulls changes every minute.",
         )
     if first.host != HERE:
         yield _let_node_in(first)
@@ -212,7 +213,7 @@ def _first_account(first: FirstMachine) -> bytes:
 def _assignments(first: FirstMachine) -> Iterator[ShellStep]:
     for module, (what, *options) in {
         "gitmesh-git": (
-            "the keeper of the nodes' accounts on git",
+            "the manager of the nodes' git accounts",
             "mesh-git",
             "--place",
             f"repo={first.repo}",
@@ -221,7 +222,7 @@ def _assignments(first: FirstMachine) -> Iterator[ShellStep]:
         ),
         "postgres": ("the mesh's database", "mesh-store"),
         "caddy": (
-            "the way in from the internet, with certificates",
+            "the public reverse proxy, which obtains TLS certificates",
             "mesh-edge",
             "--set",
             f"acme={first.email}",
@@ -240,7 +241,7 @@ def _take_up(first: FirstMachine) -> Iterator[ShellStep]:
     yield ShellStep(
         first.host,
         f"tar -C / --skip-old-files -xf {UNDONE}\ngitmesh enrol --timer\nrm {UNDONE}",
-        purpose="Give the node the keys back that --undo put aside.",
+        purpose="Restore the node keys that --undo archived.",
     )
 
 
@@ -251,7 +252,7 @@ def _restore(first: FirstMachine) -> Iterator[ShellStep]:
         # The account has another number here. Until the first deploy a push is to deploy nothing.
         f"{_ACCOUNT}\nchown -R git: {GIT_HOME}\n"
         f"{_AS_GIT} git -C {first.repo} config --unset gitmesh.key || true",
-        purpose="Take up the git of the backup.",
+        purpose="Set up the git repository from the backup.",
     )
     yield from _remote(first)
     yield ShellStep(
@@ -260,7 +261,7 @@ def _restore(first: FirstMachine) -> Iterator[ShellStep]:
         "git push -q origin origin/main:refs/heads/main || true\n"
         "git push -q --atomic origin origin/deploy:refs/heads/deploy origin/deploy:refs/gitmesh/whole "
         "|| true",
-        purpose="Give it what this clone has seen since the backup.",
+        purpose="Push the commits from this clone that are newer than the backup.",
     )
 
 
@@ -284,7 +285,7 @@ def undo_steps(survey: Survey, name: str) -> Iterator[ShellStep]:
             f"  umask 077; tar -C / --ignore-failed-read -cf /{ETC}.tar {ETC} {' '.join(_REMEMBERED)}\n"
             f"  sync /{ETC}.tar; mv /{ETC}.tar {UNDONE}; umask 022\n"
             "fi\ngitmesh leave --yes",
-            purpose="Put the node's keys aside, and end its services.",
+            purpose="Archive the node's keys and stop its services.",
         )
     repo = bare_repo(name)
     lines = [

@@ -95,7 +95,8 @@ class PublishedMesh(Struct, frozen=True):
         blob = self.branch.get(f"nodes/{of.node}/declaration.json", b"")
         if canonical.digest(blob) != of.declaration_sha256:
             raise VerificationError(
-                VerificationReason.DIGEST, "its declaration on the deploy branch is not the approved one"
+                VerificationReason.DIGEST,
+                "the node's declaration on the deploy branch differs from the approved one",
             )
         return read_declaration(blob)
 
@@ -152,10 +153,12 @@ def fetch_published(repo: Path | None, credentials: Path | None) -> PublishedMes
             branch = remote_branch_files(checkout.folder, checkout.mesh.branch)
             if branch is None:
                 raise
-            click.echo(safe(f"warning: {wrong.message}; going by what this clone fetched last"), err=True)
+            click.echo(
+                safe(f"warning: {wrong.message}; using the state that this clone last fetched"), err=True
+            )
             return _verified(checkout, branch, "", {})
     except VerificationError as wrong:
-        raise CommandError(f"what is deployed does not count: {wrong}", "gitmesh status") from None
+        raise CommandError(f"the current deploy failed verification: {wrong}", "gitmesh status") from None
 
 
 def _published(checkout: Checkout, credentials: Path | None, *, mail: bool) -> PublishedMesh:
@@ -163,7 +166,7 @@ def _published(checkout: Checkout, credentials: Path | None, *, mail: bool) -> P
     mesh = checkout.mesh
     if not mesh.id:
         raise CommandError(
-            "mesh.yaml is refused itself, so it says neither origin nor mailbox", "gitmesh check"
+            "cannot determine the origin and mailbox because mesh.yaml is invalid", "gitmesh check"
         )
     newest_root(checkout.files)  # a mesh that has not begun has nothing deployed either, and is told that
     origin = origin_of(checkout.folder) or mesh.origin
@@ -195,7 +198,7 @@ def _fetch(origin: str, mailbox: str, branch: str, access: Access) -> tuple[File
         if ref not in tips:
             shown = without_credentials(origin)
             raise CommandError(
-                f"{shown} has no branch `{branch}`: deleted, or not deployed yet",
+                f"{shown} has no branch `{branch}`: the mesh is not deployed yet, or the branch was deleted",
                 "gitmesh deploy",
             )
         kinds = [f"refs/gitmesh/{kind}/*" for kind in ("report", "sealed", "answers")]
@@ -253,7 +256,7 @@ def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshSt
         *(escalate_overdue(rotation_condition(each), now) for each in rotations),
     ]
     if gone := expired(expiries, now):
-        message = f"has expired, and nodes keep running what they accepted: {gone.command}"
+        message = f"has expired, so nodes keep running their last accepted deploy: {gone.command}"
         conditions.append(Condition(gone.what, Reason.EXPIRED, message, Severity.FAILED, gone.at))
     return MeshStatus(
         mesh=mesh.name,
@@ -347,13 +350,13 @@ def _node(name: str, known: Node | None, declaration: Declaration | None, there:
     blob = there.mail.get(f"report/{name}", {}).get("report.json")
     silent, is_renamed = "has not reported yet", known is not None and known.was is not None
     if is_renamed:
-        silent += f" under this name, which its machine has to be told: sudo gitmesh enrol {name} --renamed"
+        silent += f" under its new name; run on the node: sudo gitmesh enrol {name} --renamed"
     if not blob:
         return _unreported(unknown, silent, silent, slice_, there)
     try:
         report, _ = verify_report(blob, slice_, there.head.trusted.root.mesh)
     except VerificationError as refused:
-        why = f"does not count: {refused.message}"
+        why = f"failed verification: {refused.message}"
         return _unreported(unknown, f"its report {why}", f"has sent a report that {why}", slice_, there)
     if is_renamed and has_verification_code(report.stale or "", VerificationReason.NOT_IN_MESH):
         # Its last word under a name that was taken away then, and has come back.
@@ -378,14 +381,14 @@ def _revoked(name: str, assignments: Sequence[str], replaced: bool) -> NodeStatu
 
     def way(id_: str) -> str:
         if replaced:
-            return f"runs nowhere until another machine has enrolled as {name}"
-        return f"runs nowhere: gitmesh move {id_} NODE, or gitmesh node replace {name}"
+            return f"has no node until another machine enrols as {name}"
+        return f"has no node: gitmesh move {id_} NODE, or gitmesh node replace {name}"
 
     conditions = []
     if assignments:
         first, *others = assignments
-        more = f"; the same for {join_with_and(others)}" if others else ""
-        runs_on = "the revoked machine stops nothing, and may still run it outside the mesh"
+        more = f"; the same applies to {join_with_and(others)}" if others else ""
+        runs_on = "the revoked machine may still be running its services outside the mesh"
         message = f"is revoked, and {first} {way(first)}{more}; {runs_on}"
         conditions.append(Condition(name, Reason.NODE_REVOKED, message, Severity.FAILED))
     return NodeStatus(
@@ -426,7 +429,7 @@ def _reported(
     alarm = _alarm(report, head)
     node = replace(
         read_report(report, slice_, unknown.assignments, there.record, now, unknown.notes),
-        alarm=alarm and f"it {alarm}",
+        alarm=alarm and f"the node {alarm}",
         unchanged=large and same and report.deploy_seq < head.deploy.seq,
     )
     if node.alarm:
@@ -435,7 +438,7 @@ def _reported(
         return node
     else:
         message = (
-            f"has not taken deploy {head.deploy.seq}, and reported last at {short_time(report.issued, now)}"
+            f"has not accepted deploy {head.deploy.seq} (last report at {short_time(report.issued, now)})"
         )
         behind = escalate_overdue(
             Condition(node.node, Reason.AWAITS_PULL, message, since=head.deploy.issued), now
@@ -447,12 +450,12 @@ def _alarm(report: Report, head: Head) -> str:
     """What a node saw that this clone was not shown (S10), or what it was shown and refused."""
     seen, shown = report.deploy_seq, head.deploy.seq
     if seen == shown and report.deploy_sha256 != head.deploy_sha256:
-        two = "somebody shows two worlds, or the git host was restored"
-        return f"took another deploy {seen} than the one shown here: {two}: see {RESTORED}"
+        two = "the git host is serving conflicting histories or was restored from a backup"
+        return f"accepted a deploy {seen} that differs from the one on origin: {two}; see {RESTORED}"
     if seen > shown:
-        return f"took deploy {seen}, and origin shows only {shown}: see {RESTORED}"
+        return f"accepted deploy {seen}, but origin only has deploy {shown}; see {RESTORED}"
     if not report.stale:
         return ""
     codes = (VerificationReason.ROLLBACK, VerificationReason.EQUIVOCATION)
     page = f": {RESTORED}" if has_verification_code(report.stale, *codes) else ""
-    return f"keeps running deploy {seen} and takes nothing new: {report.stale}{page}"
+    return f"keeps running deploy {seen} and cannot accept new deploys: {report.stale}{page}"

@@ -72,9 +72,7 @@ def index_of(of: Slice, head: Head, sealed: Mapping[str, bytes]) -> VaultIndex |
     vault = root.roles.vault
     index, _ = read_signed(VaultIndex, sealed[INDEX], root.mesh, [raw_sign(vault.sign)])
     if (index.node, index.epoch) != (of.node, vault.epoch):
-        raise VerificationError(
-            VerificationReason.NOT_IN_MESH, "its index is another node's, or of another epoch"
-        )
+        raise VerificationError(VerificationReason.NOT_IN_MESH, "the index belongs to another node or epoch")
     return index
 
 
@@ -83,6 +81,6 @@ def _answers(of: Slice, head: Head, node: str, blob: bytes) -> Answers:
     document, _ = read_signed(Answers, blob, head.trusted.root.mesh, [raw_sign(source.sign)])
     if (document.node, document.for_, document.epoch) != (node, of.node, source.epoch):
         raise VerificationError(
-            VerificationReason.EPOCH, "its answers are another node's, or of another epoch"
+            VerificationReason.EPOCH, "the provider's answers belong to another node or epoch"
         )
     return document

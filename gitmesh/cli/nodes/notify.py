@@ -43,7 +43,7 @@ def notify(
         wrong = _send(where, message(mesh, notices)) if notices else None
         after[name] = notices.kept if wrong is None else known
         if wrong is not None:
-            yield f"{name} was not told: {wrong}"
+            yield f"could not notify {name}: {wrong}"
     if after != before:
         blob = json.dumps({name: codec.encode(dict(each)) for name, each in after.items()}, sort_keys=True)
         fsops.write(memory, blob.encode(), 0o600)
@@ -61,7 +61,7 @@ def _send(where: str, body: Mapping[str, Json]) -> str | None:
     try:
         url = fsops.read_private(Path(where)).decode("utf-8").strip() if where.startswith("/") else where
         if not url.startswith(("https://", "http://")):
-            return f"{where} holds no URL"
+            return f"{where} does not contain a URL"
         blob, headers = (
             json.dumps(body).encode(),
             {"Content-Type": "application/json", "User-Agent": "gitmesh"},
@@ -70,15 +70,15 @@ def _send(where: str, body: Mapping[str, Json]) -> str | None:
         with urllib.request.build_opener(_NoRedirect).open(request, timeout=_PATIENCE):
             return None
     except urllib.error.HTTPError as wrong:
-        return f"it answered {wrong.code}"
+        return f"the server responded with HTTP {wrong.code}"
     except urllib.error.URLError as wrong:
-        return f"it can't be reached ({wrong.reason})"
+        return f"the server is unreachable ({wrong.reason})"
     except fsops.ExposedFileError:
-        return f"others may read {where}; try: chmod 600 {where}"
+        return f"{where} is readable by other users; try: chmod 600 {where}"
     except OSError as wrong:
-        return wrong.strerror or "it does not answer"
+        return wrong.strerror or "the server did not respond"
     except (HTTPException, ValueError):
-        return "it is no URL, or what answers there is no web server"
+        return "the URL or the server's HTTP response is invalid"
 
 
 def _read(memory: Path) -> NoticeHistories:
@@ -91,4 +91,4 @@ def _read(memory: Path) -> NoticeHistories:
     except FileNotFoundError:
         return {}
     except (ValueError, AttributeError, codec.DecodeError):
-        raise CommandError(f"{memory} does not say what was told", f"rm {memory}") from None
+        raise CommandError(f"the notification history in {memory} is corrupt", f"rm {memory}") from None

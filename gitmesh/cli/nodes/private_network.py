@@ -29,12 +29,14 @@ def joins_wireguard(mesh: Mesh, name: str, address: str | None) -> bool:
         return False
     if other := next(iter(mesh.nodes.values()), None):
         raise UsageError(
-            f"the mesh has a private network of its own, in which `{other.name}` is {other.address}, and "
-            f"no WireGuard is laid beside it: say the --address of `{name}` there"
+            f"the mesh uses your own private network (`{other.name}` is {other.address}), so gitmesh does "
+            "not set up WireGuard\n"
+            f"pass the address of `{name}` in that network with --address"
         )
     if not can_read(mesh.gitmesh or FIRST, V0_2):
         raise CommandError(
-            f"say its --address, or for WireGuard `gitmesh: '{V0_2}'` in mesh.yaml",
+            "the node needs a private address\n"
+            f"pass --address, or set `gitmesh: '{V0_2}'` in mesh.yaml to use WireGuard",
             raise_release_fix(mesh.gitmesh, "this").command,
         )
     return True
@@ -51,8 +53,9 @@ def wireguard_entries(
     network = network_of(address)
     if network and (clash := next(filter(network.overlaps, routes), None)):
         raise CommandError(
-            f"{host} has a route to {clash}, and the mesh's WireGuard is {network}: give that network of "
-            "the machine other addresses; nothing was written"
+            f"{host} has a route to {clash}, which overlaps the mesh's WireGuard network {network}; nothing "
+            "was written\n"
+            "move the machine's network to a different address range"
         )
     before = there.endpoint if there else None
     if before and there and there.keys is None:  # somebody wrote it for this very machine
@@ -96,7 +99,9 @@ def _routes_of(host: str) -> list[IPv4Network]:
             ["ssh", "-n", "--", host, f"cat {ROUTES}"], stdout=subprocess.PIPE, text=True, check=False
         )
     if done.returncode:
-        raise CommandError(f"ssh does not get into {host}; nothing was written", shlex.join(["ssh", host]))
+        raise CommandError(
+            f"cannot connect to {host} over SSH; nothing was written", shlex.join(["ssh", host])
+        )
     return routes_in(done.stdout, but=INTERFACE)
 
 

@@ -53,6 +53,8 @@ def _from_vault(checkout: Checkout, host: str) -> Secret | None:
             for hole in holes(deployed.credential or ""):
                 if isinstance(hole, SecretHole):
                     vault = published.head.trusted.root.roles.vault.node
-                    click.echo(f"asks the vault on {vault} for the mesh's login at {host}", err=True)
+                    click.echo(
+                        f"requesting the registry login for {host} from the vault on {vault}", err=True
+                    )
                     return read_secret(route_to(vault, checkout.folder), hole.secret)
     return None

@@ -43,7 +43,7 @@ def enrol_on(checkout: Checkout, file: NodeFile, host: str) -> None:
     try:
         keys = open_enrolment(from_line(blob), after.mesh.id, file.name, token.key.public_text, epoch)
     except VerificationError as wrong:
-        raise RefusedError(f"the enrolment of {file.name} does not count: {wrong.message}") from None
+        raise RefusedError(f"the enrolment of {file.name} failed verification: {wrong.message}") from None
     node = after.mesh.nodes[file.name]
     check_keys_are_new(node, keys)
     file = file.with_keys(keys, node)
@@ -54,10 +54,16 @@ def enrol_on(checkout: Checkout, file: NodeFile, host: str) -> None:
     write(checkout, {file.path: file.blob})
     if host != HERE and enrolled is not None:
         remember_host(checkout.folder, enrolled.sign, host)
-    click.echo(f"wrote {file.path}: its keys, {fingerprint(after.mesh.id, file.name, keys)}")
+    click.echo(
+        f"wrote {file.path} with the node's keys, fingerprint {fingerprint(after.mesh.id, file.name, keys)}"
+    )
     if node.wireguard:
-        called = f"others call it at {node.endpoint}, by UDP" if node.endpoint else "it calls the others"
-        click.echo(f"it is {node.address} on WireGuard; {called}")
+        called = (
+            f"other nodes connect to {node.endpoint} over UDP"
+            if node.endpoint
+            else "it has no endpoint, so it connects to the other nodes"
+        )
+        click.echo(f"the node's WireGuard address is {node.address}; {called}")
 
 
 def _architecture(host: str) -> str:
@@ -76,5 +82,5 @@ def _enrolled(host: str, words: list[str], token: Token) -> bytes:
         done = subprocess.run(command, input=token.text.reveal() + b"\n", stdout=subprocess.PIPE, check=False)
     if done.returncode:
         where = "this machine" if host == HERE else host
-        raise CommandError(f"{where} did not enrol (exit {done.returncode}); nothing was written")
+        raise CommandError(f"enrolment failed on {where} (exit {done.returncode}); nothing was written")
     return done.stdout

@@ -46,7 +46,9 @@ class ShellStep(Struct, frozen=True):
         if done.returncode:
             tail = (done.stdout + done.stderr).decode(errors="replace").splitlines()[-_LAST_LINES:]
             where = "this machine" if isinstance(self.place, Path) or self.place == HERE else self.place
-            raise CommandError("\n  ".join([f"that failed on {where} (exit {done.returncode}):", *tail]))
+            raise CommandError(
+                "\n  ".join([f"the command failed on {where} (exit {done.returncode}):", *tail])
+            )
         return done.stdout.decode(errors="replace")
 
     def _command(self) -> list[str]:

@@ -67,7 +67,7 @@ class Site(Struct, frozen=True):
         except socket.gaierror:
             if local and not unnamed:
                 return self.visit(untrusted=untrusted, unnamed=True)
-            return Visit(f"{self.name} is not in the DNS: it has to lead to {node_of(self.edge)}")
+            return Visit(f"{self.name} does not resolve: point it to {node_of(self.edge)} in DNS")
         except ssl.SSLCertVerificationError as wrong:
             if local:
                 return self.visit(untrusted=True, unnamed=unnamed)
@@ -75,8 +75,8 @@ class Site(Struct, frozen=True):
         except ssl.SSLError:
             return Visit(f"{self.url} has no certificate yet")
         except (OSError, http.client.HTTPException) as wrong:
-            return Visit(f"{self.url} does not answer: {wrong}")
-        return Visit(f"{self.url} answers with {code}" if code >= 500 else "", untrusted, unnamed)
+            return Visit(f"{self.url} is not responding: {wrong}")
+        return Visit(f"{self.url} responds with HTTP {code}" if code >= 500 else "", untrusted, unnamed)
 
     def _status(self, host: str, *, verified: bool) -> int:
         context = ssl.create_default_context()

@@ -37,11 +37,13 @@ _SSH_FAILED, _NOT_FOUND = 255, 127
 _PLAIN_HOST = re.compile(r"\w[\w.:-]*|::[0-9a-f:]+", re.ASCII)
 """What a node's file may say to ssh, which gives a jump to a shell."""
 
-on_option = click.option("--on", metavar="HOST", help="Where ssh reaches the node, if gitmesh can't tell.")
+on_option = click.option(
+    "--on", metavar="HOST", help="SSH destination of the node. Default: detected automatically."
+)
 hidden_root_option = click.option(
     "--root", type=click.Path(path_type=Path, file_okay=False), default="/", hidden=True
 )
-container_option = click.option("--container", metavar="NAME", help="One container or job alone.")
+container_option = click.option("--container", metavar="NAME", help="Select only this container or job.")
 
 
 def assignment_options(command: Command) -> Command:
@@ -101,7 +103,7 @@ def _check_node(node: str, repo: Path | None) -> None:
     nodes = list(open_mesh(repo).mesh.nodes)
     if node not in nodes and (hint := did_you_mean(node, nodes)):
         raise UsageError(
-            f"no node is called `{node}`{hint}", f"gitmesh … --on {node}  # if it is newer than this clone"
+            f"unknown node `{node}`{hint}", f"gitmesh … --on {node}  # if the node is not in this clone yet"
         )
 
 
@@ -225,14 +227,14 @@ def one_of(name: str, assignments: Sequence[str], where: str = "") -> str:
     found = [each for each in assignments if name in (each, module_of(each))]
     if not found:
         known = [*assignments, *(module_of(each) for each in assignments)]
-        hint = did_you_mean(name, known) or f"; for another node say {name.partition('@')[0]}@NODE" * bool(
+        hint = did_you_mean(name, known) or f"; for another node, pass {name.partition('@')[0]}@NODE" * bool(
             where
         )
-        raise UsageError(f"nothing that is deployed{where} is called `{name}`{hint}", "gitmesh status")
+        raise UsageError(f"no service named `{name}` is deployed{where}{hint}", "gitmesh status")
     if found[1:]:
         from gitmesh.report.wording import join_with_and
 
-        raise UsageError(f"{name} runs on several nodes: say which of {join_with_and(sorted(found))}")
+        raise UsageError(f"{name} runs on several nodes\nspecify one of {join_with_and(sorted(found))}")
     return found[0]
 
 
@@ -251,9 +253,11 @@ def run_on(route: Route, arguments: Sequence[str], reads: IO[bytes] | None = Non
     with needs_ssh():
         code = subprocess.run([*route.ssh(*terminal), there], stdin=reads, check=False).returncode
     if code == _SSH_FAILED:
-        raise CommandError(f"ssh does not get into {host}", f"gitmesh {command} … --on USER@ADDRESS")
+        raise CommandError(f"cannot connect to {host} over SSH", f"gitmesh {command} … --on USER@ADDRESS")
     if code == _NOT_FOUND:
-        raise CommandError(f"{host} has no gitmesh, or no sudo", f"gitmesh {command} … --on root@ADDRESS")
+        raise CommandError(
+            f"gitmesh or sudo is not installed on {host}", f"gitmesh {command} … --on root@ADDRESS"
+        )
     sys.exit(code)
 
 
@@ -263,7 +267,7 @@ def needs_ssh() -> Iterator[None]:
     try:
         yield
     except FileNotFoundError:
-        raise CommandError("ssh is not on this machine", "apt-get install openssh-client") from None
+        raise CommandError("ssh is not installed on this machine", "apt-get install openssh-client") from None
 
 
 @contextmanager
@@ -278,7 +282,7 @@ def node_errors(command: str) -> Iterator[None]:
         yield
     except PermissionError as wrong:
         raise CommandError(
-            f"{wrong.filename}: only root may look there", f"sudo gitmesh {command} …"
+            f"{wrong.filename}: only the root user can access this path", f"sudo gitmesh {command} …"
         ) from None
     except (NotEnrolledError, DamagedStateError, InvalidKeyError, ContainerError) as wrong:
         raise CommandError(str(wrong), "sudo gitmesh doctor") from None
@@ -295,7 +299,7 @@ def local_declaration(root: Path) -> Declaration:
     with RootDir(root) as files:
         blob = (StateStore(files).accepted() or {}).get("declaration.json")
     if blob is None:
-        raise CommandError(f"{node} has taken no deploy yet", "sudo gitmesh pull")
+        raise CommandError(f"{node} has not accepted a deploy yet", "sudo gitmesh pull")
     return read_declaration(blob)
 
 
@@ -303,7 +307,7 @@ def local_assignment(root: Path, name: str) -> tuple[Declaration, str]:
     """That declaration, and the assignment of it that `name` means."""
     declaration, node = local_declaration(root), this_node(root)
     if node_of(name) not in ("", node):
-        raise UsageError(f"this machine is {node}, and {name} is not on it")
+        raise UsageError(f"{name} does not run on this machine, which is {node}")
     return declaration, one_of(name, list(declaration.assignments), f" to {node}")
 
 
@@ -311,8 +315,8 @@ def select_containers(container: str | None, id_: str, names: Sequence[str]) -> 
     """The containers or jobs among `names` that --container means. Raises UsageError."""
     if not names:
         raise UsageError(
-            f"{id_} has no container: the pull itself does its work", "journalctl --unit gitmesh"
+            f"{id_} has no container because it runs as part of `gitmesh pull`", "journalctl --unit gitmesh"
         )
     if container is not None and container not in names:
-        raise UsageError(f"{id_} has no `{container}`: there is {', '.join(names)}")
+        raise UsageError(f"{id_} has no container or job `{container}`; available: {', '.join(names)}")
     return names if container is None else [container]

@@ -23,14 +23,16 @@ root_option = click.option(
     type=click.Path(path_type=Path, file_okay=False),
     default=Path("/"),
     show_default=True,
-    help="The folder that stands for the machine's root.",
+    help="Directory to use as the machine's root directory.",
 )
 
 
 def needs_root_error(wrong: PermissionError, command: str) -> CommandError:
     """What to say where only root may write."""
     return CommandError(
-        f"{wrong.filename}: {wrong.strerror}; it is root's, or choose --root", f"sudo {command}"
+        f"{wrong.filename}: {wrong.strerror}\n"
+        "run the command as the root user, or pass another directory with --root",
+        f"sudo {command}",
     )
 
 
@@ -85,7 +87,7 @@ def pull_once(
     except InvalidKeyError as wrong:
         raise CommandError(wrong.message, wrong.fix) from None
     except DamagedStateError as wrong:
-        raise CommandError(f"{wrong}; {wrong.way_out}") from None
+        raise CommandError(f"{wrong}\n{wrong.way_out}") from None
     except UnknownContainerError as wrong:
         raise UsageError(str(wrong)) from None
     except ContainerError as wrong:

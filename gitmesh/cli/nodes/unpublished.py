@@ -43,7 +43,7 @@ def check_unpublished(
     wrong.
     """
     mine, published = newest_root(checkout.files).root.version, head.trusted.root.version
-    root = [f"root {mine} is on main, and no deploy has published it"] if mine > published else []
+    root = [f"trust root {mine} is on main but is not deployed yet"] if mine > published else []
     warnings, conditions = [_unsigned(checkout), *root], list[Condition]()
     redundant: list[str] = []
     if tip != head.approval.source.commit or revoked or mine != published or _some_went(checkout, tip):
@@ -57,7 +57,9 @@ def check_unpublished(
                 root = root if main.published.trusted.root.version == mine else []
             warnings = [_unsigned(replace(checkout, files=main.tree.files)), *_signing(agenda), *root]
             if mine > main.trusted.root.version:
-                warnings = [f"root {mine} is in this clone and not on main: git add -A, commit and push"]
+                warnings = [
+                    f"trust root {mine} is in this clone but not on main: git add -A, commit and push"
+                ]
             # What a revoked node received can't be told of a main that is refused, and that has to be said.
             with suppress(*_UNKNOWN):
                 warnings += _not_put_out(checkout, main, revoked)
@@ -97,9 +99,9 @@ def _unsigned(checkout: Checkout) -> str:
 def _uncommitted(checkout: Checkout) -> list[str]:
     found = []
     if checkout.mesh.rotations and uncommitted(checkout.folder, "rotations.yaml", "rotations.d"):
-        found.append("this clone asks for new secrets in files that are not committed")
+        found.append("this clone has rotation requests that are not committed")
     if NEXT in checkout.files and uncommitted(checkout.folder, NEXT):
-        found.append(f"{NEXT} is not committed, so that nobody else can sign it")
+        found.append(f"{NEXT} is not committed, so other operators cannot sign it")
     return [f"{each}: git add -A, commit and push" for each in found]
 
 
@@ -114,7 +116,7 @@ def _signing(agenda: Agenda | None) -> dict[str, str]:
 
 def _wanting(agenda: Agenda) -> str:
     return ", ".join(
-        f"approval {each.approval.seq} waits for {each.wanting} more to sign it"
+        f"approval {each.approval.seq} needs {pluralize(each.wanting, 'more signature')}"
         for each in agenda.all
         if each.wanting
     )
@@ -123,7 +125,7 @@ def _wanting(agenda: Agenda) -> str:
 def _still_trusted(main: RemoteState, revoked: Sequence[str]) -> list[str]:
     """The nodes that main revokes, and that are not among those `revoked` in what is deployed."""
     return [
-        f"{name} is revoked on main, and is trusted until that is deployed: its keys and passwords work"
+        f"{name} is revoked on main, but its keys and passwords work until the revocation is deployed"
         for name, node in main.mesh.nodes.items()
         if node.state == "revoked" and name not in revoked and slice_in(main.seen.files, name)
     ]
@@ -135,14 +137,14 @@ def _not_put_out(checkout: Checkout, main: RemoteState, revoked: Sequence[str]) 
     for each in main.refused:
         if each.code is Code.ROOT_BAD:
             ways = [answer.text for answer in each.answers[:1]]
-            return [f"main is not deployed, and nodes keep their root: {each.message}", *ways]
+            return [f"main is not deployed, and nodes keep their current trust root: {each.message}", *ways]
     awaited = None if main.refused else find_blocker(main)
     if awaited is not None and awaited.refused:
         return [f"main is not deployed: {awaited.message}"]
     there = replace(checkout, files=main.tree.files, mesh=main.mesh, refused=main.refused, record=main.record)
     return [
-        f"main asks for no new values of what {name} received ({', '.join(kept)}): if somebody may have "
-        f"that machine, commit every file that this writes: gitmesh node revoke {name}"
+        f"main does not rotate the secrets that {name} received ({', '.join(kept)}); if that machine may be "
+        f"compromised, commit every file that this command writes: gitmesh node revoke {name}"
         for name, node in main.mesh.nodes.items()
         if name in revoked and node.state == "revoked" and (kept := received_by_node(there, name).made)
     ]
@@ -155,7 +157,7 @@ def _ahead(
     if main.commit == head.approval.source.commit:
         return []
     new, now = commits(main.cache, head.approval.source.commit, main.commit), origin.now
-    ahead = f"is {pluralize(len(new), 'commit')} ahead" if new else "is not what is deployed"
+    ahead = f"is {pluralize(len(new), 'commit')} ahead" if new else "differs from the deployed commit"
     if main.head is not None and main.head.approval.seq > head.approval.seq:
         # It came between two fetches. The nodes were held against `head`, so "well" would be of the old one.
         return [Condition(MAIN, Reason.AWAITS_DEPLOY, f"{ahead} and was deployed a moment ago", since=now)]
@@ -183,7 +185,7 @@ def _ahead(
     if agenda is not None and any(each.wanting for each in agenda.all[:1]):
         return conditions(Reason.AWAITS_APPROVAL, f"is not approved: {_wanting(agenda)}")
     if agenda is not None and isinstance(refused := agenda.refused, UnsignableError):
-        return conditions(Reason.MAIN_REFUSED, f"can't be approved: {refused.message}: {refused.command}")
+        return conditions(Reason.MAIN_REFUSED, f"cannot be approved: {refused.message}: {refused.command}")
     published = {path: blob for path, blob in main.seen.files.items() if path not in SIGNED}
     files = content(resolution, main.tree.files)
     if not (agenda.all if agenda else published != {**files, **main.roots}):
@@ -194,4 +196,4 @@ def _ahead(
             hold = hold or held_approval(origin, main.mesh, first.there, first.resolution, first.files)
     if hold is not None:
         return conditions(Reason.AWAITS_DEPLOY, f"is held back: {hold.message}")
-    return conditions(Reason.AWAITS_DEPLOY, "resolves, and no deploy has published it")
+    return conditions(Reason.AWAITS_DEPLOY, "has valid changes that are not deployed yet")

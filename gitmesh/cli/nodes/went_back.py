@@ -23,8 +23,8 @@ def went_back(folder: Path, branch: str, deploy: Deploy, main: str) -> list[str]
     else:
         return []
     return [
-        f"origin no longer has the {lacks} that this clone saw there. If a backup or a snapshot was brought "
-        f"back, push nothing yet: newer services would begin empty, with new keys. See {RESTORED}"
+        f"origin no longer has {lacks}, which this clone saw earlier. If origin was restored from a backup "
+        f"or snapshot, do not push yet: newer services would start with no data and new keys. See {RESTORED}"
     ]
 
 

@@ -41,7 +41,7 @@ def write_journal(
     notices = due_notices({f"{priority} {text}": text for priority, text in standing}, before, now, _PACE)
     lines = [journal_line(NOTICE, each) for each in did]
     lines += [journal_line(int(key[0]), each.text) for key, each in {**notices.new, **notices.again}.items()]
-    lines += [journal_line(NOTICE, f"over: {each.text}") for each in notices.over.values()]
+    lines += [journal_line(NOTICE, f"resolved: {each.text}") for each in notices.over.values()]
     errors = [journal_line(priority, text) for priority, text in standing if priority == ERROR]
     if failed and errors:
         lines = [each for each in lines if each != errors[0]] + errors[:1]
@@ -67,7 +67,7 @@ def open_problems(result: PullResult) -> Iterator[tuple[int, str]]:
     for failed in result.failed:
         yield ERROR, f"{failed.subject}: failed: {failed.message}"
     for wait in result.waiting:
-        yield NOTICE, f"{wait.assignment}: waits on {wait.on} for {wait.requirement}"
+        yield NOTICE, f"{wait.assignment}: waiting on {wait.on} for {wait.requirement}"
     yield from ((NOTICE, remark) for remark in result.remarks)
 
 

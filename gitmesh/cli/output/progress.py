@@ -26,4 +26,4 @@ def progress_line(otherwise: Callable[[str], None] = lambda text: None) -> Itera
 
 def announce_lock_wait(who: str) -> None:
     """Say that another one is at work with the same files, after which this one goes on."""
-    click.echo(f"waits for {who}, which is at work here", err=True)
+    click.echo(f"waiting for {who}, which holds the lock", err=True)

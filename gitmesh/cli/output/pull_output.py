@@ -45,9 +45,9 @@ def save_metrics(root: Path, result: PullResult | None, code: int, now: int) -> 
         if path is not None:
             write_metrics(path, result, code, now)
     except DamagedStateError as wrong:
-        print(f"no metrics: {wrong}; {wrong.way_out}", file=sys.stderr)
+        print(f"cannot write metrics: {wrong}; {wrong.way_out}", file=sys.stderr)
     except OSError as wrong:
-        print(f"no metrics: {wrong.filename}: {wrong.strerror}", file=sys.stderr)
+        print(f"cannot write metrics: {wrong.filename}: {wrong.strerror}", file=sys.stderr)
 
 
 def summary(result: PullResult) -> str:
@@ -60,7 +60,7 @@ def summary(result: PullResult) -> str:
         return f"keeps running deploy {result.seq}: {result.stale}"
     parts = [*result.new[:3], *([f"and {len(result.new) - 3} more"] if len(result.new) > 3 else [])]
     waits = sorted({f"{each.assignment} on {each.on}" for each in result.waiting})
-    line = "; ".join(parts) or "nothing new"
+    line = "; ".join(parts) or "no changes"
     return line + (f"; waiting: {', '.join(waits)}" if waits else "")
 
 
@@ -70,7 +70,7 @@ def _heading(result: PullResult) -> str:
         return summary(result)
     counts = {"new": len(result.new), "waiting": len(result.waiting), "failed": len(result.failed)}
     parts = [f"{count} {what}" for what, count in counts.items() if count]
-    return f"deploy {result.seq}: {', '.join(parts) or 'nothing new'}"
+    return f"deploy {result.seq}: {', '.join(parts) or 'no changes'}"
 
 
 def as_json(result: PullResult) -> str:
@@ -107,7 +107,9 @@ def as_text(result: PullResult) -> str:
     lines += [f"  new: {each}" for each in result.new]
     down = {(each.assignment, each.requirement) for each in result.unanswered}
     for each in result.waiting:
-        why = ": its server does not answer" if (each.assignment, each.requirement) in down else ""
+        why = (
+            ": the provider's server is not responding" if (each.assignment, each.requirement) in down else ""
+        )
         lines.append(f"  waiting: {each.assignment} on {each.on} for {each.requirement}{why}")
     lines += [f"  failed: {each.subject}: {each.message}" for each in result.failed]
     if result.remarks:

@@ -147,9 +147,9 @@ def known_module(mesh: Mesh, name: str) -> Module:
     if name in mesh.modules:
         return mesh.modules[name]
     if f"modules/{name}" in mesh.broken:
-        raise CommandError(f"module `{name}` is refused itself", "gitmesh check")
+        raise CommandError(f"module `{name}` is invalid", "gitmesh check")
     if name in mesh.nodes:
-        raise UsageError(f"`{name}` is a node, and a module is wanted in its place: MODULE comes before NODE")
+        raise UsageError(f"`{name}` is a node, not a module\npass MODULE before NODE")
     raise unknown_name_error("module", name, mesh.modules, mesh.broken)
 
 
@@ -163,7 +163,7 @@ def readable_node(mesh: Mesh, name: str) -> Node:
     """The node called `name`. Raises UsageError, and CommandError where its file is refused."""
     known_node(mesh, name)
     if name not in mesh.nodes:
-        raise CommandError(f"nodes/{name}.yaml is refused itself", "gitmesh check")
+        raise CommandError(f"nodes/{name}.yaml is invalid", "gitmesh check")
     return mesh.nodes[name]
 
 
@@ -176,7 +176,9 @@ def known_assignment(checkout: Checkout, id_: str) -> Assignment:
     elsewhere = [each.id for each in checkout.assignments_of(module)]
     if not at:
         known = _list(elsewhere)
-        raise UsageError(f"`{id_}` is no assignment: one is called MODULE@NODE{known and f', as {known}'}")
+        raise UsageError(
+            f"`{id_}` is not an assignment\nuse the form MODULE@NODE{known and f', such as {known}'}"
+        )
     known_module(mesh, module)
     known_node(mesh, node)
     if len(elsewhere) == 1:  # assigning it would make a second one
@@ -189,7 +191,7 @@ def known_requirement(module: Module, name: str) -> Requirement:
     """The requirement of `module` called `name`. Raises UsageError."""
     if name in module.requires:
         return module.requires[name]
-    hint = did_you_mean(name, list(module.requires)) or f"; it has {_list(module.requires) or 'none'}"
+    hint = did_you_mean(name, list(module.requires)) or f"; available: {_list(module.requires) or 'none'}"
     raise UsageError(f"`{module.name}` has no requirement `{name}`{hint}")
 
 
@@ -198,11 +200,15 @@ def check_pin(mesh: Mesh, module: Module, name: str, provider: str) -> None:
     B6)."""
     requirement = known_requirement(module, name)
     if requirement.kind is not ProviderKind.MODULE:
-        raise UsageError(f"`{name}` is answered by the {requirement.kind.value} and has no provider to pin")
+        raise UsageError(f"`{name}` is satisfied by the {requirement.kind.value} and has no provider to pin")
     if requirement.contract == "secret":
-        raise UsageError(f"`{name}` is a secret: the holder of `mesh-vault` answers it, and nobody else")
+        raise UsageError(
+            f"`{name}` cannot be pinned because secrets always come from the holder of `mesh-vault`"
+        )
     if requirement.seat is not None:
-        raise UsageError(f"`{name}` names the seat `{requirement.seat}`, whose holder answers it")
+        raise UsageError(
+            f"`{name}` cannot be pinned because it always uses the holder of the seat `{requirement.seat}`"
+        )
     check_provider(mesh, requirement.contract, provider)
 
 
@@ -224,8 +230,10 @@ def check_provider(mesh: Mesh, contract: str, provider: str) -> None:
     ]
     if provider in able:
         return
-    what = "does not provide" if provider in mesh.assignments else "is no assignment that provides"
-    hint = did_you_mean(provider, able) or (f"; there is {_list(able)}" if able else "; nobody does")
+    what = "does not provide" if provider in mesh.assignments else "is not an assignment that provides"
+    hint = did_you_mean(provider, able) or (
+        f"; available: {_list(able)}" if able else "; the mesh has no such provider"
+    )
     raise not_found_error(f"`{provider}` {what} `{contract}`{hint}", mesh.broken)
 
 
@@ -233,10 +241,10 @@ def check_seat(mesh: Mesh, module: Module, seat: str) -> None:
     """Raise UsageError where `module` can't hold `seat` (A15)."""
     if seat not in mesh.seats:
         raise not_found_error(
-            f"`{seat}` is no seat of this mesh{did_you_mean(seat, list(mesh.seats))}", mesh.broken
+            f"`{seat}` is not a seat of this mesh{did_you_mean(seat, list(mesh.seats))}", mesh.broken
         )
     if seat not in module.seats:
-        can = f"it can hold {_list(module.seats)}" if module.seats else "it can hold none"
+        can = f"it can hold {_list(module.seats)}" if module.seats else "it declares no seats"
         raise UsageError(f"`{module.name}` does not declare the seat `{seat}`; {can}")
 
 
@@ -245,7 +253,7 @@ def check_grant(module: Module, grant: str) -> None:
     could = possible_grants(module)
     if grant not in could:
         hint = did_you_mean(grant, could) or f"; it needs {_list(could) or 'none'}"
-        raise UsageError(f"`{module.name}` needs no grant `{grant}`{hint}")
+        raise UsageError(f"`{module.name}` does not need the grant `{grant}`{hint}")
 
 
 def check_key(mesh: Mesh, module: Module, key: str) -> None:
@@ -259,7 +267,9 @@ def placeable_requirement(module: Module, name: str) -> Requirement:
     if wanted.kind is ProviderKind.HOST and wanted.contract in PLACED:
         return wanted
     able = _list(each.name for each in module.requires.values() if each.contract in PLACED)
-    raise UsageError(f"`{name}` is nothing that is placed; `{module.name}` can place {able or 'nothing'}")
+    raise UsageError(
+        f"`{name}` has no path or port to place; placeable requirements of `{module.name}`: {able or 'none'}"
+    )
 
 
 def parse_place(module: Module, name: str, text: str) -> Json:
@@ -268,13 +278,16 @@ def parse_place(module: Module, name: str, text: str) -> Json:
     if wanted.contract == "port":
         if text.isascii() and text.isdigit() and 1 <= int(text) <= 65535:
             return int(text)
-        raise UsageError(f"`{name}` is a port, and is placed at a number from 1 to 65535")
+        raise UsageError(f"`{name}` must be a port number from 1 to 65535")
     if text[-1:] in PASTED:
-        raise UsageError(f"the path of `{name}` ends in `{text[-1]}`, as from a chat: type it anew")
+        raise UsageError(
+            f"the path of `{name}` ends in `{text[-1]}`, which was probably pasted by mistake\n"
+            "retype the path"
+        )
     path = PurePosixPath(text)
     if path.is_absolute() and ".." not in path.parts and text in (str(path), f"{path}/"):
         return str(path)
-    raise UsageError(f"`{name}` is placed at an absolute path, such as /mnt/disk2/data")
+    raise UsageError(f"`{name}` must be an absolute path, such as /mnt/disk2/data")
 
 
 def parse_value(mesh: Mesh, module: Module, key: str, text: str) -> Json:
@@ -286,13 +299,14 @@ def parse_value(mesh: Mesh, module: Module, key: str, text: str) -> Json:
     schema = _schema(mesh, module, key)
     if key in module.requires and is_handed(module.requires[key]) and text not in mesh.handed:
         raise UsageError(
-            f"`{key}` is a secret, and none is written here: what this takes is the name under which one was "
-            f"handed over, and there is {_list(sorted(mesh.handed)) or 'none'}",
+            f"`{key}` is a secret, so it takes the name of a handed secret, not the value; available: "
+            f"{_list(sorted(mesh.handed)) or 'none'}",
             f"gitmesh hand {module.name}@NODE.{key}",
         )
     if text == "VALUE":
         raise UsageError(
-            f"VALUE stands for the value of `{key}`: write that in its place, or \"'VALUE'\" for the word"
+            "VALUE is a placeholder\n"
+            f"replace it with the value of `{key}`, or pass \"'VALUE'\" for the literal word"
         )
     text_wanted = schema.get("type") == "string"
     value, refusals = read("VALUE", f"- {text}\n".encode())
@@ -302,11 +316,13 @@ def parse_value(mesh: Mesh, module: Module, key: str, text: str) -> Json:
     elif text_wanted:
         value = text
     else:
-        hint = refusals[0].answers[0].text if refusals and refusals[0].answers else "give one scalar"
-        raise UsageError(f"the value of `{key}` can't be read: {hint}")
+        hint = (
+            refusals[0].answers[0].text if refusals and refusals[0].answers else "pass a single scalar value"
+        )
+        raise UsageError(f"cannot parse the value of `{key}`\n{hint}")
     wrong = check_value(schema, value)
     if wrong is not None:
-        raise UsageError(f"the value of `{key}` does not fit: {wrong}")
+        raise UsageError(f"invalid value for `{key}`: {wrong}")
     return value
 
 
@@ -316,12 +332,12 @@ def _schema(mesh: Mesh, module: Module, key: str) -> Schema:
     if key in settable:
         return settable[key]
     if key in module.requires and module.requires[key].contract == "secret":
-        message = f"`{module.name}` takes no value `{key}`: that is a secret, which the vault makes"
+        message = f"cannot set `{key}` of `{module.name}` because it is a secret that the vault generates"
         raise UsageError(message, f"gitmesh reveal {module.name}@NODE.{key}")
-    hint = did_you_mean(key, list(settable)) or f"; there is {_list(settable) or 'none'}"
+    hint = did_you_mean(key, list(settable)) or f"; available: {_list(settable) or 'none'}"
     if key.isupper() and key.lower() not in settable:
-        hint += f"; its variables stand in {module.at.file}"
-    raise UsageError(f"`{module.name}` takes no value `{key}`{hint}")
+        hint += f"\nto change environment variables, edit {module.at.file}"
+    raise UsageError(f"`{module.name}` has no setting `{key}`{hint}")
 
 
 def _list(names: Iterable[str]) -> str:
@@ -335,7 +351,7 @@ def name_routes(draft: AssignmentDraft, id_: str) -> list[str]:
     for key, name in (default_names(mesh, assignment) if assignment else {}).items():
         if not draft.says("values", key):
             draft.put(["values", key], name)
-            notes.append(f"people reach it as {name}; for another name: gitmesh set {id_} {key} NAME")
+            notes.append(f"the public host name is {name}; to change it: gitmesh set {id_} {key} NAME")
     return notes
 
 
@@ -355,7 +371,7 @@ def pin_all(draft: AssignmentDraft, id_: str) -> None:
 def spread_notes(draft: AssignmentDraft, id_: str) -> list[str]:
     if draft.spread is None:
         return []
-    return [f"it takes the place of {draft.spread} for {id_}, and begins with what that said"]
+    return [f"this file overrides {draft.spread} for {id_} and starts with a copy of its settings"]
 
 
 def open_assignment(checkout: Checkout, id_: str) -> tuple[AssignmentDraft, Module]:

@@ -33,10 +33,13 @@ def open_to_edit(repo: Path | None, *, fetch: bool = False) -> Checkout:
         own = own.fetched(f"; {_UNHEARD}")
     checkout = merge_with_deployed(own)
     if own.fetch_failed:
-        click.echo(f"warning: {_UNHEARD}; what others deployed since is not known here: git fetch", err=True)
+        click.echo(f"warning: {_UNHEARD}, so this clone may be missing recent deploys: git fetch", err=True)
     if checkout.on_branch:
         command = catch_up(checkout.folder, checkout.on_branch)
-        click.echo(safe(f"warning: this branch is behind main, and is taken as merged: {command}"), err=True)
+        click.echo(
+            safe(f"warning: this branch is behind main and is treated as if merged with it: {command}"),
+            err=True,
+        )
     return checkout
 
 
@@ -57,7 +60,7 @@ def merge_with_deployed(checkout: Checkout) -> Checkout:
     if conflicts and checkout.refused:
         return checkout  # its files are wrong as they are, whatever was deployed
     if conflicts:
-        message = f"this branch is behind main, which has changed {', '.join(conflicts)} too"
+        message = f"this branch is behind main, which has conflicting changes to {', '.join(conflicts)}"
         raise CommandError(message, command)
     merged = checkout.with_files(files)
     # A link or an unfinished merge is refused where the folder is read, and no loading finds it again.
@@ -66,7 +69,7 @@ def merge_with_deployed(checkout: Checkout) -> Checkout:
     return replace(
         merged,
         refused=tuple(dict.fromkeys((*unread, *merged.refused))),
-        where=f"{checkout.where}; this branch is behind that, and is judged as merged ({command})",
+        where=f"{checkout.where}; this branch is behind main and is checked as if merged ({command})",
         on_branch=own,
     )
 

@@ -73,7 +73,7 @@ class Checkout(Struct, frozen=True):
         """The same, for a command that writes by what mesh.yaml says. Raises CommandError if it is
         refused."""
         if "mesh.yaml" in self.mesh.broken:
-            raise CommandError("mesh.yaml is refused: mend it first; nothing was written", "gitmesh check")
+            raise CommandError("mesh.yaml is invalid; nothing was written", "gitmesh check")
         return self
 
     def assignments_of(self, module: str) -> list[Assignment]:
@@ -147,7 +147,10 @@ def _unchecked(folder: Path, mesh: Mesh, files: Mapping[str, bytes]) -> str:
     if "trust/1.root.json" not in files or not _has_origin(folder):
         return ""
     fetch = shlex.join(("git", "fetch", "origin", f"{mesh.branch}:refs/remotes/origin/{mesh.branch}"))
-    return f"; if the mesh is deployed, moves, renames and upgrades are not checked before you run `{fetch}`"
+    return (
+        "; if the mesh is already deployed, moves, renames and upgrades are not checked until you run "
+        f"`{fetch}`"
+    )
 
 
 def _has_origin(folder: Path) -> bool:
@@ -176,12 +179,12 @@ def _top(repo: Path | None, revision: str | None) -> Path:
         for other in sorted(folder.glob("[Mm]esh.y*ml")):
             if other.name != "mesh.yaml":
                 mend = shlex.join(("mv", str(other), str(folder / "mesh.yaml")))
-                raise CommandError(f"{other} is read only as mesh.yaml", mend)
+                raise CommandError(f"{other} must be named mesh.yaml", mend)
         if (folder / "approval.json").is_file():
             raise CommandError(
                 "this is the deploy branch, which only `gitmesh deploy` writes", "git switch main"
             )
-    above = " or above it" if repo is None else ""
+    above = " or its parent directories" if repo is None else ""
     raise CommandError(f"no mesh.yaml in {folders[0].resolve()}{above}", f"{_typed()} --repo FOLDER")
 
 

@@ -14,7 +14,7 @@ from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, sort_refusals
 from gitmesh.core.resolve.assignment_schema import is_handed
 
-AS_HANDED = "let its module require it as `{module: secret, source: operator}`"
+AS_HANDED = "declare it in the module as `{module: secret, source: operator}`"
 _LOGIN = re.compile(r"://[^:/@\s]*:[^$@/\s]+@")
 _NAME = re.compile(r"(?:[a-z]{1,15}(?:[0-9]{1,3})?(?:[.@-]|\Z))*")
 """A word, a host or a mailbox, as most values are: for these the import's patterns need not be loaded."""
@@ -45,10 +45,10 @@ def _in_modules(mesh: Mesh) -> Iterator[Refusal]:
                     yield module_refusal(
                         module,
                         Code.SECRET_EXPOSED,
-                        f"`{name}` seems to hold a password, and stands in clear in {spot.at.file}",
+                        f"`{name}` appears to contain a plaintext password in {spot.at.file}",
                         replace(spot.at, shown=False),
-                        f"if it does, take it out, {AS_HANDED}, and `gitmesh hand` it over",
-                        f"or list it at the module's top: `exceptions: {{{name}: REASON}}`",
+                        f"if it is a password, remove it, {AS_HANDED}, and supply it with `gitmesh hand`",
+                        f"otherwise, set `exceptions: {{{name}: REASON}}` at the top level of the module",
                     )
 
 
@@ -92,13 +92,13 @@ def _warning(module: str, node: str | None, key: str, at: At) -> Refusal:
     return Refusal(
         Code.SECRET_EXPOSED,
         f"{module}@{node}.{key}" if node else f"{module}.{key}",
-        f"`{key}` seems to hold a password, and stands in clear in {at.file}",
+        f"`{key}` appears to contain a plaintext password in {at.file}",
         at,
         answers=(
             Fix(
-                f"if it does, take it out, {AS_HANDED}, and hand it over",
+                f"if it is a password, remove it, {AS_HANDED}, and supply it as a secret",
                 f"gitmesh hand {module}@{node or 'NODE'}.{key.partition('.')[0]}",
             ),
-            Fix("once it is pushed it is no secret any more: change it where it is used"),
+            Fix("if the password was already pushed, change it everywhere it is used"),
         ),
     )

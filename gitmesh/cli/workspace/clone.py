@@ -96,8 +96,8 @@ def stage_with_rotations(folder: Path, written: Collection[str], form: str) -> N
     if not uncommitted(folder, "rotations.yaml", "rotations.d"):
         return
     if _git(folder, "update-index", "--verbose", "--add", "--remove", "--", *written) and form == "text":
-        click.echo("what was written is staged, since it belongs in one commit: git diff --staged")
-        click.echo("to take back all that is not committed: git stash")
+        click.echo("staged the changed files, which must be committed together: git diff --staged")
+        click.echo("to undo all uncommitted changes: git stash")
 
 
 def access_from(folder: Path, credentials: Path | None) -> Access:
@@ -118,7 +118,7 @@ def open_origin(
     folder = repo or Path()
     own = _own(folder)
     if own is None:
-        raise CommandError(f"{folder.resolve()} is no clone of the mesh repo", "git clone URL")
+        raise CommandError(f"{folder.resolve()} is not a clone of the mesh repository", "git clone URL")
     url = url or origin_of(folder)
     if url is None:
         raise CommandError(f"{folder.resolve()} has no remote `origin`", "git remote add origin URL")
@@ -171,9 +171,9 @@ def root_of(checkout: Checkout) -> TrustedRoot:
 
     found = roots_in(checkout)
     if not found and NEXT in checkout.files:
-        raise CommandError(f"{NEXT} is not signed by enough yet", "gitmesh trust sign --key FILE")
+        raise CommandError(f"{NEXT} does not have enough signatures yet", "gitmesh trust sign --key FILE")
     if not found:
-        raise CommandError("main has no trust/1.root.json: the mesh has not begun", "gitmesh genesis")
+        raise CommandError("main has no trust/1.root.json: genesis has not run yet", "gitmesh genesis")
     return found[-1]
 
 
@@ -217,8 +217,10 @@ def check_not_behind(checkout: Checkout, version: int) -> None:
     reverted = any(each.subject == path for each in irreversible_refusals(checkout, merged=False))
     if reverted or _origin_had(checkout, version + 1):
         raise CommandError(
-            f"this clone lacks {path}, which origin had. A root is undone by the next one alone; if a commit "
-            f"took it away, bring it back: git checkout $(git rev-list -1 HEAD -- {path})^ -- {path}",
+            f"this clone is missing {path}, which origin had; only a newer trust root can undo a trust "
+            "root\n"
+            f"if a commit removed the file, restore it: git checkout $(git rev-list -1 HEAD -- {path})^ -- "
+            f"{path}",
             "git pull",
         )
 
@@ -228,12 +230,13 @@ def root_warnings(checkout: Checkout, version: int) -> list[str]:
     removal = _git(checkout.folder, "rev-list", "-1", "HEAD", "--", f"trust/{version + 1}.root.json")
     if _origin_had(checkout, version + 1) or (removal and _has_root(checkout, f"{removal}^", version + 1)):
         return [
-            f"this clone lacks root {version + 1}. If that was deployed, nodes go by it, and no revert "
-            "undoes it: git pull && gitmesh status"
+            f"this clone is missing trust root {version + 1}; if it was deployed, nodes keep using it even "
+            "after a revert: git pull && gitmesh status"
         ]
     if _deployed(checkout, 1) and not _deployed(checkout, version):
         return [
-            f"root {version} is not deployed, as last fetched, and counts only once it is: gitmesh status"
+            f"trust root {version} is not deployed as of the last fetch, so it is not in effect yet: "
+            "gitmesh status"
         ]
     return []
 

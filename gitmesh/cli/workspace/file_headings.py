@@ -20,9 +20,9 @@ def add_assignment_headings(draft: AssignmentDraft, module: Module) -> None:
     """Give an assignment's file the headings that it lacks. Raises Failure as `AssignmentDraft.put` does."""
     mesh, requires = draft.checkout.mesh, module.requires.values()
     placed = (each for each in requires if each.kind is ProviderKind.HOST and each.contract in PLACED)
-    once = {"as": "its identity, after a move"}
+    once = {"as": "identity to keep after a move"}
     if with_content(module, mesh.contracts):
-        once |= {"moved": "data that has arrived", "fresh": "data that begins anew"}
+        once |= {"moved": "data that was copied to its new location", "fresh": "data that starts empty"}
     sections = {
         ("holds",): dict.fromkeys(module.seats, "seat"),
         ("pins",): {each.name: each.contract for each in requires if is_pinnable(each)},

@@ -78,7 +78,7 @@ def _with_usual_name(refusal: Refusal, checkout: Checkout) -> Refusal:
     name = default_names(checkout.mesh, assignment).get(key)
     if name is None:
         return refusal
-    usual = Fix("take the usual name", f"gitmesh set {id_} {key} {name}")
+    usual = Fix("use the default name", f"gitmesh set {id_} {key} {name}")
     return replace(refusal, answers=(usual, *refusal.answers))
 
 
@@ -104,7 +104,7 @@ def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[T
     for tree in earlier if refusal.missing else ():
         if refusal.code is Code.MODULE_UNKNOWN and (names := _renamed_module(refusal, files, tree.files)):
             rest = (each for each in refusal.answers if not (each.command or "").startswith("gitmesh move"))
-            move = Fix(f"it is called `{names[1]}` now", shlex.join(("gitmesh", "move", *names)))
+            move = Fix(f"the module was renamed to `{names[1]}`", shlex.join(("gitmesh", "move", *names)))
             return replace(refusal, answers=(move, *rest))
         renamed = {files[path] for path in files.keys() - tree.files.keys() if files[path]}
         if refusal.code is Code.MODULE_UNKNOWN:
@@ -119,9 +119,7 @@ def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[T
             # A module that was there is not misspelt, and another in its place would be another service.
             guess = refusal.code is Code.MODULE_UNKNOWN
             rest = (each for each in refusal.answers if not (guess and each.is_spelling_guess))
-            return replace(
-                refusal, answers=(Fix("bring back what was removed", _restore(tree, *gone)), *rest)
-            )
+            return replace(refusal, answers=(Fix("restore the removed files", _restore(tree, *gone)), *rest))
     return refusal
 
 
@@ -172,7 +170,7 @@ def with_way_back(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refu
         for number, path in changed if key in known and refusal.code is not Code.FILE_CONFLICT else ():
             if left(number, path) <= known - {key}:
                 command = _restore(earlier[number], path)
-                back = Fix(f"take back all that was changed in {path}", command, cost=Cost.DISCARDS_TEXT)
+                back = Fix(f"revert all changes to {path}", command, cost=Cost.DISCARDS_TEXT)
                 return replace(refusal, answers=(*refusal.answers, back))
         return refusal
 
@@ -201,7 +199,7 @@ def _for_branch(refusal: Refusal, checkout: Checkout) -> Refusal:
             answer, edits=(), command=f"{rebase} && {answer.command}" if is_gits else answer.command
         )
 
-    return replace(refusal, answers=(Fix("catch up with main first", rebase), *map(later, refusal.answers)))
+    return replace(refusal, answers=(Fix("rebase onto main first", rebase), *map(later, refusal.answers)))
 
 
 def irreversible_refusals(checkout: Checkout, *, merged: bool) -> tuple[Refusal, ...]:
@@ -219,8 +217,8 @@ def irreversible_refusals(checkout: Checkout, *, merged: bool) -> tuple[Refusal,
 def ignored_by_git(checkout: Checkout) -> Iterator[Refusal]:
     """A warning for each file that counts as it lies there, and that `git add -A` passes over."""
     for path in _read_among(checkout, ignored(checkout.folder)):
-        add = Fix("if it holds no secret, add it", shlex.join(("git", "add", "-f", path)))
-        message = "git ignores this file, so no commit and no deploy would have it"
+        add = Fix("add the file if it contains no secrets", shlex.join(("git", "add", "-f", path)))
+        message = "git ignores this file, so it would not be committed or deployed"
         yield Refusal(Code.FILE_MISSING, path, message, At(path, shown=False), answers=(add,))
 
 
@@ -230,9 +228,9 @@ def not_added(checkout: Checkout) -> Iterator[Refusal]:
     if checkout.commit is not None or checkout.record is EMPTY:
         return
     if (paths := _read_among(checkout, unadded(checkout.folder))) and checkout.deployed():
-        more = f", like {len(paths) - 1} more" if paths[1:] else ""
-        message = f"this counts here and is not added to git{more}: `git commit -a` leaves that out"
-        add = Fix("if there is no secret in clear, add it", _add(checkout, paths))
+        more = f" (along with {len(paths) - 1} more)" if paths[1:] else ""
+        message = f"this file is part of the mesh but is untracked{more}, so `git commit -a` would omit it"
+        add = Fix("add the untracked files if they contain no plaintext secrets", _add(checkout, paths))
         yield Refusal(Code.FILE_MISSING, paths[0], message, At(paths[0], shown=False), answers=(add,))
 
 

@@ -92,10 +92,11 @@ def _replay_warning(path: str) -> Refusal:
     return Refusal(
         Code.HANDED_MISSING,
         name,
-        "this file is of an earlier deploy, and the vault takes none twice: it keeps the value that it has",
+        "the vault will keep its current value, because this file is from an earlier deploy and is never "
+        "imported twice",
         At(path, shown=False),
         answers=(
-            Fix("hand the earlier value over anew", f"gitmesh hand {name}"),
-            Fix("if you no longer have it, see docs/how-to/rotate-secrets.md"),
+            Fix("supply the earlier value again", f"gitmesh hand {name}"),
+            Fix("if you no longer have the value, see docs/how-to/rotate-secrets.md"),
         ),
     )

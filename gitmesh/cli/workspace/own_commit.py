@@ -37,28 +37,28 @@ class OwnCommit(Struct, frozen=True):
         if origin_of(self.folder) is None:
             raise CommandError(f"{self.folder.resolve()} has no remote `origin`", "git remote add origin URL")
         if not (name := self._git("branch", "--show-current")):
-            raise CommandError("this clone is on no branch; nothing was written", "git switch main")
+            raise CommandError("this clone is not on a branch; nothing was written", "git switch main")
         return name
 
     def catch_up(self) -> bool:
         """Bring main to where origin's is; whether it was behind. Nothing but this commit may be ahead."""
-        self._git("fetch", "--quiet", "origin", failed="origin can't be fetched", mend="git fetch")
+        self._git("fetch", "--quiet", "origin", failed="cannot fetch from origin", mend="git fetch")
         ahead = self.unpushed()
         if others := [each for each in ahead if not each.startswith(f"{ADD_COMMIT_PREFIX}{self.module}@")]:
             listed = "".join(f"\n  {each}" for each in others)
-            raise CommandError(
-                f"main has commits that would be pushed along; push them first:{listed}", "git push"
-            )
+            raise CommandError(f"main has unrelated commits that are not pushed yet:{listed}", "git push")
         if not self._git("rev-list", "-1", "HEAD..origin/main"):
             return False
-        behind = "this clone is behind origin, and can't be fast-forwarded"
+        behind = "this clone is behind origin and cannot be fast-forwarded"
         self._git("merge", "--quiet", "--ff-only", "origin/main", failed=behind, mend=REBASE)
         return True
 
     def unpushed(self) -> list[str]:
         """The subjects of the commits that origin's main lacks."""
         listed = ("log", "--format=%s", "origin/main..HEAD", "--")
-        return self._git(*listed, failed="origin has no main", mend="git push -u origin main").splitlines()
+        return self._git(
+            *listed, failed="origin has no main branch", mend="git push -u origin main"
+        ).splitlines()
 
     def is_proposed(self) -> bool:
         """Whether it waits on its side branch: one that origin has, and main has not merged."""
@@ -75,7 +75,7 @@ class OwnCommit(Struct, frozen=True):
         known = not any(self._run("var", f"GIT_{who}_IDENT").returncode for who in ("AUTHOR", "COMMITTER"))
         settings = [] if known else [part for each in unset for part in ("-c", each)]
         message = f"--message={ADD_COMMIT_PREFIX}{self.module}@{node}"
-        failed = "the files are written, and git does not commit them"
+        failed = "the files were written, but `git commit` failed"
         self._git(*settings, "commit", "--quiet", "--only", message, "--", *paths, failed=failed)
 
     def push(self) -> bool:
@@ -85,11 +85,13 @@ class OwnCommit(Struct, frozen=True):
             return True
         if not _PROTECTED.search(done.stderr):
             raise CommandError(
-                f"origin did not take the push:\n{_words(done)}\nThe commit stays in this clone, and "
-                "`git reset --keep origin/main` drops it; once that is mended:",
+                "the push to origin failed:\n"
+                f"{_words(done)}\n"
+                "the commit remains in this clone; to drop it, run `git reset --keep origin/main`\n"
+                "to retry after fixing the problem:",
                 f"gitmesh add {self.module}",
             )
-        failed = f"main is protected, and origin does not take the branch {self.side_branch} either"
+        failed = f"main is protected, and pushing the branch {self.side_branch} also failed"
         self._git("push", "--quiet", "origin", f"HEAD:refs/heads/{self.side_branch}", failed=failed)
         self._git("reset", "--quiet", "--keep", "origin/main")
         return False

@@ -52,7 +52,7 @@ def _standing(checkout: Checkout, kind: str) -> list[DropInEntry]:
         for key in at.keys:
             value = value.get(key) if isinstance(value, dict) else None
         if refused := refused or (check(kind, at.file, value) if value else []):
-            raise CommandError(f"{at.file}: the file is refused: {refused[0].message}", "gitmesh check")
+            raise CommandError(f"{at.file}: the file is invalid: {refused[0].message}", "gitmesh check")
         found += entries(value or {}, at)
     return found
 

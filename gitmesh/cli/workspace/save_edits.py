@@ -37,7 +37,7 @@ from gitmesh.report.safe import safe
 
 Changes = Mapping[str, bytes | None]
 """What each file will hold; None: it will be gone."""
-AS_SECRET = f"{AS_HANDED}, and `gitmesh hand` it over"
+AS_SECRET = f"{AS_HANDED}, and supply it with `gitmesh hand`"
 
 
 def save_and_check(
@@ -63,7 +63,7 @@ def save_and_check(
     rest = _left(checkout, after, set(changes), about)
     anyway = {each.message for each in _refusals(replace(after, record=EMPTY))} if rest else set()
     if any(each.message not in anyway for each in rest):
-        notes = [*notes, f"what is refused goes by {after.where}; for the newest: git fetch"]
+        notes = [*notes, f"the refusals depend on the record ({after.where}); to update it: git fetch"]
     if form == "json":
         result = edit_result_json(actions, rest, after.files, notes if real else ())
         click.echo(as_json.dump({**result, **(besides or {})}))
@@ -75,7 +75,7 @@ def save_and_check(
     for note in notes:
         click.echo(f"  {note}")
     if rest:
-        click.echo("\nstill to answer:\n")
+        click.echo("\nstill to fix:\n")
         click.echo(refusals_text(rest, after.files))
     click.echo(next_step(after, actions))
 
@@ -100,8 +100,8 @@ def exposed_inputs(checkout: Checkout, inputs: Iterable[Path]) -> list[str]:
     found = [
         str(each) for each in dict.fromkeys(inputs) if each.is_file() and unignored(checkout.folder, each)
     ]
-    how = "before `git add`, move that out of the mesh's repository, or name it in .gitignore"
-    return [safe(f"warning: secrets may stand in clear in {', '.join(found)}: {how}")] if found else []
+    how = "before `git add`, move each file out of the mesh repository or list it in .gitignore"
+    return [safe(f"warning: {', '.join(found)} may contain plaintext secrets: {how}")] if found else []
 
 
 def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
@@ -142,7 +142,7 @@ def _action(before: bytes | None, blob: bytes | None) -> str:
 
 def _line(path: str, action: str) -> str:
     if action == "unchanged":
-        return f"{path} says so already; nothing was written"
+        return f"{path} is already up to date; nothing was written"
     return f"{'removed' if action == 'removed' else 'wrote'} {path}"
 
 
