@@ -17,7 +17,7 @@ _PRIVATE_KEY = (
 
 def _without_keys(text: str) -> str:
     """An error repeats what was typed, and people type a private key in the place of its file (C10)."""
-    return re.sub(_PRIVATE_KEY, "[a private key or token, not shown: give the file that has it]", text)
+    return re.sub(_PRIVATE_KEY, "[private key or token hidden; pass the path of its file instead]", text)
 
 
 class CommandError(click.ClickException):
@@ -80,7 +80,7 @@ def expected_errors() -> Iterator[None]:
         if isinstance(wrong, InvalidKeyError):
             raise CommandError(wrong.message, wrong.fix) from None
         if isinstance(wrong, DamagedStateError):
-            raise CommandError(f"{wrong}; {wrong.way_out}") from None
+            raise CommandError(f"{wrong}\n{wrong.way_out}") from None
         raise
 
 
@@ -97,9 +97,9 @@ def not_found_error(message: str, refused: Collection[object], command: str | No
     it may hang on them, and the first thing to do is to mend these."""
     if not refused:
         return UsageError(message, command)
-    return UsageError(f"{message}; the mesh is refused now, and that may be why", "gitmesh check")
+    return UsageError(f"{message}\nthe mesh does not resolve, which may be the cause", "gitmesh check")
 
 
 def unknown_name_error(kind: str, name: str, known: Iterable[str], refused: Collection[object]) -> UsageError:
     """The same where no `kind` of thing among the `known` is called `name`."""
-    return not_found_error(f"no {kind} is called `{name}`{did_you_mean(name, list(known))}", refused)
+    return not_found_error(f"unknown {kind} `{name}`{did_you_mean(name, list(known))}", refused)

@@ -21,58 +21,69 @@ from gitmesh.cli.entry_point import exit_broken_pipe, exit_interrupted
 from gitmesh.cli.errors import CommandError, ConcurrentEditError, UsageError, did_you_mean, expected_errors
 
 COMMANDS = {
-    "For operators": {
+    "Get started": {
         "start": "gitmesh.cli.commands.start:start",
-        "init": "gitmesh.cli.commands.init:init",
         "add": "gitmesh.cli.commands.add:add",
-        "check": "gitmesh.cli.commands.check:check",
-        "plan": "gitmesh.cli.commands.plan:plan",
-        "explain": "gitmesh.cli.commands.explain:explain",
-        "assign": "gitmesh.cli.commands.assign:assign",
-        "unassign": "gitmesh.cli.commands.unassign:unassign",
-        "pin": "gitmesh.cli.commands.pin:pin",
-        "choose": "gitmesh.cli.commands.choose:choose",
-        "set": "gitmesh.cli.commands.set:set_value",
-        "place": "gitmesh.cli.commands.place:place",
         "import": "gitmesh.cli.commands.import_:import_",
-        "image": "gitmesh.cli.commands.image:image",
-        "hand": "gitmesh.cli.commands.hand:hand",
-        "reveal": "gitmesh.cli.commands.reveal:reveal",
-        "rotate": "gitmesh.cli.commands.rotate:rotate",
-        "move": "gitmesh.cli.commands.move:move",
-        "purge": "gitmesh.cli.commands.purge:purge",
+        "init": "gitmesh.cli.commands.init:init",
+        "demo": "gitmesh.cli.commands.demo:demo",
+    },
+    "Inspect and troubleshoot": {
         "status": "gitmesh.cli.commands.status:status",
         "logs": "gitmesh.cli.commands.logs:logs",
         "show": "gitmesh.cli.commands.show:show",
-        "restart": "gitmesh.cli.commands.restart:restart",
-        "restore": "gitmesh.cli.commands.restore:restore",
-        "what-if": "gitmesh.cli.commands.what_if:what_if",
+        "explain": "gitmesh.cli.commands.explain:explain",
         "graph": "gitmesh.cli.commands.graph:graph",
-        "approve": "gitmesh.cli.commands.approve:approve",
-        "audit": "gitmesh.cli.commands.audit:audit",
-        "node": "gitmesh.cli.commands.node:node",
-        "trust": "gitmesh.cli.commands.trust:trust",
+        "what-if": "gitmesh.cli.commands.what_if:what_if",
     },
-    "On a node": {
-        "genesis": "gitmesh.cli.commands.genesis:genesis",
-        "enrol": "gitmesh.cli.commands.enrol:enrol",
-        "pull": "gitmesh.cli.commands.pull:pull",
-        "doctor": "gitmesh.cli.commands.doctor:doctor",
-        "boot": "gitmesh.cli.commands.boot:boot",
-        "leave": "gitmesh.cli.commands.leave:leave",
+    "Configure services": {
+        "assign": "gitmesh.cli.commands.assign:assign",
+        "unassign": "gitmesh.cli.commands.unassign:unassign",
+        "set": "gitmesh.cli.commands.set:set_value",
+        "pin": "gitmesh.cli.commands.pin:pin",
+        "choose": "gitmesh.cli.commands.choose:choose",
+        "place": "gitmesh.cli.commands.place:place",
+        "image": "gitmesh.cli.commands.image:image",
+    },
+    "Review and deploy": {
+        "check": "gitmesh.cli.commands.check:check",
+        "plan": "gitmesh.cli.commands.plan:plan",
+        "approve": "gitmesh.cli.commands.approve:approve",
+        "deploy": "gitmesh.cli.commands.deploy:deploy",
+        "audit": "gitmesh.cli.commands.audit:audit",
+    },
+    "Operate services and data": {
+        "restart": "gitmesh.cli.commands.restart:restart",
+        "move": "gitmesh.cli.commands.move:move",
+        "restore": "gitmesh.cli.commands.restore:restore",
+        "purge": "gitmesh.cli.commands.purge:purge",
+    },
+    "Secrets": {
+        "hand": "gitmesh.cli.commands.hand:hand",
+        "reveal": "gitmesh.cli.commands.reveal:reveal",
+        "rotate": "gitmesh.cli.commands.rotate:rotate",
         "vault": "gitmesh.cli.commands.vault:vault",
     },
-    "For the controller": {
-        "deploy": "gitmesh.cli.commands.deploy:deploy",
+    "Nodes and trust": {
+        "node": "gitmesh.cli.commands.node:node",
+        "trust": "gitmesh.cli.commands.trust:trust",
+        "genesis": "gitmesh.cli.commands.genesis:genesis",
     },
-    "For everyone": {
-        "schema": "gitmesh.cli.commands.schema:schema",
+    "Run on a node": {
+        "doctor": "gitmesh.cli.commands.doctor:doctor",
+        "enrol": "gitmesh.cli.commands.enrol:enrol",
+        "pull": "gitmesh.cli.commands.pull:pull",
+        "boot": "gitmesh.cli.commands.boot:boot",
+        "leave": "gitmesh.cli.commands.leave:leave",
+    },
+    "Tools": {
         "catalogue": "gitmesh.cli.commands.catalogue:catalogue",
-        "demo": "gitmesh.cli.commands.demo:demo",
+        "schema": "gitmesh.cli.commands.schema:schema",
         "completion": "gitmesh.cli.commands.completion:completion",
+        "help": "gitmesh.cli.commands.help:help_",
     },
 }
-"""What there is, by kind of user: the command's name, and where it is."""
+"""Each command's import path, grouped by task in the order of the help."""
 
 KEEP_PRIVATE = frozenset(
     (
@@ -100,8 +111,31 @@ KEEP_PRIVATE = frozenset(
 _WHERE = {name: where for commands in COMMANDS.values() for name, where in commands.items()}
 
 
-_MEANT = {"remove": "unassign", "rm": "unassign", "delete": "unassign", "ps": "status"}
-"""Other tools' words, for which the nearest spelling would mislead."""
+_REMOVE = ("to remove a service", "gitmesh unassign MODULE NODE")
+_SECRETS = (
+    ("to supply a secret", "gitmesh hand NAME"),
+    ("to read a secret", "gitmesh reveal SECRET --now"),
+    ("to replace a generated secret", "gitmesh rotate SECRET"),
+)
+_UPGRADE = (
+    ("to update container images", "gitmesh image update"),
+    ("to upgrade gitmesh", "see docs/how-to/upgrade.md"),
+)
+HINTS: dict[str, Sequence[tuple[str, str]]] = {
+    "backup": [("to back up data and secrets", "see docs/how-to/backup-restore.md")],
+    "delete": [_REMOVE],
+    "ps": [("to list services", "gitmesh status")],
+    "remove": [_REMOVE],
+    "rm": [_REMOVE],
+    "rollback": [("to roll back, run `git revert` and push", "see docs/how-to/rollback.md")],
+    "secret": _SECRETS,
+    "secrets": _SECRETS,
+    "uninstall": [_REMOVE, ("to uninstall gitmesh, run on the node", "gitmesh leave")],
+    "update": _UPGRADE,
+    "upgrade": _UPGRADE,
+    "version": [("to print the version", "gitmesh --version")],
+}
+"""Tasks and how to do them, for command names from other tools. The closest spelling would mislead."""
 
 
 class Commands(click.Group):
@@ -123,11 +157,12 @@ class Commands(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """As click does it, with the nearest name where there is no such command."""
+        """Find the command, or raise UsageError with a hint or the closest name."""
         name = args[0]
         if name not in _WHERE and not ctx.resilient_parsing and not name.startswith("-"):
-            hint = f"; did you mean `{_MEANT[name]}`?" if name in _MEANT else did_you_mean(name, list(_WHERE))
-            raise UsageError(f"no command is called `{name}`{hint}", "gitmesh -h")
+            hints = "".join(f"\n{task}: {how}" for task, how in HINTS.get(name, ()))
+            hint = hints or did_you_mean(name, list(_WHERE))
+            raise UsageError(f"unknown command `{name}`{hint}", "gitmesh -h")
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -136,12 +171,14 @@ class Commands(click.Group):
             return super().invoke(ctx)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """The commands by kind of user."""
+        """List the commands, grouped by task."""
+        width = max(map(len, _WHERE))
         for title, commands in COMMANDS.items():
             rows = []
             for name in commands:
                 command = self.get_command(ctx, name)
-                rows.append((name, command.get_short_help_str(formatter.width - 16) if command else ""))
+                # No limit: a narrow terminal wraps the summary instead of truncating it.
+                rows.append((name.ljust(width), command.get_short_help_str(sys.maxsize) if command else ""))
             with formatter.section(title):
                 formatter.write_dl(rows)
 
@@ -153,9 +190,12 @@ class Commands(click.Group):
 )
 @click.version_option(__version__, "--version", prog_name="gitmesh", message="%(prog)s %(version)s")
 def cli() -> None:
-    """A module requires, and the mesh resolves: services on plain Linux machines, wired from a git repo.
+    """Deploy services to Linux machines from git.
 
-    Exit codes: 0 resolved or done, 1 failed, 2 wrong usage, 3 refused, 75 stale or refused by the host.
+    Run `gitmesh help COMMAND` for the options of a command and an example.
+
+    Exit codes: 0 success, 1 failure, 2 usage error, 3 change refused, 75 stale or rejected deployment, 130
+    interrupted.
     """
 
 
@@ -202,4 +242,4 @@ def _run(arguments: Sequence[str] | None) -> Any:
     try:
         return cli.main(arguments, prog_name="gitmesh", standalone_mode=False)
     except ConcurrentEditError as overtaken:
-        raise CommandError(f"{overtaken} is changed by others again and again; nothing was written") from None
+        raise CommandError(f"another process keeps changing {overtaken}; nothing was written") from None

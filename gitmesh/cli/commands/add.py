@@ -48,7 +48,9 @@ class Added(Struct, frozen=True, kw_only=True):
 
 @click.command(epilog="Example: gitmesh add gitea --node athens --set web.name=git.example.org")
 @click.argument("name", shell_complete=completers.addable)
-@click.option("--node", shell_complete=completers.nodes, help="The node that takes it, where several could.")
+@click.option(
+    "--node", shell_complete=completers.nodes, help="Node to run the service on, if several are suitable."
+)
 @wish_options
 @click.option("--yes", "-y", is_flag=True, help="Commit and push without asking.")
 @click.option(
@@ -57,11 +59,11 @@ class Added(Struct, frozen=True, kw_only=True):
     default=15,
     show_default=True,
     metavar="MINUTES",
-    help="Wait so long for it to answer.",
+    help="Wait up to MINUTES for the service to respond.",
 )
-@click.option("--on", metavar="HOST", help="Where ssh reaches the vault's node, for the first password.")
+@click.option("--on", metavar="HOST", help="SSH address of the vault node, for reading the initial password.")
 @click.option(
-    "--no-password", is_flag=True, help="Do not print the first password, as where output is logged."
+    "--no-password", is_flag=True, help="Do not print the initial password. Use this if the output is logged."
 )
 @repo_option
 @format_option
@@ -76,21 +78,29 @@ def add(
     form: str,
     **options: tuple[str, ...],
 ) -> None:
-    """Run the module NAME, and say where and how to sign in.
+    """Deploy a service and show how to sign in.
 
-    It assigns the module as NAME.DOMAIN, shows the plan, commits that alone, pushes, and waits until the
-    address answers with a valid certificate. By your ssh, the nodes pull at once and the first password is
-    read, which is shown once.
+    Assigns the module NAME to a node with the public name NAME.DOMAIN, and shows the plan. If the mesh lacks
+    the module, the bundled one is copied in. In a terminal, you are prompted for missing values. Nothing is
+    written until you confirm; without a terminal, pass --yes.
 
-    Where operators approve, or main takes only pull requests, it stops and says what is next. Then, and
-    after Ctrl-C, the same command goes on.
+    The command then commits only this change, pushes it, and waits until the site responds with a valid
+    certificate. Local names use Caddy's own certificate authority. If you have root SSH access, the nodes
+    pull immediately; otherwise they pull on their timer. The initial password (the `admin` secret) is read
+    over SSH and printed once, also to pipes and in JSON.
+
+    On main, the clone is fast-forwarded first, and unrelated unpushed commits stop the command. On another
+    branch, it commits and stops. If main is protected, it pushes the branch add-NAME and stops. It also stops
+    if operators must approve. After the merge, the approval or Ctrl-C, run the same command to continue.
+
+    Exits with 1 if the deployment fails or the wait times out.
     """
     say = partial(_say, err=form == "json")
     with report_errors_as(form):
         own = OwnCommit(open_mesh(repo).with_settings().folder, name)
         branch = own.branch()
         if branch == "main" and own.catch_up():
-            say("this clone was behind origin, and has caught up")
+            say("this clone was behind origin and has been fast-forwarded")
         head, tree = open_mesh(own.folder, "HEAD"), open_mesh(own.folder)
         assigned = head.assignments_of(name)
         if branch == "main" and not assigned and own.is_proposed():
@@ -123,9 +133,9 @@ def _commit(addition: Addition, after: Checkout, own: OwnCommit, node: str, yes:
         addition.say(as_summary(plan_mesh(old, new)))
     addition.say(f"to commit: {', '.join(sorted(paths))}")
     if others := changed_paths(head, tree) - paths:
-        addition.say(f"left as it is, and not committed: {', '.join(sorted(others))}")
+        addition.say(f"other changes, which will not be committed: {', '.join(sorted(others))}")
     if not (yes or addition.asked):
-        raise UsageError("nobody can be asked, and nothing was written: say --yes")
+        raise UsageError("cannot ask for confirmation, so nothing was written\npass --yes to commit and push")
     if not (yes or click.confirm("Commit and push this?", default=True)):
         raise CommandError("nothing was written")
     write(tree, {path: after.files.get(path) for path in paths & changed_paths(tree, after)})
@@ -159,7 +169,10 @@ def _proposed(own: OwnCommit, id_: str | None) -> Added:
     return Added(
         result="awaits-merge",
         assignment=id_,
-        notes=[f"main is protected: the change is on origin's branch {branch}; open a pull request of it"],
+        notes=[
+            f"main is protected, so the change was pushed to the branch {branch}\n"
+            "open a pull request for that branch"
+        ],
         next=[f"gitmesh add {own.module}  # once merged", f"git push origin --delete {branch}  # to drop it"],
     )
 
@@ -171,10 +184,10 @@ def _arrive(addition: Addition, after: Checkout, node: str, minutes: int) -> Add
         with quick_pulls(routes_awaited(resolution, id_, after.folder) if minutes else set()):
             visit = await_arrival(after.folder, id_, site, minutes, addition.say)
     except KeyboardInterrupt:
-        _say(f"\nit is pushed, and goes on without you; to go on waiting: {again}", err=True)
+        _say(f"\nthe change is pushed and the deployment continues\nto resume waiting: {again}", err=True)
         raise
     if visit is None:
-        notes = [f"{id_} is on main, and waits for operators to approve it"]
+        notes = [f"{id_} is on main and is waiting for operator approval"]
         return Added(result="awaits-approval", assignment=id_, notes=notes, next=["gitmesh approve", again])
     if site is None:
         return Added(result="running", assignment=id_)
@@ -185,12 +198,16 @@ def _arrive(addition: Addition, after: Checkout, node: str, minutes: int) -> Add
 
 def _of_a_local_name(site: Site, visit: Visit) -> Iterator[str]:
     if visit.unnamed:
-        yield f"this machine does not know {site.name}: have your DNS or /etc/hosts lead it to {site.address}"
+        yield (
+            f"this machine cannot resolve {site.name}\n"
+            f"point the name to {site.address} in your DNS or /etc/hosts"
+        )
     if visit.untrusted:
         yield (
-            "Its certificate is of Caddy's own authority, so a browser will say that the connection is not "
-            "private.\nGo on under Advanced, or have it trust caddy/pki/authorities/local/root.crt of the "
-            f"directory `data` of {site.edge}."
+            "The certificate was issued by Caddy's own authority, so browsers will warn that the "
+            "connection is not private.\n"
+            "Continue under Advanced, or make the browser trust caddy/pki/authorities/local/root.crt from "
+            f"the `data` directory of {site.edge}."
         )
 
 
@@ -199,13 +216,13 @@ def _with_password(added: Added, after: Checkout, unshown: Path | None, on: str 
     assert added.secret is not None
     reveal = f"gitmesh reveal {added.secret} --now"
     if unshown is None or not unshown.exists():
-        return replace(added, next=[f"{reveal}  # shows the first password"])
+        return replace(added, next=[f"{reveal}  # shows the initial password"])
     route = Route(on) if on else route_to(node_of(after.resolve()[0].holders["mesh-vault"]), after.folder)
     if (value := read_secret(route, added.secret)) is not None:
         return replace(added, password=value.reveal().decode(errors="replace"))
     return replace(
         added,
-        notes=[*added.notes, f"the first password could not be read as root on {route.host}"],
+        notes=[*added.notes, f"the initial password could not be read as root on {route.host}"],
         next=[f"{reveal} --on root@ADDRESS", f"gitmesh reveal {added.secret} --to KEY  # without ssh"],
     )
 
@@ -221,7 +238,7 @@ def _tell(added: Added, form: str) -> None:
     }
     parts = (
         list(added.notes),
-        [f"{added.assignment} runs"] if added.result == "running" else [],
+        [f"{added.assignment} is running"] if added.result == "running" else [],
         [f"  {key:<9} {value}" for key, value in rows.items() if value],
         [f"next: {each}" for each in added.next],
     )

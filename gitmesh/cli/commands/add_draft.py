@@ -55,15 +55,15 @@ class Addition(Struct, frozen=True):
             new = set(contract_paths(self.tree.mesh.modules.get(self.name))) - self.head.files.keys()
             return self.head.with_files({**gone, **own, **{path: self.tree.files.get(path) for path in new}})
         if self.name in shipped_modules():
-            self.say(f"the mesh has no `{self.name}` yet, and gets the one that gitmesh ships")
+            self.say(f"the mesh has no `{self.name}` yet, so the bundled module will be added")
             return self.head.with_files(shipped_files(self.head, self.name))
         if self.name in self.tree.mesh.modules:
-            raise UsageError(f"`{self.name}` is of a catalogue that is not committed", "git status")
+            raise UsageError(f"`{self.name}` belongs to a catalogue that is not committed", "git status")
         known = sorted({*self.tree.mesh.modules, *shipped_modules()})
         hint = did_you_mean(self.name, known)
         raise UsageError(
-            f"no module is called `{self.name}`{hint}\nthere are: {', '.join(known)}",
-            "gitmesh import compose FILE  # for any other",
+            f"unknown module `{self.name}`{hint}\navailable modules: {', '.join(known)}",
+            "gitmesh import compose FILE  # for any other application",
         )
 
     @property
@@ -75,13 +75,15 @@ class Addition(Struct, frozen=True):
         nodes = base.mesh.nodes
         has = sorted(each.node for each in self.tree.assignments_of(self.name))
         if wish is None and has[1:]:
-            raise UsageError(f"{self.name} is on {', '.join(has)} already: say which is meant with --node")
+            raise UsageError(
+                f"{self.name} is already assigned to {', '.join(has)}\nselect a node with --node"
+            )
         node = wish or next(iter(has or (nodes if len(nodes) == 1 else ())), None)
         if node is None:
             return self._choose({name: self._why_not(base, module, nodes[name]) for name in sorted(nodes)})
         known_node(base.mesh, node)
         if node in nodes and (why := _absent(nodes[node])):
-            raise RefusedError(f"{node} can't take {self.name}: {why}", f"gitmesh status {node}")
+            raise RefusedError(f"{node} cannot run {self.name}: {why}", f"gitmesh status {node}")
         return node
 
     def _why_not(self, base: Checkout, module: Module, node: Node) -> str:
@@ -96,15 +98,16 @@ class Addition(Struct, frozen=True):
     def _choose(self, why_not: Mapping[str, str]) -> str:
         able, width = [node for node, why in why_not.items() if not why], max(map(len, why_not), default=0)
         table = "".join(
-            f"\n  {node:<{width}}  " + (f"can't: {why}" if why else "could") for node, why in why_not.items()
+            f"\n  {node:<{width}}  " + (f"unsuitable: {why}" if why else "suitable")
+            for node, why in why_not.items()
         )
         if not able:
-            answers = f"gitmesh add {self.name} --node NODE  # says what would answer it"
-            raise RefusedError(f"no node can take {self.name}:{table}", answers)
+            answers = f"gitmesh add {self.name} --node NODE  # shows the fixes for that node"
+            raise RefusedError(f"no node can run {self.name}:{table}", answers)
         if able[1:] and not self.asked:
             command = f"gitmesh add {self.name} --node {able[0]}"
-            raise UsageError(f"say which node takes {self.name}:{table}", command)
-        self.say(f"who can take {self.name}:{table}")
+            raise UsageError(f"several nodes can run {self.name}:{table}", command)
+        self.say(f"nodes for {self.name}:{table}")
         return str(click.prompt("Node", able[0], type=click.Choice(able))) if able[1:] else able[0]
 
     def _refused(self, after: Checkout, id_: str, refusals: Sequence[Refusal]) -> RefusedError:
@@ -116,17 +119,17 @@ class Addition(Struct, frozen=True):
             lines = [f"{each.subject}: {each.message}" for each in mine]
             return RefusedError("\n".join((*lines, "nothing was written")), again)
         report = render(refusals, after.files, colour=False, effect="nothing was written").rstrip()
-        report += "\n`gitmesh add` takes --set, --pin, --place, --use, --hold and --grant as `assign` does"
+        report += "\n`gitmesh add` accepts --set, --pin, --place, --use, --hold and --grant, like `assign`"
         if others := changed_paths(self.head, self.tree) - changed_paths(self.head, after):
-            report += f"\nwhat is not committed does not count: {', '.join(sorted(others))}"
+            report += f"\nuncommitted changes were ignored: {', '.join(sorted(others))}"
         return RefusedError(f"the mesh would not resolve:\n\n{report}", again)
 
 
 def _absent(node: Node) -> str:
     """Why a node takes nothing at all; empty where it does."""
     if node.state != "active":
-        return f"it is {node.state}"
-    return "it has not enrolled" if node.keys is None else ""
+        return f"the node is {node.state}"
+    return "the node has not enrolled" if node.keys is None else ""
 
 
 def changed_paths(before: Checkout, after: Checkout) -> set[str]:

@@ -44,25 +44,31 @@ _LISTED = 5
 
 @click.command(epilog="Example: gitmesh approve --key ~/.ssh/id_ed25519 --wait 5")
 @repo_option
-@click.option("--origin", help="The mesh repo; else the clone's remote `origin`.")
+@click.option("--origin", help="URL of the mesh repository. Default: the clone's remote `origin`.")
 @click.option(
     "--key",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="Your key: an OpenSSH private key, or its .pub where an agent or a token holds it. Without one "
-    "nothing is signed, and what waits is shown.",
+    help="Your OpenSSH private key, or its .pub file if the key is in an agent or hardware token. "
+    "Without this option, pending approvals are only listed.",
 )
-@click.option("--renew", is_flag=True, help="Sign what stands once more, for another term; main is not read.")
+@click.option(
+    "--renew",
+    is_flag=True,
+    help="Sign the current approval again to extend its validity. Ignores changes on main.",
+)
 @click.option(
     "--anew",
     is_flag=True,
-    help="Sign what main says now, or with --renew what stands, in the place of all that waits.",
+    help="Replace all pending approvals with one for the latest main (with --renew: for the current "
+    "deployment).",
 )
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Sign without asking for confirmation.")
 @click.option(
     "--wait",
     type=click.IntRange(min=0),
     metavar="MINUTES",
-    help="Until it is published and every node has reported it, at most; 15 at a terminal, else 0.",
+    help="Wait up to MINUTES for the deployment to be published and reported by every node. Default: "
+    "15 in a terminal without --yes, otherwise no waiting.",
 )
 @credentials_option
 @restored_option
@@ -79,17 +85,21 @@ def approve(
     restored: bool,
     form: str,
 ) -> None:
-    """Show what waits for operators to approve it; with your key, see what it will do, and sign it.
+    """List, review and sign pending approvals.
 
-    Where others have to sign too, each runs the same, whenever it suits them: main may go on meanwhile. Only
-    what resolves to the same digests on each machine is signed again, and the controller publishes it once
-    enough have signed. What main says since is the next approval, and is asked for at the same time.
+    Without --key, lists the pending approvals. With --key, shows what each one will change and asks you to
+    sign it.
 
-    Exit code 0: signed, or shown; 3: main does not resolve, or what waits is not to be signed, 1: it could
-    not be read or written, or with --wait a node did not report it in time.
+    If several signatures are required, each operator runs this command at any time. A signature is added only
+    if the commit resolves to the same digests on that operator's machine. The controller publishes the
+    approval once it has enough signatures. Later commits on main form the next approval, which is offered in
+    the same run.
+
+    Exit codes: 0 signed or listed; 3 main does not resolve, or a pending approval cannot be signed; 1 the
+    repository could not be read or written, or --wait timed out.
     """
     if form == "json" and not yes and key is not None:
-        raise UsageError("a program can't be asked", "gitmesh approve --yes --format json")
+        raise UsageError("signing with --format json requires --yes", "gitmesh approve --yes --format json")
     signer = None if key is None else _signer(key)
     seen = open_origin(repo, origin, credentials, int(time.time()), restored)
     if signer is None:
@@ -105,7 +115,10 @@ def approve(
     complete = [each for each in signed if each.complete]
     if minutes and complete and form != "json":
         # Where a person deploys by hand, nothing comes while they sit here.
-        notice = f"waits up to {minutes} min for `gitmesh deploy` and the nodes; Ctrl-C leaves it signed"
+        notice = (
+            f"waiting up to {minutes} min for `gitmesh deploy` and the nodes; your signature is kept if you "
+            "press Ctrl-C"
+        )
         click.echo(notice, err=True)
     acknowledgements = None if minutes is None or not complete else _wait(seen, complete[-1], minutes)
     if form == "json":
@@ -127,7 +140,7 @@ def _signer(key: Path) -> Signer:
     try:
         return any_signer(key)
     except FileNotFoundError:
-        raise UsageError(f"{key} is not there", "gitmesh approve --key FILE") from None
+        raise UsageError(f"{key} does not exist", "gitmesh approve --key FILE") from None
 
 
 def _approve(operator: Operator, yes: bool, form: str) -> tuple[tuple[PendingApproval, ...], bool]:
@@ -152,8 +165,8 @@ def _approve(operator: Operator, yes: bool, form: str) -> tuple[tuple[PendingApp
 def _agrees(seq: int) -> bool:
     """Ask. Raises UsageError where no answer comes."""
     unanswered = UsageError(
-        f"approval {seq} is not signed: there is no terminal to ask at. Run it in one (ssh -t), "
-        "or sign unasked with --yes"
+        f"approval {seq} was not signed because there is no terminal for confirmation\n"
+        "run the command in a terminal (ssh -t), or pass --yes"
     )
     return confirm(f"Sign approval {seq}?", unanswered)
 
@@ -164,12 +177,13 @@ def _command_errors(url: str, form: str) -> Iterator[None]:
     try:
         yield
     except UnresolvedMainError as wrong:
-        end_refused(wrong.refusals, wrong.files, form, "nothing is signed", record="origin's")
+        end_refused(wrong.refusals, wrong.files, form, "nothing was signed", record="origin's")
     except UnsignableError as wrong:
         raise RefusedError(wrong.message, wrong.command) from None
     except PushRaceError:
         raise CommandError(
-            "others signed first, each time it was tried", "gitmesh approve --key FILE"
+            "your signature could not be pushed because another operator pushed first on every attempt",
+            "gitmesh approve --key FILE",
         ) from None
     except VerificationError as wrong:
         raise invalid_deploy_error(wrong, url, "gitmesh approve --restored --key FILE") from None
@@ -188,11 +202,11 @@ def _show(origin: Origin, form: str) -> None:
         click.echo(json.dumps({"v": 1, "waits": [_waiting_json(each) for each in found.all]}))
         return
     if found.overtaken:
-        click.echo(f"{found.overtaken}: it counts as if nobody had signed it")
+        click.echo(f"{found.overtaken}; its signatures are ignored")
     root = _show_root(origin)
     if not found.all:
         if not root:
-            click.echo("nothing waits: what main says is approved")
+            click.echo("no pending approvals: main is already approved")
         return
     people = _people(origin)
     for each in found.all:
@@ -216,7 +230,10 @@ def _expired_root(files: Mapping[str, bytes], now: int) -> str:
     with contextlib.suppress(VerificationError, RepoError):  # `gitmesh check` says what is wrong with it
         root = newest_root(files).root
         if root.expires <= now:
-            return f"root {root.version} has expired: no approval is published until the next is on main"
+            return (
+                f"trust root {root.version} has expired, so no approval can be published until the next "
+                "trust root is on main"
+            )
     return ""
 
 
@@ -226,7 +243,7 @@ def _waiting(each: Proposal, people: People) -> Iterator[str]:
     waits_for = (
         f"{each.wanting} more of {describe_keys(each.missing, people)}" if each.wanting else "the controller"
     )
-    by = f"signed by {signed}, and waits for {waits_for}" if signed else f"waits for {waits_for}"
+    by = f"signed by {signed}, waiting for {waits_for}" if signed else f"waiting for {waits_for}"
     first = in_utc(min([each.approval.issued, *(commit.when for commit in found)]))
     yield f"approval {each.approval.seq} of commit {each.approval.source.commit[:12]}, since {first}: {by}"
     yield from (f"  {one.id[:12]} {safe(one.author)}: {safe(one.subject)}" for one in found[:_LISTED])
@@ -254,12 +271,15 @@ def _result_lines(signed: tuple[PendingApproval, ...], is_approved: bool, people
         number, count = each.approval.seq, f"{len(each.signers)} of {each.role.threshold}"
         yield f"approval {number} is signed by {count}: {describe_keys(each.signers, people)}"
         if is_approved:
-            yield "it stands, so that there is nothing to sign: merge a branch first, or --renew its term"
+            yield (
+                "this approval is already deployed, so there is nothing to sign\n"
+                "merge a change first, or extend the approval with --renew"
+            )
         elif each.complete:
             until = in_utc(each.approval.expires)
-            yield f"it is valid until {until}; the controller publishes it when it runs"
+            yield f"the approval is valid until {until}; the controller publishes it on its next run"
         else:
-            yield f"{each.wanting} more of these have to sign it, with gitmesh approve --key FILE:"
+            yield f"{each.wanting} more of these operators must sign with `gitmesh approve --key FILE`:"
             yield from (f"  {people.describe(name)}" for name in spelled_keys(each.missing))
 
 
@@ -312,7 +332,7 @@ def _wait(origin: Origin, signed: PendingApproval, minutes: int) -> Acknowledgem
 
 def _heard(found: Acknowledgements) -> Iterator[str]:
     if not found.seq:
-        yield "alarm: it is not published"
+        yield "alarm: the approval has not been published"
     elif not found.missing:
         yield f"every node has reported deploy {found.seq}"
     for node, wrong in found.missing.items():

@@ -48,12 +48,12 @@ from gitmesh.core.resolve.uniqueness import normalise_name
 from gitmesh.report.terminal import render
 
 _OPTIONS = (
-    ("--pin", "pins", "REQUIREMENT=PROVIDER", "Choose who answers."),
-    ("--set", "values", "KEY=VALUE", "Give an operator's value."),
-    ("--place", "places", "REQUIREMENT=PATH|NUMBER", "Say where it is."),
-    ("--use", "uses", "REQUIREMENT", "Use an optional requirement."),
-    ("--hold", "seats", "SEAT", "Let it hold a seat."),
-    ("--grant", "grants", "GRANT", "Let it reach beyond its containers."),
+    ("--pin", "pins", "REQUIREMENT=PROVIDER", "Choose the provider for a requirement."),
+    ("--set", "values", "KEY=VALUE", "Set a configuration value."),
+    ("--place", "places", "REQUIREMENT=PATH|NUMBER", "Set the host path or port number of a requirement."),
+    ("--use", "uses", "REQUIREMENT", "Enable an optional requirement."),
+    ("--hold", "seats", "SEAT", "Give the assignment a seat (a mesh-wide role)."),
+    ("--grant", "grants", "GRANT", "Grant a privilege, such as host networking."),
 )
 
 
@@ -82,28 +82,36 @@ def wish_options(command: Command) -> Command:
 @click.argument("node", shell_complete=completers.nodes)
 @wish_options
 @click.option(
-    "--fresh", multiple=True, metavar="REQUIREMENT", help="Let its directory or database begin anew."
+    "--fresh",
+    multiple=True,
+    metavar="REQUIREMENT",
+    help="Start this requirement's directory or database without its old data.",
 )
-@click.option("--moved", multiple=True, metavar="REQUIREMENT", help="Its data is where it is to be now.")
+@click.option(
+    "--moved",
+    multiple=True,
+    metavar="REQUIREMENT",
+    help="Confirm that this requirement's data is in its new location. This option copies nothing.",
+)
 @repo_option
 @format_option
 def assign(module: str, node: str, repo: Path | None, form: str, **options: tuple[str, ...]) -> None:
-    """Assign MODULE to NODE, or add to what its assignment says.
+    """Assign a module to a node, or edit the assignment.
 
-    Where several providers could answer a requirement, or a value is missing, a terminal is asked; without
-    a terminal an open choice is refused (exit code 3) with the options that would answer. Who answers is
-    written as a pin, also where there was nothing to choose, so that another provider, added later, asks
-    nobody again. Its public name is MODULE.DOMAIN unless you say one; `gitmesh set` changes that later.
+    In a terminal, you are prompted for missing values, and for a provider if several can satisfy a
+    requirement. Without a terminal, an ambiguous provider is refused (exit code 3) and the possible --pin
+    options are listed. Providers are always pinned, so adding another provider later does not affect this
+    assignment.
 
-    A new file has a comment for each thing that it could say, so that branches which change different ones
-    merge. Without options, a file that is there gets those that it lacks.
+    The public name defaults to MODULE.DOMAIN. Change it later with `gitmesh set`.
+
+    A new assignment file has a comment for each available setting, so that branches that change different
+    settings merge cleanly. Run the command without options to add missing comments to an existing file.
     """
     with report_errors_as(form):
         wishes, id_ = Wishes(**options), f"{module}@{node}"
         if both := sorted({*wishes.moved} & {*wishes.fresh}):
-            raise UsageError(
-                f"the data of `{both[0]}` either has --moved here or begins --fresh: say one of them"
-            )
+            raise UsageError(f"--moved and --fresh cannot both be used for `{both[0]}`")
         checkout = open_to_edit(repo)
         definition = assignable_module(checkout, module)
         draft, again = draft_assignment(checkout, definition, node, wishes)
@@ -143,7 +151,7 @@ def draft_assignment(
     for name in wishes.moved:
         _check_has_content(draft, module, name)
         if is_fixed_secret(module.requires[name]):
-            raise UsageError(f"`{name}` is a secret, which comes along by itself: leave out --moved {name}")
+            raise UsageError(f"`{name}` is a secret, and secrets move automatically\nomit --moved {name}")
         draft.add("moved", name)
     _put_pairs(draft, checkout.mesh, module, wishes.pins, wishes.values)
     _check_names_stay(checkout, module, id_, wishes.values)
@@ -161,15 +169,21 @@ def complete_assignment(draft: AssignmentDraft, module: Module, id_: str, asked:
     if asked:
         _ask_values(draft, module, id_)
     pin_all(draft, id_)
-    return [*named, *(f"warning: {each.message}: gitmesh catalogue lint" for each in image_warnings(module))]
+    return [
+        *named,
+        *(
+            f"warning: {each.message}; for details, run gitmesh catalogue lint"
+            for each in image_warnings(module)
+        ),
+    ]
 
 
 def assignable_module(checkout: Checkout, module: str) -> Module:
     """The module of that name. Raises CommandError, with what its own files are refused for."""
     own = [each for each in checkout.refused if is_of_module(each, module)]
     if own and module not in checkout.mesh.modules:
-        report = render(sort_refusals(own), checkout.files, colour=False, effect="nothing is assigned")
-        raise CommandError(f"module `{module}` is refused itself:\n\n{report.rstrip()}", "gitmesh check")
+        report = render(sort_refusals(own), checkout.files, colour=False, effect="nothing was assigned")
+        raise CommandError(f"module `{module}` is invalid:\n\n{report.rstrip()}", "gitmesh check")
     return known_module(checkout.mesh, module)
 
 
@@ -188,8 +202,9 @@ def _check_names_stay(checkout: Checkout, module: Module, id_: str, values: Sequ
             continue
         if normalise_name(has[key]) != normalise_name(parse_value(mesh, module, key, text)):
             raise RefusedError(
-                f"{id_} is there already, as `{has[key]}`, and a module is at most once on a node; nothing "
-                "was written. Assign a second one to another node, or rename this one",
+                f"{id_} already exists as `{has[key]}`, and a module can run only once per node; nothing "
+                "was written\n"
+                "assign a second instance to another node, or change the public name of this one",
                 shlex.join(("gitmesh", "set", id_, key, text)),
             )
 
@@ -199,8 +214,9 @@ def _check_not_elsewhere(checkout: Checkout, module: str, node: str, moved: Sequ
     others = checkout.assignments_of(module)
     if others and not orphans_of(checkout.record.orphans, f"{module}@{node}"):
         raise UsageError(
-            f"there is no {module}@{node} whose data could have moved; nothing was written. `gitmesh move` "
-            f"brings one there, and `assign` without --moved adds another. If you meant {others[0].id}",
+            f"--moved does not apply because {module}@{node} does not exist; nothing was written\n"
+            "use `gitmesh move` to move the service, or omit --moved to add another instance\n"
+            f"if you meant {others[0].id}:",
             shlex.join(("gitmesh", "assign", module, others[0].node, *(f"--moved={each}" for each in moved))),
         )
 
@@ -221,7 +237,10 @@ def _check_has_content(draft: AssignmentDraft, module: Module, name: str) -> Non
     able = with_content(module, draft.checkout.mesh.contracts)
     known_requirement(module, name)
     if name not in able:
-        raise UsageError(f"`{name}` has no data of its own; `{module.name}` has {', '.join(able) or 'none'}")
+        raise UsageError(
+            f"`{name}` stores no data\n"
+            f"requirements of `{module.name}` that store data: {', '.join(able) or 'none'}"
+        )
 
 
 def _begin_anew(draft: AssignmentDraft, module: Module, node: str, name: str) -> list[str]:
@@ -234,7 +253,8 @@ def _begin_anew(draft: AssignmentDraft, module: Module, node: str, name: str) ->
         draft.drop_spent(id_, name)
         command = f"gitmesh assign {module.name} {node} --fresh {name}"
         return [
-            f"`fresh` of `{name}` had counted, and is taken out: deploy that, then say it again: {command}"
+            f"`fresh` was already applied to `{name}` and has been removed; deploy this change, then run: "
+            f"{command}"
         ]
     if standing is None or not standing.begins_anew(name):
         draft.add("fresh", name)
@@ -247,7 +267,8 @@ def _begin_anew(draft: AssignmentDraft, module: Module, node: str, name: str) ->
         draft.put(["fresh"], [name])
     else:
         return [
-            f"`fresh` of `{name}` counts with the next deploy; was that before, git fetch and say it again"
+            f"`fresh` is already set for `{name}` and applies with the next deploy; if it was already "
+            "deployed, run git fetch and repeat this command"
         ]
     return []
 
@@ -261,8 +282,10 @@ def _check_counted(draft: AssignmentDraft, id_: str, fresh: Sequence[str]) -> No
     for name in fresh:
         had = kept.places.get(name) or kept.providers.get(name)
         if had is not None and had == (new.places.get(name) or new.providers.get(name)):
-            first = raise_release_fix(draft.checkout.mesh.gitmesh, "say this anew")
-            message = f"no node would hear that `{name}` of {id_} begins anew: first {first.text}"
+            first = raise_release_fix(draft.checkout.mesh.gitmesh, "run this command again")
+            message = (
+                f"the release set in mesh.yaml cannot reset `{name}` of {id_} in place\nfirst {first.text}"
+            )
             raise CommandError(message, first.command)
 
 
@@ -286,7 +309,7 @@ def _put_pairs(
 def _pair(text: str, option: str, form: str, *, may_be_empty: bool = False) -> tuple[str, str]:
     left, equals, right = text.partition("=")
     if not (left and equals and (right or may_be_empty)):
-        raise UsageError(f"{option} takes {form}")
+        raise UsageError(f"{option} expects {form}")
     return left, right
 
 
@@ -318,7 +341,7 @@ def _ask_values(draft: AssignmentDraft, module: Module, id_: str) -> None:
     mine = [each for each in after.resolve()[1] if each.subject.startswith(f"{id_}.")]
     for key in _open_values(mine, id_):
         while key in known:
-            text = click.prompt(f"Value of `{key}` (empty: not now)", default="", show_default=False)
+            text = click.prompt(f"Value of `{key}` (leave empty to skip)", default="", show_default=False)
             if not text:
                 break
             try:
@@ -338,17 +361,15 @@ def _refuse_choices(
 ) -> NoReturn:
     lines = []
     for requirement, candidates in open_choices.items():
-        lines.append(
-            f"{id_}.{requirement}: {len(candidates)} providers and no choice made; choose with one of"
-        )
+        lines.append(f"{id_}.{requirement}: {len(candidates)} providers are available; choose one with")
         lines += [f"  --pin {requirement}={provider}    {label}" for provider, label in candidates.items()]
     for key in open_values:
-        lines += [f"{id_}.{key}: no value; give it with", f"  --set {key}=VALUE"]
+        lines += [f"{id_}.{key}: the value is missing; set it with", f"  --set {key}=VALUE"]
     raise RefusedError("\n".join((*lines, "nothing was written")))
 
 
 def _ask(requirement: str, candidates: dict[str, str]) -> str:
-    click.echo(f"Who answers `{requirement}`?")
+    click.echo(f"Which provider should satisfy `{requirement}`?")
     for number, label in enumerate(candidates.values(), 1):
         click.echo(f"  {number}  {label}")
     chosen = click.prompt("Number", type=click.IntRange(1, len(candidates)))

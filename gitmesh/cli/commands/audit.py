@@ -30,32 +30,35 @@ def _newest(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]
 @click.command(epilog="Example: gitmesh audit newest --repo ~/hellas --format json")
 @click.argument("deploy", metavar="[NUMBER|newest]", default="newest", shell_complete=_newest)
 @repo_option
-@click.option("--origin", help="The mesh repo; else the clone's remote `origin`.")
+@click.option("--origin", help="URL of the mesh repository. Default: the clone's remote `origin`.")
 @credentials_option
 @click.option(
     "--restored",
     is_flag=True,
-    help="Origin was restored from a backup: what stands there may be older than what was seen.",
+    help="Accept an older deployment than the last one seen, because origin was restored from a backup.",
 )
 @format_option
 def audit(
     deploy: str, repo: Path | None, origin: str | None, credentials: Path | None, restored: bool, form: str
 ) -> None:
-    """Make a deploy again from the commit that its approval names, and compare every file.
+    """Verify a deployment against its source commit.
 
-    It is resolved with the record of the deploy before it, and its signatures are held against main's roots.
-    Exit code 0: it is what its commit resolves to, 3: it is not, or its signatures don't count, 1: it could
-    not be read.
+    Rebuilds the deployment from the approved commit and the previous deployment's record, and compares every
+    file. Signatures are verified against the trust roots on main.
+
+    Exit codes: 0 the deployment matches; 3 it differs or its signatures are invalid; 1 it could not be read.
     """
     if deploy != "newest" and not (deploy.isascii() and deploy.isdigit() and int(deploy) > 0):
-        raise UsageError(f"`{deploy}` is no deploy's number", "gitmesh audit newest")
+        raise UsageError(f"`{deploy}` is not a deploy number", "gitmesh audit newest")
     with report_errors_as(form):
         seen = open_origin(repo, origin, credentials, int(time.time()), restored)
         try:
             found = audited(seen, NEWEST if deploy == "newest" else int(deploy))
         except VerificationError as wrong:
             document: dict[str, Json] = {"v": 1, "matches": False, "why": str(wrong)}
-            click.echo(json.dumps(document) if form == "json" else f"refused: it does not count: {wrong}")
+            click.echo(
+                json.dumps(document) if form == "json" else f"refused: the deploy fails verification: {wrong}"
+            )
             sys.exit(3)
     if form == "json":
         click.echo(json.dumps(_as_json(found)))
@@ -70,13 +73,13 @@ def _result_lines(found: AuditResult) -> Iterator[str]:
     head = found.head
     source = head.approval.source.commit
     yield f"deploy {head.deploy.seq}: approval {head.approval.seq} of commit {source}"
-    yield f"signed by {describe_keys(found.signers, found.people)} (root {head.trusted.root.version})"
+    yield f"signed by {describe_keys(found.signers, found.people)} (trust root {head.trusted.root.version})"
     if found.own_record:
-        yield "the deploy before it is not kept, so that it was resolved with its own record"
+        yield "the previous deploy is no longer stored, so this deploy was rebuilt with its own record"
     if not found.differs:
-        yield "every file is what its commit resolves to"
+        yield "every file matches the source commit"
         return
-    yield "these are not what its commit resolves to:"
+    yield "these files do not match the source commit:"
     yield from (f"  {safe(path)}" for path in found.differs)
 
 

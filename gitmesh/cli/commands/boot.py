@@ -18,14 +18,15 @@ from gitmesh.host.pull.boot import boot as fill_secrets
 @click.command(epilog="Example: gitmesh boot")
 @root_option
 def boot(root: Path) -> None:
-    """Put the secrets of what runs here back into memory, before containers start.
+    """Restore this node's secret files after a reboot.
 
-    They come from what was accepted last; no network is needed. The machine does this at each boot.
+    Runs automatically at boot, before containers start. The secrets of the last accepted deployment are
+    written to memory. No network is needed.
     """
     try:
         placement = fill_secrets(read_installation(root), int(time.time()))
     except BusyError:
-        click.echo("a pull is at work, and does the same")
+        click.echo("a pull is running and will restore the secrets")
         return
     except NotEnrolledError as wrong:
         raise CommandError(str(wrong), "gitmesh enrol NODE --origin URL --root-sha256 HEX") from None
@@ -33,7 +34,7 @@ def boot(root: Path) -> None:
         raise CommandError(str(wrong), "gitmesh pull") from None
     except OSError as wrong:
         raise file_error(wrong, root) from None
-    click.echo(f"put {len(placement.changed)} files with secrets into memory")
+    click.echo(f"secret files restored to memory: {len(placement.changed)}")
     for path, why in placement.failed.items():
         click.echo(f"failed: {path}: {why}", err=True)
     if placement.failed:

@@ -50,30 +50,37 @@ from gitmesh.report.vendor_result import VendorResult, as_text
 from gitmesh.report.wording import pluralize
 
 _NAME = re.compile(NAME)
-_yes_option = click.option("--yes", is_flag=True, help="Ask nothing; without a terminal this is needed.")
+_yes_option = click.option(
+    "--yes", is_flag=True, help="Do not ask for confirmation. Required without a terminal."
+)
 _form_option = make_format_option(
-    "text", "json", "markdown", help_="How to print what changes; markdown: for a pull request."
+    "text", "json", "markdown", help_="Output format. Use markdown for a pull request."
 )
 
 
 @click.group(epilog="Example: gitmesh catalogue lint")
 def catalogue() -> None:
-    """Hold all definitions against the rules, and vendor those of others."""
+    """Lint modules and manage third-party catalogues."""
 
 
 @catalogue.command(epilog="Example: gitmesh catalogue lint --format github")
 @click.argument("folder", required=False, type=click.Path(path_type=Path, exists=True, file_okay=False))
-@click.option("--staged", is_flag=True, help="What `git commit` would take, as a pre-commit hook asks.")
-@click.option("--retired", is_flag=True, help="Only list retired forms, in definitions that need not load.")
+@click.option("--staged", is_flag=True, help="Check the staged files, for use in a pre-commit hook.")
+@click.option(
+    "--retired", is_flag=True, help="Only list uses of retired syntax. Also works on invalid definitions."
+)
 @click.option("--update-ratchet", is_flag=True, hidden=True, expose_value=False, help="Has no effect.")
 @make_format_option("text", "json", "github")
 def lint(folder: Path | None, staged: bool, retired: bool, form: str) -> None:
-    """Hold every definition in FOLDER against the rules, assigned or not.
+    """Validate all definitions, including unassigned ones.
 
-    FOLDER is a mesh repo, or one that holds nothing but modules and contracts; else the one that you are in.
-    Names and paths written out are refused unless listed with a reason; what is listed, and what takes
-    a secret in an env-file, is counted. What looks wrong and may work is a warning. Exit code 0: clean,
-    with or without warnings, 3: refused.
+    FOLDER is a mesh repository, or a repository that contains only modules and contracts. Default: the
+    current repository.
+
+    Hard-coded names and paths are refused unless the module lists them with a reason. These exemptions, and
+    secrets passed in an env-file, are counted. Suspicious settings that may still work produce warnings.
+
+    Exit codes: 0 clean, with or without warnings; 3 refused.
     """
     is_top = any(Path(each).exists() for each in DEFINITIONS)
     top = folder or (None if is_top else mesh_around()) or Path()
@@ -152,46 +159,55 @@ def _counted_line(counted: Exemption, files: Mapping[str, bytes]) -> str:
 @_form_option
 @repo_option
 def vendor(name: str, remote: str, yes: bool, form: str, repo: Path | None) -> None:
-    """Take the modules, contracts and seats of another git repository into catalogue/NAME/.
+    """Copy a catalogue from another git repository.
 
-    COMMIT is a commit's full id, a tag or a branch; else the remote's branch main. What comes is shown, and a
-    terminal is asked. catalogue.yaml then pins the commit and the digest of what was taken.
+    Copies its modules, contracts and seats into catalogue/NAME/, after showing the changes and asking for
+    confirmation. The commit and the digest of the files are pinned in catalogue.yaml.
+
+    COMMIT is a full commit ID, a tag or a branch. Default: the remote's main branch.
     """
     with report_errors_as(form):
         checkout, pins = _opened(repo)
         if name in pins:
-            raise UsageError(f"there is a catalogue `{name}` already", f"gitmesh catalogue update {name}")
+            raise UsageError(f"catalogue `{name}` already exists", f"gitmesh catalogue update {name}")
         if not _NAME.fullmatch(name):
-            raise UsageError(f"`{name}` is no name: a-z, 0-9 and - inside, beginning with a letter")
+            raise UsageError(
+                f"`{name}` is not a valid catalogue name\n"
+                "use a-z, 0-9 and inner hyphens, starting with a letter"
+            )
         url, commit = split_remote(remote)
         _take(checkout, name, None, url, commit, yes, form)
 
 
 @catalogue.command(epilog="Example: gitmesh catalogue update shop --commit v1.5 --yes --format markdown")
 @click.argument("name", required=False)
-@click.option("--commit", help="A commit's full id, a tag or a branch; else the remote's branch main.")
-@click.option("--pinned", is_flag=True, help="The commit that is pinned: have back what was vendored.")
+@click.option("--commit", help="Full commit ID, tag or branch. Default: the remote's main branch.")
+@click.option("--pinned", is_flag=True, help="Restore the vendored files from the pinned commit.")
 @_yes_option
 @_form_option
 @repo_option
 def update(
     name: str | None, commit: str | None, pinned: bool, yes: bool, form: str, repo: Path | None
 ) -> None:
-    """Move the vendored catalogue NAME to another COMMIT; without NAME, the only one there is.
+    """Update a vendored catalogue to another commit.
 
-    The difference and its plan are shown, and a terminal is asked. What modules/MODULE/module.override.yaml
-    changes of a vendored module stays. Exit code 3: what the remote holds is refused.
+    Shows the diff and the plan, and asks for confirmation. NAME is optional if the mesh has only one
+    catalogue. Your overrides in modules/MODULE/module.override.yaml are kept.
+
+    Exits with 3 if the remote's files are refused.
     """
     with report_errors_as(form):
         checkout, pins = _opened(repo)
         if name is None:
             if len(pins) != 1:
-                raise UsageError(f"say which catalogue; there are {', '.join(pins) or 'none'}")
+                raise UsageError(
+                    f"a catalogue name is required\nvendored catalogues: {', '.join(pins) or 'none'}"
+                )
             name = next(iter(pins))
         if name not in pins:
             raise unknown_name_error("catalogue", name, pins, ())
         if pinned and commit is not None:
-            raise UsageError("--pinned is a commit itself, so that --commit can't be given as well")
+            raise UsageError("--pinned and --commit cannot be used together")
         was = pins[name]
         _take(checkout, name, was, was.remote, was.commit if pinned else commit, yes, form)
 
@@ -201,9 +217,9 @@ def update(
 @make_format_option("text", "json")
 @repo_option
 def remove(name: str, form: str, repo: Path | None) -> None:
-    """Remove the vendored catalogue NAME and its pin.
+    """Remove a vendored catalogue and its pin.
 
-    Exit code 3: the mesh still uses something of it, which is named, and nothing is removed.
+    If the mesh still uses the catalogue, the command lists the uses, removes nothing and exits with 3.
     """
     with report_errors_as(form):
         checkout, pins = _opened(repo)
@@ -217,7 +233,8 @@ def remove(name: str, form: str, repo: Path | None) -> None:
         if refusals := _outcome(checkout, checkout.with_files(changes), ())[0]:
             users = "".join(f"\n  {each.at.file}: {each.message}" for each in refusals)
             raise RefusedError(
-                f"`{name}` is still used; without it:{users}\nnothing was removed; change these first"
+                f"`{name}` is still used, and removing it would break these files:{users}\n"
+                "nothing was removed; change these files first"
             )
         save_and_check(checkout, changes, [], form)
 
@@ -245,7 +262,7 @@ def _opened(repo: Path | None) -> tuple[Checkout, dict[str, Pin]]:
     checkout = open_to_edit(repo)
     value, refused = document.read(FILE, checkout.files.get(FILE, b""))
     if refused or document.check("catalogue", FILE, value):
-        raise CommandError(f"{FILE} is refused itself", "gitmesh check")
+        raise CommandError(f"{FILE} is invalid", "gitmesh check")
     pins = {name: Pin(each["from"], each["commit"], each["sha256"]) for name, each in (value or {}).items()}
     return checkout, pins
 
@@ -255,10 +272,10 @@ def _take(
 ) -> None:
     """Fetch, show, ask, write, and say what a check says then."""
     for wrong in check_remote(remote, At(FILE)):
-        raise UsageError(f"{wrong.message}; {wrong.answers[0].text}")
+        raise UsageError(f"{wrong.message}\n{wrong.answers[0].text}")
     fetched = fetch_catalogue(remote, commit)
     if fetched.refusals:  # files that no mesh repo may hold
-        end_refused(fetched.refusals, fetched.files, form, "nothing is vendored", commit=fetched.commit)
+        end_refused(fetched.refusals, fetched.files, form, "nothing was vendored", commit=fetched.commit)
     changed, moved = _moved(checkout, name, was, remote, fetched)
     after = checkout.with_files(changed)
     refusals, planned = _outcome(checkout, after, (f"catalogue/{name}/", FILE))
@@ -302,7 +319,8 @@ def _show(moved: VendorResult, refusals: Sequence[Refusal]) -> None:
     click.echo(as_text(moved), nl=False)
     if moved.planned is None:
         click.echo(
-            f"no plan, since the mesh is refused {'with it:' if refusals else 'already: gitmesh check'}"
+            "no plan, because the mesh is refused "
+            f"{'with this change:' if refusals else 'already; run gitmesh check'}"
         )
     for each in refusals:
         click.echo(safe(f"  {each.at.file}: {each.message}"))
@@ -313,7 +331,9 @@ def _agree(name: str, yes: bool, form: str) -> None:
     if yes:
         return
     if form != "text" or not is_interactive():
-        raise UsageError("nothing was written, since nobody can be asked here; --yes takes it")
+        raise UsageError(
+            "cannot ask for confirmation, so nothing was written\npass --yes to accept the changes"
+        )
     click.confirm(f"Write this to catalogue/{name}?", abort=True)
 
 
@@ -325,8 +345,8 @@ def _tell(after: Checkout, moved: VendorResult, refusals: Sequence[Refusal], wri
         case "markdown":
             click.echo(vendor_result.as_markdown(moved, refusals, after.files), nl=False)
         case _:
-            same = f"catalogue/{moved.name} holds {moved.commit[:12]} already; nothing was written"
+            same = f"catalogue/{moved.name} is already at {moved.commit[:12]}; nothing was written"
             click.echo(f"wrote {pluralize(written, 'file')}" if written else same)
             if refusals:
-                click.echo("\nstill to answer:\n")
+                click.echo("\nstill to fix:\n")
                 click.echo(refusals_text(refusals, after.files), nl=False)

@@ -22,33 +22,35 @@ if TYPE_CHECKING:
 
 @click.command(epilog="Example: gitmesh check --revision HEAD --format json")
 @repo_option
-@click.option("--revision", metavar="REV", help="A commit, branch or tag; else the files as they lie there.")
-@click.option("--staged", is_flag=True, help="What `git commit` would take, as a pre-commit hook asks.")
+@click.option("--revision", metavar="REV", help="Commit, branch or tag to check. Default: the working tree.")
+@click.option("--staged", is_flag=True, help="Check the staged files, for use in a pre-commit hook.")
 @make_format_option(
     "text",
     "json",
     "github",
     "sarif",
     "markdown",
-    help_="How to print the result; github: as annotations of a workflow, and its job's summary.",
+    help_="Output format; never inferred from the environment. The github format writes up to ten "
+    "workflow annotations and a job summary. The json format includes fixes that a script can "
+    "apply.",
 )
 def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> None:
-    """Resolve the mesh, or refuse it and say everything at once.
+    """Validate the mesh and report every problem.
 
-    It needs no key and no secret. Ports, providers and identities that were given stay: they are taken
-    from origin's deploy branch, which is fetched first. With --revision or --staged, or if origin is
-    unreachable, the last fetched state is used.
+    No keys or secrets are needed. Allocated ports, providers and identities are kept: they are read from
+    origin's deploy branch, which is fetched first. With --revision or --staged, or if origin is unreachable,
+    the last fetched state is used.
 
-    Exit code 0: resolved, 3: refused, 1: it could not be read.
+    Warnings go to standard error, or under `warnings` in JSON. They do not change the exit code.
+
+    Exit codes: 0 resolved; 3 refused; 1 the repository could not be read.
     """
     from gitmesh.cli.workspace.checkout import open_mesh
     from gitmesh.cli.workspace.clear_passwords import passwords_in_clear
     from gitmesh.cli.workspace.mesh_warnings import mesh_warnings, tell_warnings
 
     if staged and revision is not None:
-        raise UsageError(
-            "--staged is no commit, so that --revision can't be given as well", "gitmesh check --staged"
-        )
+        raise UsageError("--staged and --revision cannot be used together", "gitmesh check --staged")
     with report_errors_as(form):
         own = open_mesh(repo, revision, staged=staged, quiet=True)
         if revision is None and not staged and not own.refused:
@@ -90,7 +92,10 @@ def _merged(checkout: Checkout) -> Checkout:
     except CommandError as conflict:
         if checkout.resolve()[1]:
             raise
-        click.echo(safe(f"warning: {conflict.message}; it is judged alone ({conflict.command})"), err=True)
+        click.echo(
+            safe(f"warning: {conflict.message}; checking this branch without merging ({conflict.command})"),
+            err=True,
+        )
         return checkout
 
 

@@ -22,10 +22,10 @@ from gitmesh.cli.workspace.save_edits import save_and_check
 @repo_option
 @format_option
 def choose(contract: str, provider: str, repo: Path | None, form: str) -> None:
-    """Choose who answers a CONTRACT for the whole mesh.
+    """Set the mesh-wide default provider for a contract.
 
-    PROVIDER is called module@node and counts where the rules leave a choice: pins, and a provider on the
-    consumer's own node, come first. It is written to choose.d/.
+    Write PROVIDER as MODULE@NODE. The default applies only if several providers are possible: a pin, or a
+    provider on the consumer's own node, takes precedence. The choice is stored in choose.d/.
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo)
@@ -34,5 +34,5 @@ def choose(contract: str, provider: str, repo: Path | None, form: str) -> None:
             raise unknown_name_error("contract", contract, mesh.contracts, mesh.broken)
         check_provider(mesh, contract, provider)
         if "mesh.yaml" not in checkout.files:
-            raise CommandError("mesh.yaml is refused itself", "gitmesh check")
+            raise CommandError("mesh.yaml is missing or invalid", "gitmesh check")
         save_and_check(checkout, with_entries(checkout, "choose", {(contract,): provider}), [], form)

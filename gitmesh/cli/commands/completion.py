@@ -10,7 +10,7 @@ from gitmesh.cli.main import cli
 @click.command(epilog="Example: gitmesh completion bash > ~/.local/share/bash-completion/completions/gitmesh")
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 def completion(shell: str) -> None:
-    """Print the script that completes gitmesh in a SHELL."""
+    """Print a completion script for bash, zsh or fish."""
     from click.shell_completion import get_completion_class
 
     kind = get_completion_class(shell)

@@ -37,15 +37,18 @@ PORTS = 31000
 
 @click.command(epilog="Example: gitmesh demo --keep hellas")
 @click.option(
-    "--keep", type=click.Path(path_type=Path), help="Make the mesh in this new folder, and leave it there."
+    "--keep",
+    type=click.Path(path_type=Path),
+    help="Create the mesh in this new directory instead of a temporary one.",
 )
 def demo(keep: Path | None) -> None:
-    """Show gitmesh at work: three nodes, one git repo and a real PostgreSQL on this machine.
+    """Run a three-node example mesh on this machine.
 
-    It takes half a minute, needs neither root nor a network, and stops what it started.
+    The demo uses a local git repository and a real PostgreSQL server. It takes about half a minute, needs
+    neither root access nor a network, and stops every process that it starts.
     """
     if keep is not None and keep.exists():
-        raise CommandError(f"{keep} exists already", f"gitmesh demo --keep {keep}-2")
+        raise CommandError(f"{keep} already exists", f"gitmesh demo --keep {keep}-2")
     folder = Path(tempfile.mkdtemp(prefix="gitmesh-demo-")) if keep is None else keep.absolute()
     folder.mkdir(parents=True, exist_ok=True)
     # PostgreSQL does not run as root: as root it runs as `postgres`, which has to reach its folder.
@@ -56,7 +59,7 @@ def demo(keep: Path | None) -> None:
             demo.tell()
     finally:
         demo.end()
-        click.echo(f"\nEverything is in {folder}: the clone in mesh, the nodes' files in nodes.")
+        click.echo(f"\nEverything is in {folder}: the clone is in mesh/ and the nodes' files are in nodes/.")
 
 
 def _exit_by_signal(number: int, _: object) -> None:
@@ -134,18 +137,20 @@ class DemoMesh(Struct):
         """Step 1."""
         _say(
             1,
-            "Gitea is assigned to athens. Two PostgreSQL servers could serve it, its public name is missing, "
-            "and nobody holds the vault. Everything is said at once:",
+            "Gitea is assigned to athens, but two PostgreSQL servers could serve it, its public name is "
+            "missing, and no node holds the vault. One check reports all three problems:",
         )
         self._run("check", expect=3)
 
     def answer(self) -> None:
         """Step 2."""
-        _say(2, "Each refusal says what answers it. Run those commands; comments in the files stay:")
+        _say(
+            2, "Each refusal suggests a command that fixes it. These commands preserve comments in the files:"
+        )
         self._run("pin", "gitea@athens", "database", "postgres@sparta", lines=1)
         self._run("set", "gitea@athens", "web.name", "git.example.org", lines=1)
         self._run("assign", "gitmesh-vault", "delphi", "--hold", "mesh-vault")
-        click.echo("\nKeys are made where they are used. Genesis, on the node that is to hold the vault:")
+        click.echo("\nKeys are generated on the machine that uses them. Genesis runs on the vault node:")
         self._run("genesis", "--root", str(self.node("delphi")))
         root = self._root_digest()
         for name in NODES:
@@ -153,7 +158,7 @@ class DemoMesh(Struct):
                 "enrol", name, "--root", str(self.node(name)), "--origin", self.origin, "--root-sha256", root,
                 "--repo", str(self.mesh), quiet=name != "athens",
             )  # fmt: skip
-        click.echo("(and the same on sparta and delphi)")
+        click.echo("(sparta and delphi enrol in the same way)")
         self._run("check")
 
     def deploy(self) -> None:
@@ -166,13 +171,19 @@ class DemoMesh(Struct):
 
     def pull(self) -> None:
         """Step 4."""
-        _say(4, "Each node pulls by itself. The vault on delphi makes what is asked for and seals it:")
+        _say(
+            4,
+            "Each node pulls its desired state. The vault on delphi generates the required secrets and "
+            "encrypts them for each node:",
+        )
         click.echo()
         self._round()
         self._run("status", expect=None)
         if self._start_postgres():
-            click.echo("\nSparta's files are there, so its PostgreSQL starts (the demo plays the container).")
-        click.echo("\nThe nodes pull on until nothing changes:")
+            click.echo(
+                "\nSparta has its files, so the demo starts a local PostgreSQL in place of the container."
+            )
+        click.echo("\nThe nodes keep pulling until nothing changes:")
         for _ in range(6):
             if not self._round():
                 break
@@ -180,7 +191,7 @@ class DemoMesh(Struct):
 
     def show(self) -> None:
         """Step 5."""
-        _say(5, "What gitea was given on athens, secrets as files of mode 0400 and nowhere else:")
+        _say(5, "Gitea received these settings on athens. Secrets are passed only as files with mode 0400:")
         described = self._described("athens", "gitea@athens")
         for name in ("GITEA__database__HOST", "GITEA__database__NAME", "GITEA__database__USER",
                      "GITEA__database__PASSWD__FILE", "GITEA__server__ROOT_URL"):  # fmt: skip
@@ -194,23 +205,26 @@ class DemoMesh(Struct):
         if self.server is not None:
             self._log_in(described)
         else:
-            click.echo("\nThere is no server to log in to: apt-get install postgresql, and try again.")
+            click.echo(
+                "\nPostgreSQL is not running, so the login is skipped.\n"
+                "Run `apt-get install postgresql` and try again."
+            )
 
     def repeat(self) -> None:
         """Step 6."""
-        _say(6, "Deploy and pull once more. Nothing is new, so nothing changes:")
+        _say(6, "Deploying and pulling the same commit again changes nothing:")
         self._deploy()
         click.echo()
         self._round()
         click.echo(
             textwrap.dedent(
                 """
-                What to look at, and to try next:
-                  cd FOLDER/mesh, below; then
-                  git fetch && git log -p origin/deploy   what was approved, deploy by deploy
-                  gitmesh status                          whether anything is wrong, and why
+                Next steps:
+                  cd FOLDER/mesh                          FOLDER is printed below
+                  git fetch && git log -p origin/deploy   show the history of deployments
+                  gitmesh status                          show the health of each service
                   gitmesh set gitea@athens web.name code.example.org && git diff
-                  gitmesh explain ambiguous-provider      what a refusal means, and the ways out"""
+                  gitmesh explain ambiguous-provider      explain a refusal and its fixes"""
             )
         )
 
@@ -228,9 +242,7 @@ class DemoMesh(Struct):
             shown = _short(done.stdout, self.folder).rstrip().splitlines()
             click.echo("\n".join(shown[:lines]))
         if expect is not None and done.returncode != expect:
-            raise CommandError(
-                f"`gitmesh {arguments[0]}` ended with {done.returncode}, and {expect} was expected"
-            )
+            raise CommandError(f"`gitmesh {arguments[0]}` exited with {done.returncode} instead of {expect}")
         return done.stdout
 
     def _deploy(self) -> None:
@@ -243,7 +255,7 @@ class DemoMesh(Struct):
         for name in NODES:
             done = _gitmesh(self.folder, "pull", "--root", str(self.node(name)), "--format", "json")
             if done.returncode not in (0, 75):
-                raise CommandError(f"the pull of {name} failed:\n{done.stdout}")
+                raise CommandError(f"the pull on {name} failed:\n{done.stdout}")
             pulled = json.loads(done.stdout)
             changed = changed or pulled["changed"]
             if not (pulled["new"] or pulled["waiting"] or pulled["stale"]):
@@ -251,7 +263,7 @@ class DemoMesh(Struct):
             else:
                 click.echo(f"  {name}: {pulled['summary']}")
         if quiet:
-            click.echo(f"  {', '.join(quiet)}: nothing new")
+            click.echo(f"  {', '.join(quiet)}: no changes")
         return changed
 
     def _start_postgres(self) -> bool:
@@ -264,7 +276,8 @@ class DemoMesh(Struct):
         binaries = find_postgres()
         if binaries is None:
             click.echo(
-                "\nNo PostgreSQL is installed here, so sparta keeps waiting: apt-get install postgresql"
+                "\nNo PostgreSQL is installed here, so sparta keeps waiting.\n"
+                "To install it: apt-get install postgresql"
             )
             return False
         publish = self._container("sparta", "postgres@sparta")["publish"][0]
@@ -280,9 +293,11 @@ class DemoMesh(Struct):
             self.server.start()
         except (PostgresStartError, OSError) as wrong:
             self.server = None
-            click.echo(f"\nPostgreSQL does not start here, so sparta keeps waiting: {wrong}")
+            click.echo(f"\nPostgreSQL failed to start, so sparta keeps waiting: {wrong}")
             if os.geteuid() == 0 and not _open_to_all(self.folder):
-                click.echo(f"The user `postgres` can't reach {self.folder}; take another folder for --keep.")
+                click.echo(
+                    f"The user `postgres` cannot access {self.folder}.\nChoose another directory with --keep."
+                )
             return False
         return True
 

@@ -161,5 +161,7 @@ def _owner() -> fsops.Owner | None:
     try:
         postgres = pwd.getpwnam("postgres")
     except KeyError:
-        raise PostgresStartError("it refuses to run as root, and there is no user `postgres` here") from None
+        raise PostgresStartError(
+            "PostgreSQL cannot run as root, and the user `postgres` does not exist"
+        ) from None
     return postgres.pw_uid, postgres.pw_gid

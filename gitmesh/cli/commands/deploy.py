@@ -38,16 +38,18 @@ AGAIN = 15
     epilog="Example: gitmesh deploy --origin ssh://git@git.example.org/hellas.git --key deploy.key"
 )
 @root_option
-@click.option("--origin", help="The mesh repo; else the one that this node was enrolled with.")
+@click.option(
+    "--origin", help="URL of the mesh repository. Default: the URL that this node was enrolled with."
+)
 @click.option(
     "--key",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="The controller's key; else the one that genesis made.",
+    help="Controller key file. Default: the key that genesis created.",
 )
 @click.option(
     "--cache",
     type=click.Path(path_type=Path, file_okay=False),
-    help="The controller's own copy of the repo, made where it is missing.",
+    help="Directory for the controller's copy of the repository. Created if missing.",
 )
 @credentials_option
 @restored_option
@@ -55,7 +57,7 @@ AGAIN = 15
     "--wait",
     type=click.IntRange(1),
     metavar="MINUTES",
-    help="While a rollout is on its way, deploy again until the last node may go on, or for so long.",
+    help="During a rollout, keep deploying for up to MINUTES, until the change is released to every node.",
 )
 @format_option
 def deploy(
@@ -68,14 +70,16 @@ def deploy(
     wait: int | None,
     form: str,
 ) -> None:
-    """Resolve main and publish what each node is to be.
+    """Resolve main and publish each node's desired state.
 
-    With nothing new it changes nothing until a renewal is due, a day after the last deploy. A main that does
-    not resolve renews what was approved last, and exits with 3. Where operators approve, what they signed is
-    published (gitmesh approve), or what stands is renewed; an approval that can't be published exits with 3.
+    If nothing has changed, nothing is published until a renewal is due, one day after the last deploy. If
+    main does not resolve, the last approved deployment is renewed and the exit code is 3.
 
-    Where mesh.yaml says `rollout`, a changed module is for the nodes with its label until it has worked there
-    for long enough; the first deploy after that lets the others have it.
+    If operators approve changes, the command publishes the approval that they signed with `gitmesh approve`,
+    or renews the current deployment. It exits with 3 if an approval cannot be published.
+
+    If mesh.yaml sets `rollout`, a changed module first goes to the nodes with the rollout label. Once it has
+    been healthy there for the configured time, the next deploy releases it to the other nodes.
     """
     with report_errors_as(form):
         key = key or root / CONTROLLER_KEY
@@ -84,12 +88,13 @@ def deploy(
             signing = read_key(key, SigningKey)
         except NotEnrolledError as wrong:
             raise CommandError(
-                f"no --origin, and {wrong}", "gitmesh deploy --origin URL --key FILE"
+                f"--origin is required because {wrong}", "gitmesh deploy --origin URL --key FILE"
             ) from None
         except FileNotFoundError:
             raise CommandError(
-                f"{key} is not there: genesis made the controller's key on the node that holds `mesh-vault`. "
-                "If it is gone, see docs/how-to/lost-keys.md",
+                f"the controller key {key} does not exist\n"
+                "genesis created the key on the node that holds `mesh-vault`; if it is lost, see "
+                "docs/how-to/lost-keys.md",
                 "gitmesh deploy --key FILE",
             ) from None
         if not url:
@@ -110,7 +115,10 @@ def deploy(
             )
             done = _deployed(controller, 60 * (wait or 0))
         except PushRaceError:
-            raise CommandError("others deployed first, each time it was tried", "gitmesh deploy") from None
+            raise CommandError(
+                "the deploy could not be pushed because another deploy was pushed first on every attempt",
+                "gitmesh deploy",
+            ) from None
         except VerificationError as wrong:
             raise invalid_deploy_error(wrong, url, "gitmesh deploy --restored") from None
     if form == "json":
@@ -136,14 +144,16 @@ def deploy(
             click.echo(line)
         if done.rollout is not None:
             first = ", ".join(done.rollout.first)
-            click.echo(f"  first on {first}, until it has worked there: {', '.join(done.rollout.modules)}")
-            click.echo("  the first deploy after that lets the others have it")
+            click.echo(f"  rolling out to {first} first: {', '.join(done.rollout.modules)}")
+            click.echo(
+                "  once the change has proved healthy there, the next deploy releases it to the other nodes"
+            )
         for node in done.absent:
             click.echo(f"  {node} has not enrolled: gitmesh enrol {node} --origin URL --root-sha256 HEX")
     if done.refusals or (done.held is not None and done.held.refused):
         sys.exit(3)
     if done.unheard is not None:
-        message = f"what nodes report can't be read, and the next step waits for it: {done.unheard.message}"
+        message = f"the next step needs the node reports, which cannot be read: {done.unheard.message}"
         raise CommandError(message, done.unheard.command)
 
 
@@ -155,7 +165,7 @@ def _deployed(controller: Controller, most: float) -> DeployResult:
         try:
             done = controller.deploy()
         except ClockNotSetError as wrong:
-            click.echo(f"waits, since {wrong.message}", err=True)
+            click.echo(f"waiting: {wrong.message}", err=True)
         else:
             pushed |= dict.fromkeys(done.pushed)
             if done.rollout is None or done.unheard is not None or time.monotonic() + AGAIN > until:
@@ -181,10 +191,10 @@ def _operators(done: DeployResult, now: int) -> Iterator[str]:
 
 def _result_line(seq: int, pushed: tuple[str, ...], refused: bool) -> str:
     if not seq:
-        return f"nothing was deployed yet{', and main does not resolve' if refused else ''}"
+        return f"nothing has been deployed yet{', and main does not resolve' if refused else ''}"
     kept = "main does not resolve; " if refused else ""
     nodes = sorted(ref.rpartition("/")[2] for ref in pushed if ref.startswith(node_ref("")))
     if not pushed:
-        return f"{kept}deploy {seq} stands; nothing is new"
-    changed = f"for {', '.join(nodes)}" if nodes else "the same for every node"
+        return f"{kept}deploy {seq} is current; no changes"
+    changed = f"published for {', '.join(nodes)}" if nodes else "published with no changes for any node"
     return f"{kept}deploy {seq}: {changed}"

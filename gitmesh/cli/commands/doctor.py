@@ -17,17 +17,19 @@ from gitmesh.cli.workspace.options import format_option
 @root_option
 @format_option
 def doctor(root: Path, form: str) -> None:
-    """Look at everything that a pull needs on this machine, and say what is wrong and what mends it.
+    """Diagnose problems on this node and suggest fixes.
 
-    It changes nothing. Exit code 1: something is wrong; what is doubtful keeps no pull from working. Below
-    another `--root` only the node's own files and remotes are looked at.
+    Checks everything that a pull needs, and changes nothing. If --root is not /, only the node's own files
+    and remotes are checked.
+
+    Exits with 1 if a check fails. Warnings do not prevent pulls and do not change the exit code.
     """
     try:
         from gitmesh.host.doctor import machine_checks, node_checks
         from gitmesh.host.doctor.examine import DoctorContext, Verdict, as_json, as_text, examine
     except ImportError as broken:
         raise CommandError(
-            f"gitmesh itself is broken here: {broken}",
+            f"the gitmesh installation is broken: {broken}",
             f"in a clone of gitmesh: {sys.executable} -m pip install --force-reinstall .",
         ) from None
     from gitmesh.report.safe import safe

@@ -62,39 +62,49 @@ _STDIN = 4096
 )
 @click.argument("node", required=False)
 @root_option
-@click.option("--origin", help="The URL of the git repo that the node reads.")
-@click.option("--mailbox", help="The URL of the one it writes to; the same, if not given.")
-@click.option("--root-sha256", metavar="HEX", help="As `gitmesh genesis --show` says it.")
-@click.option("--mesh", metavar="HEX", help="The mesh's id, as `gitmesh node add` says it.")
-@click.option("--token", metavar="-", help="`-`: read the one-time token from standard input.")
+@click.option("--origin", help="URL of the mesh repository that the node pulls from.")
+@click.option("--mailbox", help="URL of the repository that the node reports to. Default: the origin.")
+@click.option(
+    "--root-sha256", metavar="HEX", help="Digest of the first trust root, from `gitmesh genesis --show`."
+)
+@click.option("--mesh", metavar="HEX", help="Mesh ID, as printed by `gitmesh node add`.")
+@click.option("--token", metavar="-", help="Pass `-` to read the one-time token from standard input.")
 @click.option(
     "--token-file",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="Read the one-time token from a file that nobody else reads.",
+    help="Read the one-time token from a file that only its owner can read.",
 )
-@click.option("--epoch", type=click.IntRange(min=1), default=1, help="As `gitmesh node replace` says it.")
-@click.option("--wireguard", is_flag=True, help="Make a key for WireGuard too, as `gitmesh node add` says.")
-@click.option("--renew", is_flag=True, help="Make the next keys of a machine that is a node already.")
 @click.option(
-    "--renamed", is_flag=True, help="The mesh calls this machine, which is a node already, NODE now."
+    "--epoch", type=click.IntRange(min=1), default=1, help="Key epoch, as printed by `gitmesh node replace`."
 )
-@click.option("--timer", is_flag=True, help="Only write and start the timer of a node's pulls anew.")
-@click.option("--pull/--no-pull", default=True, help="Whether to pull once at the end.")
+@click.option(
+    "--wireguard",
+    is_flag=True,
+    help="Also generate a WireGuard key. `gitmesh node add` prints this option if it is needed.",
+)
+@click.option("--renew", is_flag=True, help="Generate replacement keys for an enrolled node.")
+@click.option(
+    "--renamed", is_flag=True, help="Switch this node to its new name NODE, after the rename is deployed."
+)
+@click.option("--timer", is_flag=True, help="Only reinstall and start the pull timer.")
+@click.option(
+    "--pull/--no-pull", default=True, help="Pull once after enrolling (default), or skip that pull."
+)
 @click.option(
     "--account/--no-account",
     default=True,
-    help="Whether git over ssh is reached with a key of the node's own, or as root's ssh does.",
+    help="Access git over SSH with the node's own key (default), or with the root user's SSH configuration.",
 )
 @click.option(
     "--print",
     "printed",
     is_flag=True,
-    help="Only print the enrolment, alone on standard output, for whoever runs this over ssh.",
+    help="Print only the enrolment document on standard output instead of sending it. For use over SSH.",
 )
 @click.option(
     "--repo",
     type=click.Path(path_type=Path, exists=True, file_okay=False),
-    help="Without a token: a clone on this machine, to write the keys into; else they are only printed.",
+    help="Without a token: write the public keys into this local clone instead of only printing them.",
 )
 def enrol(
     node: str | None,
@@ -115,16 +125,19 @@ def enrol(
     printed: bool,
     repo: Path | None,
 ) -> None:
-    """Make this machine the node NODE: its keys are made here, and never leave it.
+    """Enrol this machine as a node of the mesh.
 
-    With the one-time token of `gitmesh node add` the public halves are signed and sent to the mesh's mailbox,
-    where `gitmesh node accept` takes them up, and the machine then pulls each minute. Without a token they
-    are printed, or written into a clone on this machine. Run again, it makes no new keys.
+    Generates the keys of NODE. The private keys never leave this machine, and running the command again keeps
+    them.
 
-    `--renew` makes the next keys of a node, for `gitmesh node accept`, and those before vouch for them. They
-    go once the next ones are approved and everything is sealed to these.
+    With the one-time token from `gitmesh node add`, the public keys are signed and sent to the mailbox, and
+    the machine starts pulling every minute. Accept the keys with `gitmesh node accept`. Without a token, the
+    public keys are printed or written into a local clone.
 
-    `--timer` lets a node's pulls run by the gitmesh that is called so, with its own service and timer.
+    --renew generates replacement keys and signs them with the current keys, for `gitmesh node accept`. The
+    old keys are deleted once the new keys are approved and all secrets are sealed to them.
+
+    --timer rewrites the pull service and timer to use the gitmesh installation that runs this command.
     """
     if timer:
         _renew_timer(root)
@@ -133,25 +146,28 @@ def enrol(
         _renew(root, node)
         return
     if node is None:
-        raise UsageError("say which NODE this machine is to be", "gitmesh node add NODE")
+        raise UsageError("the NODE argument is required", "gitmesh node add NODE")
     if renamed:
         _rename(root, node)
         return
     if origin is None or root_sha256 is None:
-        raise UsageError("enrolment takes --origin and --root-sha256", "gitmesh genesis --show")
+        raise UsageError("enrolment requires --origin and --root-sha256", "gitmesh genesis --show")
     root_sha256 = root_sha256.strip().lower()
     if not re.fullmatch(r"[0-9a-f]{64}", root_sha256, re.ASCII):
-        raise UsageError("--root-sha256 is 64 hex digits", "gitmesh genesis --show")
+        raise UsageError("--root-sha256 must be 64 hex digits", "gitmesh genesis --show")
     _check_name(node)
     request = Installation(root, node, origin, mailbox or origin, root_sha256)
     if token is None and token_file is None:
         _without_token(request, repo)
         return
     if mesh is None or not re.fullmatch(r"[0-9a-f]{32}", mesh, re.ASCII):
-        raise UsageError("with a token, --mesh is the mesh's id, 32 hex digits", f"gitmesh node add {node}")
+        raise UsageError(
+            "enrolling with a token requires --mesh with the mesh ID (32 hex digits)",
+            f"gitmesh node add {node}",
+        )
     given = _token(token, token_file)
     if given.node != node:
-        raise UsageError(f"this token is the node `{given.node}`'s, and not `{node}`'s")
+        raise UsageError(f"this token is for node `{given.node}`, not `{node}`")
     try:
         if not printed:
             _check_root(request)
@@ -174,7 +190,9 @@ def enrol(
 
 def _check_name(node: str) -> None:
     if not is_name(node):
-        raise UsageError("NODE is a node's name: a-z, 0-9 and - inside, at most 63 characters")
+        raise UsageError(
+            "NODE is not a valid node name\nuse a-z, 0-9 and inner hyphens, at most 63 characters"
+        )
 
 
 def _without_token(request: Installation, repo: Path | None) -> None:
@@ -193,15 +211,15 @@ def _without_token(request: Installation, repo: Path | None) -> None:
         click.echo(f"put this line into nodes/{request.node}.yaml, and commit it:\n{line}")
         return
     publish_keys(path, keys)
-    click.echo(f"{path}: {line}\nnext: commit it, and let a deploy approve it")
+    click.echo(f"{path}: {line}\nnext: commit and deploy this change")
 
 
 def _same_root(request: Installation, first: str) -> None:
     """Raise UsageError where the machine is told another first root than the mesh has."""
     if first != request.root_sha256:
         raise UsageError(
-            "--root-sha256 is not that of the mesh's first root, and nothing was made yet: enrol again with "
-            "what this says in a clone that you trust",
+            "--root-sha256 does not match the mesh's first trust root; nothing was created\n"
+            "get the digest from a clone that you trust, then enrol again",
             "gitmesh genesis --show",
         )
 
@@ -213,14 +231,14 @@ def _token(text: str | None, file: Path | None) -> Token:
     """The token, from standard input or a file. Raises UsageError, and CommandError, which quote nothing of
     it."""
     if (text is None) is (file is None):
-        raise UsageError("give --token - or --token-file, one of them")
+        raise UsageError("pass either --token - or --token-file, not both")
     try:
         if file is not None:
             given = Secret(fsops.read_private(file))
         elif text != "-":
             raise UsageError(
-                "a token is no argument, where everyone on the machine sees it: "
-                "it is read from standard input, so ask for a new one",
+                "a token on the command line is visible to every user of this machine\n"
+                "request a new token and pass it on standard input",
                 "gitmesh enrol NODE … --token -",
             )
         elif sys.stdin.isatty():
@@ -231,7 +249,9 @@ def _token(text: str | None, file: Path | None) -> Token:
     except InvalidKeyError as wrong:
         raise UsageError(wrong.message, "gitmesh node add NODE") from None
     except fsops.ExposedFileError:
-        raise CommandError(f"{file}: a token that others may read", f"chmod 600 {file}") from None
+        raise CommandError(
+            f"the token file {file} is accessible to other users", f"chmod 600 {file}"
+        ) from None
 
 
 def _check_root(request: Installation) -> None:
@@ -261,7 +281,7 @@ def _make_keys(request: Installation, epoch: int, account: bool) -> Keys:
 def _check_wireguard(root: Path) -> None:
     """Raise CommandError where the machine lacks a package for it."""
     if has_systemd(root) and (package := missing_package()):
-        raise CommandError(f"this machine lacks {package}", f"apt-get install {package}")
+        raise CommandError(f"{package} is not installed on this machine", f"apt-get install {package}")
 
 
 def _wireguard_key(root: Path) -> str:
@@ -281,8 +301,10 @@ def _signed(request: Installation, mesh: str, token: Token, keys: Keys) -> bytes
 
 def _with_token(request: Installation, mesh: str, token: Token, keys: Keys) -> None:
     """Show the fingerprint, and send the signed keys or print what is to be handed over."""
-    click.echo(f"the keys of {request.node} are in {request.root / ETC / 'keys'}, and stay there")
-    click.echo("their fingerprint, which `gitmesh node accept` has to show as well:")
+    click.echo(
+        f"the keys of {request.node} are in {request.root / ETC / 'keys'} and never leave this machine"
+    )
+    click.echo("check that `gitmesh node accept` shows the same fingerprint:")
     click.echo(f"  {fingerprint(mesh, request.node, keys)}")
     hand_in(request.root, _signed(request, mesh, token, keys))
 
@@ -299,7 +321,7 @@ def _rename(root: Path, node: str) -> None:
         raise CommandError(str(wrong)) from None
     except PermissionError as wrong:
         raise needs_root_error(wrong, f"gitmesh enrol {node} --renamed") from None
-    click.echo(f"this machine was `{before}`, and is `{node}` from its next pull on")
+    click.echo(f"this node was renamed from `{before}` to `{node}`, effective from its next pull")
 
 
 def _check_called(root: Path, node: str) -> None:
@@ -309,8 +331,8 @@ def _check_called(root: Path, node: str) -> None:
     with suppress(RepoError, InvalidKeyError), scratch_repo() as cache:
         if (name := current_node_name(cache, installation)) not in (None, node):
             raise CommandError(
-                f"the mesh calls this machine `{name}`, and nothing was changed; if it is to be `{node}`, "
-                "run this again once that is deployed",
+                f"this machine is named `{name}` in the current deployment; nothing was changed\n"
+                f"to name it `{node}`, deploy the rename and run this command again",
                 None if name == installation.node else f"sudo gitmesh enrol {name} --renamed",
             )
 
@@ -320,15 +342,15 @@ def _renew(root: Path, node: str | None) -> None:
     try:
         installation = read_installation(root)
         if node not in (None, installation.node):
-            raise UsageError(f"this machine is `{installation.node}`")
+            raise UsageError(f"this machine is enrolled as `{installation.node}`")
         with RootDir(root) as files:
             accepted = StateStore(files).accepted()
             if accepted is None:
-                raise CommandError("nothing was approved for this machine yet", "gitmesh pull")
+                raise CommandError("this node has not accepted a deploy yet", "gitmesh pull")
             mesh = trusted_root(files).root.mesh
         mine, own = read_slice(accepted["slice.json"]), OwnKeyPairs.read(root)
         if (mine.sign, mine.seal) != (own.signs[0].public_text, own.seals[0].public_text):
-            raise CommandError("its approved keys are others than those in use", "gitmesh pull")
+            raise CommandError("this node's approved keys differ from the keys in use", "gitmesh pull")
         next_keys = make_next_keys(root)
         git = make_git_key(root) if (root / GIT_KEY).exists() else None
         wireguard = _wireguard_key(root) if (root / KEY_FILE).exists() else None
@@ -337,7 +359,7 @@ def _renew(root: Path, node: str | None) -> None:
         raise CommandError(str(wrong), "gitmesh node add NODE") from None
     except PermissionError as wrong:
         raise needs_root_error(wrong, "gitmesh enrol --renew") from None
-    click.echo(f"the next keys of {installation.node}, epoch {keys.epoch}, with the fingerprint:")
+    click.echo(f"fingerprint of the new keys of {installation.node}, epoch {keys.epoch}:")
     click.echo(f"  {fingerprint(mesh, installation.node, keys)}")
     hand_in(
         root, make_enrolment(mesh, installation.node, keys, next_keys.sign, own.signs[0], int(time.time()))
@@ -358,7 +380,7 @@ def hand_in(root: Path, blob: bytes) -> None:
         files = {ref: {FILE: blob}}
         send(cache, installation.mailbox, files, installation.node, int(time.time()), installation.access())
     except RepoError as wrong:
-        click.echo(f"the mailbox can't be reached yet: {wrong.message}")
+        click.echo(f"the mailbox cannot be reached yet: {wrong.message}")
         click.echo(f"next, in a clone: gitmesh node accept {installation.node} --document -, with this line:")
         click.echo(one_line(blob))
         return
@@ -393,9 +415,10 @@ def _renew_timer(root: Path) -> None:
 def _begin_pulls(root: Path, err: bool = False) -> None:
     install_units(root)
     if enable_units(root):
-        click.echo(f"it pulls each minute: systemctl status {TIMER}", err=err)
+        click.echo(f"this node now pulls every minute; check with: systemctl status {TIMER}", err=err)
     else:
         click.echo(
-            f"{root / UNITS} has {SERVICE} and {TIMER}; on the machine: systemctl enable --now {TIMER}",
+            f"wrote {SERVICE} and {TIMER} to {root / UNITS}\n"
+            f"next, on the node: systemctl enable --now {TIMER}",
             err=err,
         )

@@ -25,10 +25,14 @@ from gitmesh.report import page
 @repo_option
 @format_option
 def explain(code: str | None, repo: Path | None, form: str) -> None:
-    """Say what the CODE of a refusal or a status means, or why an ASSIGNMENT's requirement has its answer.
+    """Explain a refusal, status reason or requirement.
 
-    Of a code: what it means and what the ways out are; without one, list them all. Of a requirement: who
-    answers, by which rule, who else could have, and what is recorded. A secret is never shown.
+    With a CODE, prints its meaning and how to fix the problem. The page is formatted in a terminal and plain
+    Markdown in a pipe. Without an argument, lists all refusal codes.
+
+    With an ASSIGNMENT, shows the provider of each requirement, the rule that selected it, the other
+    candidates and the recorded values. Secrets are never shown. Logins and values that come from a backend
+    are also hidden; the output names the party that supplies them.
     """
     with report_errors_as(form):
         if code is None:
@@ -46,15 +50,15 @@ def _explain_code(code: str, form: str) -> None:
     known = [each.value for each in Code]
     if "." in code.strip("."):
         raise UsageError(
-            f"`{code}` is no code, and names no assignment", f"gitmesh explain MODULE@NODE.{code}"
+            f"`{code}` is neither a code nor an assignment", f"gitmesh explain MODULE@NODE.{code}"
         )
     if code not in known and code not in pages.reasons():
         known += pages.reasons()
         words = [each for each in known if code and code in each.split("-")]
         hint = did_you_mean(code, known) or (
-            f"; there is {', '.join(f'`{each}`' for each in words)}" if words else ""
+            f"; similar codes: {', '.join(f'`{each}`' for each in words)}" if words else ""
         )
-        raise UsageError(f"no refusal has the code `{code}`{hint}", "gitmesh explain")
+        raise UsageError(f"unknown code `{code}`{hint}", "gitmesh explain")
     text = pages.page(code) if code in known else pages.reasons()[code]
     if form == "json":
         click.echo(json.dumps({"v": 1, **(_row(code) if code in known else {"code": code}), "page": text}))

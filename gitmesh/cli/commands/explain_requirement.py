@@ -91,7 +91,7 @@ def _named(mesh: Mesh, subject: str, refusals: Collection[Refusal]) -> tuple[str
         raise unknown_name_error("assignment", assignment, mesh.assignments, refusals)
     module = mesh.modules.get(assigned.module)
     if module is None:
-        raise CommandError(f"the module `{assigned.module}` can't be read", "gitmesh check")
+        raise CommandError(f"the module `{assigned.module}` cannot be read", "gitmesh check")
     if requirement and requirement not in module.requires:
         hint = did_you_mean(requirement, list(module.requires))
         raise UsageError(
@@ -104,7 +104,7 @@ def _only(row: Explanation, field: str, refusals: Collection[Refusal]) -> Explan
     """The same with one field. Raises `UsageError` for another."""
     names = [each.name for each in row.parts]
     if field not in names:
-        hint = did_you_mean(field, names) if names else "; it is not answered"
+        hint = did_you_mean(field, names) if names else "; the requirement is not resolved"
         raise not_found_error(
             f"`{row.id}` has no field `{field}`{hint}", refusals, f"gitmesh explain {row.id}"
         )

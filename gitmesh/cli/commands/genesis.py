@@ -33,12 +33,12 @@ from gitmesh.trust.people import with_names
 @click.option(
     "--root-key",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="The root's key, if there is one already: an OpenSSH key or genesis's; else one is made.",
+    help="Existing root key: an OpenSSH key, or a key from an earlier genesis. Default: generate a key.",
 )
 @click.option(
     "--approve",
     type=click.Choice(("merge", "operators")),
-    help="Who approves what runs: whoever may merge (default), or operators, who sign it.",
+    help="How changes are approved: by merging to main (default), or by operator signatures.",
 )
 @click.option(
     "--operator",
@@ -46,21 +46,21 @@ from gitmesh.trust.people import with_names
     multiple=True,
     type=click.Path(path_type=Path, dir_okay=False, exists=True),
     metavar="KEY.pub",
-    help="The OpenSSH public key of one who approves and signs roots.",
+    help="OpenSSH public key of an operator who signs approvals and trust roots. Repeat for each operator.",
 )
-@click.option("--threshold", type=click.IntRange(1), help="How many operators have to sign; else all.")
+@click.option("--threshold", type=click.IntRange(1), help="Number of operators who must sign. Default: all.")
 @click.option(
     "--on",
     "host",
     metavar="[USER@]HOST",
-    help="The vault's node, as root over ssh, if that is not this machine.",
+    help="SSH address of the vault node, if it is not this machine. Needs root access.",
 )
 @click.option(
     "--keys",
     type=click.Path(path_type=Path, file_okay=False),
-    help="With --on: the folder here in which the root's key and the recovery key are made.",
+    help="With --on: local directory in which to create the root key and the recovery key.",
 )
-@click.option("--show", is_flag=True, help="Only print the sha256 of the mesh's first root.")
+@click.option("--show", is_flag=True, help="Only print the SHA-256 digest of the mesh's first trust root.")
 def genesis(
     repo: Path | None,
     root: Path,
@@ -72,13 +72,14 @@ def genesis(
     keys: Path | None,
     show: bool,
 ) -> None:
-    """Make the mesh's first keys and its root, on the node that is to hold the vault.
+    """Create the mesh's first keys and trust root.
 
-    Keys are made where they are used: the vault's and the controller's stay here. The root's key and the
-    recovery key are to be taken off this machine and kept safe; where operators approve, the root's keys are
-    theirs, and none is made. Nothing that is there is written over.
+    Run this command on the node that will hold the vault. The vault keys and the controller key stay on that
+    node. Move the root key and the recovery key off the node and store them safely. If operators approve
+    changes, their keys are the root keys and no root key is generated. Existing keys are never overwritten.
 
-    With `--on` those two are made here and never lie on a server: only public halves come from there.
+    With --on, run the command on your own machine. The root key and the recovery key are then created locally
+    and never stored on a server. Only public keys are fetched from the node.
     """
     checkout = open_mesh(repo)
     if show:
@@ -86,12 +87,19 @@ def genesis(
         return
     if host is not None or keys is not None:
         if host is None or keys is None or root_key or operators or threshold or approve == "operators":
-            raise UsageError("--on goes with --keys alone; let operators join afterwards: gitmesh trust join")
+            raise UsageError(
+                "--on and --keys must be used together, without --root-key or operator options\n"
+                "add operators afterwards with gitmesh trust join"
+            )
         _from_afar(checkout, host, keys)
         return
     by_operators = bool(operators) if approve is None else approve == "operators"
     if by_operators is not bool(operators) or (threshold is not None and not operators):
-        raise UsageError("operators approve with --operator KEY.pub for each, and a merge without any")
+        raise UsageError(
+            "the approval options do not match\n"
+            "pass --operator KEY.pub for each operator, or use --approve merge without --operator and "
+            "--threshold"
+        )
     who = operator_keys(operators, threshold) if by_operators else None
     public = [] if root_key is None else [root_key, root_key.with_name(f"{root_key.name}.pub")]
     named = with_names(checkout.files, [*operators, *filter(Path.is_file, public)])
@@ -103,21 +111,22 @@ def genesis(
     if who is None:
         # Whoever answered `operators` to `gitmesh init` and left the options out has to see it.
         click.echo(
-            "a merge approves what runs; to let operators: gitmesh trust join NAME KEY.pub for each, "
-            "then gitmesh trust approvers"
+            "changes are approved by merging to main\n"
+            "to require operator signatures, run `gitmesh trust join NAME KEY.pub` for each operator, then "
+            "`gitmesh trust approvers`"
         )
 
 
 def _from_afar(checkout: Checkout, host: str, keys: Path) -> None:
     genesis = run_genesis_from_afar(checkout, keys, int(time.time()), lambda node: _public_halves(host, node))
-    click.echo(f"the vault's keys and the controller's are on {genesis.node}; made here:")
+    click.echo(f"the vault keys and the controller key are on {genesis.node}; created on this machine:")
     _list_files(genesis)
     click.echo(f"Keep a second copy of {keys} elsewhere.\nnext: gitmesh node add {genesis.node} --on {host}")
 
 
 def _list_files(begun: GenesisResult) -> None:
     for path, what in begun.files.items():
-        click.echo(f"  {path}  {what}{' (it was there already)' if path in begun.kept else ''}")
+        click.echo(f"  {path}  {what}{' (already existed)' if path in begun.kept else ''}")
 
 
 def _public_halves(host: str, node: str) -> tuple[VaultRole, str]:
@@ -128,27 +137,30 @@ def _public_halves(host: str, node: str) -> tuple[VaultRole, str]:
         sign, seal, age = (str(vault[each]) for each in ("sign", "seal", "age"))
         return VaultRole(sign, seal, age, 1, node), str(controller["key"])
     except (ValueError, KeyError, TypeError):
-        raise CommandError(f"{host} did not answer with public keys; nothing was written") from None
+        raise CommandError(f"{host} did not return public keys; nothing was written") from None
 
 
 def _tell_begun(folder: Path, root: Path, begun: GenesisResult, made_root: bool) -> None:
-    click.echo(f"made, on node {begun.node}:")
+    click.echo(f"created on node {begun.node}:")
     _list_files(begun)
-    click.echo(f"the first root's sha256, which each node is enrolled with:\n  {begun.sha256}")
-    away = "the root's key and the recovery key" if made_root else "the recovery key"
-    click.echo(f"Take {away} off this machine now. Then commit what is new in the mesh repo.")
-    also = ", and nobody can change who is trusted" if made_root else ""
-    click.echo(f"BEWARE: if this machine is lost while no copy is elsewhere, every secret is lost{also}.")
+    click.echo(f"sha256 of the first trust root, needed to enrol each node:\n  {begun.sha256}")
+    away = "the root key and the recovery key" if made_root else "the recovery key"
+    click.echo(f"Move {away} off this machine now. Then commit the new files in the mesh repository.")
+    also = " and the trust root can no longer be changed" if made_root else ""
+    click.echo(f"WARNING: if you lose this machine and have no copy elsewhere, every secret is lost{also}.")
     if begun.without_store:
         click.echo(
-            "BEWARE: the vault's store is not on this machine, so every secret will be made anew, also keys "
-            "that data is encrypted with. To keep them, before you push:\n"
-            "  if the vault runs on another machine, begin anew there instead\n"
-            "  or, with the old recovery key and a fresh clone: "
-            "sudo gitmesh vault recover --key FILE --repo CLONE"
+            "WARNING: the vault's store is not on this machine, so every secret will be regenerated, "
+            "including keys that encrypt data. To keep the secrets, do one of these before you push:\n"
+            "  if the vault runs on another machine, run genesis there instead\n"
+            "  or, with the old recovery key and a fresh clone: sudo gitmesh vault recover --key FILE "
+            "--repo CLONE"
         )
     if begun.lacks:
-        click.echo(f"The root lacks {begun.lacks} signatures: gitmesh trust sign --key ~/.ssh/id_ed25519")
+        click.echo(
+            f"Signatures missing from the trust root: {begun.lacks}\n"
+            "next: gitmesh trust sign --key ~/.ssh/id_ed25519"
+        )
     if str(root / TOKEN_FILE) in begun.files:
         here = () if root == Path("/") else ("--root", str(root))
         token = (*here, "--token-file", str(root / TOKEN_FILE))

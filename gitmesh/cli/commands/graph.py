@@ -19,14 +19,15 @@ from gitmesh.cli.workspace.options import make_format_option, repo_option
 @click.command(epilog="Example: gitmesh graph gitea@athens --format dot > gitea.dot")
 @click.argument("assignment", required=False, shell_complete=assignments)
 @repo_option
-@make_format_option(
-    "mermaid", "dot", "svg", "json", help_="The language of the graph; svg is drawn by Graphviz."
-)
+@make_format_option("mermaid", "dot", "svg", "json", help_="Output format. The svg format requires Graphviz.")
 def graph(assignment: str | None, repo: Path | None, form: str) -> None:
-    """Draw who requires what of whom: the whole mesh, or one ASSIGNMENT with its neighbours.
+    """Draw the dependencies between services.
 
-    Dashed is what comes with a credential or waits for an answer. In a large picture a module on many nodes
-    is one box; JSON has everything. Exit code 3: the mesh is refused, which is said instead.
+    Draws the whole mesh, or one ASSIGNMENT with its neighbours. A dashed line marks a dependency that
+    includes a credential or waits for a value from its provider. In a large graph, a module on many nodes is
+    drawn as one box; JSON output is always complete.
+
+    If the mesh does not resolve, the command prints the refusals and exits with 3.
     """
     from gitmesh.cli.workspace.checkout import open_mesh, report_unreadable_files
     from gitmesh.report import graph as drawn
@@ -50,8 +51,8 @@ def graph(assignment: str | None, repo: Path | None, form: str) -> None:
     whole = drawn.graph(resolution, assignment)
     shown = drawn.simplify_graph(whole)
     if form == "mermaid" and len(shown.edges) > drawn.MERMAID_DRAWS:
-        more = f"Mermaid draws {drawn.MERMAID_DRAWS} edges, and here are {len(shown.edges)}"
-        click.echo(f"warning: {more}: name an assignment, or try --format svg", err=True)
+        more = f"Mermaid draws at most {drawn.MERMAID_DRAWS} edges, but this graph has {len(shown.edges)}"
+        click.echo(f"warning: {more}\nspecify an assignment, or use --format svg", err=True)
     match form:
         case "json":
             text = json.dumps(drawn.as_json(whole)) + "\n"
@@ -70,7 +71,7 @@ def _svg(graph: str) -> str:
         done = subprocess.run(["dot", "-Tsvg"], input=graph, capture_output=True, text=True, check=False)
     except FileNotFoundError as missing:
         raise CommandError(
-            "an SVG is drawn by Graphviz, and there is no `dot` on PATH", "apt-get install graphviz"
+            "SVG output requires Graphviz, but `dot` was not found on PATH", "apt-get install graphviz"
         ) from missing
     if done.returncode:
         raise CommandError(f"Graphviz could not draw the graph: {done.stderr.strip()}")

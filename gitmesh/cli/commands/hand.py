@@ -22,34 +22,40 @@ from gitmesh.cli.workspace.options import format_option, repo_option
     "--file",
     "file",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="Take the value from this file, byte for byte.",
+    help="Read the value from this file, byte for byte.",
 )
-@click.option("--stdin", is_flag=True, help="Take it from standard input, byte for byte.")
+@click.option("--stdin", is_flag=True, help="Read the value from standard input, byte for byte.")
 @click.option(
     "--keep-newline/--strip-newline",
     "keep",
     default=None,
-    help="What becomes of a newline at its end. Else a terminal is asked, and without one it is kept.",
+    help="Keep or remove a trailing newline. Default: ask in a terminal, otherwise keep it.",
 )
-@click.option("--new", is_flag=True, help="Hand over a value that nothing asks for yet.")
+@click.option("--new", is_flag=True, help="Supply a secret that nothing in the mesh requires yet.")
 @repo_option
 @format_option
 def hand(
     name: str, file: Path | None, stdin: bool, keep: bool | None, new: bool, repo: Path | None, form: str
 ) -> None:
-    """Hand a value to the vault: NAME is a secret, as gitea@athens.smtp, or a name that many of them share.
+    """Supply a secret, such as a password or API key.
 
-    It is asked for twice and not shown, or taken from --file, or from standard input where that is no
-    terminal; never from the command line. Only the vault and the recovery keys of the mesh's newest root open
-    what is written, handed/NAME.yaml, and none that a waiting root takes out. A value outside its contract is
-    refused (exit code 3), and so is any while the vault's node is revoked.
+    NAME is a secret ID, such as gitea@athens.smtp, or a name shared by several secrets. Type the value twice
+    at a hidden prompt, pass --file, or pipe it to standard input. The value is never accepted on the command
+    line.
+
+    The value is encrypted and written to handed/NAME.yaml. Only the vault and the recovery keys in the newest
+    trust root can decrypt it. Keys that a pending trust root removes are excluded.
+
+    Exits with 3 if the value violates its contract or the vault node is revoked.
     """
     from gitmesh.cli.commands.hand_value import hand_over
 
     with report_errors_as(form):
         if click.get_current_context().args or "=" in name:
-            message = "it takes one NAME and the options of --help, and no value from the command line"
-            raise UsageError(f"{message}: it asks for that", "gitmesh hand NAME")
+            message = "unexpected argument or option; a secret value cannot be passed on the command line"
+            raise UsageError(
+                f"{message}\npass only NAME, and enter the value at the prompt", "gitmesh hand NAME"
+            )
         if file is not None and stdin:
-            raise UsageError("--file and --stdin are two places")
+            raise UsageError("--file and --stdin cannot be used together")
         hand_over(name, file, stdin, keep, new, repo, form)

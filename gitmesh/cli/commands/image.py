@@ -41,7 +41,7 @@ Lookup = Callable[[ImageLine, Mesh], ImageUpdate]
 
 @click.group(epilog="Example: gitmesh image update gitea")
 def image() -> None:
-    """Pin the images of modules, and keep them up to date."""
+    """Pin and update container images."""
 
 
 @image.command(epilog="Example: gitmesh image pin")
@@ -49,9 +49,10 @@ def image() -> None:
 @repo_option
 @format_option
 def pin(modules: tuple[str, ...], repo: Path | None, form: str) -> None:
-    """Give every image that lacks a digest the one of its tag.
+    """Pin images to the current digest of their tag.
 
-    The images of a MODULE that is named get it anew, as they must after you have edited a tag.
+    Without MODULE, pins only the images that have no digest. With MODULE, pins all images of that module
+    again, which is required after you edit a tag.
     """
     _run(repo, modules, pin_image if modules else complete_image, form, writes=True)
 
@@ -61,19 +62,20 @@ def pin(modules: tuple[str, ...], repo: Path | None, form: str) -> None:
 @repo_option
 @format_option
 def outdated(modules: tuple[str, ...], repo: Path | None, form: str) -> None:
-    """List the images that have a later version or were built anew."""
+    """List images that have a newer version or build."""
     _run(repo, modules, partial(update_image, major=False), form, writes=False)
 
 
 @image.command(epilog="Example: gitmesh image update postgres --major")
 @_modules
-@click.option("--major", is_flag=True, help="Go on to a later major version too.")
+@click.option("--major", is_flag=True, help="Also update to newer major versions.")
 @repo_option
 @format_option
 def update(modules: tuple[str, ...], major: bool, repo: Path | None, form: str) -> None:
-    """Move tags and digests to the latest version, and show the plan.
+    """Update image tags and digests, and show the plan.
 
-    An image keeps its variant, such as -alpine, and its major version.
+    Each image moves to the latest version of the same variant, such as -alpine. It keeps its major version
+    unless you pass --major.
     """
     _run(repo, modules, partial(update_image, major=major), form, writes=True)
 
@@ -98,7 +100,7 @@ def _run(repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *
     else:
         _tell(found, modules, writes=writes)
         if lookup is complete_image and not changes and not found.errors:
-            click.echo("after editing a tag, name its module: gitmesh image pin MODULE")
+            click.echo("if you edited a tag, specify its module: gitmesh image pin MODULE")
         for path in changes:
             click.echo(f"wrote {path}")
         if changes:
@@ -113,10 +115,14 @@ def _lines(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageLine]:
     for name in dict.fromkeys(modules or defined):
         if name not in defined:
             if re.fullmatch(r"v?[0-9]+(?:\..*)?", name):
-                raise UsageError("a certain tag is written into its module", "gitmesh image pin MODULE")
+                raise UsageError(
+                    "expected a module name, not a version\n"
+                    "to use a specific tag, set it in the module and pin the image",
+                    "gitmesh image pin MODULE",
+                )
             # People give an assignment, `gitea@athens`, or an image, `gitea/gitea:1.24`.
             meant = re.split("[@:]", name)[0].removesuffix("module.yaml").rstrip("/").rpartition("/")[2]
-            raise UsageError(f"no module is called `{name}`{did_you_mean(meant, list(defined))}")
+            raise UsageError(f"unknown module `{name}`{did_you_mean(meant, list(defined))}")
         file, override = defined[name], f"modules/{name}/{OVERRIDE}"
         own = file.startswith("modules/")
         lines = list(image_lines(file, _read(checkout, file))) if own else []
@@ -138,12 +144,12 @@ def _read(checkout: Checkout, file: str) -> Json:
 
 def _look_up(lines: Sequence[ImageLine], mesh: Mesh, lookup: Lookup) -> _Lookups:
     if why := why_unavailable():
-        raise CommandError(f"{why}, which asks the registries", "sudo apt-get install skopeo")
+        raise CommandError(f"cannot query registries: {why}", "sudo apt-get install skopeo")
     found, pool = _Lookups(), ThreadPoolExecutor(AT_ONCE)
     try:
         with progress_line() as say:
             for line, asked in [(line, pool.submit(lookup, line, mesh)) for line in lines]:
-                say(f"asking for the images of {line.module}")
+                say(f"looking up the images of {line.module}")
                 try:
                     found.updates.append(asked.result())
                 except RegistryError as error:
@@ -169,18 +175,18 @@ def _changes(checkout: Checkout, found: _Lookups) -> dict[str, bytes]:
 def _tell(found: _Lookups, modules: Sequence[str], *, writes: bool) -> None:
     news = [each for each in found.updates if each.changes or each.major]
     for each in news:
-        major = f"; with --major {each.major}" if each.major else ""
+        major = f"; {each.major} is available with --major" if each.major else ""
         click.echo(safe(f"{_name(each.line)}: {each.line.repository} {_change(each)}{major}"))
         for stale in each.stale:
-            click.echo(safe(f"  {stale}: change it in {each.line.file}, unless you mean it"))
+            click.echo(safe(f"  {stale}; update it in {each.line.file} unless this is intended"))
     for each in found.updates:
         if each.warning and writes:
             click.echo(safe(f"warning: {_name(each.line)}: {each.warning}"), err=True)
     for line, error in found.errors:
-        stays = f"; {line.file} stays as it is" if writes else ""
+        stays = f"; {line.file} was not changed" if writes else ""
         CommandError(f"{_name(line)}: {error}{stays}", error.command).show()
     if not news and not found.errors:
-        click.echo("no image has to change")
+        click.echo("no images need to change")
     if not writes and any(each.changes for each in news):
         click.echo(" ".join(("next: gitmesh image update", *modules)))
 
@@ -193,10 +199,12 @@ def _change(update: ImageUpdate) -> str:
     if update.tag != update.line.tag:
         return f"{update.line.tag} -> {update.tag}"
     if update.line.digest not in (None, update.digest):
-        return f"{update.tag} has another digest now"
+        return f"{update.tag} has a new digest"
     if update.line.digest and update.changes:
-        return f"had no tag, and follows {update.tag} now: write its version there, if it is to keep to one"
-    return f"{update.tag} {'gets its digest' if update.changes else 'is up to date'}"
+        return (
+            f"had no tag and now follows {update.tag}; set a version tag in the module to stay on one version"
+        )
+    return f"{update.tag} {'gets a pinned digest' if update.changes else 'is up to date'}"
 
 
 def _outcome(before: Checkout, after: Checkout) -> str:
@@ -204,7 +212,7 @@ def _outcome(before: Checkout, after: Checkout) -> str:
     old, refused_before = before.resolve()
     new, refusals = (after if refused_before else replace(after, record=old.record)).resolve()
     if refusals:
-        return f"still to answer:\n\n{refusals_text(refusals, after.files)}"
+        return f"still to fix:\n\n{refusals_text(refusals, after.files)}"
     return "" if refused_before else plan.as_text(plan_mesh(old, new), before.where)
 
 

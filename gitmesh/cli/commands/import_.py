@@ -76,16 +76,18 @@ _OF_THE_MESH = (Code.AMBIGUOUS_PROVIDER, Code.NO_PROVIDER, Code.NAME_HELD, Code.
 
 @click.group("import", epilog="Example: gitmesh import compose ~/forge/compose.yaml")
 def import_() -> None:
-    """Make a module of what you run already."""
+    """Create a module from a Docker Compose project."""
 
 
 @import_.command(epilog="Example: gitmesh import compose ~/forge/compose.yaml --node athens")
 @click.argument("files", nargs=-1, required=True, type=click.Path(path_type=Path), metavar="FILE…")
-@click.option("--name", help="What the module is called; else as the compose project.")
-@click.option("--node", shell_complete=completers.nodes, help="Assign it to this node too.")
-@click.option("--profile", "profiles", multiple=True, help="Take the services of this profile too.")
+@click.option("--name", help="Module name. Default: the Compose project name.")
+@click.option("--node", shell_complete=completers.nodes, help="Also assign the module to this node.")
+@click.option(
+    "--profile", "profiles", multiple=True, help="Also import the services in this Compose profile."
+)
 @click.option("--dry-run", is_flag=True, help="Show the module, and write nothing.")
-@click.option("--yes", is_flag=True, help="Write what the files say anew into a module that is there.")
+@click.option("--yes", is_flag=True, help="Apply changes in the Compose files to an existing module.")
 @repo_option
 @format_option
 def compose(
@@ -98,14 +100,18 @@ def compose(
     repo: Path | None,
     form: str,
 ) -> None:
-    """Write a module for what a compose FILE runs. Several lie over each other; a folder has the usual ones.
+    """Convert Docker Compose files into a module.
 
-    Everything in the files is in one of three lists, with its line: what is taken over, what only you know,
-    and what is left out. While something is left out, the exit code is 1. What it recognises as a secret
-    is neither written nor shown; all else is written in clear, so read the module before you commit.
+    Several files are merged in order. If FILE is a directory, its default Compose files are read.
 
-    Once more, it shows what the files say otherwise, and writes that with --yes; what you edited stays,
-    and so does what the files no longer have.
+    Every setting is listed with its line number in one of three groups: settings that were imported,
+    questions for you, and settings that were left out. The exit code is 1 if anything was left out.
+
+    Recognised secrets are neither written nor shown. All other values are written in plain text, so review
+    the module before you commit.
+
+    Importing again shows the changes in the Compose files, and --yes applies them. Your own edits are kept,
+    and so are settings that were removed from the Compose files.
     """
     with report_errors_as(form), _report_unwritable_module():
         checkout = open_to_edit(repo).with_settings()
@@ -114,16 +120,18 @@ def compose(
         project = _project(files, profiles, form)
         module = to_module_name(name or project.name)
         if name is not None and name != module:
-            raise UsageError(f"`{name}` is no name of a module", f"gitmesh import compose … --name {module}")
+            raise UsageError(
+                f"`{name}` is not a valid module name", f"gitmesh import compose … --name {module}"
+            )
         broken = next((each for each in project.problems if each.is_syntax or each.hides_value), None)
         if broken is not None and f"modules/{module}/module.yaml" in checkout.files:
             # A broken file turns its routes off, or its settings into their defaults.
-            raise CommandError(f"{broken.at}: {broken.message}; modules/{module} stays as it is")
+            raise CommandError(f"{broken.at}: {broken.message}; modules/{module} was not changed")
         there = _module_files(checkout, module, project)
         if why := why_damaged(there):
             raise CommandError(f"modules/{module}/{why}")
         if why := why_unread(project, there.get(KEPT, b"")):
-            raise CommandError(f"{why}; modules/{module} stays as it is")
+            raise CommandError(f"{why}; modules/{module} was not changed")
         draft = _drafted(project, module, node, checkout, there, form)
         _ask_of_files(files, project, draft.account)
         if not draft.module["containers"] and "jobs" not in draft.module:
@@ -183,8 +191,9 @@ def _project(files: Sequence[Path], profiles: Iterable[str], form: str) -> Proje
     }
     if len(folders) > 1:
         raise UsageError(
-            "these look like several projects, and would become one module: import one at a time. If they "
-            "are one, list its files as COMPOSE_FILE in its `.env`, and name its folder"
+            "these paths look like several projects, but would become one module\n"
+            "import one project at a time; if they are one project, list its files as COMPOSE_FILE in its "
+            "`.env` and pass its directory"
         )
     found: list[Path] = []
     for each in files:
@@ -192,25 +201,34 @@ def _project(files: Sequence[Path], profiles: Iterable[str], form: str) -> Proje
         if not usual:
             others = ", ".join(sorted(file.name for file in each.glob("*compose*.y*ml")))
             raise UsageError(
-                f"{each} has no compose file of a usual name: name the files, as you do after `-f`"
-                + (f"; it has {others}" if others else "")
+                f"{each} has no Compose file with a default name\n"
+                "pass the files that you would pass to `docker compose -f`"
+                + (f"; found: {others}" if others else "")
             )
         for file in usual:
             if not file.is_file():
-                named = "" if file == each else f"; COMPOSE_FILE in {each / '.env'} names it"
-                named += "; a node is named by --node" if each != files[0] and not each.suffix else ""
-                named += "; no pipe is read, since .env and mounts lie beside the file" * (str(each) == "-")
-                raise UsageError(f"{file} is not there{named}")
+                named = "" if file == each else f" (listed as COMPOSE_FILE in {each / '.env'})"
+                named += "\nto specify a node, use --node" if each != files[0] and not each.suffix else ""
+                named += (
+                    "\npass a file instead of a pipe, because .env and mounts are located relative to the "
+                    "file" * (str(each) == "-")
+                )
+                raise UsageError(f"{file} does not exist{named}")
         found += usual
     try:
         project = load(found, profiles, files[0] if files[0].is_dir() else None)
     except ComposeSyntaxError as wrong:
         end_unread([wrong.problem], form)
     if not project.parts and not project.asleep:
-        none = ComposeProblem(ComposeLine(str(found[0]), 1), "it has no `services` that could be taken")
+        none = ComposeProblem(
+            ComposeLine(str(found[0]), 1), "the file has no `services` that can be imported"
+        )
         end_unread([*project.problems, none], form)
     if not project.parts:
-        raise CommandError(f"{found[0]}: no service of it is on", "gitmesh import compose … --profile NAME")
+        raise CommandError(
+            f"{found[0]}: no service is enabled by the selected profiles",
+            "gitmesh import compose … --profile NAME",
+        )
     return project
 
 
@@ -224,22 +242,31 @@ def _inputs(project: Project) -> list[Path]:
 def _ask_of_files(files: Sequence[Path], project: Project, ledger: Ledger) -> None:
     """Where compose may have read other files than those that were read here."""
     for each in _unnamed(files):
-        why = "it is not read, though a plain `docker compose up` reads it: if it counts, name the folder"
+        why = (
+            "this file was not read, although a plain `docker compose up` reads it; to include it, import "
+            "the directory"
+        )
         ledger.ask(ComposeLine(str(each), 1), "", why)
     for other in passed_over(files[0]) if files[0].is_dir() else ():
-        why = "it is not read, since compose prefers another name: if it is the one that counts, name it"
+        why = (
+            "this file was not read because Compose prefers another file name; to import it, pass it "
+            "explicitly"
+        )
         ledger.ask(ComposeLine(str(other), 1), "", why)
     if ".override." in files[0].name and files[1:]:
-        why = "it is named first, so the others count over it: if they are not to, name it last"
+        why = (
+            "this override file was passed first, so the other files override it; pass it last to give it "
+            "precedence"
+        )
         ledger.ask(ComposeLine(str(files[0]), 1), "", why)
     if project.stand_in is not None:
-        why = "it has variables that the compose files lack, so it is read as with `--env-file`"
-        how = "if they were empty where it ran, write `NAME=` for each into `.env`"
+        why = "this file defines variables that the Compose files need, so it was read as with `--env-file`"
+        how = "if the project ran with these variables empty, add `NAME=` for each to `.env`"
         ledger.ask(ComposeLine(str(project.stand_in), 1), "", f"{why}; {how}")
     elif not project.env_files[".env"] and lacking_variables(project):
-        why = "it is not there, and the compose files read variables that have no value"
-        how = "if another file has them, as with `--env-file`, copy it here and import again"
-        ledger.ask(ComposeLine(str(project.folder / ".env"), 1), "", f"{why}: {how}")
+        why = "this file does not exist, and the Compose files use variables that have no value"
+        how = "if another file defines them (as with `--env-file`), copy it here and import again"
+        ledger.ask(ComposeLine(str(project.folder / ".env"), 1), "", f"{why}; {how}")
 
 
 def _unnamed(files: Sequence[Path]) -> list[Path]:
@@ -277,20 +304,21 @@ def _drafted(
     drafted = draft(project, module, checkout.mesh, images, why, before, in_use, handed)
     if drafted.tells_secret:
         note = (
-            f"the secret at {drafted.tells_secret} would stand in the module, so nothing was written: the "
-            "files have it elsewhere too, such as in a name or a path. Take it out there, or give the secret "
-            "another value while you import"
+            f"nothing was written because the secret at {drafted.tells_secret} would appear in the module. "
+            "Its value also occurs elsewhere in the files, such as in a name or path. Remove that "
+            "occurrence, or give the secret another value during the import"
         )
         end_unwritten(drafted.account, module, note, form)
     if lacking := why_unseen(drafted.module, before, why):
-        raise CommandError(f"{lacking}; modules/{module} stays as it is")
+        raise CommandError(f"{lacking}; modules/{module} was not changed")
     numberless = [each for each in drafted.account.of(Disposition.LEFT) if each.topic is Topic.INVALID_PORT]
     unread = [f"{each.at}: {each.message}" for each in numberless]
     unread += [f"{each.at}: {each.message}" for each in project.problems]
     if unread and (port := lost_route_port(drafted.module, before)):
         raise CommandError(
-            f"{unread[0]}; its route would leave port {port} while the files can't be read "
-            f"whole, so modules/{module} stays as it is"
+            f"{unread[0]}\n"
+            f"modules/{module} was not changed, because importing partly readable files would move its "
+            f"route away from port {port}"
         )
     nodes = {node, *(each.node for each in checkout.assignments_of(module))}
     _leave_unfit(
@@ -305,7 +333,7 @@ def _drafted(
     try:
         drafted = carry_over(drafted, before, current, is_whole=not project.problems)
     except RenamedServiceError as twin:
-        raise CommandError(f"{twin}; modules/{module} stays as it is") from None
+        raise CommandError(f"{twin}; modules/{module} was not changed") from None
     if not project.problems and not _has_run(checkout, module):
         _offer_beginning(checkout, drafted, draft(project, module, checkout.mesh, images, why))
     return drafted
@@ -322,8 +350,8 @@ def _leave_unfit(project: Project, drafted: ModuleDraft, images: Images, nodes: 
         image = image_of(value)
         for node in nodes if image in images and image.partition("@")[0] in runs else ():
             if why := why_unfit(image, images[image], node):
-                how = "name another image, or run it on another node"
-                drafted.account.leave(value.map["image"].at, f"{part}.image", f"{why}: {how}")
+                how = "use another image, or run the service on another node"
+                drafted.account.leave(value.map["image"].at, f"{part}.image", f"{why}; {how}")
 
 
 def _handed(checkout: Checkout, module: str, current: Json) -> list[str]:
@@ -354,7 +382,10 @@ def _offer_beginning(checkout: Checkout, drafted: ModuleDraft, anew: ModuleDraft
     if kinds(drafted) != kinds(anew):
         module = drafted.module["module"]
         own = [f"modules/{module}", *fnmatch.filter(checkout.files, f"assignments/*/{module}.yaml")]
-        why = "the last import's choices stay; if it has never run, remove it, edits too, and import anew"
+        why = (
+            "the previous import's choices were kept; if the module has never run, you can remove it "
+            "(including your edits) and import again"
+        )
         remove = shlex.join(("rm", "-r", *(str(checkout.folder / each) for each in own)))
         drafted.account.ask(ComposeLine(f"modules/{module}/module.yaml", 1), "", f"{why}: {remove}")
 
@@ -364,9 +395,9 @@ def _ask_if_renamed(checkout: Checkout, module: str, drafted: ModuleDraft) -> No
     for other in sorted(checkout.mesh.modules):
         blob = checkout.files.get(f"modules/{other}/{KEPT}")
         if blob and service_images(previous_draft(blob)) == service_images(drafted.module):
-            how = f"if this is that project, remove `{module}` and import with --name {other}"
+            how = f"if it is the same project, remove `{module}` and import with --name {other}"
             at = ComposeLine(f"modules/{other}/module.yaml", 1)
-            drafted.account.ask(at, "", f"it has the same services, and keeps its own data: {how}")
+            drafted.account.ask(at, "", f"this module has the same services but keeps separate data; {how}")
 
 
 def _changes(
@@ -379,13 +410,15 @@ def _changes(
         return {f"{folder}{path}": blob for path, blob in initial_files(draft).items()}, [], []
     if there.keys().isdisjoint((KEPT, "module.yaml", OVERRIDE)):
         raise UsageError(
-            f"modules/{module} has files, and no module.yaml: move them out of the mesh's repository"
+            f"modules/{module} contains files but no module.yaml\nmove the files out of the mesh repository"
         )
     if KEPT not in there:
         raise UsageError(
-            f"there is a module `{module}` that was not imported, such as one that came with the mesh; or it "
-            f"has lost its {KEPT}, which git brings back. If it is adopt's draft of this project, and not "
-            "deployed, remove it and its assignment first; another project needs another name",
+            f"module `{module}` already exists and has no record of an import (it may be a bundled module)\n"
+            f"if its {KEPT} was deleted, restore the file from git\n"
+            "if it is an undeployed draft of this project from `gitmesh node adopt`, remove it and its "
+            "assignment first\n"
+            "if this is a different project, choose another name",
             "gitmesh import compose … --name NAME",
         )
     with edit_errors(f"{folder}module.yaml"):
@@ -410,12 +443,12 @@ def _drop_answered(checkout: Checkout, module: str, node: str | None, ledger: Le
         needed = [each for each in entry.answers if each.action == entry.answers[0].action]
         if needed and all(_has_answer(each, answer) for each in standing for answer in needed):
             del ledger.entries[entry]
-            ledger.take(entry.at, entry.about, f"its assignment has the answer to `{entry.command}`")
+            ledger.take(entry.at, entry.about, f"the assignment already covers `{entry.command}`")
         elif secret and all(f"{each.id}.{secret}" in checkout.mesh.handed for each in standing):
             del ledger.entries[entry]
-            why = "it was handed over: has its value changed since?"
+            why = "this secret was already supplied; supply it again if its value has changed"
             if secret not in handed:
-                why = f"what was handed over is not read: say `source: operator` for `{secret}` in the module"
+                why = f"the supplied secret is not used; set `source: operator` for `{secret}` in the module"
             ledger.ask_for(entry.at, entry.about, why, *(entry.answers if secret in handed else ()))
 
 
@@ -471,16 +504,19 @@ def _hold_against_assignments(after: Checkout, module: str, draft: ModuleDraft) 
             answer = ImportAnswer("place" if key == "place" else "set", name, value)
             if not standing:
                 at = ComposeLine(f"modules/{module}/module.yaml", 1)
-                draft.account.ask_for(at, name, "only an assignment can say it", answer)
+                draft.account.ask_for(at, name, "this setting belongs in an assignment", answer)
             for each in (each for each in standing if getattr(each, key).get(name) != value):
                 at = ComposeLine(f"assignments/{each.node}/{module}.yaml", 1)
-                why = f"{each.id} keeps {getattr(each, key).get(name, 'none')}, and the files say {value}"
+                why = (
+                    f"{each.id} keeps {getattr(each, key).get(name, 'no value')}, but the Compose files "
+                    f"specify {value}"
+                )
                 how = (
                     f"assign {module} {each.node} {answer}"
                     if key == "place"
                     else f"set {each.id} {name} {value}"
                 )
-                draft.account.ask(at, name, f"{why}: which is it?", f"gitmesh {how}")
+                draft.account.ask(at, name, f"{why}; which is correct?", f"gitmesh {how}")
 
 
 def _ask_of_conflicts(after: Checkout, module: str, ledger: Ledger) -> None:
@@ -488,9 +524,9 @@ def _ask_of_conflicts(after: Checkout, module: str, ledger: Ledger) -> None:
     for refusal in with_history(after, after.resolve()[1]):
         if refusal.code in _OF_THE_MESH and module_of(refusal.subject) == module:
             first = next((each for each in refusal.answers if each.command), None)
-            how = "`gitmesh check` has all answers" + (f"; one is to {first.text}" if first else "")
+            how = "`gitmesh check` lists all fixes" + (f"; one is to {first.text}" if first else "")
             at = ComposeLine(refusal.at.file, 1)
-            ledger.ask(at, refusal.subject, f"{refusal.message}: {how}", first.command if first else None)
+            ledger.ask(at, refusal.subject, f"{refusal.message}; {how}", first.command if first else None)
 
 
 def _assigned(
@@ -503,8 +539,11 @@ def _assigned(
     if standing is None and others:
         # Most often it was moved, and the command comes from the shell's history.
         message = (
-            f"there is {others[0]} already: import without --node; `gitmesh move` or `unassign` corrects a "
-            f"wrong node, `gitmesh assign {module} {node}` adds a second one; another project needs --name"
+            f"the module is already assigned as {others[0]}\n"
+            "to update it, import without --node\n"
+            "to correct its node, use `gitmesh move` or `gitmesh unassign`\n"
+            f"to add a second instance, run `gitmesh assign {module} {node}`\n"
+            "to import a different project, pass --name"
         )
         raise UsageError(message)
     if standing is None and module in draft.checkout.mesh.modules:

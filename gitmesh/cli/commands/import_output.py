@@ -44,11 +44,15 @@ class ImportSummary(Struct, frozen=True, kw_only=True):
         node = self.node or "NODE"
         # A node waits for a running project only where it has the module's name.
         is_known = self.project.lower().replace("_", "-") == self.module
-        unknown = "" if is_known else f", and a node would start it empty beside `{safe(self.project)}`"
+        unknown = (
+            ""
+            if is_known
+            else f", and a node would start the service without data alongside `{safe(self.project)}`"
+        )
         adopt = f"ssh {node} 'docker inspect $(docker ps -q)' | gitmesh node adopt {node} --from -"
         return (
-            f"its directories without a `place` are new{unknown}; "
-            "to go on with the data of what runs, before you commit: "
+            f"directories without a `place` start empty{unknown}\n"
+            "to keep the data of the running containers, run this before you commit: "
             f"{with_route(adopt, node, self.repo)}"
         )
 
@@ -71,7 +75,7 @@ def end_unread(problems: Iterable[ComposeProblem], form: str) -> NoReturn:
 def end_without_module(ledger: Ledger, form: str) -> NoReturn:
     """The lists where no service is left: an empty module would only stand in the way of the next try."""
     left = Ledger(dict.fromkeys(ledger.of(Disposition.LEFT)))
-    end_unwritten(left, "", "no service could be taken; nothing was written", form)
+    end_unwritten(left, "", "no service could be imported; nothing was written", form)
 
 
 def end_unwritten(ledger: Ledger, module: str, note: str, form: str) -> NoReturn:
@@ -119,12 +123,17 @@ def tell_person(checkout: Checkout, changes: dict[str, bytes | None], shown: Imp
     for path, action in actions:
         click.echo(safe(f"{did[action == 'removed']} {path}"))
     if shown.waits and not shown.dry_run:
-        click.echo(f"if modules/{shown.module} is another project's, give this one a --name")
-        click.echo("nothing was written; with --yes it is")
+        click.echo(
+            f"if modules/{shown.module} belongs to another project, choose a different name with --name"
+        )
+        click.echo("nothing was written; pass --yes to apply these changes")
     elif not actions and shown.edits:
-        click.echo(f"nothing is new, and modules/{shown.module} differs by those edits; nothing was written")
+        click.echo(
+            f"no changes to import; modules/{shown.module} differs only by the edits above; nothing was "
+            "written"
+        )
     elif not actions:
-        click.echo(f"modules/{shown.module} says so already; nothing was written")
+        click.echo(f"modules/{shown.module} is up to date; nothing was written")
     elif not shown.dry_run:
         for note in _in_clear(shown, actions):
             click.echo(safe(note))

@@ -26,7 +26,7 @@ from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.edit import render
 from gitmesh.trust.people import with_names
 
-_A_NAME = "a name: a-z, 0-9 and - inside, at most 63 characters"
+_A_NAME = "a name of at most 63 characters: a-z, 0-9 and inner hyphens"
 REQUIREMENTS = ".github/requirements.txt"
 _PARTS = ("contracts", "modules", ".vscode")
 _FILES = (".gitattributes", ".gitignore", ".pre-commit-config.yaml")
@@ -52,12 +52,14 @@ class InitOptions(Struct, frozen=True):
     "--origin ssh://git@git.example.org/srv/git/hellas.git --approve merge --node delphi --address 10.7.0.13"
 )
 @click.argument("folder", metavar="DIR", type=click.Path(path_type=Path, file_okay=False))
-@click.option("--name", help="The mesh's name, which is part of each node's private name.")
-@click.option("--domain", help="The domain that its public names lie in.")
+@click.option("--name", help="Name of the mesh. It is part of each node's private host name.")
+@click.option("--domain", help="Domain for the public names of services.")
 @click.option(
-    "--forge", type=click.Choice(("github", "bare")), help="Where git is: at GitHub, or a bare repo over ssh."
+    "--forge",
+    type=click.Choice(("github", "bare")),
+    help="Git host: GitHub, or a bare repository accessed over SSH.",
 )
-@click.option("--origin", help="The URL of the git repo that people push to and nodes read.")
+@click.option("--origin", help="URL of the repository that operators push to and nodes pull from.")
 @click.option(
     "--mailbox",
     help="URL of the repository that nodes push reports to. On a forge, use a second repository with "
@@ -66,7 +68,7 @@ class InitOptions(Struct, frozen=True):
 @click.option(
     "--approve",
     type=click.Choice(("merge", "operators")),
-    help="Who approves what runs: whoever may merge, or operators, who sign it.",
+    help="How changes are approved: by merging to main, or by operator signatures.",
 )
 @click.option(
     "--operator",
@@ -74,12 +76,14 @@ class InitOptions(Struct, frozen=True):
     multiple=True,
     type=click.Path(path_type=Path, dir_okay=False, exists=True),
     metavar="KEY.pub",
-    help="The OpenSSH public key of one who approves.",
+    help="OpenSSH public key of an operator who approves changes. Repeat for each operator.",
 )
-@click.option("--threshold", type=click.IntRange(1), help="How many operators have to sign; else all.")
-@click.option("--node", help="The first node, which is to hold the vault.")
-@click.option("--address", help="Its address in the private network between the nodes.")
-@click.option("--wireguard", is_flag=True, help="In the place of --address: the mesh makes such a network.")
+@click.option("--threshold", type=click.IntRange(1), help="Number of operators who must sign. Default: all.")
+@click.option("--node", help="Name of the first node, which will hold the vault.")
+@click.option("--address", help="Address of the first node on your private network.")
+@click.option(
+    "--wireguard", is_flag=True, help="Let gitmesh create a private WireGuard network. Replaces --address."
+)
 def init(
     folder: Path,
     name: str | None,
@@ -94,22 +98,21 @@ def init(
     address: str | None,
     wireguard: bool,
 ) -> None:
-    """Write the repo of a new mesh into the new folder DIR, with the definitions that gitmesh ships.
+    """Create a new mesh repository.
 
-    What no option says is asked on a terminal. Nothing is committed, and no key is made: the commands that
-    come next are printed.
+    Writes the configuration and the bundled modules to DIR, which must be new or empty. In a terminal, you
+    are prompted for missing options. The command commits nothing and generates no keys; it prints the next
+    steps.
     """
     if folder.exists() and any(folder.iterdir()):
-        raise UsageError(
-            f"{folder} has something in it already", f"gitmesh init {shlex.quote(str(folder))}-2 …"
-        )
-    name = _asked(name, "--name", "the mesh's name", fits=_name)
-    domain = _asked(domain, "--domain", "its domain")
-    forge = _asked(forge, "--forge", "where git is", ("github", "bare"))
-    origin = _asked(origin, "--origin", "the URL that people push to and nodes read")
+        raise UsageError(f"{folder} is not empty", f"gitmesh init {shlex.quote(str(folder))}-2 …")
+    name = _asked(name, "--name", "mesh name", fits=_name)
+    domain = _asked(domain, "--domain", "domain for public names")
+    forge = _asked(forge, "--forge", "git host", ("github", "bare"))
+    origin = _asked(origin, "--origin", "URL of the mesh repository")
     mailbox = mailbox or (origin if forge == "bare" else None)
     mailbox = _asked(
-        mailbox, "--mailbox", "the URL of an empty repository for node reports, with Actions disabled"
+        mailbox, "--mailbox", "URL of an empty repository for node reports, with Actions disabled"
     )
     if forge == "github" and mailbox == origin:
         raise UsageError(
@@ -118,21 +121,24 @@ def init(
         )
     if operators and approve is None:
         approve = "operators"
-    approve = _asked(approve, "--approve", "who approves what runs", ("merge", "operators"))
+    approve = _asked(approve, "--approve", "approval mode", ("merge", "operators"))
     if approve == "operators" and not operators and _on_a_terminal():
         operators, threshold = _asked_operators(threshold)
     if (approve == "operators") is not bool(operators):
-        raise UsageError("operators approve with --operator KEY.pub for each, and a merge without any")
+        raise UsageError(
+            "the approval options do not match\n"
+            "pass --operator KEY.pub for each operator, or use --approve merge without --operator"
+        )
     if operators:
         operator_keys(operators, threshold)  # refused now, and not after everything is pushed
-    node = _asked(node, "--node", "the first node, which is to hold the vault", fits=_name)
+    node = _asked(node, "--node", "name of the first node, which will hold the vault", fits=_name)
     if not wireguard:
-        address = _asked(address, "--address", f"the private address of {node}")
+        address = _asked(address, "--address", f"private address of {node}")
     elif address is not None:
-        raise UsageError("with --wireguard the mesh gives out addresses: leave --address out")
+        raise UsageError("--address cannot be used with --wireguard, which allocates addresses automatically")
     for what, value in (("--name", name), ("--node", node)):
         if not is_name(value):
-            raise UsageError(f"{what} is {_A_NAME}")
+            raise UsageError(f"{what} must be {_A_NAME}")
     answers = InitOptions(
         name=name,
         domain=domain,
@@ -162,7 +168,7 @@ def _asked(
     if value is not None:
         return value
     if not _on_a_terminal():
-        raise UsageError(f"say {what}: {option}", "gitmesh init -h")
+        raise UsageError(f"missing option {option} ({what})", "gitmesh init -h")
     answer: str = click.prompt(what, type=click.Choice(among) if among else None, value_proc=fits)
     return answer
 
@@ -176,7 +182,7 @@ def _name(text: str) -> str:
 def _asked_operators(threshold: int | None) -> tuple[tuple[Path, ...], int]:
     """Who approves, and how many of them have to sign, as a person on a terminal says it."""
     files: list[Path] = []
-    what = "the file of an operator's OpenSSH public key"
+    what = "path of an operator's OpenSSH public key"
     while file := click.prompt(
         what,
         default="" if files else None,
@@ -184,10 +190,10 @@ def _asked_operators(threshold: int | None) -> tuple[tuple[Path, ...], int]:
         value_proc=lambda reply: _one_more(reply, files),
     ):
         files.append(file)
-        what = "that of another one; nothing, if these are all"
+        what = "path of another operator's key (leave empty to finish)"
     if threshold is None:
         threshold = click.prompt(
-            "how many of them have to sign", len(files), type=click.IntRange(1, len(files))
+            "number of operators who must sign", len(files), type=click.IntRange(1, len(files))
         )
     return tuple(files), threshold
 
@@ -250,12 +256,12 @@ def _with_this_gitmesh(requirements: bytes) -> bytes:
 
 def _mesh(answers: InitOptions) -> str:
     return (
-        "# The mesh as a whole. Its id never changes: every signed document names it.\n"
+        "# Mesh-wide settings. Never change the id: every signed document contains it.\n"
         f"mesh: {answers.name}\nid: {render(random(16).hex())}\n\n"
         "# Nodes read origin and write only to mailbox.\n"
         "# On a forge, disable Actions and other CI in the mailbox: a node could push a workflow.\n"
         f"origin: {render(answers.origin)}\nmailbox: {render(answers.mailbox)}\n\n"
-        "# The release that nodes run; what came with a newer one is used once that stands here.\n"
+        "# The gitmesh release that nodes run. Raise it after upgrading them to enable newer features.\n"
         f"gitmesh: {render(__version__)}\n\n"
         f"domain: {render(answers.domain)}\n"
     )
@@ -273,39 +279,39 @@ def _node(answers: InitOptions) -> str:
 
 def _readme(answers: InitOptions) -> str:
     gate = (
-        "A pull request is checked by `.github/workflows/check.yml`; merged, `deploy.yml` deploys it."
+        "`.github/workflows/check.yml` checks pull requests, and `deploy.yml` deploys them once merged."
         if answers.forge == "github"
-        else "The repository's hooks check what is pushed to main, and deploy it "
-        "(gitmesh's docs/how-to/bare-repository.md)."
+        else "The repository's hooks check and deploy each push to main (see gitmesh's "
+        "docs/how-to/bare-repository.md)."
     )
     who = (
-        "A merge approves what runs: whoever holds the controller's key decides."
+        "Merging a change approves it, so anyone with the controller key can deploy."
         if not answers.operators
-        else "Operators approve what runs: after a merge, `gitmesh approve` signs it."
+        else "After a merge, operators approve the change by signing it with `gitmesh approve`."
     )
     return f"""\
 # {answers.name}
 
 A mesh of machines, described in this repository and run by gitmesh.
 
-| path | what it says |
+| Path | Contents |
 |---|---|
-| `mesh.yaml` | the mesh: its name, where git is, its domain |
-| `nodes/<node>.yaml` | a machine: its address, the ports it may give out, its public keys |
-| `modules/<module>/module.yaml` | what a module requires, runs and provides; no node, path or password |
-| `contracts/<contract>.yaml` | what a consumer may ask of a provider, and what it may read |
-| `assignments/<node>/<module>.yaml` | this module on that node, and what only you can say of it |
-| `trust/<N>.root.json` | who may sign what |
-| `trust/<name>.pub` | whose keys these are |
+| `mesh.yaml` | Mesh name, repository URLs and domain |
+| `nodes/<node>.yaml` | A machine's address, port range and public keys |
+| `modules/<module>/module.yaml` | A service's containers and requirements, independent of any node |
+| `contracts/<contract>.yaml` | The interface between consumers and providers |
+| `assignments/<node>/<module>.yaml` | The settings of one module on one node |
+| `trust/<N>.root.json` | Trusted keys and their roles |
+| `trust/<name>.pub` | An operator's public keys |
 
-Nothing here holds a secret in the clear. {gate} {who}
+This repository stores no secrets in plain text. {gate} {who}
 
 ```sh
-gitmesh add MODULE --node NODE              # another service: it plans, commits and pushes
-gitmesh node add NODE --on root@HOST        # another machine, which may be a bare Debian
-gitmesh check                               # does it resolve? every refusal names what answers it
-gitmesh plan                                # what a change will do to every node
-gitmesh status                              # who runs, who waits on whom, what failed
+gitmesh add MODULE --node NODE              # add a service: plan, commit and push
+gitmesh node add NODE --on root@HOST        # add a machine, such as a fresh Debian server
+gitmesh check                               # validate the mesh and suggest fixes
+gitmesh plan                                # preview the changes on every node
+gitmesh status                              # show running, waiting and failed services
 ```
 """
 
@@ -334,14 +340,14 @@ def _tell(folder: Path, answers: InitOptions) -> None:
     for each in answers.operators:
         genesis += ["--operator", str(each.absolute())]
     genesis += [] if answers.threshold is None else ["--threshold", str(answers.threshold)]
-    click.echo(f"wrote {folder}: the mesh `{answers.name}`, which resolves\nnext, in it:")
+    click.echo(f"created the mesh `{answers.name}` in {folder}\nnext, in that directory:")
     click.echo("  git init --object-format=sha1 -b main && git add -A && git commit -m 'a new mesh'")
     click.echo(f"  git remote add origin {shlex.quote(answers.origin)} && git push -u origin main")
-    click.echo(f"on {answers.node}, as root, with a clone: the first keys, which stay there:")
+    click.echo(f"then create the first keys, as root in a clone on {answers.node}:")
     click.echo(f"  {shlex.join(genesis)}")
     if answers.forge == "bare":
         click.echo("on the git host, install the hooks (see docs/how-to/bare-repository.md):")
-        click.echo(f"  {asset('hooks')}/pre-receive and post-receive, as hooks of the bare repo")
+        click.echo(f"  copy {asset('hooks')}/pre-receive and post-receive into the bare repository's hooks")
     else:
         click.echo(
             "on GitHub (see docs/how-to/git-hosts.md):\n"
