@@ -12,8 +12,8 @@ def asset(name: str) -> Path:
     """The folder `schemas`, `mesh-repo-template` or `hooks`: inside an installed package, or at the top
     of a checkout. Raises `ValueError` for another name, `FileNotFoundError` for a broken installation."""
     if name not in ASSETS:
-        raise ValueError(f"no asset is called {name!r}; there are {', '.join(ASSETS)}")
+        raise ValueError(f"unknown asset {name!r}; expected one of {', '.join(ASSETS)}")
     for base in (_PACKAGE / "_assets", _PACKAGE.parent):
         if (base / name).is_dir():
             return base / name
-    raise FileNotFoundError(f"this installation of gitmesh lacks its folder {name}")
+    raise FileNotFoundError(f"the {name} directory is missing from this gitmesh installation")

@@ -92,7 +92,7 @@ def read_private(path: Path, limit: int = 1 << 16) -> bytes:
         found = os.fstat(descriptor)
         if found.st_uid != os.geteuid() or found.st_mode & 0o077:
             raise ExposedFileError(
-                errno.EACCES, "not private: expected mode 0600 and its reader as its owner"
+                errno.EACCES, "not private: the file must have mode 0600 and belong to the current user"
             )
         return _read_all(descriptor, limit)
 
@@ -114,7 +114,7 @@ def exclusive_lock(path: Path, on_wait: Callable[[str], None] | None = None) -> 
         if not _locked(descriptor):
             if on_wait is not None:
                 on_wait(
-                    "another gitmesh"
+                    "another gitmesh process"
                     if path.is_dir()
                     else os.pread(descriptor, 200, 0).decode(errors="replace")
                 )
@@ -239,7 +239,11 @@ class RootDir:
             descriptor = _open_at(directory, name, os.O_PATH)
         with _closing(descriptor):
             if stat.S_ISLNK(os.fstat(descriptor).st_mode):
-                raise OSError(errno.ELOOP, "it is a link, and none is followed", self.shown(relative))
+                raise OSError(
+                    errno.ELOOP,
+                    "the path is a symbolic link, which gitmesh does not follow",
+                    self.shown(relative),
+                )
             yield f"/proc/self/fd/{descriptor}"
 
     def exists(self, relative: str) -> bool:
@@ -322,7 +326,9 @@ def _open_at(directory: int, name: str, flags: int) -> int:
     except NotADirectoryError:
         # Linux says ENOTDIR of a link that O_NOFOLLOW did not follow.
         if stat.S_ISLNK(os.stat(name, dir_fd=directory, follow_symlinks=False).st_mode):
-            raise OSError(errno.ELOOP, "a link stands in the path, and none is followed") from None
+            raise OSError(
+                errno.ELOOP, "the path contains a symbolic link, which gitmesh does not follow"
+            ) from None
         raise
 
 

@@ -43,15 +43,16 @@ class Anchor(Struct, frozen=True):
                 continue
             version = root.root.version
             way_out = (
-                f"If the mesh began anew, and its new root is {root.digest} as whoever began it says: "
-                f"rm {self._named}"
+                "If the mesh was recreated, and the person who recreated it confirms that its new trust "
+                f"root is {root.digest}, run: rm {self._named}"
                 if version == 1
-                else "Nodes keep the one that was deployed: put that back on main, and make the change again "
-                f"on top of it (git log -- trust/{version}.root.json). Only if the one seen here was never "
-                f"deployed: rm {self._named}"
+                else "Nodes keep the deployed trust root: restore it on main, "
+                f"then repeat your change (git log -- trust/{version}.root.json). "
+                f"Only if the trust root seen earlier was never deployed, run: rm {self._named}"
             )
             raise VerificationError(
-                VerificationReason.ROOT, f"root {version}: another than was seen here before. {way_out}"
+                VerificationReason.ROOT,
+                f"trust root {version} differs from the one seen earlier on this machine. {way_out}",
             )
 
     def hold(self, chain: Sequence[TrustedRoot], *, restored: bool) -> None:
@@ -62,7 +63,7 @@ class Anchor(Struct, frozen=True):
         if len(chain) < len(seen) and not restored:
             raise VerificationError(
                 VerificationReason.ROLLBACK,
-                f"root: {len(seen)} was seen, and {len(chain)} is the newest there",
+                f"trust root {len(seen)} was seen earlier, but the repository's latest is {len(chain)}",
             )
         if len(chain) > len(seen):
             self._keep(chain)
@@ -94,7 +95,8 @@ class Anchor(Struct, frozen=True):
         except (ValueError, KeyError, TypeError, RecursionError):
             raise VerificationError(
                 VerificationReason.MALFORMED,
-                f"{self.file}: damaged, and with it which roots were seen: rm {self._named}",
+                f"{self.file}: the list of previously seen trust roots is damaged; reset it with: "
+                f"rm {self._named}",
             ) from None
 
     @property

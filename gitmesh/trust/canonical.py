@@ -42,22 +42,22 @@ def encode(value: Json) -> bytes:
     try:
         return text.encode("utf-8")
     except UnicodeEncodeError:
-        raise NotCanonicalError("a string holds a lone surrogate") from None
+        raise NotCanonicalError("a string contains a lone surrogate") from None
 
 
 def decode(blob: bytes, limit: int = LIMIT) -> Json:
     """The value that canonical bytes say. Raises `NotCanonicalError`, and nothing else, for any others
     (S27)."""
     if len(blob) > limit:
-        raise NotCanonicalError(f"{len(blob)} bytes, and {limit} is the limit")
+        raise NotCanonicalError(f"{len(blob)} bytes exceed the limit of {limit}")
     try:
         value = json.loads(blob.decode("utf-8"))
     except RecursionError:
-        raise NotCanonicalError(f"nested deeper than {DEPTH}") from None
+        raise NotCanonicalError(f"nested deeper than {DEPTH} levels") from None
     except ValueError:  # not UTF-8, not JSON, or an integer of thousands of digits
-        raise NotCanonicalError("not JSON in UTF-8") from None
+        raise NotCanonicalError("not valid UTF-8 JSON") from None
     if encode(value) != blob:
-        raise NotCanonicalError("JSON, and not in its canonical form")
+        raise NotCanonicalError("the JSON is not in canonical form")
     return value
 
 
@@ -74,7 +74,7 @@ def to_base64(blob: bytes) -> str:
 def from_base64(text: Json) -> bytes:
     """The bytes of standard padded base64, of which each has one spelling. Raises `NotCanonicalError`."""
     if not isinstance(text, str):
-        raise NotCanonicalError("no base64 text")
+        raise NotCanonicalError("expected a base64 string")
     try:
         blob = base64.b64decode(text, validate=True)
     except ValueError:
@@ -92,25 +92,27 @@ def _check(value: Json) -> None:
         kind = type(item)
         if kind is dict or kind is list or kind is tuple:
             if depth == DEPTH:
-                raise NotCanonicalError(f"nested deeper than {DEPTH}")
+                raise NotCanonicalError(f"nested deeper than {DEPTH} levels")
             if kind is dict:
                 if set(map(type, item)) - _TEXT_ALONE and not all(isinstance(key, str) for key in item):
-                    raise NotCanonicalError("a key that is no string")
+                    raise NotCanonicalError("a key is not a string")
                 item = item.values()
             if set(map(type, item)) != _TEXT_ALONE:
                 pending += [(each, depth + 1) for each in item if type(each) is not str]
         elif kind is int:
             if not -LARGEST <= item <= LARGEST:
-                raise NotCanonicalError("an integer of 2^53 or more")
+                raise NotCanonicalError("an integer is 2^53 or larger")
         elif not (item is None or isinstance(item, str | bool)):
-            raise NotCanonicalError("a number that is no integer" if kind is float else "no JSON value")
+            raise NotCanonicalError(
+                "a number is not an integer" if kind is float else "a value cannot be represented in JSON"
+            )
 
 
 def _check_strings(value: Json) -> None:
     """Refuse a string that is not NFC. `value` passed `_check`."""
     if isinstance(value, str):
         if not unicodedata.is_normalized("NFC", value):
-            raise NotCanonicalError("a string that is not NFC")
+            raise NotCanonicalError("a string is not in Unicode NFC form")
     elif isinstance(value, dict):
         for key, each in value.items():
             _check_strings(key)

@@ -35,12 +35,13 @@ class HighWaterMark(Struct, frozen=True):
         S10)."""
         if (new.epoch, new.seq) < (self.epoch, self.seq):
             raise VerificationError(
-                VerificationReason.ROLLBACK, f"{name}: number {new.seq}, and {self.seq} was seen before"
+                VerificationReason.ROLLBACK,
+                f"{name}: number {new.seq} is older than number {self.seq}, which was seen before",
             )
         if (new.epoch, new.seq) == (self.epoch, self.seq) and self.digest not in ("", new.digest):
             raise VerificationError(
                 VerificationReason.EQUIVOCATION,
-                f"{name}: number {new.seq} was seen before with another content",
+                f"{name}: number {new.seq} was seen before with different content",
             )
         return new
 

@@ -65,11 +65,13 @@ def check_version(payload: Json, name: str) -> None:
     """Refuse a payload of a format that this gitmesh does not read (S65)."""
     version = payload.get("v") if isinstance(payload, dict) else None
     if type(version) is not int:
-        raise VerificationError(VerificationReason.MALFORMED, "v is missing", document=name)
+        raise VerificationError(
+            VerificationReason.MALFORMED, "the format version `v` is missing", document=name
+        )
     if version != VERSION:
         raise VerificationError(
             VerificationReason.VERSION,
-            f"format {version}, and this gitmesh reads {VERSION}: upgrade it",
+            f"uses format {version}, but this gitmesh reads format {VERSION}; upgrade gitmesh",
             document=name,
         )
 
@@ -89,7 +91,7 @@ def read_signed(
     opened = open_envelope(blob, kind.KIND, keys, threshold, limit)
     document = from_payload(kind, opened.payload)
     if document.mesh != mesh:
-        raise VerificationError(VerificationReason.MESH, "made for another mesh", document=kind.KIND)
+        raise VerificationError(VerificationReason.MESH, "belongs to another mesh", document=kind.KIND)
     return document, opened.digest
 
 

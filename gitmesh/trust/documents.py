@@ -429,7 +429,7 @@ class Report(Struct, frozen=True):
 def with_purge_command(remark: str) -> str:
     """A remark for a person: a `purged_message` names the command, since a purge may have its own file."""
     id_ = parse_purged(remark)
-    return remark if id_ is None else f"{id_} is purged: take it out: gitmesh purge {id_} --done"
+    return remark if id_ is None else f"{id_} is purged; remove the purge request: gitmesh purge {id_} --done"
 
 
 class Backup(Struct, frozen=True):

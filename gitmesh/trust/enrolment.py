@@ -55,7 +55,7 @@ class Token(Struct, frozen=True):
         except (ValueError, NotCanonicalError):
             start, node, seed = "", "", b""
         if start != _TOKEN or len(seed) != SIZE or not re.fullmatch(r"[a-z0-9-]{1,63}", node, re.ASCII):
-            raise InvalidKeyError(f"not an enrolment token: expected `{_TOKEN}:NODE:` and a base64 text")
+            raise InvalidKeyError(f"not an enrolment token: expected `{_TOKEN}:NODE:` followed by base64")
         return cls(node, SigningKey(seed))
 
     @property
@@ -92,15 +92,16 @@ def open_enrolment(blob: bytes, mesh: str, node: str, known: str, epoch: int) ->
     claimed = unverified_document(Enrol, blob, LIMIT)
     if raw_sign(claimed.sign) == raw_sign(known):
         raise VerificationError(
-            VerificationReason.SIGNATURE, "enrol: brings the key that should vouch for it, and no new one"
+            VerificationReason.SIGNATURE,
+            "enrol: the new key is the same as the key that authorises the request",
         )
     keys = (raw_sign(claimed.sign), raw_sign(known))
     document, _ = read_signed(Enrol, blob, mesh, keys, threshold=2, limit=LIMIT)
     if document.node != node:
-        raise VerificationError(VerificationReason.NOT_IN_MESH, "enrol: made for another node")
+        raise VerificationError(VerificationReason.NOT_IN_MESH, "enrol: the request is for another node")
     if document.epoch != epoch:
         raise VerificationError(
-            VerificationReason.EPOCH, f"enrol: of epoch {document.epoch}, and {epoch} comes next"
+            VerificationReason.EPOCH, f"enrol: expected epoch {epoch}, found {document.epoch}"
         )
     return Keys(document.sign, document.seal, document.epoch, document.git, document.wireguard)
 

@@ -79,7 +79,7 @@ def add_signature(blob: bytes, kind: DocumentKind, key: Signer) -> bytes:
     signatures = {hint: signature for hint, signature in entries if hint != _hint(key.public_text)}
     if len(signatures) >= SIGNATURES:
         raise VerificationError(
-            VerificationReason.MALFORMED, f"it has {SIGNATURES} signatures already", document=kind
+            VerificationReason.MALFORMED, f"already has the maximum of {SIGNATURES} signatures", document=kind
         )
     return _written(kind, body, {**signatures, _hint(key.public_text): key.sign(pae(kind.type, body))})
 
@@ -118,12 +118,12 @@ def open_envelope(
     signed = _signers(pae(kind.type, body), [signature for _, signature in entries], keys)
     if not signed:
         raise VerificationError(
-            VerificationReason.SIGNATURE, "no signature of a key that may sign it", document=kind
+            VerificationReason.SIGNATURE, "not signed by an authorised key", document=kind
         )
     if threshold < 1 or len(signed) < threshold:
         raise VerificationError(
             VerificationReason.THRESHOLD,
-            f"signed by {len(signed)} of the {threshold} keys it needs",
+            f"signed by {len(signed)} of the {threshold} required keys",
             document=kind,
         )
     return _payload(body, kind, limit)
@@ -142,14 +142,16 @@ def _read(blob: bytes, kind: DocumentKind, limit: int) -> tuple[bytes, list[tupl
         match canonical.decode(blob, limit):
             case {"payload": str(payload), "payloadType": str(type_), "signatures": list(entries), **rest}:
                 if rest or len(entries) > SIGNATURES:
-                    raise NotCanonicalError("a key or a signature too many")
+                    raise NotCanonicalError("the envelope has an unknown field or too many signatures")
                 if type_ != kind.type:
                     raise VerificationError(
-                        VerificationReason.KIND, "an envelope of another kind", document=kind
+                        VerificationReason.KIND,
+                        "the envelope contains another kind of document",
+                        document=kind,
                     )
                 return canonical.from_base64(payload), [_signature(each) for each in entries]
             case _:
-                raise NotCanonicalError("no envelope")
+                raise NotCanonicalError("not a signed envelope")
     except NotCanonicalError as wrong:
         raise VerificationError(VerificationReason.MALFORMED, f"{wrong}", document=kind) from None
 
@@ -159,7 +161,7 @@ def _signature(entry: Json) -> tuple[str, bytes]:
         case {"keyid": str(hint), "sig": str(text), **rest} if not rest:
             return hint, canonical.from_base64(text)
         case _:
-            raise NotCanonicalError("a signature that is none")
+            raise NotCanonicalError("a signature is malformed")
 
 
 def _signers(
@@ -184,8 +186,10 @@ def _payload(body: bytes, kind: DocumentKind, limit: int) -> Payload:
         payload = canonical.decode(body, limit)
     except NotCanonicalError as wrong:
         raise VerificationError(
-            VerificationReason.MALFORMED, f"its payload is {wrong}", document=kind
+            VerificationReason.MALFORMED, f"invalid payload: {wrong}", document=kind
         ) from None
     if not isinstance(payload, dict):
-        raise VerificationError(VerificationReason.MALFORMED, "its payload is no object", document=kind)
+        raise VerificationError(
+            VerificationReason.MALFORMED, "the payload is not a JSON object", document=kind
+        )
     return Payload(payload, canonical.digest(body))

@@ -63,7 +63,7 @@ class RoleKey(Struct, frozen=True):
 
 
 Digest = Annotated[str, Matches(r"[0-9a-f]{64}", "a sha256 in lower-case hex")]
-Previous = Annotated[str, Matches(r"([0-9a-f]{64})?", "a sha256 in lower-case hex, or nothing")]
+Previous = Annotated[str, Matches(r"([0-9a-f]{64})?", "a sha256 in lower-case hex, or an empty string")]
 Commit = Annotated[str, Matches(r"[0-9a-f]{40}([0-9a-f]{24})?", "a git object id")]
 MeshId = Annotated[str, Matches(r"[0-9a-f]{32}", "a mesh id, 32 hex digits")]
 Name = Annotated[str, Matches(r"[a-z]([a-z0-9-]{0,61}[a-z0-9])?", "a name")]
@@ -72,7 +72,7 @@ SecretId = Annotated[
     str,
     Matches(
         r"[a-z0-9-]{1,63}@[a-z0-9-]{1,63}\.[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63})?",
-        "module@node.requirement, of a hash with .field",
+        "module@node.requirement, followed by .field for a hash",
     ),
 ]
 Identity = Annotated[
@@ -92,14 +92,14 @@ HandedName = Annotated[
     str,
     Matches(
         r"[a-z0-9-]{1,63}(@[a-z0-9-]{1,63}\.[a-z0-9-]{1,63})?",
-        "a handed value's name, or module@node.requirement",
+        "a handed secret's name, or module@node.requirement",
     ),
 ]
 SignKey = Annotated[str, KeyOf(Algorithm.ED25519)]
 PersonKey = Annotated[str, RoleKey()]
 SealKey = Annotated[str, KeyOf(Algorithm.X25519)]
 GitKey = Annotated[str, Matches(r"ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI[A-Za-z0-9+/]{43}", "an OpenSSH key")]
-WireGuardKey = Annotated[str, Matches(KEY, "a key of WireGuard")]
+WireGuardKey = Annotated[str, Matches(KEY, "a WireGuard key")]
 AgeRecipient = Annotated[str, Matches(r"age1[a-z0-9]{10,4000}", "an age recipient")]
 RevealKey = Annotated[str, Matches(r"(age1|ssh-)[A-Za-z0-9+/=@. -]{10,4000}", "a person's public key")]
 Release = Annotated[str, Matches(r"[0-9]{1,6}(\.[0-9]{1,6}){0,3}", "a version such as 1.2.0")]

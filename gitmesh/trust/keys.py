@@ -91,7 +91,7 @@ class _Private(ABC):
         return f"<{type(self).__name__} of {self.public_text}>"
 
     def __reduce__(self) -> str:
-        raise TypeError("a private key is not pickled or copied")
+        raise TypeError("a private key cannot be pickled or copied")
 
     @property
     @abstractmethod
@@ -180,7 +180,7 @@ class SealingKey(_Private):
         try:
             return nacl.public.SealedBox(self._key).decrypt(ciphertext)
         except nacl.exceptions.CryptoError:
-            raise InvalidKeyError("does not open with this key") from None
+            raise InvalidKeyError("cannot be decrypted with this key") from None
 
     def to_file(self) -> bytes:
         """The content of its file: private."""
@@ -267,21 +267,23 @@ def read_key(path: Path, kind: type[Key]) -> Key:
     """
     directory = path.parent.stat()
     if directory.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
-        raise _refused(path, "others may write in its directory", "chmod", "go-w", path.parent)
+        raise _refused(path, "the key's directory is writable by other users", "chmod", "go-w", path.parent)
     if directory.st_uid not in (0, os.geteuid()):
-        raise _refused(path, "its directory is another user's", "chown", os.geteuid(), path.parent)
+        raise _refused(
+            path, "the key's directory belongs to another user", "chown", os.geteuid(), path.parent
+        )
     try:
         blob = fsops.read_private(path)
     except fsops.ExposedFileError:
         raise _exposed(path) from None
     except OSError as error:
         if error.errno == errno.ELOOP:
-            raise _refused(path, "a link; the file itself must stand there", "ls", "-l", path) from None
+            raise _refused(path, "a key file must not be a symbolic link", "ls", "-l", path) from None
         raise
     try:
         return kind.from_file(blob.decode("ascii"))
     except (UnicodeDecodeError, InvalidKeyError):
-        raise InvalidKeyError(f"{path}: holds no {_CONTENT[kind]}") from None
+        raise InvalidKeyError(f"{path}: the file contains no {_CONTENT[kind]}") from None
 
 
 _CONTENT: dict[type, str] = {
@@ -294,8 +296,8 @@ _CONTENT: dict[type, str] = {
 def _exposed(path: Path) -> InvalidKeyError:
     """Which of the two it was; only the message hangs on this second look."""
     if path.lstat().st_uid != os.geteuid():
-        return _refused(path, "another user's file", "chown", os.geteuid(), path)
-    return _refused(path, "a private key that others may read", "chmod", "600", path)
+        return _refused(path, "the key file belongs to another user", "chown", os.geteuid(), path)
+    return _refused(path, "the private key is accessible to other users", "chmod", "600", path)
 
 
 def _refused(path: Path, what: str, *fix: object) -> InvalidKeyError:

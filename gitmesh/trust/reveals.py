@@ -84,7 +84,7 @@ def open_revealed(document: RevealedValue, key_file: Path) -> Secret:
         inner = canonical.decode(plain, 4 * LARGEST)
     except (pyrage.DecryptError, NotCanonicalError):
         raise VerificationError(
-            VerificationReason.UNSEAL, f"{document.secret}: does not open with {key_file}"
+            VerificationReason.UNSEAL, f"{document.secret}: cannot be decrypted with {key_file}"
         ) from None
     value = bound_content(inner, binding_of(header_of(document)), "value", document.secret)
     return value_from_json(value, document.secret)
@@ -115,7 +115,7 @@ def _recipient(key: str) -> pyrage.x25519.Recipient | pyrage.ssh.Recipient:
     try:
         return kind.from_str(key)
     except pyrage.RecipientError:
-        raise InvalidKeyError(f"nothing can be encrypted to {key[:40]}") from None
+        raise InvalidKeyError(f"cannot encrypt to the key {key[:40]}") from None
 
 
 def _identity(key_file: Path) -> pyrage.x25519.Identity | pyrage.ssh.Identity:
@@ -125,13 +125,15 @@ def _identity(key_file: Path) -> pyrage.x25519.Identity | pyrage.ssh.Identity:
         blob = fsops.read_private(key_file)
     except fsops.ExposedFileError:
         raise InvalidKeyError(
-            f"{key_file}: a private key that others may read", f"chmod 600 {key_file}"
+            f"{key_file}: the private key is accessible to other users", f"chmod 600 {key_file}"
         ) from None
     try:
         if blob.startswith(_BEGIN):
             return pyrage.ssh.Identity.from_buffer(blob)
         return pyrage.x25519.Identity.from_str(AgeKey.from_file(blob.decode("ascii")).identity())
     except pyrage.IdentityError:
-        raise InvalidKeyError(f"{key_file}: a key with a passphrase, which gitmesh does not open") from None
+        raise InvalidKeyError(
+            f"{key_file}: gitmesh cannot decrypt with a key that has a passphrase"
+        ) from None
     except (UnicodeDecodeError, InvalidKeyError):
-        raise InvalidKeyError(f"{key_file}: no private key of OpenSSH, and no age identity") from None
+        raise InvalidKeyError(f"{key_file}: not an OpenSSH private key or an age identity") from None

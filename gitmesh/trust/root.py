@@ -78,8 +78,8 @@ def pinned_root(blob: bytes, sha256: str) -> TrustedRoot:
     if found.digest != sha256:
         raise VerificationError(
             VerificationReason.DIGEST,
-            "the first one on origin is not the one whose sha256 this node was given; "
-            "`gitmesh genesis --show` in a clone says which is right",
+            "the first trust root on origin does not match the sha256 given to this node; "
+            "run `gitmesh genesis --show` in a clone to see the correct digest",
             document=DocumentKind.ROOT,
         )
     return found
@@ -99,12 +99,14 @@ def next_root(current: TrustedRoot, blob: bytes) -> TrustedRoot:
 def check_follows(current: TrustedRoot | None, root: Root) -> None:
     """Refuse a root that is not the next after `current`, or without one the first of a mesh."""
     if current is not None and root.mesh != current.root.mesh:
-        raise VerificationError(VerificationReason.MESH, "made for another mesh", document=DocumentKind.ROOT)
+        raise VerificationError(
+            VerificationReason.MESH, "belongs to another mesh", document=DocumentKind.ROOT
+        )
     expected = 1 if current is None else current.root.version + 1
     if root.version != expected:
         raise VerificationError(
             VerificationReason.ROOT,
-            f"version {root.version}, and {expected} comes next",
+            f"expected version {expected}, found {root.version}",
             document=DocumentKind.ROOT,
         )
 
@@ -116,7 +118,7 @@ def check_root(root: Root, now: int, client: str = __version__) -> None:
     if not can_read(client, root.min_client):
         raise VerificationError(
             VerificationReason.MIN_CLIENT,
-            f"asks for gitmesh {root.min_client}, and this is {client}: upgrade it",
+            f"requires gitmesh {root.min_client}, but {client} is installed; upgrade gitmesh",
             document=DocumentKind.ROOT,
         )
 
@@ -140,7 +142,7 @@ def check_roles(root: Root) -> None:
         if len(keys) > KEYS or len(distinct) != len(keys) or len(keys) < threshold:
             raise VerificationError(
                 VerificationReason.MALFORMED,
-                f"the role {name} needs {threshold} to {KEYS} keys, each named once",
+                f"the role {name} needs {threshold} to {KEYS} keys, without duplicates",
                 document=DocumentKind.ROOT,
             )
 

@@ -20,15 +20,17 @@ def check_chain(files: Mapping[str, bytes], mesh: str) -> list[tuple[str, str]]:
     for position, number in enumerate(numbers, 1):
         path = f"trust/{number}.root.json"
         if number != position:
-            return [(path, f"root {position} is not there, and no node can come to root {number}")]
+            return [(path, f"trust root {position} is missing, so nodes cannot verify trust root {number}")]
         try:
             current = open_root(files[path]) if current is None else next_root(current, files[path])
         except (VerificationError, InvalidKeyError) as wrong:
             return [(path, _message_of(wrong))]
         if current.root.mesh != mesh:
-            return [(path, "made for another mesh than mesh.yaml's `id`")]
+            return [(path, "this trust root belongs to another mesh: it does not match `id` in mesh.yaml")]
         if current.root.version != number:
-            return [(path, f"holds root {current.root.version}")]
+            return [
+                (path, f"the file contains trust root {current.root.version}, which does not match its name")
+            ]
     return _waiting(files, mesh, current)
 
 
@@ -40,7 +42,7 @@ def _waiting(files: Mapping[str, bytes], mesh: str, current: TrustedRoot | None)
     except (VerificationError, InvalidKeyError) as wrong:
         return [(NEXT, _message_of(wrong))]
     if waits.root.mesh != mesh:
-        return [(NEXT, "made for another mesh than mesh.yaml's `id`")]
+        return [(NEXT, "this trust root belongs to another mesh: it does not match `id` in mesh.yaml")]
     return []
 
 

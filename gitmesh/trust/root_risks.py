@@ -27,12 +27,15 @@ def readmitted_keys(earlier: Sequence[Root], root: Root, people: People) -> Iter
     out = removed_keys(earlier)
     before = earlier[-1]
     for key in sorted(_keys(root) & out.keys()):
-        yield f"{people.describe(key)} comes back, which root {out[key]} took out: was it lost or stolen?"
+        yield (
+            f"{people.describe(key)} is added again after trust root {out[key]} removed it; "
+            "check that the key was not lost or stolen"
+        )
     renamed = replace(before.roles.vault, node=root.roles.vault.node)
     if root.roles.vault != renamed and _vault_keys(root) & _vault_keys(before):
         yield (
-            "the new vault keeps a key of the old one. If that was stolen, move /etc/gitmesh/vault aside on "
-            "the machine and begin again: docs/how-to/recover-vault.md"
+            "the new vault reuses a key of the old vault. If that key was stolen, "
+            "move /etc/gitmesh/vault aside on the node and start again: docs/how-to/recover-vault.md"
         )
 
 
@@ -50,12 +53,16 @@ def _vault_keys(root: Root) -> set[str]:
 def _lost(root: Root) -> Iterator[str]:
     """Where every key is needed, and one that is lost can't be made up for."""
     for name, role, then in (
-        ("root", root.roles.root, "no root can follow, and the mesh has to begin anew"),
-        ("approver", root.roles.approver, "nothing is approved until a root names others"),
+        ("root", root.roles.root, "the trust root can never be updated and the mesh must be recreated"),
+        (
+            "approver",
+            root.roles.approver,
+            "nothing can be approved until a new trust root lists other approvers",
+        ),
     ):
         count = len(role.keys)
         if role.threshold == count and not (name == "approver" and root.roles.merges):
-            yield f"{name}: {count} of {count} have to sign: one lost key, and {then}"
+            yield f"{name}: {count} of {count} keys must sign; if one key is lost, {then}"
 
 
 def _undone(root: Root, people: People) -> Iterator[str]:
@@ -63,28 +70,40 @@ def _undone(root: Root, people: People) -> Iterator[str]:
     roles = root.roles
     asked, many = roles.approver.threshold, len(roles.root.keys)
     if roles.root.threshold == 1 and many > 2:
-        yield f"root: any one of {many} keys can change everything: gitmesh trust roots --threshold 2"
+        yield (
+            f"root: any one of {many} keys can change everything; require two: "
+            "gitmesh trust roots --threshold 2"
+        )
     nobodys = [key for key in roles.root.keys if not is_person_key(key) and not people.named(key)]
     if 1 < roles.root.threshold <= len(nobodys) + 1:
         for key in nobodys:
             remove = f"gitmesh trust roots --remove {key}"
-            yield f"whoever has {key} beside their own root key decides alone: {remove}"
+            yield (
+                f"anyone who holds {key} and their own root key can change the trust root alone; "
+                f"remove the shared key: {remove}"
+            )
     if asked == 1:
         return
     if roles.root.threshold < asked:
         keys = ", ".join(map(people.describe, roles.root.keys))
-        yield f"{asked} approve, and {roles.root.threshold} of root's keys can still undo that: {keys}"
+        yield (
+            f"approvals need {asked} signatures, but {roles.root.threshold} of these root keys can change "
+            f"that rule: {keys}"
+        )
     for key in roles.deployer.keys:
         if key in roles.approver.keys:
-            yield f"the controller's key is one of the {asked} that approve, and signs unasked: {key}"
+            yield (
+                f"the controller's key signs automatically and counts towards the {asked} required "
+                f"approvals: {key}"
+            )
     for name, role in (("approver", roles.approver), ("root", roles.root)):
         for person in _alone(role, people):
-            yield f"{person} has {role.threshold} keys of the role {name}, and so decides alone"
+            yield f"{person} has {role.threshold} keys of the role {name}, enough to meet its threshold alone"
 
 
 def _nameless(root: Root, people: People) -> Iterator[str]:
     for key in people.nameless(root):
-        yield f"nobody said whose key {display_key(key)} is: gitmesh trust join NAME {display_key(key)}"
+        yield f"key {display_key(key)} has no recorded owner: gitmesh trust join NAME {display_key(key)}"
 
 
 def _alone(role: Role, people: People) -> Iterator[str]:

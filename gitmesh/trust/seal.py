@@ -64,7 +64,7 @@ def open_sealed(blob: bytes, expected: SealedHeader, key: SealingKey, vault: byt
     except VerificationError as refused:
         if refused.why is not VerificationReason.SIGNATURE:
             raise
-        raise VerificationError(refused.why, "its sealed value has no signature of the vault's key") from None
+        raise VerificationError(refused.why, "the sealed value is not signed by the vault's key") from None
     name = f"{expected.secret} for {expected.node}"
     check_version(payload, name)
     ct = payload.pop("ct", None)
@@ -72,7 +72,8 @@ def open_sealed(blob: bytes, expected: SealedHeader, key: SealingKey, vault: byt
     if payload != bound:
         wrong = sorted(key for key in bound if payload.get(key) != bound[key])
         raise VerificationError(
-            VerificationReason.SEALED_HEADER, f"{name}: sealed with another {', '.join(wrong) or 'header'}"
+            VerificationReason.SEALED_HEADER,
+            f"{name}: sealed with a different {', '.join(wrong) or 'header'}",
         )
     return value_from_json(_decrypt(ct, key, binding_of(bound), "value", name), name)
 
@@ -111,7 +112,7 @@ def open_confirms(blob: bytes, of: Slice, mesh: str, key: SealingKey) -> OpenedC
     document, digest = read_signed(Confirms, blob, mesh, [raw_sign(of.sign)], limit=_FILE)
     name = f"confirms of {of.node}"
     if (document.node, document.epoch) != (of.node, of.epoch):
-        raise VerificationError(VerificationReason.EPOCH, f"{name}: of another node or epoch")
+        raise VerificationError(VerificationReason.EPOCH, f"{name}: signed for another node or epoch")
     inner = _decrypt(document.ct, key, binding_of(header_of(document)), "confirms", name)
     try:
         confirms = decode(dict[SecretId, Confirm], inner, name, strict=True)
@@ -129,7 +130,7 @@ def seal_issued(value: Secret, mesh: str, node: str, epoch: int, secret: str, va
 def open_issued(text: str, mesh: str, node: str, epoch: int, secret: str, key: SealingKey) -> Secret:
     """The value in a `Confirm.issued` that `node` said in that epoch. Raises `VerificationError`: unseal,
     context."""
-    where = f"{secret} as {node} delivered it"
+    where = f"{secret} as delivered by {node}"
     binding = binding_of(_issued_bound(mesh, node, epoch, secret))
     return value_from_json(_decrypt(text, key, binding, "value", where), where)
 
@@ -172,7 +173,7 @@ def _encrypt(inner: Mapping[str, Json], recipient: bytes) -> str:
     try:
         return canonical.to_base64(box.encrypt(padded))
     except nacl.exceptions.CryptoError:
-        raise ValueError("nothing can be sealed to this key") from None
+        raise ValueError("cannot seal a secret to this key") from None
 
 
 def _decrypt(ct: Json, key: SealingKey, binding: str, name: str, where: str) -> Json:
@@ -182,7 +183,7 @@ def _decrypt(ct: Json, key: SealingKey, binding: str, name: str, where: str) -> 
         inner = canonical.decode(_unpad(padded), _INNER)
     except (NotCanonicalError, InvalidKeyError):
         raise VerificationError(
-            VerificationReason.UNSEAL, f"{where}: does not open, or its content is not of the form"
+            VerificationReason.UNSEAL, f"{where}: cannot be decrypted, or the content is malformed"
         ) from None
     return bound_content(inner, binding, name, where)
 
@@ -190,10 +191,10 @@ def _decrypt(ct: Json, key: SealingKey, binding: str, name: str, where: str) -> 
 def bound_content(inner: Json, binding: str, name: str, where: str) -> Json:
     """The same of what was decrypted. Raises `VerificationError`: unseal, context."""
     if not isinstance(inner, dict) or inner.keys() != {"ctx", name}:
-        raise VerificationError(VerificationReason.UNSEAL, f"{where}: its content is not of the form")
+        raise VerificationError(VerificationReason.UNSEAL, f"{where}: the decrypted content is malformed")
     if inner["ctx"] != binding:
         raise VerificationError(
-            VerificationReason.BINDING, f"{where}: its content was sealed under another header"
+            VerificationReason.BINDING, f"{where}: the content was sealed under a different header"
         )
     return inner[name]
 
@@ -229,10 +230,10 @@ def value_from_json(value: Json, where: str) -> Secret:
                 found = Secret(canonical.from_base64(encoded))
             except NotCanonicalError:
                 raise VerificationError(
-                    VerificationReason.UNSEAL, f"{where}: its content is not of the form"
+                    VerificationReason.UNSEAL, f"{where}: the decrypted content is malformed"
                 ) from None
         case _:
-            raise VerificationError(VerificationReason.UNSEAL, f"{where}: its content is not of the form")
+            raise VerificationError(VerificationReason.UNSEAL, f"{where}: the decrypted content is malformed")
     if len(found.reveal()) > LARGEST:
         raise VerificationError(VerificationReason.UNSEAL, f"{where}: longer than {LARGEST} bytes")
     return found

@@ -24,7 +24,7 @@ class Secret:
         except UnicodeDecodeError:
             pass
         # Raised out here, it does not carry the error that holds the bytes.
-        raise ValueError("this secret is no UTF-8 text")
+        raise ValueError("this secret is not UTF-8 text")
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Secret) and hmac.compare_digest(self._value, other._value)
@@ -35,4 +35,4 @@ class Secret:
         return "<secret>"
 
     def __reduce__(self) -> str:
-        raise TypeError("a secret is not pickled or copied")
+        raise TypeError("a secret cannot be pickled or copied")

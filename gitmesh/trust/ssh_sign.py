@@ -35,16 +35,20 @@ class SshSigner(Struct, frozen=True):
             # Its words are the person's to read: the token that wants a touch, the passphrase that was wrong.
             done = subprocess.run(command, input=message, stdout=subprocess.PIPE, timeout=_PATIENCE)
         except FileNotFoundError:
-            raise InvalidKeyError(
-                "ssh-keygen is not on this machine", "apt-get install openssh-client"
-            ) from None
+            raise InvalidKeyError("ssh-keygen is not installed", "apt-get install openssh-client") from None
         except subprocess.TimeoutExpired:
-            raise InvalidKeyError(f"{self.file}: nobody unlocked the key in {_PATIENCE} seconds") from None
+            raise InvalidKeyError(
+                f"{self.file}: the key was not unlocked within {_PATIENCE} seconds"
+            ) from None
         if done.returncode:
-            raise InvalidKeyError(f"{self.file}: ssh-keygen does not sign with it, and says why above")
+            raise InvalidKeyError(
+                f"{self.file}: ssh-keygen could not sign with this key (see its error above)"
+            )
         signature = parse_armoured(done.stdout)
         if not self.public.verifies(message, signature):
-            raise InvalidKeyError(f"{self.file}: signed with another key than {self.public.fingerprint}")
+            raise InvalidKeyError(
+                f"{self.file}: the signature does not match the public key {self.public.fingerprint}"
+            )
         return signature
 
 
@@ -58,11 +62,11 @@ def ssh_signer(path: Path) -> SshSigner:
     except FileNotFoundError:
         if not path.read_bytes().startswith(b"-----BEGIN "):
             raise InvalidKeyError(
-                f"{path}: holds no key that signs, as root.key or an operator's SSH key does; "
+                f"{path}: not a signing key, such as root.key or an operator's SSH key; "
                 "a recovery key only decrypts"
             ) from None
         raise InvalidKeyError(
-            f"{public}: the public half is not there", f"ssh-keygen -y -f {path} > {public}"
+            f"{public}: the public key file is missing", f"ssh-keygen -y -f {path} > {public}"
         ) from None
     except UnicodeDecodeError:
         raise InvalidKeyError(f"{public}: not an OpenSSH public key") from None

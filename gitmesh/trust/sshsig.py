@@ -69,22 +69,22 @@ class SshKey(Struct, frozen=True):
     def parse(cls, line: str) -> Self:
         """The key of an OpenSSH public key line, with or without a comment. Raises `InvalidKeyError`."""
         if line.startswith("-----BEGIN"):
-            raise InvalidKeyError(
-                "a private key, which stays where it is: its public half is the file in .pub"
-            )
+            raise InvalidKeyError("this is a private key; use the public key from its .pub file")
         words = line.strip().split(None, 2)
         if len(words) < 2 or words[0] not in (PLAIN, TOKEN):
             raise InvalidKeyError(
-                f"not an Ed25519 key of OpenSSH: expected `{PLAIN}` or `{TOKEN}` and its base64",
+                f"not an OpenSSH Ed25519 key: expected `{PLAIN}` or `{TOKEN}` followed by base64",
                 "ssh-keygen -t ed25519",
             )
         try:
             blob = base64.b64decode(words[1], validate=True)
             key = cls._read(blob)
         except (ValueError, _WireFormatError):
-            raise InvalidKeyError(f"a damaged `{words[0]}` key: its base64 is not such a key") from None
+            raise InvalidKeyError(f"the `{words[0]}` key is damaged: its base64 data is invalid") from None
         if key.type != words[0] or key.blob != blob:
-            raise InvalidKeyError(f"a damaged `{words[0]}` key: its base64 is another kind's")
+            raise InvalidKeyError(
+                f"the `{words[0]}` key is damaged: its base64 data does not match the key type"
+            )
         return key
 
     @classmethod
@@ -171,7 +171,7 @@ def parse_armoured(text: bytes) -> bytes:
     except ValueError:
         found = b""
     if not found.startswith(_MAGIC):
-        raise InvalidKeyError("not a signature that `ssh-keygen -Y sign` made")
+        raise InvalidKeyError("not a signature from `ssh-keygen -Y sign`")
     return found
 
 

@@ -78,7 +78,7 @@ def with_signature(
     if raw_key(key.public_text) not in {raw_key(each) for root in roots for each in root.roles.root.keys}:
         raise VerificationError(
             VerificationReason.SIGNATURE,
-            f"{display_key(key.public_text)} is no root key of it",
+            f"{display_key(key.public_text)} is not a root key that may sign this trust root",
             document=DocumentKind.ROOT,
         )
     return _pending(current, waits.root, add_signature(waits.blob, DocumentKind.ROOT, key), people)
@@ -123,7 +123,7 @@ def describe_missing_signatures(waits: PendingRoot, people: People) -> str:
         if not any(other.count >= each.count and set(other.keys) < set(each.keys) for other in waits.lacks)
     ]
     lacks = (f"{each.count} of {', '.join(map(people.describe, each.keys))}" for each in needed)
-    return f"root {waits.root.version} waits for {' and '.join(dict.fromkeys(lacks))} to sign it"
+    return f"trust root {waits.root.version} needs signatures from {' and '.join(dict.fromkeys(lacks))}"
 
 
 def differences(before: Root, after: Root, people: People = NOBODY) -> dict[str, tuple[str, str]]:

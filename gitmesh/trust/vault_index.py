@@ -92,7 +92,8 @@ def rotation_state_of(secret: str, entry: IndexSecret) -> RotationState:
         phase = Phase(entry.phase)
     except ValueError:
         raise VerificationError(
-            VerificationReason.VERSION, f"{secret}: in a phase that this gitmesh does not know"
+            VerificationReason.VERSION,
+            f"{secret}: this version of gitmesh does not know the secret's rotation phase",
         ) from None
     value, following = value_of(entry), None if entry.next is None else value_of(entry.next)
     if phase is Phase.ENSURE and following is None:

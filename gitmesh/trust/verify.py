@@ -137,7 +137,7 @@ def _declaration(bundle: Bundle, mine: Slice) -> bytes:
     declaration = _present(bundle.declaration, "the declaration", size_limits.DECLARATION)
     if canonical.digest(declaration) != mine.declaration_sha256:
         raise VerificationError(
-            VerificationReason.DIGEST, "the declaration: not the bytes that were approved"
+            VerificationReason.DIGEST, "the declaration does not match the approved digest"
         )
     return declaration
 
@@ -207,7 +207,7 @@ def walk_roots(
         accepted.append(new)
     if trusted.root.version < counters.root_version:
         raise VerificationError(
-            VerificationReason.ROLLBACK, "root: older than the one this node trusted before"
+            VerificationReason.ROLLBACK, "the trust root is older than the one this node trusted before"
         )
     return trusted, replace(counters, root_version=trusted.root.version), tuple(accepted)
 
@@ -237,10 +237,14 @@ def _deploy(blob: bytes | None, trusted: TrustedRoot, counters: Counters, now: i
     counters.deploy.advance(HighWaterMark(deploy.seq, digest), "deploy")
     _check_age("deploy", deploy.issued, deploy.expires, root.limits.deploy_max_age, now)
     if deploy.root_version != root.version:
-        message = f"deploy: made under root {deploy.root_version}, and {root.version} is the newest here"
+        message = (
+            f"deploy: signed under trust root {deploy.root_version}, "
+            f"but the latest known trust root is {root.version}"
+        )
         if deploy.root_version < root.version:
             message += (
-                "; if the git host was restored or the mesh began anew, see docs/how-to/disaster-recovery.md"
+                "; if the git host was restored or the mesh was recreated, "
+                "see docs/how-to/disaster-recovery.md"
             )
         raise VerificationError(VerificationReason.ROOT, message)
     return deploy, digest
@@ -252,7 +256,9 @@ def _approval(
     root = trusted.root
     approval, digest = _signed_approval(blob, root)
     if (approval.seq, digest) != (deploy.approval_seq, deploy.approval_sha256):
-        raise VerificationError(VerificationReason.DIGEST, "approval: not the one that the deploy names")
+        raise VerificationError(
+            VerificationReason.DIGEST, "the approval does not match the one that the deploy refers to"
+        )
     counters.approval.advance(HighWaterMark(approval.seq, digest), "approval")
     _check_age("approval", approval.issued, approval.expires, root.limits.approval_max_age, now)
     return approval, digest
@@ -272,22 +278,24 @@ def _signed_approval(blob: bytes | None, root: Root) -> tuple[Approval, str]:
 
 def _check_age(name: str, issued: int, expires: int, most: int, now: int) -> None:
     if expires <= now:
-        raise VerificationError(VerificationReason.EXPIRED, f"{name}: expired; what runs keeps running")
+        raise VerificationError(
+            VerificationReason.EXPIRED, f"{name}: expired; running services are not affected"
+        )
     if not issued <= expires <= issued + most:
         raise VerificationError(
             VerificationReason.LIFETIME,
-            f"{name}: valid for longer than the {most} seconds that the root allows",
+            f"{name}: valid for longer than the {most} seconds that the trust root allows",
         )
 
 
 def _present(blob: bytes | None, name: str, limit: int) -> bytes:
     if blob is None:
         raise VerificationError(
-            VerificationReason.MISSING, f"{name}: missing, since the fetch was incomplete"
+            VerificationReason.MISSING, f"{name}: missing because the fetch was incomplete"
         )
     if len(blob) > limit:
         raise VerificationError(
-            VerificationReason.MALFORMED, f"{name}: {len(blob)} bytes, and {limit} is the limit"
+            VerificationReason.MALFORMED, f"{name}: {len(blob)} bytes exceed the limit of {limit}"
         )
     return blob
 
@@ -304,16 +312,18 @@ def open_slice(approval: Approval, node: str, shard: bytes | None, slice_: bytes
         )
     shard = _present(shard, "the shard", size_limits.HEAD)
     if canonical.digest(shard) != approval.shards[shard_of(node, count)]:
-        raise VerificationError(VerificationReason.DIGEST, "the shard: not the bytes that were approved")
+        raise VerificationError(VerificationReason.DIGEST, "the shard does not match the approved digest")
     approved = read_shard(shard, size_limits.HEAD).get(node)
     if approved is None:
-        raise VerificationError(VerificationReason.NOT_IN_MESH, f"{node}: the approval does not name it")
+        raise VerificationError(
+            VerificationReason.NOT_IN_MESH, f"{node}: the approval does not include this node"
+        )
     slice_ = _present(slice_, "the slice", size_limits.SLICE)
     if canonical.digest(slice_) != approved:
-        raise VerificationError(VerificationReason.DIGEST, "the slice: not the bytes that were approved")
+        raise VerificationError(VerificationReason.DIGEST, "the slice does not match the approved digest")
     found = read_slice(slice_)
     if found.node != node:
-        raise VerificationError(VerificationReason.NOT_IN_MESH, f"{node}: its slice is another node's")
+        raise VerificationError(VerificationReason.NOT_IN_MESH, f"{node}: the slice belongs to another node")
     return found
 
 
@@ -334,7 +344,7 @@ def open_record(approval: Approval, blob: bytes | None) -> Record:
     would else move ports, identities and providers; and for one of a format that this gitmesh does not
     read."""
     if blob is None or canonical.digest(blob) != approval.record_sha256:
-        raise VerificationError(VerificationReason.DIGEST, "record.json: not the bytes that were approved")
+        raise VerificationError(VerificationReason.DIGEST, "record.json does not match the approved digest")
     try:
         return from_json(canonical.decode(blob, size_limits.RECORD))
     except (canonical.NotCanonicalError, DecodeError) as wrong:
@@ -348,7 +358,7 @@ def _check_own(mine: Slice, node: str, keys: OwnKeys) -> None:
     if (mine.sign, mine.seal) != (keys.sign, keys.seal) or keys.epoch not in (None, mine.epoch):
         raise VerificationError(
             VerificationReason.NOT_MY_KEY,
-            f"{node}: approved with other keys or another epoch than this node's own",
+            f"{node}: the approved keys or epoch do not match this node's",
         )
 
 
@@ -361,16 +371,18 @@ def verify_index(blob: bytes, verified: VerifiedBundle, counters: Counters) -> t
     vault = verified.trusted.root.roles.vault
     index, digest = read_signed(VaultIndex, blob, verified.mesh, [raw_sign(vault.sign)], limit=MACHINE)
     if index.node != verified.slice.node:
-        raise VerificationError(VerificationReason.NOT_IN_MESH, "vault-index: made for another node")
+        raise VerificationError(VerificationReason.NOT_IN_MESH, "vault-index: belongs to another node")
     if index.epoch != vault.epoch:
         raise VerificationError(
-            VerificationReason.EPOCH, f"vault-index: of epoch {index.epoch}, and the root says {vault.epoch}"
+            VerificationReason.EPOCH,
+            f"vault-index: has epoch {index.epoch}, but the trust root specifies {vault.epoch}",
         )
     mark = counters.vault.advance(HighWaterMark(index.seq, digest, index.epoch), "vault-index")
     for secret, entry in index.secrets.items():
         if entry.version < counters.secrets.get(secret, 0):
             raise VerificationError(
-                VerificationReason.ROLLBACK, f"vault-index: an older version of {secret} than was seen before"
+                VerificationReason.ROLLBACK,
+                f"vault-index: lists an older version of {secret} than was seen before",
             )
     versions = {secret: entry.version for secret, entry in index.secrets.items()}
     return index, replace(counters, vault=mark, secrets={**counters.secrets, **versions})
@@ -405,16 +417,17 @@ def verify_answers(
     source = mine.answers_from.get(from_node)
     if source is None:
         raise VerificationError(
-            VerificationReason.NOT_IN_MESH, f"answers of {from_node}: no provider there answers this node"
+            VerificationReason.NOT_IN_MESH,
+            f"answers of {from_node}: this node expects no answers from providers on that node",
         )
     answers, digest = read_signed(Answers, blob, verified.mesh, [raw_sign(source.sign)], limit=MACHINE)
     if answers.node != from_node or answers.for_ != mine.node:
         raise VerificationError(
-            VerificationReason.NOT_IN_MESH, f"answers of {from_node}: by or for another node"
+            VerificationReason.NOT_IN_MESH, f"answers of {from_node}: the sender or recipient is another node"
         )
     if answers.epoch != source.epoch:
         raise VerificationError(
-            VerificationReason.EPOCH, f"answers of {from_node}: of another epoch than was approved"
+            VerificationReason.EPOCH, f"answers of {from_node}: the epoch does not match the approved epoch"
         )
     return answers, counters.answered(from_node, HighWaterMark(answers.seq, digest, answers.epoch))
 
@@ -435,7 +448,7 @@ def accept_answers(
         if wrong:
             refusals.append(
                 VerificationError(
-                    VerificationReason.FIELDS, f"{to}: answered by {spec.by} with {'; '.join(wrong)}"
+                    VerificationReason.FIELDS, f"{to}: the answer from {spec.by} has {'; '.join(wrong)}"
                 )
             )
         else:
@@ -446,12 +459,12 @@ def accept_answers(
 def _wrong_fields(spec: AnswersSpec, fields: Mapping[str, Json]) -> Iterator[str]:
     """What is wrong, without a word of the provider's: a name of its making could be anything."""
     if fields.keys() - spec.fields.keys():
-        yield "a field that its contract does not have"
+        yield "a field that the contract does not define"
     for name, schema in sorted(spec.fields.items()):
         if name not in fields:
             yield f"no {name}"
         elif check_value(schema, fields[name]) is not None:
-            yield f"a {name} that its contract does not allow"
+            yield f"a value for {name} that the contract does not allow"
 
 
 def verify_report(blob: bytes, of: Slice, mesh: str) -> tuple[Report, str]:
@@ -459,5 +472,7 @@ def verify_report(blob: bytes, of: Slice, mesh: str) -> tuple[Report, str]:
     signature, version, mesh, epoch."""
     report, digest = read_signed(Report, blob, mesh, [raw_sign(of.sign)], limit=MACHINE)
     if (report.node, report.epoch) != (of.node, of.epoch):
-        raise VerificationError(VerificationReason.EPOCH, f"report of {of.node}: of another node or epoch")
+        raise VerificationError(
+            VerificationReason.EPOCH, f"report of {of.node}: signed for another node or epoch"
+        )
     return report, digest

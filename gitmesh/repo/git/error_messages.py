@@ -88,7 +88,8 @@ def failure(errors: str, url: str, repo: Path | None, config: Path | None = None
         return _host_key(clean, url)
     if broken := _BROKEN_REF.search(clean):
         return RemoteError(
-            f"{shown}: {broken[1] or 'a ref'} is broken there; a power cut may have left its file empty",
+            f"{shown}: {broken[1] or 'a ref'} is broken on the git server; "
+            "a power cut may have left the ref file empty",
             "find refs -type f -size 0 -delete  # in that repository; then: git fsck",
         )
     own = _own_lines(clean)
@@ -120,7 +121,7 @@ def _host_key(errors: str, url: str) -> RemoteError:
     """Only ssh knows where it keeps the key, and by which name: a node has a file of its own, and a port or
     an alias changes the name."""
     shown = without_credentials(url)
-    message = f"{shown}: the host key is unknown or has changed; compare it with the server's before"
+    message = f"{shown}: the host key is unknown or has changed; verify the server's key before you trust it"
     file, name = _KNOWN_IN.search(errors), _KNOWN_AS.search(errors)
     if file and name:
         return RemoteError(message, shlex.join(["ssh-keygen", "-f", file[1], "-R", name[1]]))
@@ -158,7 +159,9 @@ def lock_file(errors: str) -> str | None:
 def push_failure(done: subprocess.CompletedProcess[str], url: str, repo: Path) -> RepoError:
     """Why a push failed, by its status lines and by what the server said."""
     if lock := lock_file(done.stderr):
-        left = f"a ref stays locked, as after a crash: if nobody is pushing, remove {lock} on the git server"
+        left = (
+            f"a ref is locked, possibly after a crash; if no push is running, remove {lock} on the git server"
+        )
         return RemoteError(f"{without_credentials(url)}: {left}")
     reasons: dict[str, str] = {}
     for line in done.stdout.splitlines():
@@ -167,7 +170,7 @@ def push_failure(done: subprocess.CompletedProcess[str], url: str, repo: Path) -
             refs, _, summary = rest.partition("\t")
             reasons[refs.rpartition(":")[2]] = summary
     if found := _IN_THE_WAY.search(done.stderr):
-        return PushDeclinedError(f"{found[0]}: rename one of the two")
+        return PushDeclinedError(f"{found[0]}; rename one of the two branches")
     stale = {ref: reason for ref, reason in reasons.items() if _is_stale(reason)}
     if reasons and not stale:
         stale = dict(_OVERTAKEN.findall(done.stderr))
@@ -193,7 +196,7 @@ def _is_stale(reason: str) -> bool:
 
 def last_line(errors: str) -> str:
     """The line of git's stderr that says most: the first fatal one, else the last."""
-    return next(iter(_telling(errors)), "git ended without a word")
+    return next(iter(_telling(errors)), "git failed without an error message")
 
 
 def _telling(errors: str) -> list[str]:

@@ -72,4 +72,4 @@ def _asked(repo: Path, how: str, places: Sequence[str]) -> Iterator[tuple[IO[byt
 
 
 def _damaged(repo: Path) -> DamagedRepoError:
-    return DamagedRepoError(f"{repo} has no whole history", f"git --git-dir={repo} fsck --full")
+    return DamagedRepoError(f"{repo} has an incomplete history", f"git --git-dir={repo} fsck --full")

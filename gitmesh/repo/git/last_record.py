@@ -27,7 +27,7 @@ def last_record(repo: Path, branch: str = "deploy", mesh: str | None = None) -> 
     refs = {f"refs/remotes/origin/{branch}": f"origin/{branch}"}
     output = _git(repo, "rev-parse", "--is-bare-repository", "--show-object-format")
     if output is None:
-        return EMPTY, f"empty, since {repo} is no git repository"
+        return EMPTY, f"empty, because {repo} is not a git repository"
     bare, names = output.split()
     if names != b"sha1":
         raise RepoError(f"{repo}: {OTHER_NAMES}", _with_sha1(repo))
@@ -43,7 +43,7 @@ def last_record(repo: Path, branch: str = "deploy", mesh: str | None = None) -> 
                 _files(repo, ref, supplement_paths(record)),
             )
             return record, f"{shown} at {commit[:12]}, as last fetched"
-    return EMPTY, f"empty, since no branch `{branch}` of origin was fetched"
+    return EMPTY, f"empty, because branch `{branch}` has not been fetched from origin"
 
 
 def _lookup(repo: Path, ref: str) -> tuple[str, str] | None:
@@ -54,7 +54,7 @@ def _lookup(repo: Path, ref: str) -> tuple[str, str] | None:
     if commit[1:2] != ["commit"]:
         return None
     if record[1:2] != ["blob"]:
-        raise RepoError(f"{ref} has no record.json, so it is no deploy branch of gitmesh", _fetch(repo))
+        raise RepoError(f"{ref} has no record.json, so it is not a gitmesh deploy branch", _fetch(repo))
     if int(record[2]) > size_limits.RECORD:
         raise RepoError(f"the record on {ref} is larger than {size_limits.RECORD >> 20} MiB")
     return commit[0], record[0]
@@ -66,9 +66,9 @@ def _read(repo: Path, shown: str, blob: str, mesh: str | None) -> Record:
         value = json.loads(content)
         record = from_json(value)
     except (ValueError, RecursionError, DecodeError) as error:
-        raise RepoError(f"the record on {shown} is no record of gitmesh", _fetch(repo)) from error
+        raise RepoError(f"the record on {shown} is not a valid gitmesh record", _fetch(repo)) from error
     if mesh and value["mesh"] != mesh:
-        raise RepoError(f"the record on {shown} is of another mesh than mesh.yaml's `id` says")
+        raise RepoError(f"the record on {shown} belongs to another mesh: it does not match `id` in mesh.yaml")
     return record
 
 
@@ -117,4 +117,6 @@ def _git(repo: Path, *arguments: str, given: bytes = b"") -> bytes | None:
     if b"not a git repository" in done.stderr:
         return None
     refuse_foreign(repo, done.stderr)
-    raise RepoError(f"{repo}: git can't read the last record", f"git -C {shlex.quote(str(repo))} fsck --full")
+    raise RepoError(
+        f"{repo}: git cannot read the latest record", f"git -C {shlex.quote(str(repo))} fsck --full"
+    )

@@ -76,7 +76,7 @@ def write_commit(
             os.sync()
         return commit
     except (pygit2.GitError, ValueError, KeyError, OSError) as error:
-        raise _damaged(repo_path, "can't be written to", error) from error
+        raise _damaged(repo_path, "cannot be written to", error) from error
 
 
 def read_files(repo_path: Path, commit: str, limit: int | None = None) -> dict[str, bytes]:
@@ -92,7 +92,7 @@ def read_files(repo_path: Path, commit: str, limit: int | None = None) -> dict[s
         files[path] = store.read(blob, _BLOB, limit, path)
         total += len(files[path])
         if total > size_limits.COMMIT:
-            raise MalformedCommitError(f"commit {commit} holds more than {size_limits.COMMIT >> 20} MiB")
+            raise MalformedCommitError(f"commit {commit} contains more than {size_limits.COMMIT >> 20} MiB")
     return files
 
 
@@ -151,7 +151,7 @@ def descends(repo_path: Path, commit: str, from_: str) -> bool:
     try:
         return commit == from_ or bool(repo.descendant_of(commit, from_))
     except (pygit2.GitError, KeyError, ValueError) as error:
-        raise _damaged(repo_path, f"has no whole history of {commit}", error) from error
+        raise _damaged(repo_path, f"has an incomplete history of {commit}", error) from error
 
 
 def set_refs(repo_path: Path, refs: Mapping[str, str]) -> None:
@@ -162,7 +162,7 @@ def set_refs(repo_path: Path, refs: Mapping[str, str]) -> None:
         for ref, commit in refs.items():
             repo.references.create(ref, commit, force=True)
     except (pygit2.GitError, KeyError, ValueError, OSError) as error:
-        raise _damaged(repo_path, "can't be written to", error) from error
+        raise _damaged(repo_path, "cannot be written to", error) from error
 
 
 def read_ref(repo_path: Path, ref: str) -> str | None:
@@ -190,7 +190,9 @@ def _open(path: Path) -> Repository:
     except (pygit2.GitError, KeyError, OSError) as error:
         if "not owned by current user" in str(error):
             command = f"git config --global --add safe.directory {shlex.quote(str(path.absolute()))}"
-            raise RepoError(f"{path} belongs to another user, so it is not read", command) from error
+            raise RepoError(
+                f"{path} belongs to another user, so gitmesh refuses to read it", command
+            ) from error
         raise DamagedRepoError(f"{path} is not a git repository, or is damaged") from error
 
 
@@ -237,9 +239,7 @@ class _Store:
         """An object's content; its size is known before it is read, and its hash is verified."""
         found, content = self._loose(oid, limit, place) or self._packed(oid, limit, place)
         if found != kind:
-            raise MalformedCommitError(
-                f"{_shown(place)}: object {oid} is of another type than its place says"
-            )
+            raise MalformedCommitError(f"{_shown(place)}: object {oid} has an unexpected type")
         return content
 
     def _loose(self, oid: str, limit: int, place: str) -> tuple[int, bytes] | None:
@@ -262,7 +262,7 @@ class _Store:
             raise _too_large(place, int(size), limit)
         algorithm = hashlib.sha1 if len(oid) == 40 else hashlib.sha256
         if not inflate.eof or kind not in _KINDS or algorithm(raw).hexdigest() != oid:
-            raise _damaged(self.path, f"has a broken object {oid}", "its content is not what its name says")
+            raise _damaged(self.path, f"has a broken object {oid}", "its content does not match its hash")
         return _KINDS[kind], content
 
     def _packed(self, oid: str, limit: int, place: str) -> tuple[int, bytes]:
@@ -273,7 +273,7 @@ class _Store:
                 raise _too_large(place, size, limit)
             kind, content = self.repo.odb.read(oid)
         except (pygit2.GitError, KeyError, ValueError, OSError) as error:
-            raise _damaged(self.path, f"lacks object {oid}, or it is broken", error) from error
+            raise _damaged(self.path, f"has a missing or broken object {oid}", error) from error
         return int(kind), bytes(content)
 
     def tree_of(self, commit: str) -> str:
@@ -285,7 +285,7 @@ class _Store:
     def _headers(self, commit: str, word: bytes) -> tuple[str, ...]:
         """The ids that a commit's own bytes name for `word`; it has exactly one tree, first."""
         if not _ID.fullmatch(commit.encode()):
-            raise MalformedCommitError(f"{_shown(commit)} is no commit id")
+            raise MalformedCommitError(f"{_shown(commit)} is not a commit id")
         headers, _, _ = self.read(commit, _COMMIT, FOLDER_LIMIT, f"commit {commit}").partition(b"\n\n")
         named = [line.partition(b" ")[::2] for line in headers.split(b"\n")]
         ids = [(key, value) for key, value in named if key in (b"tree", b"parent")]
@@ -308,10 +308,10 @@ class _Store:
             name = encoded.decode("utf-8", "surrogateescape")
             if end < 0 or position > len(raw) or not _MODE.fullmatch(mode) or _is_strange(name):
                 raise MalformedCommitError(
-                    f"{_shown(place)}: its folder is malformed, or has a name that no file may have"
+                    f"{_shown(place)}: the git tree is malformed or contains an invalid file name"
                 )
             if name in children:
-                raise MalformedCommitError(f"{_shown(place)}: its folder has a name twice")
+                raise MalformedCommitError(f"{_shown(place)}: the git tree contains a duplicate name")
             children[name] = (int(mode, 8), raw[end + 1 : position].hex())
         return children
 
@@ -335,7 +335,7 @@ class _Store:
 
 
 def _too_large(place: str, size: int, limit: int) -> MalformedCommitError:
-    return MalformedCommitError(f"{_shown(place)} has {size} bytes, more than {limit}")
+    return MalformedCommitError(f"{_shown(place)} has {size} bytes, but the limit is {limit}")
 
 
 def _is_strange(name: str) -> bool:
@@ -345,9 +345,7 @@ def _is_strange(name: str) -> bool:
 def _expect(entry: tuple[int, str], mode: int, path: str) -> str:
     found, oid = entry
     if found != mode:
-        raise MalformedCommitError(
-            f"{_shown(path)}: what stands there has mode {found:06o} and not {mode:06o}"
-        )
+        raise MalformedCommitError(f"{_shown(path)}: expected mode {mode:06o}, found {found:06o}")
     return oid
 
 

@@ -38,7 +38,7 @@ _TOP_FILES = ("mesh", "catalogue", "catalogue-ratchet", "seats", "rotations", "p
 _YAML_FOLDERS = {"contracts": _NAME, "nodes": _NAME, "spreads": _NAME, "values": _NAME, "handed": _HANDED}
 _YAML_FOLDERS |= dict.fromkeys(("rotations.d", "purges.d", "reveals.d", "choose.d"), _DROP_IN)
 TOP_FOLDERS = (*_YAML_FOLDERS, "modules", "assignments", "trust", "catalogue")
-_NAME_RULE = "a name is a-z, 0-9 and - inside, starts with a letter, and has at most 63 characters"
+_NAME_RULE = "a name must start with a letter and have at most 63 characters (a-z, 0-9 and inner hyphens)"
 
 
 class Shape(Enum):
@@ -46,10 +46,10 @@ class Shape(Enum):
 
     FILE = "a file"
     EXECUTABLE = "an executable file"
-    FOLDER = "a folder"
+    FOLDER = "a directory"
     LINK = "a symbolic link"
     REPOSITORY = "another git repository"
-    OTHER = "no regular file"
+    OTHER = "a special file"
 
 
 class PathMeaning(IntEnum):
@@ -122,7 +122,7 @@ def _at_top(name: str, shape: Shape) -> PathMeaning | PathFault:
     if stem.casefold() in _TOP_FILES and extension.casefold() in ("yaml", "yml"):
         return _document_called(f"{stem.casefold()}.yaml", name, shape)
     if name.casefold() in TOP_FOLDERS and shape is not Shape.FILE:
-        return PathFault(Code.FILE_NAME, f"this folder is called {name.casefold()}", name.casefold())
+        return PathFault(Code.FILE_NAME, f"this directory must be named {name.casefold()}", name.casefold())
     return PathMeaning.IGNORED
 
 
@@ -130,12 +130,12 @@ def _named_folder(name: str, shape: Shape) -> PathMeaning | PathFault:
     """A folder called by a module, a node or a catalogue."""
     if shape in (Shape.FILE, Shape.EXECUTABLE):
         if name.casefold().endswith((".yaml", ".yml")):
-            return PathFault(Code.FILE_KIND, "a YAML file where only folders are read")
+            return PathFault(Code.FILE_KIND, "expected a directory, found a YAML file")
         return PathMeaning.IGNORED
     if name.startswith("."):
         return PathMeaning.IGNORED
     if not _NAME.fullmatch(name):
-        return PathFault(Code.FILE_NAME, f"the folder's name is no name: {_NAME_RULE}", _nearest(name))
+        return PathFault(Code.FILE_NAME, f"invalid directory name: {_NAME_RULE}", _nearest(name))
     return _folder(shape)
 
 
@@ -143,9 +143,9 @@ def _folder(shape: Shape) -> PathMeaning | PathFault:
     if shape is Shape.FOLDER:
         return PathMeaning.FOLDER
     if shape is Shape.REPOSITORY:
-        message = "a submodule where a folder must be; what another repository holds is vendored, not linked"
+        message = "expected a directory, found a submodule; files from other repositories must be vendored"
         return PathFault(Code.FILE_KIND, message)
-    return PathFault(Code.FILE_KIND, f"{shape.value} where a folder must be; links are not followed")
+    return PathFault(Code.FILE_KIND, f"expected a directory, found {shape.value}; links are not followed")
 
 
 def _yaml_file(name: str, shape: Shape, grammar: re.Pattern[str]) -> PathMeaning | PathFault:
@@ -160,22 +160,20 @@ def _yaml_file(name: str, shape: Shape, grammar: re.Pattern[str]) -> PathMeaning
             and not _ASIDE.search(name)
         ):
             # Other programs read every file of such a folder, and nothing else would miss this one.
-            return PathFault(Code.FILE_NAME, "a drop-in is read only as .yaml", f"{name}.yaml")
+            return PathFault(Code.FILE_NAME, "the name of a drop-in file must end in .yaml", f"{name}.yaml")
         if _printable(name):
             return PathMeaning.IGNORED
-        return PathFault(Code.FILE_NAME, "the name has a character that can't be shown")
+        return PathFault(Code.FILE_NAME, "the name contains an unprintable character")
     if not grammar.fullmatch(stem):
         more = (
-            "; a handed value is <name>.yaml or <module>@<node>.<requirement>.yaml"
+            "; a handed secret's file is named <name>.yaml or <module>@<node>.<requirement>.yaml"
             if grammar is _HANDED
             else ""
         )
         better = "" if more else _nearest(stem, ".yaml")
-        return PathFault(Code.FILE_NAME, f"the file's name is no name: {_NAME_RULE}{more}", better)
+        return PathFault(Code.FILE_NAME, f"invalid file name: {_NAME_RULE}{more}", better)
     if dot + extension != ".yaml":
-        return PathFault(
-            Code.FILE_NAME, f"the file ends in .{extension} and is read only as .yaml", f"{stem}.yaml"
-        )
+        return PathFault(Code.FILE_NAME, f"the file name must end in .yaml, not .{extension}", f"{stem}.yaml")
     return _document(shape)
 
 
@@ -187,7 +185,7 @@ def _root_file(name: str, shape: Shape) -> PathMeaning | PathFault:
     if not _ROOT.fullmatch(name.removesuffix(".json")):
         return PathFault(
             Code.FILE_NAME,
-            "a root is called <number>.root.json, the number without leading zeros, or next.root.json",
+            "a trust root must be named <number>.root.json (without leading zeros) or next.root.json",
         )
     return _document(shape)
 
@@ -199,20 +197,22 @@ def _module_file(parts: list[str], shape: Shape) -> PathMeaning | PathFault:
     if len(parts) == 1 and name.casefold() in ("module.yaml", "module.yml"):
         return _document_called("module.yaml", name, shape)
     if not _printable(name) or "\\" in name or name.casefold() in (".", "..", ".git", "git~1") or not name:
-        return PathFault(Code.FILE_NAME, "the name is one that no file beside a module may have")
+        return PathFault(Code.FILE_NAME, "this file name is not allowed in a module directory")
     if len(parts) > SOURCE_DEPTH or (shape is Shape.FOLDER and len(parts) == SOURCE_DEPTH):
-        return PathFault(Code.FILE_NAME, f"files beside a module lie at most {SOURCE_DEPTH - 1} folders deep")
+        return PathFault(
+            Code.FILE_NAME, f"a module's files may be nested at most {SOURCE_DEPTH - 1} directories deep"
+        )
     if shape is Shape.FOLDER:
         return PathMeaning.FOLDER
     if shape in (Shape.FILE, Shape.EXECUTABLE):
         return PathMeaning.SOURCE
-    return PathFault(Code.FILE_KIND, f"{shape.value} where a file must be; links are not followed")
+    return PathFault(Code.FILE_KIND, f"expected a regular file, found {shape.value}; links are not followed")
 
 
 def _document_called(right: str, name: str, shape: Shape) -> PathMeaning | PathFault:
     """A document that has one `right` name, of which `name` is some spelling."""
     if name != right:
-        return PathFault(Code.FILE_NAME, f"this file is called {right}", right)
+        return PathFault(Code.FILE_NAME, f"this file must be named {right}", right)
     return _document(shape)
 
 
@@ -220,8 +220,8 @@ def _document(shape: Shape) -> PathMeaning | PathFault:
     if shape is Shape.FILE:
         return PathMeaning.DOCUMENT
     if shape is Shape.EXECUTABLE:
-        return PathFault(Code.FILE_KIND, "an executable file where a plain one must be", command="chmod a-x")
-    return PathFault(Code.FILE_KIND, f"{shape.value} where a file must be; links are not followed")
+        return PathFault(Code.FILE_KIND, "this file must not be executable", command="chmod a-x")
+    return PathFault(Code.FILE_KIND, f"expected a regular file, found {shape.value}; links are not followed")
 
 
 def _printable(name: str) -> bool:
@@ -258,7 +258,7 @@ def classify_entries(entries: Iterable[TreeEntry]) -> tuple[dict[str, TreeEntry]
         if entry.path in seen and (
             verdict is not PathMeaning.IGNORED or seen[entry.path] is not PathMeaning.IGNORED
         ):
-            verdict = PathFault(Code.FILE_KIND, "the name stands twice in its folder")
+            verdict = PathFault(Code.FILE_KIND, "the name appears twice in its directory")
             accepted.pop(entry.path, None)
         seen[entry.path] = verdict
         if isinstance(verdict, PathMeaning) and entry.size > (limit := LIMITS.get(verdict, entry.size)):
@@ -282,9 +282,9 @@ def ignored_file_warnings(entries: Iterable[TreeEntry]) -> tuple[Refusal, ...]:
         Refusal(
             Code.FILE_NAME,
             each[0],
-            "this file is ignored, since its name does not end in .yaml",
+            "this file is ignored because its name does not end in .yaml",
             At(each[0]),
-            answers=(Fix("if it is to count, rename it", f"mv {each[0]} {each['stem']}.yaml"),),
+            answers=(Fix("rename the file if gitmesh should read it", f"mv {each[0]} {each['stem']}.yaml"),),
         )
         for each in found
         if each is not None and f"{each['stem']}.yaml" not in shapes
@@ -305,9 +305,10 @@ def _collisions(accepted: dict[str, TreeEntry]) -> list[Refusal]:
             if other == part:
                 continue
             fault = PathFault(
-                Code.FILE_NAME, f"differs from {escape_path(other)} only by case; rename one of them"
+                Code.FILE_NAME,
+                f"this name differs from {escape_path(other)} only by case; rename one of them",
             )
-            refusals.append(_refusal(path, fault, (RelatedPlace(At(escape_path(other)), "the other"),)))
+            refusals.append(_refusal(path, fault, (RelatedPlace(At(escape_path(other)), "the other name"),)))
             del accepted[path]
             break
     return refusals
@@ -327,11 +328,11 @@ def _refusal(
         command = f"git mv {shlex.quote(path)} {shlex.quote(right)}" if safe == path else None
         answers = (Fix(f"rename it to {right}", command),)
         if right in taken:  # `git mv` would put a folder into the other one
-            answers = (Fix(f"{right} is there too: take over what it lacks, and remove this one"),)
+            answers = (Fix(f"{right} already exists: merge the two, then remove this one"),)
         elif re.search(r"(?i)[ ._](?:bak|backup|old|orig|copy)\b", path.rpartition("/")[2]):
             answers = (Fix("if it is a spare copy, move it out of the repository"), *answers)
     elif fault.command and safe == path:
-        answers = (Fix("make it a plain file", f"{fault.command} {shlex.quote(path)}"),)
+        answers = (Fix("remove the executable bit", f"{fault.command} {shlex.quote(path)}"),)
     return Refusal(fault.code, safe, fault.message, At(safe), related=related, answers=answers)
 
 

@@ -20,7 +20,7 @@ from msgspec import Struct
 
 OWN_CONFIG = "gitmesh.config"
 """In a repository made by `init_bare`: the only git configuration that stands in for the user's own."""
-OTHER_NAMES = "git names its objects there by SHA-256, which gitmesh does not read"
+OTHER_NAMES = "the repository uses SHA-256 object names, which gitmesh does not support"
 RECEIVER = {"receive.unpackLimit": "1", "gc.cruftPacks": "true", "core.fsync": "committed,reference"}
 """Settings of a git that takes pushes. What machines said before is named by no ref any more, and is packed
 until it is old enough to go: as a file each it would soon keep git from cleaning up. A ref that is not synced
@@ -71,7 +71,7 @@ def refuse_foreign(path: Path, errors: bytes) -> None:
     found = foreign_folder(errors.decode(errors="backslashreplace"))
     if found is not None:
         command = f"git config --global --add safe.directory {shlex.quote(found)}"
-        raise RepoError(f"{path} belongs to another user, so git does not read it", command)
+        raise RepoError(f"{path} belongs to another user, so git refuses to read it", command)
 
 
 class RemoteError(RepoError):
@@ -94,7 +94,7 @@ class PushRaceError(RepoError):
     """A push lost a race: a ref is not where `expect` said. `refs` gives each one's reason."""
 
     def __init__(self, refs: Mapping[str, str]) -> None:
-        super().__init__(f"the remote has moved on: {', '.join(sorted(refs))}")
+        super().__init__(f"another push changed the remote: {', '.join(sorted(refs))}")
         self.refs = dict(refs)
 
 
@@ -197,7 +197,7 @@ def run_detached(
         out, errors = child.communicate(timeout=seconds)
     except subprocess.TimeoutExpired:
         _end(child)
-        return subprocess.CompletedProcess(child.args, 124, "", f"no answer within {seconds:g} seconds")
+        return subprocess.CompletedProcess(child.args, 124, "", f"no response within {seconds:g} seconds")
     except BaseException:
         _end(child)
         raise

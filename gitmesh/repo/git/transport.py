@@ -103,12 +103,12 @@ def init_bare(path: Path) -> None:
         path.mkdir(parents=True, exist_ok=True)
         (path / OWN_CONFIG).touch()
     except OSError as error:
-        message = f"no repository can be made at {path}: {error.strerror}"
+        message = f"cannot create a repository at {path}: {error.strerror}"
         raise local_disk_error(str(error.strerror), path) or RepoError(message) from None
     arguments = ["git", "init", "--quiet", "--bare", "--template=", "--initial-branch=main", "--", str(path)]
     done = subprocess.run(arguments, env=environment() | FORMATS, capture_output=True, text=True, check=False)
     if done.returncode:
-        message = f"no repository can be made at {path}: {last_line(done.stderr)}"
+        message = f"cannot create a repository at {path}: {last_line(done.stderr)}"
         raise local_disk_error(done.stderr, path) or RepoError(message)
 
 
@@ -118,7 +118,7 @@ def rebuild(path: Path) -> None:
     It holds nothing but what was fetched. Raises RepoError for a repository that is not ours.
     """
     if not (path / OWN_CONFIG).is_file():
-        raise RepoError(f"{path} was not made by gitmesh, so it is left as it is", f"git -C {path} fsck")
+        raise RepoError(f"{path} was not created by gitmesh, so it was left unchanged", f"git -C {path} fsck")
     import shutil  # here, since a pull with nothing new imports next to nothing
 
     readable = ["git", "config", "--file", str(path / OWN_CONFIG), "--list"]
@@ -264,7 +264,7 @@ def _refuse_unsafe(refs: Iterable[str]) -> None:
     """Raise RepoError for a name that is no plain ref's, before git sees it."""
     for ref in refs:
         if not _REF.fullmatch(ref) or any(wrong in ref for wrong in ("..", "//", "/.", ".lock/")):
-            raise RepoError(f"{ref!a} is not the name of a ref")
+            raise RepoError(f"{ref!a} is not a valid ref name")
 
 
 def _fetch(
@@ -364,7 +364,7 @@ def _fetched(repo: Path, pairs: Mapping[str, str]) -> dict[str, str]:
         elif target in refs:
             found = {source: refs[target]}
         else:
-            raise DamagedRepoError(f"{repo}: {target} was just fetched and can't be read")
+            raise DamagedRepoError(f"{repo}: cannot read {target} after fetching it")
         commits |= found
     return commits
 
@@ -389,7 +389,9 @@ def _local_refs(repo: Path, patterns: Sequence[str]) -> dict[str, str]:
         check=False,
     )
     if done.returncode:
-        raise DamagedRepoError(f"{repo}: its refs can't be read", f"git --git-dir={repo} fsck --full")
+        raise DamagedRepoError(
+            f"{repo}: cannot read the repository's refs", f"git --git-dir={repo} fsck --full"
+        )
     return {name: commit for name, _, commit in (line.partition(" ") for line in done.stdout.splitlines())}
 
 

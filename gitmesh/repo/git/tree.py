@@ -138,7 +138,7 @@ class _Disk:
         try:
             folder = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:
-            raise RepoError(f"{path} can't be read as a folder: {error.strerror}") from error
+            raise RepoError(f"cannot read the directory {path}: {error.strerror}") from error
         self._folder(folder, "")
         accepted, refusals = classify_entries(self.entries)
         files = {name: self.files[name] for name in sorted(accepted)}
@@ -157,7 +157,7 @@ class _Disk:
         except OSError as error:
             place = prefix + error.filename if isinstance(error.filename, str) else prefix
             raise RepoError(
-                f"{escape_path(place) or 'the folder'} can't be read: {error.strerror}"
+                f"cannot read {escape_path(place) or 'the directory'}: {error.strerror}"
             ) from error
         finally:
             os.close(folder)
@@ -257,7 +257,7 @@ def _resolve(path: Path, revision: str) -> str:
     """The commit that `revision` names; RepoError says why there is none, and what mends that."""
     folder = shlex.quote(str(path))
     if _UNSAFE.search(revision):
-        raise RepoError(f"`{escape_path(revision)}` names no commit", f"git -C {folder} branch --all")
+        raise RepoError(f"`{escape_path(revision)}` is not a valid revision", f"git -C {folder} branch --all")
     done = ask_git(path, "rev-parse", "--verify", "--quiet", "--end-of-options", f"{revision}^{{commit}}")
     if done.returncode == 0:
         return done.stdout.decode().strip()
@@ -347,7 +347,7 @@ def _staged_entry(record: bytes) -> TreeEntry:
     mode, blob, stage = head.decode().split()
     path = name.decode("utf-8", "surrogateescape")
     if stage != "0":
-        raise RepoError(f"{escape_path(path)} is in a merge that is not finished", "git status")
+        raise RepoError(f"{escape_path(path)} has an unresolved merge conflict", "git status")
     return TreeEntry(path, _GIT_SHAPES.get(mode, Shape.OTHER), blob)
 
 
@@ -374,8 +374,10 @@ def _contents(path: Path, blobs: Set[str]) -> dict[str, bytes]:
 
 
 def _flood() -> RepoError:
-    return RepoError(f"the mesh repo holds more than {ENTRY_LIMIT} files or {TOTAL_LIMIT >> 20} MiB")
+    return RepoError(
+        f"the mesh repository exceeds the limit of {ENTRY_LIMIT} files or {TOTAL_LIMIT >> 20} MiB"
+    )
 
 
 def _unreadable(path: Path, what: str) -> RepoError:
-    return RepoError(f"{path}: git can't read {what}", f"git -C {shlex.quote(str(path))} fsck --full")
+    return RepoError(f"{path}: git cannot read {what}", f"git -C {shlex.quote(str(path))} fsck --full")

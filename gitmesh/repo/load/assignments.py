@@ -131,9 +131,9 @@ def _twice(first: Spread, second: Spread, nodes: list[str]) -> Refusal:
         At(second.file),
         related=(RelatedPlace(At(first.file), "the other spread"),),
         answers=(
-            Fix("let their labels have no node in common"),
+            Fix("change the labels so that no node matches both spreads"),
             Fix(
-                f"or add assignments/{nodes[0]}/{module}.yaml, which wins over both",
+                f"or add assignments/{nodes[0]}/{module}.yaml, which overrides both spreads",
                 f"mkdir -p assignments/{nodes[0]} && touch assignments/{nodes[0]}/{module}.yaml",
                 cost=Cost.DISCARDS_TEXT,
             ),
@@ -188,9 +188,9 @@ def _unknown(subject: str, module: Module, name: str, at: At, known: Iterable[st
     return Refusal(
         Code.KEY_UNKNOWN,
         f"{subject}.{name}",
-        f"`{name}` is no {what} of `{module.name}`",
+        f"`{module.name}` has no {what} named `{name}`",
         at,
-        related=(RelatedPlace(module.at, "its requirements stand here"),),
+        related=(RelatedPlace(module.at, "the module's requirements are defined here"),),
         answers=(suggest(name, known, what),),
     )
 
@@ -204,7 +204,7 @@ def _check_pins(assignment: Assignment, module: Module, subject: str) -> Iterato
         requirement = module.requires.get(name)
         if requirement is None:
             pinned = [each.name for each in module.requires.values() if _pin_fault(each) is None]
-            unknown = _unknown(subject, module, name, at, pinned, "requirement that can be pinned")
+            unknown = _unknown(subject, module, name, at, pinned, "pinnable requirement")
             yield _left_over(unknown, _unset(subject, "pin", name))
             continue
         fault = _pin_fault(requirement)
@@ -225,23 +225,25 @@ def _pin_fault(requirement: Requirement) -> tuple[Code, str, *tuple[str, ...]] |
     name = requirement.name
     match requirement.kind:
         case ProviderKind.HOST:
-            message = f"`{name}` is answered by the assignment's own node, and needs no provider"
+            message = f"`{name}` cannot be pinned because the assignment's own node provides it"
             return (
                 Code.PIN_ON_HOST,
                 message,
-                f"where it lies is said by `place: {{{name}: …}}`",
+                f"to choose its location, set `place: {{{name}: …}}`",
             )
         case ProviderKind.MESH:
-            return Code.PIN_ON_HOST, f"`{name}` is answered by the mesh itself"
+            return Code.PIN_ON_HOST, f"`{name}` cannot be pinned because the mesh itself provides it"
         case ProviderKind.OPERATOR:
-            message = f"`{name}` is answered by a person, not by a provider"
-            return Code.PIN_ON_HOST, message, f"say `values: {{{name}: …}}`"
+            message = f"`{name}` cannot be pinned because an operator supplies its value"
+            return Code.PIN_ON_HOST, message, f"set `values: {{{name}: …}}`"
         case ProviderKind.MODULE if requirement.contract == "secret":
-            message = "a secret is always answered by the holder of `mesh-vault`"
+            message = "secrets are always provided by the holder of `mesh-vault`"
             return Code.SECRET_RESERVED, message
         case ProviderKind.MODULE if requirement.seat is not None:
-            message = f"`{name}` names the seat `{requirement.seat}`, whose holder answers it"
-            return Code.PIN_BESIDE_SEAT, message, "or the `seat` of the requirement"
+            message = (
+                f"`{name}` cannot be pinned because the holder of the seat `{requirement.seat}` provides it"
+            )
+            return Code.PIN_BESIDE_SEAT, message, "or remove `seat` from the requirement"
         case ProviderKind.MODULE:
             return None
 
@@ -282,7 +284,7 @@ def _check_values(
         if key not in keys:
             if f"{key.partition('.')[0]}." not in keys:
                 known = [each for each, handed in keys.items() if handed is not None]
-                unknown = _unknown(subject, module, key, at.child(key), known, "value that an operator gives")
+                unknown = _unknown(subject, module, key, at.child(key), known, "operator value")
                 unknown = _left_over(unknown, _unset(subject, "set", key))
                 # Where it is only misspelt, the value is not missing too.
                 yield replace(unknown, root=f"value {subject}.{nearest(key, known) or key}")
@@ -290,9 +292,11 @@ def _check_values(
             yield Refusal(
                 Code.VALUE_TYPE,
                 f"{subject}.{key}",
-                "expected the name of a handed file",
+                "expected the name of a handed secret",
                 at.child(key),
-                answers=(Fix(f"name one of handed/, or leave it out for handed/{subject}.{key}.yaml"),),
+                answers=(
+                    Fix(f"name a secret in handed/, or omit this key to use handed/{subject}.{key}.yaml"),
+                ),
             )
 
 
@@ -325,11 +329,11 @@ def _given_by_each(module: Module, contracts: Mapping[str, Contract], key: str, 
     return Refusal(
         Code.KEY_UNKNOWN,
         f"values/{module.name}.{key}",
-        f"`{key}` is given by each assignment for itself, and not for many",
+        f"`{key}` must be set separately for each assignment",
         at,
         related=(RelatedPlace(requirement.at, "required here"),),
         answers=(
-            value_fix(f"{module.name}@NODE", key, schema, "say it in the assignment"),
+            value_fix(f"{module.name}@NODE", key, schema, "set the value in the assignment"),
             _removing("then remove it here", None),
         ),
     )
@@ -363,18 +367,18 @@ def _differ(layers: ValueLayers, key: str, one: str, other: str) -> bool:
 def _value_twice(
     layers: ValueLayers, module: Module, key: str, one: str, other: str, which: list[Assignment]
 ) -> Refusal:
-    more = f", and so have {len(which) - 1} more" if len(which) > 1 else ""
+    more = f" (as do {len(which) - 1} more)" if len(which) > 1 else ""
     first = which[0]
     schema = module.requires[key].schema if key in module.requires else None
     return Refusal(
         Code.VALUE_TWICE,
         f"{first.id}.{key}",
-        f"`{first.node}` has the labels `{one}` and `{other}`{more}, and they give different values",
+        f"`{first.node}` has the labels `{one}` and `{other}`{more}, which set different values",
         layers.at.child("labels", other, key),
         related=(RelatedPlace(layers.at.child("labels", one, key), "the other value"),),
         answers=(
-            value_fix(first.id, key, schema or {}, "say it for the assignment"),
-            Fix("or let no node have both labels"),
+            value_fix(first.id, key, schema or {}, "set the value in the assignment"),
+            Fix("or make sure that no node has both labels"),
         ),
     )
 
@@ -392,17 +396,19 @@ def _check_places(assignment: Assignment, module: Module, subject: str) -> Itera
             or requirement.contract not in PLACED
         ):
             placed = [each.name for each in module.requires.values() if each.contract in PLACED]
-            unknown = _unknown(subject, module, name, at, placed, "requirement that can be placed")
+            unknown = _unknown(subject, module, name, at, placed, "placeable requirement")
             yield _left_over(unknown, _unset(subject, "place", name))
         elif isinstance(value, str) == (requirement.contract == "port"):
             port = requirement.contract == "port"
             yield Refusal(
                 Code.PLACE_BAD,
                 f"{subject}.{name}",
-                "a port is placed at a number" if port else f"a {requirement.contract} is placed at a path",
+                "the place of a port must be a number"
+                if port
+                else f"the place of this {requirement.contract} requirement must be a path",
                 at,
                 related=(RelatedPlace(requirement.at, "required here"),),
-                answers=(place_fix(assignment, requirement, "place it so"),),
+                answers=(place_fix(assignment, requirement, "set a valid place"),),
             )
 
 
@@ -438,4 +444,4 @@ def _check_has_content(
         for number, name in enumerate(names):
             if name not in able:
                 at = assignment.at.child(word, number)
-                yield _unknown(subject, module, name, at, able, "requirement with data of its own")
+                yield _unknown(subject, module, name, at, able, "stateful requirement")

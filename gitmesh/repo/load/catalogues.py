@@ -57,11 +57,11 @@ def _unpinned(name: str) -> Refusal:
     return Refusal(
         Code.CATALOGUE_UNPINNED,
         f"catalogue {name}",
-        f"{FILE} does not say where catalogue/{name} is from, nor at which commit",
+        f"{FILE} does not specify the source and commit of catalogue/{name}",
         At(FILE),
         answers=(
-            Fix("vendor it", f"gitmesh catalogue vendor {name} REMOTE@COMMIT"),
-            Fix(f"move what is your own to modules/ and contracts/, or remove catalogue/{name}"),
+            Fix("vendor the catalogue", f"gitmesh catalogue vendor {name} REMOTE@COMMIT"),
+            Fix(f"move your own definitions to modules/ and contracts/, or remove catalogue/{name}"),
         ),
     )
 
@@ -70,18 +70,18 @@ def _changed(name: str) -> Refusal:
     return Refusal(
         Code.CATALOGUE_CHANGED,
         f"catalogue {name}",
-        f"catalogue/{name} does not hold what it is pinned to: something there was edited, added or removed",
+        f"catalogue/{name} does not match its pinned digest: files were edited, added or removed",
         At(FILE, (name, "sha256"), value=True),
         answers=(
             Fix(
-                "have back what is pinned; what differs is shown first",
+                "restore the pinned version (the differences are shown first)",
                 f"gitmesh catalogue update {name} --pinned",
             ),
             Fix(
-                "make the change where the catalogue is from, and move the pin",
+                "make the change in the catalogue's source repository, then update the pin",
                 f"gitmesh catalogue update {name}",
             ),
-            Fix("a change of a module for this mesh alone goes into modules/MODULE/module.override.yaml"),
+            Fix("to change a module for this mesh only, use modules/MODULE/module.override.yaml"),
         ),
     )
 
@@ -90,10 +90,10 @@ def _missing(name: str) -> Refusal:
     return Refusal(
         Code.CATALOGUE_MISSING,
         f"catalogue {name}",
-        f"it is pinned, and there is nothing in catalogue/{name}",
+        f"the catalogue is pinned, but catalogue/{name} is missing or empty",
         At(FILE, (name,)),
         answers=(
-            Fix("fetch what is pinned", f"gitmesh catalogue update {name} --pinned"),
+            Fix("fetch the pinned version", f"gitmesh catalogue update {name} --pinned"),
             Fix("or remove the pin", f"gitmesh catalogue remove {name}"),
         ),
     )
@@ -132,7 +132,7 @@ def check_seats(seats: Seats, contracts: Mapping[str, Contract], broken: Set[str
             yield Refusal(
                 Code.CONTRACT_UNKNOWN,
                 f"seat {name}",
-                f"it delivers `{contract}`, and there is no such contract",
+                f"the seat delivers the unknown contract `{contract}`",
                 seats.places[name],
                 answers=(suggest(contract, contracts, "contract"),),
             )
@@ -147,8 +147,8 @@ def _twice(name: str, contract: str, at: At, first: At | None) -> Refusal:
     return Refusal(
         Code.DEFINED_TWICE,
         f"seat {name}",
-        f"it delivers `{contract}` here, and something else to the rest of the mesh",
+        f"the seat delivers `{contract}` here, but is defined differently elsewhere in the mesh",
         at,
-        related=() if first is None else (RelatedPlace(first, "the other one"),),
-        answers=(drop_fix("a seat has one meaning: remove it here, or call it something else"),),
+        related=() if first is None else (RelatedPlace(first, "the other definition"),),
+        answers=(drop_fix("remove or rename this seat"),),
     )

@@ -225,13 +225,13 @@ class _CommitLoader:
         if "mesh.yaml" not in self.files:
             if "mesh.yaml" in self.broken:
                 return {}
-            message = "a mesh repo has a file mesh.yaml at its top, and this one has none"
+            message = "mesh.yaml is missing from the top level of the mesh repository"
             self.refuse(
                 Code.FILE_MISSING,
                 "mesh.yaml",
                 message,
                 At("mesh.yaml"),
-                "begin with gitmesh's mesh-repo-template",
+                "start from gitmesh's mesh-repo-template",
             )
             return {}
         value, fits = self.read("mesh", "mesh.yaml")
@@ -262,11 +262,11 @@ class _CommitLoader:
         """The one file of a contract or module, the mesh's own where it has one; a second is refused (A6)."""
         files = sorted(files, key=lambda each: each.startswith("catalogue/"))
         is_own = not files[0].startswith("catalogue/")
-        remove = "remove one of the two; what is vendored, in the repository it comes from"
+        remove = "remove one definition (a vendored one must be removed in its source repository)"
         answers = [Fix(remove, f"rm {files[0]}" if is_own else None)]
         if is_own and kind == "module":
             rename = f"mv {files[0]} modules/{name}/module.override.yaml"
-            answers.append(Fix("or, where it is to change the vendored one, make it an override", rename))
+            answers.append(Fix("or turn your definition into an override of the vendored module", rename))
         for other in files[1:]:
             self.broken.add(f"{kind}s/{name}")
             self.refuse(
@@ -275,7 +275,7 @@ class _CommitLoader:
                 f"there are two definitions of the {kind} `{name}`",
                 At(other),
                 *answers,
-                related=(RelatedPlace(At(files[0]), "the other one"),),
+                related=(RelatedPlace(At(files[0]), "the other definition"),),
             )
         return files[0]
 
@@ -284,14 +284,12 @@ class _CommitLoader:
         own_name = value[kind]
         if own_name == name:
             return True
-        answers = [Fix(f"say `{kind}: {name}`, or move the file", edits=(Respell(own_name, name),))]
+        answers = [Fix(f"set `{kind}: {name}`, or move the file", edits=(Respell(own_name, name),))]
         if kind == "module" and own_name not in self.paths.modules:
             # Who names the old one is told here what to do, and nowhere else.
             self.broken.add(f"modules/{own_name}")
-            answers.insert(
-                0, Fix("it is called otherwise now, everywhere", f"gitmesh move {own_name} {name}")
-            )
-        message = f"it calls itself `{own_name}`, and its place calls it `{name}`"
+            answers.insert(0, Fix("rename the module everywhere", f"gitmesh move {own_name} {name}"))
+        message = f"the file defines `{own_name}`, but its path requires the name `{name}`"
         self.refuse(Code.SCHEMA, file, message, At(file, (kind,), value=True), *answers)
         return False
 
@@ -338,8 +336,8 @@ class _CommitLoader:
         refused = refused or document.check("module", override, result)
         self.refusals += refused
         for keys in () if refused else ineffective_removals(value, patch):
-            message = f"it removes `{keys[-1]}`, which {file} does not have there"
-            answer = drop_fix("name it as the catalogue does, or remove this line")
+            message = f"the override removes `{keys[-1]}`, which {file} does not define at this position"
+            answer = drop_fix("use the same key as the catalogue, or remove this line")
             self.refuse(Code.KEY_UNKNOWN, override, message, At(override, keys), answer)
         self.dropped_in |= {At(file, keys): At(override, keys) for keys in replaced_keys(value, patch)}
         return result, not refused
@@ -428,19 +426,28 @@ class _CommitLoader:
     ) -> None:
         kind, known = ("node", tuple(nodes)) if code is Code.NODE_UNKNOWN else ("module", tuple(modules))
         place = f"nodes/{name}.yaml" if code is Code.NODE_UNKNOWN else f"modules/{name}/module.yaml"
-        more = f"; {count - 1} more assignments name it" if count > 1 else ""
+        more = f"; {count - 1} more assignments refer to it" if count > 1 else ""
         message = f"there is no {kind} `{name}`{more}"
         answers = [suggest(name, known, kind), Fix(f"or add {place}")]
         if at.file.startswith("assignments/") and (near := nearest(name, known)):
             answers[0] = Fix(answers[0].text, self._renaming(at.file, kind, near), is_spelling_guess=True)
         became = next((each.name for each in nodes.values() if each.was == name), None)
         if code is Code.MODULE_UNKNOWN:
-            answers.append(Fix("or it is called otherwise now", f"gitmesh move {name} NAME"))
+            answers.append(
+                Fix("or, if the module was renamed, update the references to it", f"gitmesh move {name} NAME")
+            )
         elif became is not None:
-            answers.insert(0, Fix(f"it is called `{became}` now", f"gitmesh node rename {name} {became}"))
+            answers.insert(
+                0, Fix(f"finish renaming the node to `{became}`", f"gitmesh node rename {name} {became}")
+            )
         elif new := nodes.keys() - {node for _, node, _ in self.paths.assignments}:
             new_name = min(new) if len(new) == 1 else "NAME"
-            answers.append(Fix("or its file was renamed", f"gitmesh node rename {name} {new_name}"))
+            answers.append(
+                Fix(
+                    "or, if the node's file was renamed, finish the rename",
+                    f"gitmesh node rename {name} {new_name}",
+                )
+            )
         missing = () if became else (place.replace("/module.yaml", "/*"),)
         self.refusals.append(Refusal(code, subject, message, at, answers=tuple(answers), missing=missing))
 

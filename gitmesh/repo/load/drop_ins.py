@@ -66,10 +66,10 @@ def effective_entries(found: Iterable[DropInEntry]) -> tuple[dict[Keys, DropInEn
                 Refusal(
                     Code.DEFINED_TWICE,
                     each.keys[-1],
-                    f"{first.at.file} says something else of it",
+                    f"{first.at.file} sets a different value for this entry",
                     each.at,
-                    related=(RelatedPlace(first.at, "the other one"),),
-                    answers=(drop_fix("remove one of the two"),),
+                    related=(RelatedPlace(first.at, "the other definition"),),
+                    answers=(drop_fix("remove one of the two entries"),),
                 )
             )
     return counts, refusals

@@ -50,11 +50,11 @@ def _twice(module: str, at: At, first: At) -> Refusal:
     return Refusal(
         Code.DEFINED_TWICE,
         f"module {module}",
-        f"`http` requires a port that is called `{PORT}`, and the module has that name already",
+        f"the `http` shorthand defines a port named `{PORT}`, but the module already uses that name",
         at,
         related=(RelatedPlace(first, "here"),),
         answers=(
-            Fix("remove one of the two"),
+            Fix("remove one of the two definitions"),
             Fix("for a second port, require `api: {host: port, listens: 9000}` and `publish` it"),
         ),
     )
@@ -64,15 +64,15 @@ def _no_route(module: str, at: At, other: At) -> Refusal:
     return Refusal(
         Code.DEFINED_TWICE,
         f"module {module}",
-        f"`http` requires a route that is called `{ROUTE}`, and the module calls something else so",
+        f"the `http` shorthand defines a route named `{ROUTE}`, but another requirement has that name",
         at,
         related=(RelatedPlace(other, "here"),),
-        answers=(Fix("give that requirement another name"),),
+        answers=(Fix("rename that requirement"),),
     )
 
 
 def _no_page(at: At, number: int, protocol: str) -> Refusal:
     """Docker writes a port so. Taken for a page, it would fail every health check."""
-    message = f"`/{protocol}` is a protocol, and `http` takes the page of a health check after its port"
+    message = f"`http` expects a health check path after the port, but `/{protocol}` is a protocol"
     answer = Fix(f"write `http: {number}`", edits=(Put(at, number),))
     return Refusal(Code.SCHEMA, at.file, message, at, answers=(answer,))

@@ -86,12 +86,12 @@ def check_mesh_file(settings: Mapping[str, Json]) -> Iterator[Refusal]:
     yield from _check_remotes(settings)
     zone, domain = settings.get("timezone", "UTC"), settings.get("domain")
     if zone not in time_zones():
-        yield _value("timezone", f"`{zone}` is no time zone", near_zone(zone))
+        yield _value("timezone", f"unknown time zone `{zone}`", near_zone(zone))
     if domain is not None and not FORMATS["hostname"][1](domain):
         message = (
-            STRAY if has_invalid_character(domain) else "expected a domain without scheme, port and path"
+            STRAY if has_invalid_character(domain) else "expected a domain without a scheme, port or path"
         )
-        yield _value("domain", message, "such as `example.org`")
+        yield _value("domain", message, "use a domain such as `example.org`")
 
 
 def check_mesh_references(settings: Mapping[str, Json], beside: CommitContents) -> Iterator[Refusal]:
@@ -118,7 +118,7 @@ def near_zone(zone: str) -> Fix:
     same = [each for each in known if each.rpartition("/")[2].lower() == city]
     near = same[0] if same else nearest(zone, known)
     if near is None:
-        return Fix("a time zone is called `Europe/Berlin` or `UTC`")
+        return Fix("use a time zone such as `Europe/Berlin` or `UTC`")
     return Fix(f"did you mean `{near}`?", edits=(Respell(zone, near),))
 
 
@@ -136,9 +136,9 @@ def _check_seats(settings: Mapping[str, Json]) -> Iterator[Refusal]:
     for name in settings.get("seats", {}):
         if name in SHIPPED_SEATS:
             yield _wrong(
-                f"`{name}` is a seat of every mesh; what it delivers is fixed",
+                f"`{name}` is a built-in seat and cannot be redefined",
                 At(FILE, ("seats", name)),
-                "remove it, or give yours another name",
+                "remove or rename your seat",
             )
 
 
@@ -152,18 +152,16 @@ def check_remote(remote: str, at: At) -> Iterator[Refusal]:
     """Refuse what is no remote that git may fetch from, and a password in one."""
     if _PASSWORD.match(remote):
         yield _wrong(
-            "a password stands in the URL, and every node and every clone reads this file",
+            "the URL contains a password, which every node and every clone can read",
             at,
-            fill_fix(
-                "write the URL without it, and change the password: it is no secret any more", _A_REMOTE
-            ),
-            "a node's access to git is its own: an ssh key, or a file of git credentials",
+            fill_fix("remove the password from the URL, and change it because it is exposed", _A_REMOTE),
+            "give each node its own SSH key or git credentials file",
             code=Code.SECRET_EXPOSED,
             subject=at.file,
         )
     elif not _REMOTE.fullmatch(remote):
-        message = "expected a git remote by ssh, https or an absolute path"
-        yield _wrong(message, at, fill_fix(f"such as `{_EXAMPLE}`", _A_REMOTE), subject=at.file)
+        message = "expected a git remote: an SSH URL, an HTTPS URL or an absolute path"
+        yield _wrong(message, at, fill_fix(f"use a remote such as `{_EXAMPLE}`", _A_REMOTE), subject=at.file)
 
 
 def _check_seat_contracts(settings: Mapping[str, Json], beside: CommitContents) -> Iterator[Refusal]:
@@ -171,7 +169,7 @@ def _check_seat_contracts(settings: Mapping[str, Json], beside: CommitContents) 
         unknown = contract is not None and contract not in beside.contracts
         if unknown and f"contracts/{contract}" not in beside.broken:
             yield _wrong(
-                f"the seat `{name}` delivers `{contract}`, and there is no such contract",
+                f"the seat `{name}` delivers the unknown contract `{contract}`",
                 At(FILE, ("seats", name)),
                 suggest(contract, beside.contracts, "contract"),
                 code=Code.CONTRACT_UNKNOWN,
@@ -187,7 +185,7 @@ def _check_choice(contract: str, provider: str, beside: CommitContents) -> Itera
             yield _wrong(message, at, answer, code=Code.CONTRACT_UNKNOWN)
         return
     if contract == "secret":
-        message = "a secret is always answered by the holder of `mesh-vault`"
+        message = "secrets are always provided by the holder of `mesh-vault`"
         yield _wrong(message, at, drop_fix("remove the line"), code=Code.SECRET_RESERVED)
         return
     module = beside.modules.get(module_of(provider))
@@ -198,7 +196,7 @@ def _check_choice(contract: str, provider: str, beside: CommitContents) -> Itera
         for each in beside.assignments.values()
         if each.module in beside.modules and contract in beside.modules[each.module].provides
     ]
-    message = f"`{provider}` is chosen, and is no assignment that provides `{contract}`"
+    message = f"the chosen provider `{provider}` is not an assignment that provides `{contract}`"
     wrong = _wrong(message, at, suggest(provider, able, f"provider of `{contract}`"), code=Code.PIN_BAD)
     # Where it was unassigned under its consumers, that is the mistake.
     yield wrong if provider in beside.assignments else replace(wrong, root=f"assignment {provider}")
@@ -211,12 +209,12 @@ def _check_registries(settings: Mapping[str, Json], beside: CommitContents) -> I
             yield Refusal(
                 Code.HANDED_MISSING,
                 f"registry {host}",
-                "an operator hands this secret over, and nobody has",
+                "an operator has not supplied this secret yet",
                 At(FILE, ("registries", host, "credential"), value=True),
-                f"no handed/{name}.yaml",
+                f"handed/{name}.yaml is missing",
                 answers=(
-                    handed_value_fix(name, "hand it to the mesh's vault"),
-                    *([suggest(name, beside.handed, "handed value")] if beside.handed else ()),
+                    handed_value_fix(name, "supply the secret to the vault"),
+                    *([suggest(name, beside.handed, "handed secret")] if beside.handed else ()),
                 ),
             )
 
@@ -228,8 +226,10 @@ def _check_rollout(settings: Mapping[str, Json], beside: CommitContents) -> Iter
     if rollout is None or rollout.first in labels or silent:
         return
     yield _wrong(
-        f"no node has the label `{rollout.first}`, so that a change would reach nobody first",
+        f"no node has the label `{rollout.first}`, so a rollout has no node to start with",
         At(FILE, ("rollout", "first"), value=True),
-        suggest(rollout.first, labels, "label") if labels else "give `labels` to the nodes that come first",
+        suggest(rollout.first, labels, "label")
+        if labels
+        else "set `labels` on the nodes that should receive changes first",
         code=Code.KEY_UNKNOWN,
     )

@@ -129,16 +129,16 @@ class _ModuleParser:
     def _bad_form(self, bad: ReferenceSyntaxError, at: At) -> None:
         if bad.retired:
             head = bad.found.removeprefix("${").partition(":")[0].rstrip("}")
-            message = f"`${{{head}:…}}` is a form that is no more"
+            message = f"the `${{{head}:…}}` syntax is no longer supported"
             self.refuse(
                 Code.RETIRED_FORM, message, at, retired_fix(bad.found, self.value.get("requires", ()))
             )
             return
         self.refuse(
             Code.REFERENCE_FORM,
-            "a `${` that is not the one form, `${requirement:field}`",
+            "invalid reference: expected `${requirement:field}`",
             at,
-            "name a requirement and a field of its contract; where `${` itself is meant, write `$${`",
+            "name a requirement and a field of its contract, or write `$${` for a literal `${`",
         )
 
     def tree(self, value: Json, at: At) -> Tree:
@@ -169,9 +169,9 @@ class _ModuleParser:
         if any(isinstance(each, Ref) for each in text):
             self.refuse(
                 Code.REFERENCE_FORM,
-                "no answer can be read here",
+                "references are not allowed here",
                 at,
-                "write it out; where `${` itself is meant, write `$${`",
+                "use a literal value, or write `$${` for a literal `${`",
             )
         return with_placeholders(text, "")
 
@@ -242,7 +242,7 @@ class _ModuleParser:
         if other not in own or other in (*path, name):
             message = f"the module has no container `{other}`"
             if other in own:
-                message = f"it is like itself: {' -> '.join((*path, name, other))}"
+                message = f"`like` forms a cycle: {' -> '.join((*path, name, other))}"
             if not path:
                 known = [each for each in own if each not in (name, other)]
                 answer = suggest(other, known, "other container")
@@ -348,9 +348,9 @@ class _ModuleParser:
         folder = self.at.file.rpartition("/")[0]
         self.refuse(
             Code.FILE_MISSING,
-            f"there is no {folder}/{name}",
+            f"{folder}/{name} does not exist",
             at.of_value(),
-            suggest(name, self.beside, "file beside the module"),
+            suggest(name, self.beside, "module file"),
         )
         self.refusals[-1] = replace(self.refusals[-1], missing=(f"{folder}/{name}",))
 
@@ -361,12 +361,19 @@ class _ModuleParser:
         where = next((each for each in ("in", "host") if each in entry), "like")
         container = None if where == "host" else entry.get(where)
         if "image" in entry and not containers:
-            message = "a job's image is fetched with the module's containers, and it has none"
+            message = (
+                "a job's image is pulled with the module's containers, but this module has no containers"
+            )
             self.refuse(
-                Code.CONTAINER_UNKNOWN, message, at.child("image"), Fix("put it into a module with one")
+                Code.CONTAINER_UNKNOWN,
+                message,
+                at.child("image"),
+                Fix("move the job to a module that has a container"),
             )
         if (zone := zone_of(entry["at"])) and zone not in time_zones():
-            self.refuse(Code.SCHEMA, f"`{zone}` is no time zone", at.child("at").of_value(), near_zone(zone))
+            self.refuse(
+                Code.SCHEMA, f"unknown time zone `{zone}`", at.child("at").of_value(), near_zone(zone)
+            )
         spec = self._container(name, entry, at)
         other = containers.get(container or "")
         if other is not None and where == "like":

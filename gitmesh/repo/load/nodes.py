@@ -61,30 +61,30 @@ def check_node(name: str, file: str, settings: Mapping[str, Json]) -> Iterator[R
             message = (
                 STRAY if has_invalid_character(settings[key]) else "expected an IP address or a host name"
             )
-            yield _wrong(name, message, At(file, (key,), value=True), "such as 10.7.0.11")
+            yield _wrong(name, message, At(file, (key,), value=True), "use an address such as 10.7.0.11")
     if _is_no_address(address := settings.get("address", "")):
-        message = f"no machine has the address {address}, and no port could be published at it"
-        yield _wrong(name, message, At(file, ("address",), value=True), "such as 10.7.0.11")
+        message = f"{address} is not a usable host address, so ports cannot be published on it"
+        yield _wrong(name, message, At(file, ("address",), value=True), "use an address such as 10.7.0.11")
     elif "wireguard" in settings and network_of(address) is None:
-        message = "on WireGuard a node has a private address of IPv4"
-        yield _wrong(name, message, At(file, ("address",), value=True), "such as 10.213.0.1")
+        message = "a node that uses WireGuard needs a private IPv4 address"
+        yield _wrong(name, message, At(file, ("address",), value=True), "use an address such as 10.213.0.1")
     if (endpoint := settings.get("wireguard", {}).get("endpoint")) and not is_endpoint(endpoint):
         at = At(file, ("wireguard", "endpoint"), value=True)
-        yield _wrong(name, "expected a host and a UDP port", at, "such as 198.51.100.4:51830")
+        yield _wrong(name, "expected a host and a UDP port", at, "use an endpoint such as 198.51.100.4:51830")
     if {"..", "."} & set(settings.get("root", "/").split("/")):
         message = "expected an absolute path without `.` and `..`"
-        yield _wrong(name, message, At(file, ("root",)), "such as /var/lib/mesh")
+        yield _wrong(name, message, At(file, ("root",)), "use a path such as /var/lib/mesh")
     state = settings.get("state")
     if isinstance(state, Mapping):
         try:
             parse_time(state["paused"]["until"])
         except ValueError:
             at = At(file, ("state", "paused", "until"), value=True)
-            yield _wrong(name, "no day that the calendar has", at, "such as '2027-01-31'")
+            yield _wrong(name, "this date does not exist", at, "use a date such as '2027-01-31'")
     ports = settings.get("ports")
     if ports is not None and ports["from"] > ports["to"]:
-        message = "the range of ports ends before it begins"
-        yield _wrong(name, message, At(file, ("ports",)), "such as {from: 31000, to: 31999}")
+        message = "the port range ends before it begins"
+        yield _wrong(name, message, At(file, ("ports",)), "use a range such as {from: 31000, to: 31999}")
 
 
 def _is_no_address(text: str) -> bool:
@@ -103,7 +103,7 @@ def check_addresses_differ(nodes: Iterable[Node]) -> Iterator[Refusal]:
             yield Refusal(
                 Code.ADDRESS_HELD,
                 f"node {node.name}",
-                f"`{first.name}` has this address already",
+                f"`{first.name}` already has this address",
                 node.at.child("address"),
                 related=(RelatedPlace(first.at.child("address"), "the other node"),),
                 answers=(address_fix(node, "give each node its own address in the private network"),),
@@ -115,8 +115,12 @@ def check_one_network(nodes: Iterable[Node]) -> Iterator[Refusal]:
     on_it = [each for each in nodes if each.wireguard and network_of(each.address)]
     for node in on_it[1:]:
         if (network := network_of(on_it[0].address)) != network_of(node.address):
-            message = f"nodes on WireGuard share one /{PREFIX}, and `{on_it[0].name}` is in {network}"
-            yield _wrong(node.name, message, node.at.child("address").of_value(), f"take one in {network}")
+            message = (
+                f"WireGuard nodes must share one /{PREFIX} network, and `{on_it[0].name}` is in {network}"
+            )
+            yield _wrong(
+                node.name, message, node.at.child("address").of_value(), f"use an address in {network}"
+            )
 
 
 def check_keys_differ(nodes: Iterable[Node]) -> Iterator[Refusal]:
@@ -129,17 +133,17 @@ def check_keys_differ(nodes: Iterable[Node]) -> Iterator[Refusal]:
         owners |= {key: node for key in keys.values() if key not in owners}
         if shared:
             name, first = shared[0]
-            what = "its keys are" if len(shared) > 1 else f"its `{name}` key is"
+            what = "this node's keys are" if len(shared) > 1 else f"this node's `{name}` key is"
             yield Refusal(
                 Code.KEY_HELD,
                 f"node {node.name}",
-                f"{what} `{first.name}`'s already",
+                f"{what} already used by `{first.name}`",
                 node.at.child("keys", name),
                 related=(RelatedPlace(first.at.child("keys", name), "the other node"),),
                 answers=(
                     Fix(
-                        "enrol the machine with keys of its own; "
-                        f"where it is a clone of {first.name}, run `sudo gitmesh leave` on the clone first"
+                        f"enrol the machine with its own keys; if it is a clone of {first.name}, "
+                        "run `sudo gitmesh leave` on the clone first"
                     ),
                 ),
             )
@@ -151,17 +155,24 @@ def check_earlier_names(nodes: Mapping[str, Node]) -> Iterator[Refusal]:
     for node in nodes.values():
         other = None if node.was is None else nodes.get(node.was) or became.setdefault(node.was, node)
         if other is not None and other is not node:
-            why = "there is such a node" if node.was in nodes else f"it became `{other.name}`"
+            why = (
+                "a node with the old name exists"
+                if node.was in nodes
+                else f"it was already renamed to `{other.name}`"
+            )
             yield Refusal(
                 Code.RENAME_REFUSED,
                 f"node {node.name}",
-                f"`{node.was}` can't have become `{node.name}`: {why}",
+                f"`{node.was}` cannot be renamed to `{node.name}`: {why}",
                 node.at.child("was").of_value(),
                 related=(RelatedPlace(other.at, "the other node"),),
                 answers=(
-                    Fix(f"if the rename is not deployed yet, deploy it first, with no other `{node.was}`"),
                     Fix(
-                        "else take this line out; before that deploy, its services would stop and wait",
+                        f"if the rename is not deployed yet, deploy it before you reuse the name `{node.was}`"
+                    ),
+                    Fix(
+                        "otherwise remove this line (removing it before that deploy would stop the "
+                        "node's services)",
                         edits=(Drop(),),
                         cost=Cost.STOPS_SERVICE,
                     ),

@@ -52,7 +52,7 @@ def empty_keys(at: At, blob: bytes, patch: Json) -> Iterator[Refusal]:
         here = at.child(key)
         if each is None and not _says_null(blob, here):
             message = f"`{key}` is empty, which would remove it from the module"
-            answers = Fix("remove this line"), Fix(f"if that is meant, write `{key}: null`")
+            answers = Fix("remove this line"), Fix(f"to remove the key from the module, write `{key}: null`")
             yield Refusal(Code.SCHEMA, at.file, message, here, answers=answers)
         yield from empty_keys(here, blob, each)
 
@@ -68,5 +68,5 @@ def misnamed_overrides(folder: str, names: Collection[str]) -> Iterator[Refusal]
     for name in () if OVERRIDE in names else filter(_MEANT.fullmatch, names):
         path = f"{folder}/{name}"
         answer = Fix("rename it", f"mv {path} {folder}/{OVERRIDE}")
-        message = f"an override is read only as {OVERRIDE}"
+        message = f"an override file must be named {OVERRIDE}"
         yield Refusal(Code.FILE_NAME, path, message, At(path), answers=(answer,))

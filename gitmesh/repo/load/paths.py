@@ -66,10 +66,10 @@ def _same_name(path: str, first: str) -> Refusal:
     return Refusal(
         Code.ASSIGNMENT_TWICE if path.lower().startswith("assignments/") else Code.FILE_NAME,
         path,
-        "its name differs from another one's in case or spelling only, and they count as one",
+        "this file conflicts with another whose name differs only in case or spelling",
         At(path),
-        related=(RelatedPlace(At(first), "the other one"),),
-        answers=(Fix("remove one of the two"),),
+        related=(RelatedPlace(At(first), "the other file"),),
+        answers=(Fix("remove one of the two files"),),
     )
 
 
@@ -77,7 +77,7 @@ def _bad_name(path: str) -> Refusal:
     return Refusal(
         Code.FILE_NAME,
         path,
-        "a name is a-z, 0-9 and - inside, starts with a letter, and has at most 63 characters",
+        "a name must start with a letter and have at most 63 characters (a-z, 0-9 and inner hyphens)",
         At(path),
         answers=(Fix("rename it"),),
     )

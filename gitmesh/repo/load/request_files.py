@@ -29,14 +29,14 @@ def read_handed(paths: Mapping[str, str], files: Mapping[str, bytes]) -> tuple[d
 
 
 def _handed_faults(name: str, file: str, value: Json) -> Iterator[Refusal]:
-    anew = handed_value_fix(name, "hand the value over anew")
+    anew = handed_value_fix(name, "supply the secret again")
     if not isinstance(value, dict) or set(value) != {"id", "value", "sops"}:
-        message = "a handed file has `id`, `value` and what sops adds, and nothing else"
+        message = "a handed secret's file must have exactly the keys `id`, `value` and `sops`"
         yield Refusal(Code.SCHEMA, file, message, At(file), answers=(anew,))
     elif fault := fault_of(value, exact=False) or first_non_string(value):
         at = At(file, fault.path)
         if fault.clear:
-            gone = "what stood in the clear is no secret any more: hand over a new value"
+            gone = "supply a new value, because the unencrypted one is exposed"
             message = f"`{'.'.join(map(str, fault.path))}` is not encrypted"
             yield Refusal(Code.SECRET_EXPOSED, file, message, at, answers=(handed_value_fix(name, gone),))
         else:
@@ -90,7 +90,9 @@ def _unknown_secret(
         same = (id_ for id_ in assignments if id_.startswith(f"{module_of(which)}@"))
         near = nearest(which, assignments, _MISSPELT) or next(same, None)
         meant = [Fix(f"or did you mean `{near}`?", edits=(Respell(which, near),))] if near else []
-        yield Refusal(Code.KEY_UNKNOWN, key, f"`{which}` is no assignment", at, answers=(_LEFT_OVER, *meant))
+        yield Refusal(
+            Code.KEY_UNKNOWN, key, f"there is no assignment `{which}`", at, answers=(_LEFT_OVER, *meant)
+        )
     elif module is not None and requirement not in module.requires:
         message = f"`{module.name}` has no requirement `{requirement}`"
         answer = suggest(requirement, module.requires, "requirement")

@@ -20,9 +20,9 @@ def explain_retired_keys(wrong: Iterable[Refusal], value: Json) -> list[Refusal]
 def _named(refusal: Refusal, value: Json) -> Refusal:
     keys = refusal.at.keys
     if keys == ("settings",):
-        message, answer = "`settings:` is a form that is no more", RETIRED["settings"]
+        message, answer = "`settings:` is no longer supported", RETIRED["settings"]
     elif "mounts" in keys[:-1] and refusal.at.value and _is_path(value_at(value, keys)):
-        message, answer = "a mount's host side is a requirement, and here a path is written out", HOST_PATH
+        message, answer = "the source of a mount must be a requirement, not a host path", HOST_PATH
     else:
         return refusal
     return replace(refusal, code=Code.RETIRED_FORM, message=message, answers=(Fix(answer),))

@@ -21,7 +21,7 @@ def check_sops_rules(files: Mapping[str, bytes], cache: Cache) -> list[Refusal]:
         return []
     root = newest(files)
     if root is None:
-        return [_refusal("there is no root yet whose keys it could name")]
+        return [_refusal("this file must list the trust root's keys, but the mesh has no trust root yet")]
     key = b"\n".join([files[_FILE], root])
     if cache.find(_KIND, key)[0]:
         return []
@@ -36,7 +36,7 @@ def check_sops_rules(files: Mapping[str, bytes], cache: Cache) -> list[Refusal]:
         return []  # the root itself is refused
     value, refused = document.read(_FILE, files[_FILE])
     if refused or value != expected:
-        return [_refusal("it is not what the newest root says: other keys, or other rules")]
+        return [_refusal("the keys or rules in this file do not match the latest trust root")]
     cache.add(_KIND, key, None)
     return []
 
@@ -61,10 +61,16 @@ def check_reveal_keys(
         return  # the root itself is refused
     wrong = [secret for secret, text in reveals.items() if " ".join(str(text).split()[:2]) not in able]
     for secret in wrong:
-        text = "this key is no recovery key of the mesh's root, and no approver's that can be encrypted to"
+        text = (
+            "this key is neither a recovery key in the trust root nor an approver's key that "
+            "supports encryption"
+        )
         answers = (
-            *(Fix("name one of the root's", f"gitmesh reveal {secret} --to '{each}'") for each in able),
-            Fix("show it to nobody", f"gitmesh reveal {secret} --done"),
+            *(
+                Fix("use a key from the trust root", f"gitmesh reveal {secret} --to '{each}'")
+                for each in able
+            ),
+            Fix("cancel the reveal request", f"gitmesh reveal {secret} --done"),
         )
         yield Refusal(
             Code.KEY_UNKNOWN, secret, text, At("reveals.yaml", (secret,), value=True), answers=answers
@@ -74,5 +80,5 @@ def check_reveal_keys(
 
 
 def _refusal(message: str) -> Refusal:
-    answer = Fix("take it out; gitmesh hand writes it as the root says", f"rm {_FILE}")
+    answer = Fix("remove the file; `gitmesh hand` recreates it from the trust root", f"rm {_FILE}")
     return Refusal(Code.SOPS_RULES, _FILE, message, At(_FILE), answers=(answer,))

@@ -58,5 +58,5 @@ def vault_node(root: bytes | None) -> str | None:
 
 
 def _refusal(path: str, message: str) -> Refusal:
-    answers = (root_conflict_fix(), Fix("or take it out, and make it anew", f"rm {path}"))
+    answers = (root_conflict_fix(), Fix("or remove the file and create the trust root again", f"rm {path}"))
     return Refusal(Code.ROOT_BAD, path, message, At(path), answers=answers)

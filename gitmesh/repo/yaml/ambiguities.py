@@ -39,7 +39,7 @@ def _own(text: str, node: YamlNode, indent: int) -> Iterator[YamlProblem]:
     if (quoted or node.flow) and indent >= 0:
         yield from _continuation(text, node, indent)
     if node.plain and (node.value == "-" or node.value.startswith("?")):
-        yield YamlProblem("syntax", "text that looks like an indicator", node.start, node.end, "quote it")
+        yield YamlProblem("syntax", "this text looks like a YAML indicator", node.start, node.end, "quote it")
     if node.style in ("|", ">"):
         yield from _block(text, node)
 
@@ -52,7 +52,7 @@ def _continuation(text: str, node: YamlNode, indent: int) -> Iterator[YamlProble
         depth = len(line) - len(line.lstrip(" "))
         if line.strip() and depth <= indent and not _CLOSING.fullmatch(line, depth):
             yield YamlProblem(
-                "syntax", "a continued line that is not indented", position, position + 1, "indent it"
+                "syntax", "this continuation line is not indented", position, position + 1, "indent it"
             )
             return
         position = text.find("\n", position, node.end) + 1
@@ -67,13 +67,21 @@ def _block(text: str, node: YamlNode) -> Iterator[YamlProblem]:
         depth = len(line) - len(line.lstrip(" "))
         if line.strip():
             if depth < deepest:
-                yield YamlProblem("syntax", "a blank line that is indented", position, position, "empty it")
+                yield YamlProblem(
+                    "syntax",
+                    "a leading blank line is indented more than the block's text",
+                    position,
+                    position,
+                    "remove the spaces from the blank line",
+                )
             break
         deepest = max(deepest, depth)
         position += len(line) + 1
     if text.endswith((" ", "\t")) and not text[node.end :].strip():
         end = len(text)
-        yield YamlProblem("syntax", "spaces after the last line", end - 1, end, "remove them")
+        yield YamlProblem(
+            "syntax", "the file ends with trailing whitespace", end - 1, end, "remove the whitespace"
+        )
 
 
 def _gaps(text: str, node: YamlNode) -> Iterator[YamlProblem]:
@@ -94,7 +102,9 @@ def _gap(text: str, start: int, end: int) -> Iterator[YamlProblem]:
             yield _comment(position + len(code))
         if "?" in code:
             where = position + code.index("?")
-            yield YamlProblem("feature", "a `?` before a key", where, where + 1, "write `key: value`")
+            yield YamlProblem(
+                "feature", "explicit keys (`?`) are not supported", where, where + 1, "write `key: value`"
+            )
         position += len(line) + 1
 
 
@@ -106,12 +116,14 @@ def _tabs(text: str, blocks: list[YamlNode]) -> Iterator[YamlProblem]:
         if text[match.end()] != "#" and not any(block.start < match.end() < block.end for block in blocks)
     ]
     if found:
-        more = f", on {len(found)} lines from this one on" if len(found) > 1 else ""
+        more = f" ({len(found)} lines, starting here)" if len(found) > 1 else ""
         at = text.index("\t", found[0].start())
         yield YamlProblem(
-            "syntax", f"a tab where only spaces may stand{more}", at, found[0].end(), "use spaces"
+            "syntax", f"a tab is not allowed in indentation{more}", at, found[0].end(), "use spaces"
         )
 
 
 def _comment(where: int) -> YamlProblem:
-    return YamlProblem("syntax", "a `#` with no space before it", where, where + 1, "put a space before it")
+    return YamlProblem(
+        "syntax", "a comment needs a space before `#`", where, where + 1, "add a space before `#`"
+    )

@@ -69,7 +69,7 @@ def read(file: str, blob: bytes) -> tuple[Json, list[Refusal]]:
     An empty file is None too. Every problem that one reading can find is reported (S24, S25, S26).
     """
     if len(blob) > MAX_BYTES:
-        return None, [_too_large(file, f"{len(blob):,} bytes; a file may have {MAX_BYTES:,}")]
+        return None, [_too_large(file, f"the file has {len(blob):,} bytes, but the limit is {MAX_BYTES:,}")]
     if (left_by_git := artifact_refusal(file, blob)) is not None:
         return None, [left_by_git]
     try:
@@ -81,7 +81,7 @@ def read(file: str, blob: bytes) -> tuple[Json, list[Refusal]]:
             value = _load(text)
             _check_plain(value)
         except _TooManyNodesError:
-            return None, [_too_large(file, f"more than {MAX_EVENTS:,} keys and values")]
+            return None, [_too_large(file, f"the file has more than {MAX_EVENTS:,} keys and values")]
         except (ValueError, _NeedsSlowReaderError):
             pass
         else:
@@ -166,18 +166,18 @@ def _second_opinion(file: str, text: str, value: Json) -> Iterator[Refusal]:
         yield Refusal(
             Code.YAML_SYNTAX,
             file,
-            "this is no YAML 1.2",
+            "the file is not valid YAML 1.2",
             At(file, span=Span(line, column, line, column + 1)),
-            answers=(Fix("write it in a simpler way: indent with spaces, quote text"),),
+            answers=(Fix("simplify the syntax: indent with spaces and quote text"),),
         )
         return
     if not strictly_equal(other, value):
         yield Refusal(
             Code.YAML_SYNTAX,
             file,
-            "two YAML readers read different values from this file",
+            "the file is ambiguous: two YAML parsers read different values from it",
             At(file, span=Span(1, 1, 1, 1)),
-            answers=(Fix("write it in a simpler way: quote text, and keep it on one line"),),
+            answers=(Fix("simplify the syntax: quote text and keep it on one line"),),
         )
 
 
@@ -223,17 +223,23 @@ class _ValueBuilder:
     def _key(self, node: YamlNode, keys: tuple[str | int, ...]) -> str | None:
         where = f"in `{format_keys(keys)}`" if keys else "at the top level"
         if node.kind != "scalar":
-            self.refuse(Code.YAML_FEATURE, f"a {node.kind} as a key {where}", node, keys, "use text as a key")
+            self.refuse(
+                Code.YAML_FEATURE,
+                f"a {node.kind} cannot be used as a key {where}",
+                node,
+                keys,
+                "use text as a key",
+            )
             return None
         if node.plain and node.value == "<<":
-            message = f"a merge key (`<<`) {where}"
+            message = f"a merge key (`<<`) is not supported {where}"
             self.refuse(Code.YAML_FEATURE, message, node, keys, "write the merged keys out")
             return None
         value = self._scalar(node, keys, is_key=True)
         if isinstance(value, str):
             return value
         if value is not _REFUSED:
-            self._unquoted(node, keys, f"a key that is no text {where}", is_key=True)
+            self._unquoted(node, keys, f"a key {where} is not text", is_key=True)
         return None
 
     def _duplicate(self, key: str, first: _Entry, second: _Entry, keys: tuple[str | int, ...]) -> None:
@@ -244,7 +250,8 @@ class _ValueBuilder:
             Refusal(
                 Code.YAML_DUPLICATE_KEY,
                 self.file,
-                f"`{format_keys((*keys, key))}` stands on line {there.line} and again on line {here.line}",
+                f"`{format_keys((*keys, key))}` is defined on line {there.line} and again on "
+                f"line {here.line}",
                 At(self.file, (*keys, key), span=here),
                 label="again here",
                 related=(RelatedPlace(At(self.file, (*keys, key), span=there), "first here"),),
@@ -263,8 +270,8 @@ class _ValueBuilder:
     def _scalar(self, node: YamlNode, keys: tuple[str | int, ...], *, is_key: bool) -> Json:
         text = node.value
         if "\0" in text or any("\ud800" <= each <= "\udfff" for each in text):
-            message = f"`{format_keys(keys)}`: an escaped NUL or half of a character"
-            self.refuse(Code.YAML_SCALAR, message, node, keys, "remove it", value=not is_key)
+            message = f"`{format_keys(keys)}`: the text contains an escaped NUL or a Unicode surrogate"
+            self.refuse(Code.YAML_SCALAR, message, node, keys, "remove the escape sequence", value=not is_key)
             return _REFUSED
         if not node.plain:
             return text
@@ -273,11 +280,18 @@ class _ValueBuilder:
         if INTEGER.fullmatch(text):
             if len(text) <= 17 and abs(int(text)) <= MAX_INTEGER:
                 return int(text)
-            self._unquoted(node, keys, f"`{format_keys(keys)}`: a number beyond 2^53", is_key=is_key)
+            self._unquoted(
+                node,
+                keys,
+                f"`{format_keys(keys)}`: the number is too large (the limit is 2^53)",
+                is_key=is_key,
+            )
             return _REFUSED
         looks_like = ambiguous(text)
         if looks_like:
-            self._unquoted(node, keys, f"`{format_keys(keys)}`: {looks_like}, unquoted", is_key=is_key)
+            self._unquoted(
+                node, keys, f"`{format_keys(keys)}`: {looks_like} is ambiguous without quotes", is_key=is_key
+            )
             return _REFUSED
         return text
 
@@ -326,7 +340,9 @@ _REFUSED = object()
 
 def _too_large(file: str, message: str) -> Refusal:
     at = At(file, span=Span(1, 1, 1, 1))
-    return Refusal(Code.FILE_TOO_LARGE, file, message, at, answers=(Fix("split it, or keep it elsewhere"),))
+    return Refusal(
+        Code.FILE_TOO_LARGE, file, message, at, answers=(Fix("split the file, or store it elsewhere"),)
+    )
 
 
 def _not_utf8(file: str, blob: bytes, position: int) -> Refusal:
@@ -336,7 +352,7 @@ def _not_utf8(file: str, blob: bytes, position: int) -> Refusal:
     return Refusal(
         Code.YAML_SYNTAX,
         file,
-        "a byte that is not UTF-8",
+        "the file contains a byte that is not valid UTF-8",
         At(file, span=Span(line, column, line, column + 1)),
         answers=(Fix("save the file as UTF-8"),),
     )

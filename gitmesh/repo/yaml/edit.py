@@ -246,7 +246,7 @@ def drop(blob: bytes, keys: Sequence[str]) -> bytes:
         path.append((node, index))
         node = node.entries[index][1]
     if not path:
-        raise UneditableError("nothing is named to be dropped")
+        raise UneditableError("no key to remove was specified")
     while len(path) > 1 and len(path[-1][0].entries) == 1:
         above, index = path[-2]
         if headings(text, *above.entries[index]):
@@ -264,7 +264,7 @@ def drop(blob: bytes, keys: Sequence[str]) -> bytes:
 def _opened(blob: bytes) -> tuple[str, Json]:
     value, refusals = read("", blob)
     if refusals:
-        raise UneditableError(f"the file is refused: {refusals[0].message}", refusals)
+        raise UneditableError(f"the file is invalid: {refusals[0].message}", refusals)
     return blob.removeprefix(_BOM).decode("utf-8"), value
 
 
@@ -272,7 +272,7 @@ def _closed(blob: bytes, text: str, wanted: Json) -> bytes:
     result = (_BOM if blob.startswith(_BOM) else b"") + text.encode("utf-8")
     value, refusals = read("", result)
     if refusals or not strictly_equal(value or None, wanted or None):
-        raise UneditableError("the way it is written leaves no place for this edit; edit it by hand")
+        raise UneditableError("the file's layout prevents an automatic edit; edit the file by hand")
     return result
 
 
@@ -280,7 +280,7 @@ def _with(before: Json, keys: tuple[str, ...], value: Json, depth: int = 0) -> J
     if depth == len(keys):
         return value
     if before is not None and not isinstance(before, dict):
-        raise UneditableError(f"`{format_keys(keys[:depth])}` is no map, so nothing can be put into it")
+        raise UneditableError(f"cannot add a key to `{format_keys(keys[:depth])}` because it is not a map")
     mapping = before or {}
     return {**mapping, keys[depth]: _with(mapping.get(keys[depth]), keys, value, depth + 1)}
 
@@ -415,7 +415,7 @@ def _again(text: str, node: YamlNode) -> tuple[str, YamlNode]:
     """The changed text, and the node in it that begins where `node` did."""
     found = _found(text, node)
     if found is None:
-        raise UneditableError("the way it is written leaves no place for this edit; edit it by hand")
+        raise UneditableError("the file's layout prevents an automatic edit; edit the file by hand")
     return text, found
 
 

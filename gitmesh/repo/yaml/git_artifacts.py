@@ -31,45 +31,49 @@ def unmerged_refusal(file: str) -> Refusal:
     """The refusal of a file that holds one side of an unfinished merge, has no markers, and looks whole."""
     if not file.startswith(_UNMERGEABLE):
         return _removed_on_one_side(file)
-    message = "a merge is not finished: here is one side alone, and git does not merge this file"
+    message = "unresolved merge conflict: git cannot merge this file, so it contains only one side"
     answers: tuple[Fix, ...] = (
-        Fix("take main's, and hand your value over again", f"{_MAINS} {shlex.quote(file)}"),
-        Fix("or, where main has no such file, keep this side", f"git add {shlex.quote(file)}"),
+        Fix("restore the version from main, then supply your secret again", f"{_MAINS} {shlex.quote(file)}"),
+        Fix("or keep this version if the file does not exist on main", f"git add {shlex.quote(file)}"),
     )
     if file.startswith("trust/"):
         answers = (root_conflict_fix(),)
-    return Refusal(Code.FILE_CONFLICT, file, message, At(file), "one side alone", answers=answers)
+    return Refusal(Code.FILE_CONFLICT, file, message, At(file), "only one side of the merge", answers=answers)
 
 
 def _removed_on_one_side(file: str) -> Refusal:
     message = (
-        "a merge is not finished: one side wrote this file, and the other removed or moved it or its folder"
+        "unresolved merge conflict: one side changed this file, "
+        "and the other removed or moved the file or its directory"
     )
     answers = (
-        Fix("keep it, if it belongs here", f"git add {shlex.quote(file)}"),
-        Fix("or let it go; if it has moved, make the change again there", f"git rm {shlex.quote(file)}"),
+        Fix("keep the file if it belongs here", f"git add {shlex.quote(file)}"),
+        Fix(
+            "or remove the file; if it was moved, repeat your change in the new location",
+            f"git rm {shlex.quote(file)}",
+        ),
     )
-    return Refusal(Code.FILE_CONFLICT, file, message, At(file), "one side alone", answers=answers)
+    return Refusal(Code.FILE_CONFLICT, file, message, At(file), "only one side of the merge", answers=answers)
 
 
 def root_conflict_fix() -> Fix:
     """What helps where two changed who is trusted at once."""
-    return Fix("take main's, and run your `gitmesh trust` command again on top of it", f"{_MAINS} trust")
+    return Fix("restore trust/ from main, then run your `gitmesh trust` command again", f"{_MAINS} trust")
 
 
 def artifact_refusal(file: str, blob: bytes) -> Refusal | None:
     """The refusal of a file that does not hold what its author wrote, None for any other."""
     if blob.startswith(_POINTER) and len(blob) <= _POINTER_LIMIT:
         quoted = shlex.quote(file)
-        message = "a pointer of Git LFS stands here, and its content is not in the repository"
+        message = "this file is a Git LFS pointer, so its content is not in the repository"
         mend = f"git lfs untrack {quoted} && git add --renormalize {quoted}"
-        answer = Fix("keep the file in git itself", mend)
+        answer = Fix("store the file directly in git", mend)
         return Refusal(Code.FILE_KIND, file, message, At(file), answers=(answer,))
     if line := conflict_line(file, blob):
         at = At(file, span=Span(line, 1, line, 8))
-        message = "a merge was not finished here: its markers still stand in the file"
+        message = "unresolved merge conflict: the file still contains conflict markers"
         ways = _conflict_fixes(file, blob)
-        return Refusal(Code.FILE_CONFLICT, file, message, at, "not yours nor theirs", answers=ways)
+        return Refusal(Code.FILE_CONFLICT, file, message, at, "the conflict starts here", answers=ways)
     return None
 
 
@@ -87,7 +91,9 @@ def _first_marker(file: str, blob: bytes) -> re.Match[bytes] | None:
 
 
 def _conflict_fixes(file: str, blob: bytes) -> tuple[Fix, ...]:
-    by_hand = "edit it: keep what you mean, and remove the lines with `<<<<<<<`, `=======` and `>>>>>>>`"
+    by_hand = (
+        "edit the file: keep the lines you want, and remove the `<<<<<<<`, `=======` and `>>>>>>>` markers"
+    )
     is_whole = file.startswith(_UNMERGEABLE)
     if not is_whole and not _PAIRED.fullmatch(b"".join(_ANY_MARKER.findall(blob))):
         # Somebody has begun by hand, and a side would reach from one conflict into the next.
@@ -95,10 +101,10 @@ def _conflict_fixes(file: str, blob: bytes) -> tuple[Fix, ...]:
     upper, lower = _WHOLE_SIDES if is_whole else _MARKED_SIDES
     then = f"{shlex.quote(file)} && git add {shlex.quote(file)}"
     is_stash = b">>>>>>> Stashed changes" in blob
-    above = "what is committed" if is_stash else "yours in a merge, main's in a rebase"
+    above = "the committed version" if is_stash else "yours in a merge, main's in a rebase"
     below = "yours, from the stash" if is_stash else "yours in a rebase"
     return (
         Fix(f"keep the upper side: {above}", f"{upper} {then}"),
-        Fix(f"or the lower side: {below}", f"{lower} {then}"),
+        Fix(f"or keep the lower side: {below}", f"{lower} {then}"),
         Fix(f"or {by_hand}"),
     )

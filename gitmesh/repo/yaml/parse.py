@@ -101,7 +101,9 @@ def parse(text: str) -> Document:
             if count >= MAX_EVENTS:
                 where = event.start_mark.index
                 document.problems.append(
-                    YamlProblem("size", f"more than {MAX_EVENTS:,} keys and values", where, where)
+                    YamlProblem(
+                        "size", f"the file has more than {MAX_EVENTS:,} keys and values", where, where
+                    )
                 )
                 break
             if not builder.take(event) or len(document.problems) >= MAX_PROBLEMS:
@@ -111,7 +113,7 @@ def parse(text: str) -> Document:
     # ruamel's scanner lets plain Python errors out on some malformed escapes and indicators.
     except (YAMLError, YAMLStreamError, ValueError, OverflowError, LookupError, TypeError, AttributeError):
         end = builder.position
-        document.problems.append(YamlProblem("syntax", "this is no YAML from here on", end, end))
+        document.problems.append(YamlProblem("syntax", "invalid YAML starts here", end, end))
     return document
 
 
@@ -120,9 +122,9 @@ def _blank_invisible(text: str, document: Document) -> str:
         if len(document.problems) == 20:
             break
         if match[0] == "\r":
-            message, answer = "a carriage return that ends no line", "end lines with LF or CRLF"
+            message, answer = "a carriage return is not followed by a line feed", "end lines with LF or CRLF"
         else:
-            message = f"the character U+{ord(match[0]):04X}, which can't be seen"
+            message = f"the invisible character U+{ord(match[0]):04X} is not allowed"
             answer = f'remove it, or write "\\u{ord(match[0]):04x}" in double quotes'
         document.problems.append(YamlProblem("syntax", message, match.start(), match.end(), answer))
     return INVISIBLE.sub("\ufffd", text)
@@ -135,7 +137,7 @@ def _blank_directives(text: str, document: Document) -> str:
         if line.startswith("%"):
             end = position + len(line.rstrip())
             document.problems.append(
-                YamlProblem("feature", "a YAML directive", position, end, "remove the line")
+                YamlProblem("feature", "a YAML directive is not supported", position, end, "remove the line")
             )
             text = f"{text[:position]}#{text[position + 1 :]}"
         elif line.strip() and not line.startswith("#"):
@@ -163,7 +165,7 @@ class _Builder:
             case ScalarEvent():
                 self._scalar(event)
             case AliasEvent():
-                self._refuse(event, "an alias (`*`)", "write the value out")
+                self._refuse(event, "an alias (`*`) is not supported", "replace the alias with its value")
                 self._place(self._node("scalar", event))
             case MappingStartEvent() | SequenceStartEvent():
                 return self._collection(event)
@@ -176,7 +178,9 @@ class _Builder:
     def _begin(self, event: Any) -> bool:
         self.documents += 1
         if self.documents > 1:
-            self._refuse(event, "a second document", "remove it: a file holds one document")
+            self._refuse(
+                event, "the file contains a second document", "keep only one YAML document in the file"
+            )
         return self.documents == 1
 
     def _node(self, kind: str, event: Any) -> YamlNode:
@@ -198,7 +202,7 @@ class _Builder:
         node = self._node("map" if isinstance(event, MappingStartEvent) else "list", event)
         node.flow = bool(event.flow_style)
         if len(self.open) == MAX_DEPTH:
-            self._refuse(event, f"nesting deeper than {MAX_DEPTH} levels", "flatten it")
+            self._refuse(event, f"the value is nested deeper than {MAX_DEPTH} levels", "flatten it")
             return False
         self._place(node)
         self.open.append(node)
@@ -237,14 +241,16 @@ class _Builder:
     def _check_properties(self, event: Any) -> None:
         if event.anchor is not None:
             found = re.compile(rf"&{re.escape(event.anchor)} *").match(self.text, event.start_mark.index)
-            answer = Fix("write the value out where it is needed")
+            answer = Fix("repeat the value wherever it is needed")
             # Before a bare text, or with nothing after it, it may be a text that begins with `&`.
             is_text = isinstance(event, ScalarEvent) and not event.style
             if found and not is_text and f"*{event.anchor}" not in self.text:
-                answer = Fix("remove it: nothing refers to it", edits=(Overwrite(((*found.span(), ""),)),))
-            self._refuse(event, "an anchor (`&`)", answer)
+                answer = Fix("remove the unused anchor", edits=(Overwrite(((*found.span(), ""),)),))
+            self._refuse(event, "an anchor (`&`) is not supported", answer)
         if event.tag is not None:
-            self._refuse(event, "a tag (`!`)", "remove it: a value's type is how it is written")
+            self._refuse(
+                event, "a tag (`!`) is not supported", "remove the tag; a value's syntax determines its type"
+            )
 
     def _refuse(self, event: Any, what: str, answer: str | Fix) -> None:
         start = event.start_mark.index
@@ -257,27 +263,35 @@ class _Builder:
 
 
 _SAYINGS = (
-    ("mapping values are not allowed", "a `: ` where no key can stand", "quote the text that holds it"),
+    (
+        "mapping values are not allowed",
+        "unexpected `: ` where a key is not allowed",
+        "quote the text that contains `: `",
+    ),
     (
         "could not find expected ':'",
-        "a line that is neither `key: value` nor part of one",
+        "this line is not part of a `key: value` pair",
         "write `key: value`",
     ),
-    ("found character '\\t'", "a tab where only spaces may stand", "use spaces"),
-    ("found duplicate", "a key twice", "keep one of them"),
-    ("found unexpected end of stream", "quoted text that never ends", "close the quote"),
-    ("expected ',' or ']'", "a list that is not closed", "close it with `]`, or put a comma"),
-    ("expected ',' or '}'", "a map that is not closed", "close it with `}`, or put a comma"),
-    ("expected <block end>", "a line whose indentation fits no line above", "align it with its siblings"),
-    ("did not find expected <document start>", "text after the end of the document", "remove it"),
+    ("found character '\\t'", "a tab is not allowed here", "use spaces"),
+    ("found duplicate", "duplicate key", "keep one of them"),
+    ("found unexpected end of stream", "the quoted text is not closed", "close the quote"),
+    ("expected ',' or ']'", "the list is not closed", "close the list with `]`, or add a comma"),
+    ("expected ',' or '}'", "the map is not closed", "close the map with `}`, or add a comma"),
+    (
+        "expected <block end>",
+        "this line's indentation does not match any line above",
+        "align it with its siblings",
+    ),
+    ("did not find expected <document start>", "unexpected text after the end of the document", "remove it"),
     (
         "found unknown escape",
-        "an unknown escape in double quotes",
-        "use single quotes, or double it",
+        "unknown escape sequence in double quotes",
+        "use single quotes, or double the backslash",
     ),
-    ("found undefined alias", "an alias (`*`)", "write the value out"),
-    ("cannot start any token", "a character that can't begin a value", "quote the value"),
-    ("expected the node content", "nothing where a value is expected", "write a value"),
+    ("found undefined alias", "an alias (`*`) is not supported", "replace the alias with its value"),
+    ("cannot start any token", "an unquoted value cannot start with this character", "quote the value"),
+    ("expected the node content", "a value is missing", "write a value"),
 )
 
 
@@ -286,7 +300,7 @@ def _syntax(error: MarkedYAMLError, text: str) -> YamlProblem:
     mark = error.problem_mark or error.context_mark
     where = min(mark.index, len(text)) if mark else 0
     if text.startswith("```", where):
-        message = "the fence of a Markdown code block was copied along"
+        message = "the file contains the fence of a Markdown code block"
         return YamlProblem(
             "syntax", message, where, where + 3, "remove the lines that begin with three backticks"
         )
@@ -294,7 +308,7 @@ def _syntax(error: MarkedYAMLError, text: str) -> YamlProblem:
     for part, message, answer in _SAYINGS:
         if part in problem:
             return YamlProblem("syntax", message, where, where + 1, answer)
-    return YamlProblem("syntax", "this is no YAML", where, where + 1, "see the line above it too")
+    return YamlProblem("syntax", "invalid YAML", where, where + 1, "check this line and the line above")
 
 
 def span(text: str, start: int, end: int) -> Span:

@@ -18,8 +18,8 @@ Violation = Any
 
 Keys = tuple[str | int, ...]
 
-STRANGE = "none of its keys can stand here"
-SHIFTED = "nothing in it has the form that belongs here; a line above it may be missing, or indented wrongly"
+STRANGE = "none of these keys is allowed here"
+SHIFTED = "no entry here has the expected structure; a line above may be missing or wrongly indented"
 
 
 def root_violations(errors: Iterable[Violation], value: Json) -> tuple[list[Violation], dict[Keys, str]]:

@@ -27,9 +27,9 @@ AMBIGUOUS_FORMS = (
     ("a number with `_`", r"[-+]?[0-9][0-9]*_[0-9_]*(?:\.[0-9_]*)?"),
     ("a number with a plus sign", r"\+[0-9]+"),
     ("a date", r"[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}(?:(?:[Tt]|[ \t]+)[0-9][0-9:.]*[ \t]*(?:Z|[-+][0-9:]+)?)?"),
-    ("what some readers take for minutes or degrees", r"[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?"),
+    ("a base-60 number (digits with colons)", r"[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?"),
     (
-        "a number with a point or an exponent",
+        "a number with a decimal point or an exponent",
         r"[-+]?(?:[0-9][0-9_]*\.?[0-9_]*|\.[0-9_]+)(?:[eE][-+]?[0-9]+)?",
     ),
     ("infinity", r"[-+]?\.(?:inf|Inf|INF)"),

@@ -91,17 +91,15 @@ def _problem(text: str, indexes: list[int], ends: Mapping[int, int]) -> YamlProb
     index = indexes[0]
     char, plain = text[index], PASTED[text[index]]
     if plain == " ":
-        message = f"a space that is none to YAML (U+{ord(char):04X}), as copied text has it"
+        message = f"YAML does not treat U+{ord(char):04X} as a space (it often comes from pasted text)"
         answer = "remove it" if char in _NO_WIDTH else "write a plain space"
     else:
         plain = _meant(text, index)
-        message = (
-            f"a typographic `{char}`, as word processors and chat programs write it, where YAML has `{plain}`"
-        )
-        answer = f"write `{plain}`, or put the whole text into plain quotes if it is to begin so"
+        message = f"found a typographic `{char}` instead of `{plain}` (it often comes from pasted text)"
+        answer = f"write `{plain}`, or put the whole text in plain quotes if the character is intended"
     lines = sorted({place(text, each)[0] for each in indexes} - {place(text, index)[0]})
     if lines:
-        message += f"; so on line {first_and_more([str(each) for each in lines], _SHOWN)}"
+        message += f"; also on line {first_and_more([str(each) for each in lines], _SHOWN)}"
     quoted = [(each, ends.get(each, each)) for each in indexes[:_MOST] if plain in "'\""]
     mended = {*indexes[:_MOST], *(end for _, end in quoted if text[end] in PASTED)}
     edit = Overwrite(tuple((each, each + 1, _meant(text, each)) for each in sorted(mended)))

@@ -62,7 +62,7 @@ _SUBSET = "subset.json"
 _MOST = 50
 """More violations than this in one file are not worth reading."""
 
-_SEE_SCHEMA = "see what stands where: gitmesh schema {}"
+_SEE_SCHEMA = "see the expected structure: gitmesh schema {}"
 _OF_SCALAR = ("description", "type", "enum", "pattern", "minimum", "maximum", "maxLength", "examples")
 _TYPES = {
     "object": "a map",
@@ -88,7 +88,9 @@ def check(kind: str, file: str, value: Json) -> list[Refusal]:
     refusals = {refusal for error in errors for refusal in _refusals(file, error)}
     refusals |= {_refusal(file, keys, message, _SEE_SCHEMA.format(kind)) for keys, message in wholes.items()}
     if not refusals:
-        return [_refusal(file, (), f"this is no {kind} file", "see its schema: gitmesh schema")]
+        return [
+            _refusal(file, (), f"this is not a valid {kind} file", "see the file's schema: gitmesh schema")
+        ]
     return sorted(refusals, key=lambda refusal: (list(map(str, refusal.at.keys)), refusal.message))[:_MOST]
 
 
@@ -96,7 +98,7 @@ def check(kind: str, file: str, value: Json) -> list[Refusal]:
 def schema(kind: str) -> dict[str, Any]:
     """The JSON Schema of a kind of file, whole in itself. Raises `ValueError` for an unknown kind."""
     if kind not in KINDS:
-        raise ValueError(f"no kind of file is called {kind!r}")
+        raise ValueError(f"unknown file kind {kind!r}")
     text = (asset("schemas") / f"{kind}.json").read_text("utf-8")
     loaded: dict[str, Any] = json.loads(text.replace(f'"{_SUBSET}#', '"#'))
     if _SUBSET in text:
@@ -126,7 +128,7 @@ def _pattern(_validator: Any, pattern: str, instance: Json, _schema: Any) -> Ite
     from jsonschema.exceptions import ValidationError
 
     if isinstance(instance, str) and not re.search(re.sub(r"\$$", r"\\Z", pattern), instance):
-        yield ValidationError("does not have the form that is expected")
+        yield ValidationError("does not match the expected format")
 
 
 # --- in words ------------------------------------------------------------------------------------------
@@ -142,8 +144,8 @@ def _refusals(file: str, error: Violation) -> Iterator[Refusal]:
             for key in unknown_keys(error):
                 yield _unknown_key(file, (*keys, key), intended_key(key, error), properties)
         case _ if _about_key(error):
-            why = message or "does not have the form that is expected"
-            yield _refusal(file, (*keys, str(error.instance)), f"not a key that can stand here: {why}")
+            why = message or "does not match the expected format"
+            yield _refusal(file, (*keys, str(error.instance)), f"invalid key: {why}")
         case "required":
             yield from _missing(file, keys, error)
         case "dependentRequired":
@@ -151,7 +153,7 @@ def _refusals(file: str, error: Violation) -> Iterator[Refusal]:
         case "anyOf" | "oneOf" if _all_required(error):
             yield from _choice(file, keys, error)
         case "pattern" if keys[::2] == ("containers", "image") and file.startswith("modules/"):
-            pin = Fix("have its registry tell what lacks", "gitmesh image pin")
+            pin = Fix("pin the image to the digest from its registry", "gitmesh image pin")
             yield replace(_refusal(file, keys, str(message), value=True), answers=(pin,))
         case "enum":
             yield _one_of(file, keys, error, message)
@@ -159,7 +161,7 @@ def _refusals(file: str, error: Violation) -> Iterator[Refusal]:
             text = message or _plain(error)
             known = compose_value_hint(keys, error.instance) or _fillable(_answer(file, keys, error), error)
             # A `not` rule names what is forbidden; only the schema shows what is allowed instead.
-            answer = known or ("see its schema: gitmesh schema" if error.validator == "not" else None)
+            answer = known or ("see the file's schema: gitmesh schema" if error.validator == "not" else None)
             yield _refusal(file, keys, text, answer, value=True)
 
 
@@ -183,7 +185,7 @@ def _unknown_key(file: str, keys: tuple[str | int, ...], close: str | None, know
     if answer is None and close:
         edits = (Respell(str(keys[-1]), close),)
         message, answer = f"unknown key; did you mean `{close}`?", f"write `{close}`"
-    answer = answer or f"there are {_listed(known)}"
+    answer = answer or f"use one of the valid keys: {_listed(known)}"
     return replace(
         _refusal(file, keys, message, Fix(answer, edits=edits)), root=f"{file} has {keys[-1]}: {answer}"
     )
@@ -216,7 +218,7 @@ def _missing_beside(file: str, keys: tuple[str | int, ...], error: Violation) ->
     for key, needed in error.validator_value.items():
         for each in needed if key in error.instance else ():
             if each not in error.instance and each not in meanings:
-                yield _refusal(file, keys, f"`{each}` is missing beside `{key}`", f"add `{each}`")
+                yield _refusal(file, keys, f"`{each}` is missing, but `{key}` requires it", f"add `{each}`")
 
 
 def _all_required(error: Violation) -> bool:
@@ -256,34 +258,34 @@ def _fillable(answer: str | Fix | None, error: Violation) -> str | Fix | None:
     is_narrow = is_narrow or known.get("type") in ("integer", "boolean") or "enum" in known
     if isinstance(answer, Fix) or isinstance(error.instance, dict | list) or not is_narrow:
         return answer
-    return fill_fix(answer or "write one that fits", {key: known[key] for key in _OF_SCALAR if key in known})
+    return fill_fix(answer or "write a valid value", {key: known[key] for key in _OF_SCALAR if key in known})
 
 
 def _plain(error: Violation) -> str:
     wanted: Any = error.validator_value
     match error.validator:
         case "type":
-            return f"expected {_expected(wanted)}, and this is {_type(error.instance)}"
+            return f"expected {_expected(wanted)}, but the value is {_type(error.instance)}"
         case "const":
             return f"expected `{wanted if isinstance(wanted, str) else json.dumps(wanted)}`"
         case "minimum":
-            return f"expected a number from {wanted} on"
+            return f"expected a number of at least {wanted}"
         case "maximum":
-            return f"expected a number up to {wanted}"
+            return f"expected a number of at most {wanted}"
         case "minItems" | "minProperties":
             return "expected at least one item"
         case "uniqueItems":
-            return "something is listed twice"
+            return "an item is listed twice"
         case _:
-            return "does not have the form that is expected"
+            return "does not match the expected format"
 
 
 def _answer(file: str, keys: tuple[str | int, ...], error: Violation) -> str | Fix | None:
     if error.validator == "uniqueItems":
-        return "keep one of each"
+        return "remove the duplicate"
     known = error.schema if isinstance(error.schema, Mapping) else {}
     if error.validator == "pattern" and known.get("pattern", "").startswith("^/") and known.get("examples"):
-        return f"write the whole path, such as `{known['examples'][0]}`"
+        return f"write an absolute path, such as `{known['examples'][0]}`"
     if error.validator != "type":
         return None
     if isinstance(error.instance, int) and "string" in _names(error.validator_value):
@@ -293,7 +295,7 @@ def _answer(file: str, keys: tuple[str | int, ...], error: Violation) -> str | F
             return None
     example = f"`{_example(keys, known['examples'][0])}`" if known.get("examples") else ""
     if error.instance is None:
-        return f"{f'write {example}' if example else 'say a value'}, or remove the key"
+        return f"{f'write {example}' if example else 'set a value'}, or remove the key"
     text = error.instance if isinstance(error.instance, str) else ""
     if "boolean" in _names(error.validator_value) and text.lower() in ("true", "false", "yes", "no"):
         return "write `true` or `false`, without quotes"
