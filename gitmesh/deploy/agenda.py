@@ -152,7 +152,9 @@ class Reviewer(Struct, frozen=True):
             undone = found and not first.approves(found[0].waits.approval)
             if undone and self._newest(remote_state, first, tip, waits) is None:
                 # What waits was undone on main, whatever the commit that did so says.
-                return Agenda(remote_state, waits.commit, (), overtaken="main says again what stands")
+                return Agenda(
+                    remote_state, waits.commit, (), overtaken="main matches the current deployment again"
+                )
             if found and self._alone(found[-1].waits):
                 # A signature of one's own gives way to what main says now: nobody else's is lost.
                 newest = self._newest(remote_state, found[-1].base, tip, waits)
@@ -173,8 +175,8 @@ class Reviewer(Struct, frozen=True):
             self.anew or remote_state.restored or is_ancestor(remote_state.cache, base.commit, tip)
         ):
             raise UnsignableError(
-                f"main was rewritten, and does not descend from the approved commit {base.commit[:12]}: "
-                "merge that from a clone that has it, or sign main as it is",
+                f"main was rewritten and does not descend from the approved commit {base.commit[:12]}; "
+                "merge that commit from a clone that has it, or approve main as it is",
                 "gitmesh approve --anew --key FILE",
             )
 
@@ -189,12 +191,12 @@ class Reviewer(Struct, frozen=True):
                 rebuilt = rebuild_approval(remote_state, base, each, self.origin.now)
                 if not rebuilt.waits.complete and not self._may_sign(rebuilt.waits.role):
                     # Whoever joined since would wait for all the others: main as it is now, they can sign.
-                    raise StaleApprovalError("is of a commit from before you could approve")
+                    raise StaleApprovalError("is for a commit from before you became an approver")
                 found.append(rebuilt)
             except StaleApprovalError as wrong:
                 return tuple(found), f"approval {number} {wrong}"
             except ApprovalMismatchError as wrong:
-                message = f"approval {number}, which waits on origin, {wrong}"
+                message = f"pending approval {number} {wrong}"
                 raise UnsignableError(message, "gitmesh approve --anew --key FILE") from None
             base = found[-1].next_base
         return tuple(found), ""
@@ -221,7 +223,7 @@ class Reviewer(Struct, frozen=True):
         if refusals:
             raise UnresolvedMainError(refusals, there.tree.files)
         if awaited := find_blocker(there):
-            raise UnsignableError(f"main can't be approved yet: {awaited.message}", awaited.command)
+            raise UnsignableError(f"main cannot be approved yet: {awaited.message}", awaited.command)
         files = bound_files(content(resolution, there.tree.files))
         if oversized := describe_oversized(files):
             raise UnsignableError(oversized, SHRINK_HINT)
@@ -243,12 +245,11 @@ class Reviewer(Struct, frozen=True):
         """What stands, for another term; main is not read for it."""
         base = base_of(remote_state)
         if base.approval is None:
-            raise UnsignableError(
-                "nothing was deployed yet, that could be renewed", "gitmesh approve --key FILE"
-            )
+            raise UnsignableError("there is no deployment to renew", "gitmesh approve --key FILE")
         if not self._may_sign(remote_state.published.trusted.root.roles.approver):
             raise UnsignableError(
-                "what stands is from before your key could approve: sign main, which begins another term",
+                "the current deployment is from before your key became an approver\n"
+                "Approve main instead, which starts a new validity period",
                 "gitmesh approve --key FILE",
             )
         if found and found[0].resolution is None:
@@ -258,14 +259,15 @@ class Reviewer(Struct, frozen=True):
             first = found[0].waits
             number, count = first.approval.seq, f"{len(first.signers)} of {first.role.threshold}"
             raise UnsignableError(
-                f"approval {number} waits, and the signatures that it has, {count}, would be void. Sign it: "
-                "once enough have, another term begins. To renew what stands in the place of all that waits, "
-                "add --anew",
+                f"renewing would invalidate pending approval {number}, which has {count} signatures\n"
+                "Sign that approval to start a new validity period, or add --anew to discard all pending "
+                "approvals and renew the current deployment",
                 "gitmesh approve --key FILE",
             )
         if (remote_state.restored or remote_state.skipped) and base.commit != remote_state.commit:
             raise UnsignableError(
-                "what stands is the backup's, and nodes would go back to it: sign main",
+                "origin's deployment comes from a backup, so renewing it would roll the nodes back\n"
+                "Approve main instead",
                 "gitmesh approve --restored --key FILE",
             )
         there = remote_state.published
@@ -287,12 +289,13 @@ class Reviewer(Struct, frozen=True):
     def _check_key(self, root: Root, people: People) -> None:
         if root.roles.merges:
             raise UnsignableError(
-                "a merge approves in this mesh: the controller signs what main resolves to. To change "
-                "that, see docs/how-to/manage-operators.md#require-multiple-approvals",
+                "this mesh approves changes by merging: the controller signs main\n"
+                "To require operator approvals, see "
+                "docs/how-to/manage-operators.md#require-multiple-approvals",
                 "gitmesh trust show",
             )
         if not self._may_sign(root.roles.approver):
-            message = f"root {root.version} does not name {people.describe(self.key)} as an approver"
+            message = f"trust root {root.version} does not list {people.describe(self.key)} as an approver"
             raise UnsignableError(message, "gitmesh trust show")
 
 

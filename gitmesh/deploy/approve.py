@@ -86,7 +86,7 @@ class Operator(Struct, frozen=True):
         agenda = self.look(chosen[-1].approval.source.commit if chosen else "")
         if all(each.is_in(agenda.all) for each in chosen):
             return agenda
-        message = "others have signed something else since this was looked at, or what stands is another"
+        message = "the pending approvals or the current deployment changed while you were reviewing"
         raise UnsignableError(message, "gitmesh approve --key FILE")
 
     def _sign(self, agenda: Agenda, chosen: Sequence[Proposal]) -> tuple[PendingApproval, ...]:

@@ -130,7 +130,7 @@ def _find(origin: Origin, number: int) -> _DeployCommit:
     """The deploy branch's commit of the deploy `number`. Raises RepoError where it is kept no more."""
     commit = fetch(origin.cache, origin.url, [WHOLE_REF], access=origin.access).get(WHOLE_REF)
     if commit is None:
-        raise RepoError("nothing was deployed yet", "gitmesh deploy")
+        raise RepoError("nothing has been deployed yet", "gitmesh deploy")
     oldest = 0
     while commit is not None:
         before = next(iter(parents_of(origin.cache, commit)), None)
@@ -139,7 +139,7 @@ def _find(origin: Origin, number: int) -> _DeployCommit:
             return _DeployCommit(commit, before)
         commit = before
     raise RepoError(
-        f"deploy {number} is not on the deploy branch: the oldest there is {oldest}", "gitmesh audit"
+        f"deploy {number} is not on the deploy branch, whose oldest deploy is {oldest}", "gitmesh audit"
     )
 
 
@@ -148,7 +148,7 @@ def _number(origin: Origin, commit: str) -> int:
     blob = read_file(origin.cache, commit, "deploy.json", size_limits.HEAD)
     found = None if blob is None else read_unverified(blob, DocumentKind.DEPLOY).payload.get("seq")
     if not isinstance(found, int):
-        raise VerificationError(VerificationReason.MALFORMED, "deploy: it has no number")
+        raise VerificationError(VerificationReason.MALFORMED, "deploy: the sequence number is missing")
     return found
 
 
@@ -158,7 +158,9 @@ def _verified(files: Mapping[str, bytes], roots: Mapping[str, bytes]) -> Head:
     payload = read_unverified(blob, DocumentKind.DEPLOY, size_limits.HEAD).payload
     version, issued = payload.get("root_version"), payload.get("issued")
     if not isinstance(version, int) or not isinstance(issued, int):
-        raise VerificationError(VerificationReason.MALFORMED, "deploy: it names no root or no time")
+        raise VerificationError(
+            VerificationReason.MALFORMED, "deploy: the trust root version or the issue time is missing"
+        )
     trusted = newest_root(without_later_roots(roots, version))
     bundle = Bundle.from_files({path: files[path] for path in files if not path.startswith("trust/")})
     return verify_head(bundle, trusted, Counters(root_version=trusted.root.version), issued)
@@ -183,14 +185,16 @@ def _record(
     chained = approval.digest in (head.approval.prev, head.approval_sha256)
     if deploy.digest != head.deploy.prev or not chained:
         raise VerificationError(
-            VerificationReason.DIGEST, "the deploy before it on the branch is not the one it was made upon"
+            VerificationReason.DIGEST,
+            "the previous deploy on the branch is not the one that this deploy was based on",
         )
     if (deploy.payload.get("approval_sha256"), approval.payload.get("record_sha256")) != (
         approval.digest,
         canonical.digest(blob),
     ):
         raise VerificationError(
-            VerificationReason.DIGEST, "record.json of the deploy before it: not the bytes that were approved"
+            VerificationReason.DIGEST,
+            "record.json of the previous deploy: content does not match the approval",
         )
     approved = from_payload(Approval, approval.payload)
     record = full_record(record_in(before), approved, before)
@@ -204,18 +208,20 @@ def _made(origin: Origin, head: Head, record: Record) -> dict[str, bytes]:
     source = head.approval.source
     if head.approval.resolver_spec != SPEC:
         spec = head.approval.resolver_spec
-        raise RepoError(f"it was resolved by the rules of version {spec}, and this gitmesh has {SPEC}")
+        raise RepoError(
+            f"the deploy was resolved with resolver version {spec}, but this gitmesh has version {SPEC}"
+        )
     try:
         tree = open_tree(origin.cache, source.commit)
     except RepoError:
         raise RepoError(
-            f"commit {source.commit} is not on main any more, so that it can't be made again",
+            f"commit {source.commit} is no longer on main, so the deploy cannot be rebuilt",
             "git fetch origin",
         ) from None
     mesh, refused = load(tree.files)
     resolution = resolve(mesh, record)
     if tree.refusals or {each.code for each in refused} - CANNOT_RUN or resolution.refusals:
-        raise RepoError(f"commit {source.commit}, which was approved, does not resolve here", "gitmesh check")
+        raise RepoError(f"approved commit {source.commit} does not resolve on this machine", "gitmesh check")
     return content(resolution, tree.files)
 
 

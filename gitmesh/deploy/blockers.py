@@ -70,8 +70,8 @@ def held_approval(
     if hold is None:
         return None
     message = (
-        f"commit {there.commit[:12]} is approved and comes first (gitmesh approve --anew --key FILE signs "
-        f"main in its place), and {hold.message}"
+        f"commit {there.commit[:12]} is approved and must be deployed first (gitmesh approve --anew --key "
+        f"FILE approves main instead), but {hold.message}"
     )
     return replace(hold, message=message)
 
@@ -85,14 +85,16 @@ def _unread(origin: Origin, there: RemoteState, formats: str) -> Blocker | None:
     except RepoError as wrong:
         if formats == there.record.formats:
             return None  # all are silent
-        message = f"mesh.yaml names gitmesh {formats}, and what nodes run can't be read: {wrong.message}"
+        message = (
+            f"mesh.yaml specifies gitmesh {formats}, but the nodes' versions cannot be read: {wrong.message}"
+        )
         return Blocker(message, wrong.command or "gitmesh deploy", refused=True)
     if not behind:
         return None
     clients = ", ".join(f"{node} runs {client}" for node, client in sorted(behind.items()))
     return Blocker(
-        f"mesh.yaml names gitmesh {formats}, and {clients}, which could not read this deploy: update "
-        "gitmesh there, or leave a machine out until that is done",
+        f"mesh.yaml specifies gitmesh {formats}, but {clients}, which cannot read this deploy; upgrade "
+        "gitmesh on each listed node, or pause the node until it is upgraded",
         f"gitmesh node pause {min(behind)} --reason old --until DAY",
         refused=True,
     )
@@ -123,8 +125,8 @@ def _rotates_too_early(there: RemoteState) -> str:
     if same and all(generation <= deployed.get(id_, 0) for id_, generation in there.mesh.rotations.items()):
         return ""
     return (
-        f"it asks for new secrets, which the key that root {following.version} takes out could read "
-        "until that root is signed"
+        f"it requests new secrets, which the key that trust root {following.version} removes could read "
+        "until that trust root is signed"
     )
 
 
@@ -138,7 +140,7 @@ def _lets_back_in(there: RemoteState) -> Blocker | None:
     if there.seen.commit is None:
         return None
     for name, epoch in readmitted_nodes(there.mesh, there.seen.files, there.cache, there.seen.commit):
-        message = f"{describe_readmission(name)}: take that change back, or, {readmission_hint(epoch)}"
+        message = f"{describe_readmission(name)}; revert that change, or, {readmission_hint(epoch)}"
         return Blocker(message, f"git log -p nodes/{name}.yaml", refused=True)
     return None
 
@@ -153,7 +155,7 @@ def _names_gone_vault(there: RemoteState) -> Blocker | None:
 def describe_lost_vault(root: Root) -> str:
     """What is wrong with a root whose vault's machine was put out before it was published, and the way on."""
     return (
-        f"root {root.version} would make a machine the vault that was revoked or replaced as "
-        f"{root.roles.vault.node}: name another vault, or the one that runs, in the next root, and move "
+        f"trust root {root.version} would put the vault on a machine that was revoked or replaced "
+        f"({root.roles.vault.node}); name the current vault or another one in the next trust root, and move "
         "the seat there (docs/how-to/recover-vault.md)"
     )

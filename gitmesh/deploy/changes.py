@@ -85,7 +85,7 @@ def _facts(files: Mapping[str, bytes]) -> dict[tuple[str, str], str]:
 
 
 def _of_slice(mine: Slice) -> Iterator[Fact]:
-    keys = f"{mine.state}, epoch {mine.epoch}, signs with {mine.sign}, opens with {mine.seal}"
+    keys = f"{mine.state}, epoch {mine.epoch}, signing key {mine.sign}, sealing key {mine.seal}"
     yield "keys", mine.node, keys
     for assignment, granted in mine.grants.items():
         yield "grants", assignment, ", ".join(sorted(granted))
@@ -120,7 +120,7 @@ def _of_declaration(mine: Declaration) -> Iterator[Fact]:
 
 def _of_assignment(id_: str, spec: AssignmentSpec) -> Iterator[Fact]:
     for name, directory in spec.directories.items():
-        whose = f"{directory.owner} {directory.mode}" if directory.owner else "as its image says"
+        whose = f"{directory.owner} {directory.mode}" if directory.owner else "image default"
         yield "mounts", f"{id_} {name}", f"{directory.location} ({whose})"
         yield from _others(encode(directory), f"{id_} {name}", ("location", "owner", "mode"))
     for name, container in spec.containers.items():
@@ -135,7 +135,7 @@ def _of_assignment(id_: str, spec: AssignmentSpec) -> Iterator[Fact]:
 
 
 def _of_container(of: str, container: ContainerSpec) -> Iterator[Fact]:
-    yield "users", of, container.user or ("the image's" if container.image else "root")
+    yield "users", of, container.user or ("image default" if container.image else "root")
     for what, words in ((f"{of} entrypoint", container.entrypoint), (of, container.command)):
         if words:
             yield "commands", what, " ".join(shlex.quote(_filled(each)) for each in words)

@@ -97,7 +97,7 @@ def approved_files(files: Mapping[str, bytes], head: Head) -> dict[str, bytes]:
         shard = files.get(f"{_SHARD}{name}.json")
         if shard is None or canonical.digest(shard) != head.approval.shards[name]:
             raise VerificationError(
-                VerificationReason.DIGEST, f"shard {name}: not the bytes that were approved"
+                VerificationReason.DIGEST, f"shard {name}: content does not match the approval"
             )
         found[f"{_SHARD}{name}.json"] = shard
         for node in read_shard(shard):
@@ -116,7 +116,7 @@ def _approved_node(
     found = {path: files.get(path, b""), place: files.get(place, b"")}
     slice_ = open_slice(approval, node, shard, found[path])
     if canonical.digest(found[place]) != slice_.declaration_sha256:
-        raise VerificationError(VerificationReason.DIGEST, f"{place}: not the bytes that were approved")
+        raise VerificationError(VerificationReason.DIGEST, f"{place}: content does not match the approval")
     return found, slice_
 
 
@@ -141,7 +141,7 @@ def _approved_handed(files: Mapping[str, bytes], slice_: Slice) -> Iterator[tupl
         if path not in files:
             continue
         if canonical.digest(files[path]) != secret.handed_sha256:
-            raise VerificationError(VerificationReason.DIGEST, f"{path}: not the bytes that were approved")
+            raise VerificationError(VerificationReason.DIGEST, f"{path}: content does not match the approval")
         yield path, files[path]
 
 

@@ -75,7 +75,7 @@ def first_missing_root(files: Mapping[str, bytes]) -> tuple[int, str]:
 
 def missing_root_refusal(wrong: str, path: str) -> Refusal:
     """That main lacks the root in `path`, which it had."""
-    answer = Fix(f"bring it back: git checkout $(git rev-list -1 HEAD -- {path})^ -- {path}")
+    answer = Fix(f"restore the file: git checkout $(git rev-list -1 HEAD -- {path})^ -- {path}")
     return Refusal(Code.ROOT_BAD, path, wrong, At(path), answers=(answer,))
 
 
@@ -99,7 +99,10 @@ def _roots_taken_away(
         with suppress(DamagedRepoError):  # it may end in the quarantine of a push
             blobs += [each for each in removed_files(clone, span, path) if each != files.get(NEXT)]
     if has_next_root(files, blobs):
-        yield missing_root_refusal(f"root {version} was taken away, and only the next root undoes one", path)
+        yield missing_root_refusal(
+            f"trust root {version} was removed, but a trust root can only be undone by adding the next one",
+            path,
+        )
 
 
 # --- keys ------------------------------------------------------------------------------------------------
@@ -128,16 +131,16 @@ def readmitted_nodes(
 def describe_readmission(node: str) -> str:
     """What is wrong with the file of a node that is let back in."""
     return (
-        f"nodes/{node}.yaml brings back keys that were revoked or replaced, and whoever has them would get "
-        "its secrets"
+        f"nodes/{node}.yaml restores keys that were revoked or replaced, so anyone who has them would "
+        "receive the node's secrets"
     )
 
 
 def readmission_hint(epoch: int) -> str:
     """How its keys count again all the same."""
     return (
-        f"if nobody else ever had that machine and it has not renewed its keys since, write `epoch: {epoch}` "
-        "in its `keys`"
+        "if nobody else ever had access to that machine and it has not renewed its keys since, set `epoch: "
+        f"{epoch}` under the node's `keys`"
     )
 
 
@@ -151,7 +154,7 @@ def slice_in(files: Mapping[str, bytes], node: str) -> Slice | None:
 
 def _keys_back(mesh: Mesh, node: str, epoch: int) -> Refusal:
     answers = (
-        Fix(f"take that change back; this shows it: git log -p nodes/{node}.yaml"),
+        Fix(f"revert that change; to find it, run: git log -p nodes/{node}.yaml"),
         Fix(readmission_hint(epoch)),
     )
     return Refusal(

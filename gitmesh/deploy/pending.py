@@ -114,7 +114,7 @@ def push_pending(origin: Origin, blobs: Sequence[bytes], over: str) -> None:
     """Put these approvals in the place of the commit `over`, or where nothing is. Raises `PushRaceError`
     where others came first, and RepoError."""
     files = {FILE if not number else f"{number}.json": blob for number, blob in enumerate(blobs)}
-    commit = write_commit(origin.cache, files, (), "approvals that wait", origin.now, "approve")
+    commit = write_commit(origin.cache, files, (), "pending approvals", origin.now, "approve")
     push(origin.cache, origin.url, [Update(APPROVAL, commit, over)], access=origin.access)
 
 
@@ -155,11 +155,11 @@ def why_differs(approval: Approval, expected: Approval, now: int, most: int) -> 
     """
     if not approval.issued <= approval.expires <= approval.issued + most or approval.issued > now + _AHEAD:
         return (
-            "is valid for longer than the root allows, or from a day that has not come (check the clock "
-            "here, and that of whoever signed it first)"
+            "is valid for longer than the trust root allows, or is dated in the future (check the clocks of "
+            "this machine and of the first signer)"
         )
     if approval != replace(expected, issued=approval.issued, expires=approval.expires):
-        return f"says that commit {approval.source.commit[:12]} resolves to something else than it does here"
+        return f"does not match what commit {approval.source.commit[:12]} resolves to on this machine"
     return None
 
 

@@ -134,7 +134,7 @@ def rebuild_approval(
     """
     approval = waits.approval
     if approval.prev != base.digest or approval.seq < base.number:
-        raise StaleApprovalError("was made upon another approval than the one before it")
+        raise StaleApprovalError("is not based on the preceding approval")
     if approval.expires <= now:
         raise StaleApprovalError("has expired")
     renews = base.approval is not None and same_content(approval, base.approval)
@@ -143,13 +143,15 @@ def rebuild_approval(
     )
     root = there.trusted.root
     if root.roles.deployer != remote_state.trusted.root.roles.deployer:
-        raise StaleApprovalError("is published under a root that names another controller's key than main's")
+        raise StaleApprovalError(
+            "would be published under a trust root whose controller key differs from the one on main"
+        )
     if renews:
         resolution, files = None, base.files
     else:
         resolution, refusals = there.resolve()
         if refusals:
-            raise StaleApprovalError("is of a commit that does not resolve upon what stands now")
+            raise StaleApprovalError("is for a commit that does not resolve against the current deployment")
         files = bound_files(content(resolution, there.tree.files))
         if whom := revoked_recipients(remote_state, there, base.files, files):
             raise StaleApprovalError(f"would give secrets to {whom}")
@@ -165,21 +167,21 @@ def rebuild_approval(
 def _at(remote_state: RemoteState, base: ApprovalBase, commit: str, number: int) -> RemoteState:
     """Main as of `commit`, which it still stands by, for approval `number`. Raises `StaleApprovalError`."""
     if not is_ancestor(remote_state.cache, commit, remote_state.commit):
-        raise StaleApprovalError("is of a commit that is not on main any more")
+        raise StaleApprovalError("is for a commit that is no longer on main")
     if base.is_past(remote_state, commit):
-        raise StaleApprovalError("is of an older commit than the one that stands")
+        raise StaleApprovalError("is for a commit older than the deployed one")
     back = first_revert(
         commits(remote_state.cache, base.commit, commit),
         commits(remote_state.cache, commit, remote_state.commit),
     )
     if back is not None:
-        raise StaleApprovalError(f"is of a change that main has taken back since, by commit {back.id[:12]}")
+        raise StaleApprovalError(f"is for a change that commit {back.id[:12]} has since reverted on main")
     try:
         there = remote_state.at(commit, base.record_for(remote_state, commit, number))
     except (VerificationError, RepoError):
-        raise StaleApprovalError("is of a commit whose root does not count") from None
+        raise StaleApprovalError("is for a commit whose trust root fails verification") from None
     if there.trusted.root.version < base.root:
-        raise StaleApprovalError("is of a commit from before the root that counts now")
+        raise StaleApprovalError("is for a commit older than the current trust root")
     return there
 
 
@@ -194,5 +196,5 @@ def _by_both(waits: PendingApproval, root: Root, newest: Root) -> PendingApprova
     role = Role(both, max(one.threshold, other.threshold))
     found = open_pending(waits.blob, role)
     if found is None or len(both) < role.threshold:
-        raise StaleApprovalError("needs others to sign it since main has another root")
+        raise StaleApprovalError("needs different signers because the trust root on main has changed")
     return found

@@ -185,7 +185,7 @@ def _after(last: HighWaterMark, what: str, change: str) -> int:
     """The number after `last`. Raises RepoError where that was the last there is, with the `change` of the
     root that begins anew."""
     if last.seq + SKIPPED >= canonical.LARGEST:
-        message = f"{what} {last.seq} leaves no number for the next: somebody ran it up with a stolen key"
+        message = f"{what} {last.seq} has exhausted the sequence numbers, which indicates a stolen key"
         raise RepoError(message, f"gitmesh trust {change} --key FILE")
     return last.seq + 1
 
@@ -303,7 +303,7 @@ class Origin(Struct, frozen=True):
         else:
             chain = root_chain(main)
             anchor.check(chain)
-            wrong = VerificationError(VerificationReason.ROLLBACK, f"root {len(chain) + 1} was taken away")
+            wrong = VerificationError(VerificationReason.ROLLBACK, f"trust root {len(chain) + 1} was removed")
             if not self.restored and _only_roots(deployed) and self._reverted(tip, main, deployed, anchor):
                 # It may never have been published, so that fewer stand than were seen.
                 anchor.check(root_chain(deployed))
@@ -351,7 +351,8 @@ class Origin(Struct, frozen=True):
             return Counters(root_version=1)
         except (ValueError, RecursionError, DecodeError):
             raise RepoError(
-                f"{self._file} is damaged, and with it what was seen of {without_credentials(self.url)}",
+                f"{self._file} is damaged; it records the sequence numbers last seen on "
+                f"{without_credentials(self.url)}",
                 f"rm {shlex.quote(str(self._file))}",
             ) from None
 
@@ -392,14 +393,14 @@ def verify_standing(refs: FetchedRefs, trusted: TrustedRoot, counters: Counters,
         # To begin anew would give out identities and ports anew as well (G1).
         raise VerificationError(
             VerificationReason.MISSING,
-            f"{WHOLE_REF} is gone, and with it the record of what must not move: `gitmesh deploy --restored` "
-            f"brings it back, see {RESTORED}",
+            f"{WHOLE_REF} is missing, including the record of ports, providers and data locations; run "
+            f"`gitmesh deploy --restored` to rebuild it (see {RESTORED})",
         )
     if not refs.files:
         if counters.deploy.seq:
             raise VerificationError(
                 VerificationReason.ROLLBACK,
-                f"deploy: none is there, and number {counters.deploy.seq} was seen",
+                f"deploy: origin has no deploy, but deploy {counters.deploy.seq} was seen earlier",
             )
         return None
     return last_valid_head(
@@ -426,7 +427,10 @@ def newest_root(files: Mapping[str, bytes]) -> TrustedRoot:
     `RepoError`."""
     roots = Bundle.from_files(files).roots
     if 1 not in roots and NEXT in files:
-        raise RepoError("main's first root is not signed by enough yet", "gitmesh trust sign --key FILE")
+        raise RepoError(
+            "the first trust root on main does not have enough signatures yet",
+            "gitmesh trust sign --key FILE",
+        )
     if 1 not in roots:
         raise RepoError("main has no trust/1.root.json, so nothing can be approved", "gitmesh genesis")
     trusted, _, _ = walk_roots(open_root(roots[1]), roots, Counters(root_version=1))
@@ -442,7 +446,7 @@ def describe_pending_root(files: Mapping[str, bytes]) -> str:
     except (VerificationError, RepoError):
         return ""  # `gitmesh check` says what is wrong with it
     if not waits.lacks:
-        return f"root {waits.root.version} waits to be written under its number"
+        return f"trust root {waits.root.version} is fully signed but not yet saved under its version number"
     return describe_missing_signatures(waits, People.read(files))
 
 

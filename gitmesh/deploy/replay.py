@@ -60,8 +60,8 @@ def drafts_advice(cache: Path, commit: str) -> tuple[str, str] | None:
         taken = _replayed(cache, EMPTY, line[line.index(last) + 1 :])[1]
         if commit in taken:
             question = (
-                f"if main's commits up to {last[:12]} were drafts, of which none was ever deployed, follow "
-                "no answer above, and say so"
+                f"if the commits on main up to {last[:12]} were drafts that were never deployed, ignore the "
+                "fixes above and mark the first deployed commit"
             )
             return question, _saying(taken[0])
     return None

@@ -115,12 +115,18 @@ def _missing(origin: Origin, commit: str | None, mine: Slice, head: Head, since:
             return "has not reported yet"
         report, _ = verify_report(blob, mine, head.trusted.root.mesh)
     except (MalformedCommitError, VerificationError):
-        return "sent a report that does not count"
+        return "sent a report that fails verification"
     if report.deploy_seq < since:
-        refuses = f", and refuses what it is shown now: {report.stale}" if report.stale else ""
-        return f"took deploy {report.deploy_seq} last{refuses}"
+        refuses = f", and rejects the deploy it now receives: {report.stale}" if report.stale else ""
+        return f"last accepted deploy {report.deploy_seq}{refuses}"
     if report.deploy_seq > head.deploy.seq:
-        return f"took deploy {report.deploy_seq}, which is not shown here: somebody shows two worlds"
+        return (
+            f"accepted deploy {report.deploy_seq}, which is not visible from here: origin may be serving "
+            "two different histories"
+        )
     if report.deploy_seq == head.deploy.seq and report.deploy_sha256 != head.deploy_sha256:
-        return f"was shown another deploy {report.deploy_seq} than stands here: somebody shows two worlds"
+        return (
+            f"received a different deploy {report.deploy_seq} than this machine: origin may be serving two "
+            "different histories"
+        )
     return None

@@ -48,8 +48,8 @@ def restore_deploy(origin: Origin, remote_state: RemoteState) -> tuple[str, ...]
     if not is_ancestor(origin.cache, commit, remote_state.commit):
         cache, url = shlex.quote(str(origin.cache)), shlex.quote(without_credentials(origin.url))
         raise RepoError(
-            f"main lacks commit {commit[:12]}, which deploy {seq} is of: push it again from a clone that has "
-            "it, or what this machine saw of main last",
+            f"main is missing commit {commit[:12]}, the source of deploy {seq}\n"
+            "Push main from a clone that has the commit, or push this machine's cached copy of main",
             f"git --git-dir={cache} push {url} {LAST_MAIN}:refs/heads/main",
         )
     # Upon the commit of then, so that the branch has every deploy since the backup, for an audit.
@@ -87,12 +87,16 @@ def check_not_behind(origin: Origin, remote_state: RemoteState) -> None:
             continue
         if head.deploy.seq <= seq < FAR:
             if origin.look(readers=False).seen.commit != remote_state.seen.commit:
-                raise PushRaceError({"deploy": "another deploy came first"})
-            has = "another of that number" if seq == head.deploy.seq else f"only {head.deploy.seq}"
+                raise PushRaceError({"deploy": "another deploy was published first"})
+            has = (
+                "a different deploy with that number"
+                if seq == head.deploy.seq
+                else f"only deploy {head.deploy.seq}"
+            )
             raise RepoError(
-                f"{each.node} took deploy {seq}, and origin has {has}, so that nothing is published or "
-                f"renewed: see {RESTORED}. If it was not, and that machine lies, commit what this writes: "
-                f"gitmesh node revoke {each.node}",
+                f"{each.node} accepted deploy {seq}, but origin has {has}, so publishing is blocked\n"
+                f"If origin was restored from a backup, see {RESTORED}. Otherwise the node's report is "
+                f"false, so run this and commit the result: gitmesh node revoke {each.node}",
                 "gitmesh deploy --restored",
             )
 
@@ -106,9 +110,10 @@ def _check_first(origin: Origin, remote_state: RemoteState) -> None:
     for id_, each in {**ran.assignments, **ran.unassigned}.items():
         if each.came or not each.was.items() <= anew.of(id_).was.items():
             raise RepoError(
-                f"origin has no deploy, and by main's commits {id_} ran before: without the record it could "
-                f"lose its keys or data, so that nothing is published: see {RESTORED}. A mesh that was never "
-                "deployed goes on in the same way",
+                f"origin has no deploy, but the history of main shows that {id_} ran before and could lose "
+                "its keys or data without the record\n"
+                f"Nothing was published; see {RESTORED}. The same command applies if the mesh was never "
+                "deployed",
                 "gitmesh deploy --restored",
             )
 
@@ -147,16 +152,16 @@ def caught_up(origin: Origin, remote_state: RemoteState) -> RemoteState:
             if each.deploy_seq > head.deploy.seq and each.applied and each.applied.sha256 != declared:
                 if first:
                     raise RepoError(
-                        f"origin has only a first deploy, and {each.node} runs something else: push main "
-                        "from the clone that is furthest on. If this is it, say so by a commit, and run this "
-                        "again",
+                        f"origin has only an initial deploy, but {each.node} runs a different one\n"
+                        "Push main from the most up-to-date clone. If main is already up to date, confirm "
+                        "that with an empty commit and run this command again",
                         "git commit --allow-empty -m 'This is what runs' && git push origin main",
                     )
                 raise RepoError(
-                    f"main is the backup's, and {each.node} runs something newer: push main from the clone "
-                    "that is furthest on. If none has it, commit again what is to run. Only if this host "
-                    "began with main alone, and without the deploys, say that instead: "
-                    f"{first_deployed_command(origin.cache, remote_state.commit)}",
+                    f"main comes from a backup, but {each.node} runs a newer deploy\n"
+                    "Push main from the most up-to-date clone, or commit the lost changes again if no clone "
+                    "has them. Only if this git host was set up from main alone, without the deploys, run "
+                    f"this instead: {first_deployed_command(origin.cache, remote_state.commit)}",
                     "git push origin main",
                 )
     if first:

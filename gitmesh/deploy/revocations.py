@@ -59,13 +59,13 @@ def revoked_recipients(
     vault = coming_vault(there)
     for name in _gone(remote_state, there):
         if (vault is not None and vault.node == name) or _secrets(files, name) - _secrets(before, name):
-            return f"{name}, which main has revoked or replaced since"
+            return f"{name}, which has since been revoked or replaced on main"
     node = there.trusted.root.roles.vault.node
     shown_to = {key for _, key in _revealed(files, node) - _revealed(before, node)}
     if not all(
         shown_to <= {*root.roles.approver.keys, *root.recovery.age} for root in _newest(remote_state, there)
     ):
-        return "a key that main has taken out of the root since"
+        return "a key that has since been removed from the trust root on main"
     return ""
 
 

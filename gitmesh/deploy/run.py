@@ -194,11 +194,12 @@ class Controller(Struct, frozen=True):
         if key in root.roles.deployer.keys:
             return
         mine = People.read(remote_state.tree.files).describe(key)
-        message = f"root {root.version} does not name {mine} as the controller's key"
+        message = f"trust root {root.version} does not list {mine} as the controller key"
         if (following := pending_root_in(remote_state)) and key in following.roles.deployer.keys:
             raise RepoError(f"{message}; {describe_pending_root(remote_state.tree.files)}", SIGN_ROOT)
         raise RepoError(
-            f"{message}: give that one with --key. If it is lost and this one is new, name it in a clone",
+            f"{message}\n"
+            "Pass the controller key with --key. If that key is lost, register this new key from a clone",
             f"gitmesh trust deployer --set {key} --key FILE",
         )
 
@@ -206,7 +207,10 @@ class Controller(Struct, frozen=True):
         """So long after the last deploy the clock itself may be what is wrong. Raises `ClockNotSetError`."""
         if self.unset is not None and self.unset():
             day = f"{datetime.fromtimestamp(self.now, UTC):%Y-%m-%d}"
-            message = f"this machine has just booted, and nobody has set its clock since, which says {day}"
+            message = (
+                f"this machine has just booted and its clock, which shows {day}, has not been synchronised "
+                "yet"
+            )
             raise ClockNotSetError(message, "timedatectl")
 
     # --- a merge approves --------------------------------------------------------------------------------
@@ -223,7 +227,10 @@ class Controller(Struct, frozen=True):
         elif self.restored:
             # Under a new number nodes would take what stands, and go back to the backup's day.
             why = "" if done.held is None else f"{done.held.message} ({done.held.command}); "
-            message = f"{why}nothing is published, and nodes keep what runs: mend that first, and push main"
+            message = (
+                f"{why}nothing was published, and nodes keep their current deployment; fix the problem "
+                "first, then push main"
+            )
             hold = Blocker(message, "gitmesh deploy --restored", refused=True)
             return replace(done, seq=head.deploy.seq, held=hold)
         else:
@@ -258,10 +265,13 @@ class Controller(Struct, frozen=True):
         is_same = bool(files) and _says(base, remote_state, files) and not restored
         # What does not resolve has to be mended first; nobody could approve it.
         awaited = Blocker(
-            f"commit {remote_state.commit[:12]} of main waits for operators to approve it", _APPROVE
+            f"commit {remote_state.commit[:12]} on main is waiting for operator approval", _APPROVE
         )
         if restored:
-            message = "nodes may have seen a newer approval than the backup's: operators sign main once more"
+            message = (
+                "nodes may have seen a newer approval than the one in the backup, so operators must approve "
+                "main again"
+            )
             awaited = Blocker(message, "gitmesh approve --restored --key FILE")
         hold = None if is_same or done.refusals else awaited
         for first in waits.approvals[:1]:
@@ -278,7 +288,10 @@ class Controller(Struct, frozen=True):
                 )
                 break
             if not found.waits.complete:
-                hold = Blocker(f"approval {number} waits for {found.waits.wanting} more to sign it", _APPROVE)
+                hold = Blocker(
+                    f"approval {number} needs {found.waits.wanting} more of the approvers to sign it",
+                    _APPROVE,
+                )
             elif by_nodes := held_approval(
                 self._seen, remote_state.mesh, found.there, found.resolution, found.files
             ):
@@ -321,10 +334,12 @@ class Controller(Struct, frozen=True):
         done = replace(done, seq=head.deploy.seq, expires=head.approval.expires)
         for what, expires in (
             (f"approval {head.approval.seq}", head.approval.expires),
-            (f"root {root.version}, under which it stands,", root.expires),
+            (f"trust root {root.version} of the current deployment", root.expires),
         ):
             if expires <= remote_state.time:
-                hold = Blocker(f"{what} has expired, so that nothing is renewed", _APPROVE, refused=True)
+                hold = Blocker(
+                    f"{what} has expired, so the deployment cannot be renewed", _APPROVE, refused=True
+                )
                 return replace(done, held=hold)
         if self.key.public_text not in root.roles.deployer.keys:
             # What main's root names as the controller's key counts once operators have approved that root.
@@ -413,7 +428,7 @@ def _awaited(remote_state: RemoteState) -> Blocker | None:
     found = find_blocker(remote_state)
     if found is None:
         return None
-    return replace(found, message=f"commit {remote_state.commit[:12]} of main waits: {found.message}")
+    return replace(found, message=f"commit {remote_state.commit[:12]} on main is blocked: {found.message}")
 
 
 def _expired(remote_state: RemoteState) -> bool:
@@ -423,7 +438,7 @@ def _expired(remote_state: RemoteState) -> bool:
 
 def _under_expired_root(remote_state: RemoteState) -> DeployResult:
     """What a deploy does then: nothing, since no node would take it."""
-    message = f"root {remote_state.trusted.root.version} has expired, so that no node takes anything new"
+    message = f"trust root {remote_state.trusted.root.version} has expired, so nodes reject new deploys"
     hold = Blocker(
         message,
         SIGN_ROOT if pending_root_in(remote_state) else "gitmesh trust renew --key FILE",

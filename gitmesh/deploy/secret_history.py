@@ -296,7 +296,7 @@ def _deploys(remote_state: RemoteState, found: SecretHistory) -> Sequence[_PastD
             )
         )
     if wanted:
-        found.gap = f"the deploy branch lacks what was deployed before number {seq}"
+        found.gap = f"the deploy branch is missing the deploys before deploy {seq}"
     return deploys
 
 
@@ -362,7 +362,7 @@ def _check(digest: str, approved: str, deployed: _PastDeploy) -> None:
     if digest != approved:
         raise VerificationError(
             VerificationReason.DIGEST,
-            f"deploy {deployed.seq}: the deploy branch has other bytes than were approved",
+            f"deploy {deployed.seq}: the content of the deploy branch does not match the approval",
         )
 
 

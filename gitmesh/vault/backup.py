@@ -42,7 +42,7 @@ _LIST_LIMIT = 16 << 20
 _PASSED_OVER = 1 << 20
 """So many numbers of indexes are left out once a store is brought back: more than a vault gives out between
 two backups, of which the older one may be all that is left (S3)."""
-BEHIND = f"the mailbox has a newer backup than this store, which is not saved over it: {RECOVER}"
+BEHIND = f"the backup in the mailbox is newer than this store and was not overwritten; recover it: {RECOVER}"
 
 
 class NewerBackupError(Exception):
@@ -107,7 +107,7 @@ def open_backup(files: Mapping[str, bytes], mesh: str, signers: Collection[bytes
     """The backup that `files` are, whole and as a vault of this mesh signed it. Raises
     `VerificationError`."""
     if _LIST not in files:
-        raise VerificationError(VerificationReason.MISSING, f"{BACKUP}: it has no {_LIST}")
+        raise VerificationError(VerificationReason.MISSING, f"{BACKUP}: {_LIST} is missing")
     backup, _ = read_signed(Backup, files[_LIST], mesh, signers, limit=_LIST_LIMIT)
     for name, digest in backup.files.items():
         if name not in files or canonical.digest(files[name]) != digest:
@@ -156,7 +156,7 @@ def _state_of(files: Mapping[str, bytes]) -> VaultState:
     try:
         value = canonical.decode(files[f"{_FILES}{STATE}"], 1 << 26)
     except (KeyError, NotCanonicalError):
-        raise SopsReadError("the backup's state is not there, or is damaged") from None
+        raise SopsReadError("the backup's state file is missing or damaged") from None
     return VaultState.from_json(value)
 
 
@@ -168,7 +168,10 @@ def is_recovered(root_folder: Path) -> bool:
 def misplaced_store_warnings(root_folder: Path, vault: str) -> list[str]:
     """A remark where a store was brought back on a node that is not the `vault`'s."""
     where = root_folder / RECOVERED
-    warning = f"every secret of the mesh lies in {where}, and the vault is on {vault}: sudo rm -r {where}"
+    warning = (
+        f"{where} contains all secrets of the mesh, but the vault is on {vault}; remove it: sudo rm -r "
+        f"{where}"
+    )
     return [warning] if is_recovered(root_folder) else []
 
 
@@ -205,19 +208,17 @@ def adopt_recovered_store(
         return ""
     state = VaultState.from_json(found.read_state())
     if number_of(store).seq > state.backup.seq:
-        message = (
-            f"the vault keeps its store, which is newer than backup {state.backup.seq} that was recovered"
-        )
+        message = f"the vault kept its store, which is newer than recovered backup {state.backup.seq}"
         state = VaultState.from_json(store.read_state())
         if damaged := store.damaged():
             aside = _set_aside(root_folder, store)
-            message += f", but for its damaged files of {', '.join(damaged)}, which are in {aside}"
+            message += f", except for the damaged files for {', '.join(damaged)}, which were moved to {aside}"
         for node in damaged:
             _take_file(found, store, node)
     else:
-        message = "the vault took up the store that was recovered"
+        message = "the vault switched to the recovered store"
         aside = _set_aside(root_folder, store)
-        message += f"; the one that was there before is in {aside}" if aside else ""
+        message += f"; the previous store is in {aside}" if aside else ""
         for node in sorted({*found.nodes(), *store.nodes()}):
             _take_file(found, store, node)
     # Either way operators have said that what is here counts.

@@ -39,9 +39,9 @@ class HandedFiles(Struct, frozen=True):
         if (name, digest) not in self._opened:
             blob = self.files.get(name)
             if blob is None:
-                raise SopsReadError("it is not on the deploy branch")
+                raise SopsReadError("the file is not on the deploy branch")
             if canonical.digest(blob) != digest:
-                raise SopsReadError("it is not the file that was approved")
+                raise SopsReadError("the file does not match the approval")
             self._opened[name, digest] = open_handed(name, blob, self.key_file)
         return self._opened[name, digest]
 
@@ -66,8 +66,8 @@ class HandedFiles(Struct, frozen=True):
         """A new file ends status's warning that somebody who left knows the value, and only the vault can
         tell that it is the same."""
         return [
-            f"handed/{name}.yaml has a value that it had before, and whoever knew that still does; "
-            f"unless its data needs this one, hand over another: gitmesh hand {name}"
+            f"handed/{name}.yaml reuses an earlier value, so anyone who knew that value still knows the "
+            f"secret; unless existing data needs this value, supply a new one: gitmesh hand {name}"
             for name, blob in sorted(self.files.items())
             if self.again and canonical.digest(blob) in self.again
         ]
@@ -76,13 +76,13 @@ class HandedFiles(Struct, frozen=True):
         """What keeps a file from counting that was taken before the `last` one: a commit taken back brings
         back no old value (G6, S51)."""
         if digest in self.taken.get(secret, ()) and digest != last:
-            return f"older than the one that was taken last; {hand_again_hint(name)}"
+            return f"the file is older than the last accepted one; {hand_again_hint(name)}"
         return None
 
 
 def hand_again_hint(name: str) -> str:
     """What helps where a handed file does not count."""
-    return f"hand the value over anew: gitmesh hand {name}"
+    return f"supply the value again: gitmesh hand {name}"
 
 
 def seal_handed(name: str, value: Secret, recipients: Sequence[str]) -> bytes:
@@ -117,11 +117,11 @@ def _secret_in(name: str, found: Mapping[str, Json]) -> Secret:
             try:
                 return Secret(base64.b64decode(value, validate=True))
             except ValueError:
-                failure = "its `b64` is no base64"
+                failure = "`b64` is not valid base64"
         case {"id": str(id_), "value": _, **rest} if not rest and id_ != name:
-            failure = "it was handed over under another name"
+            failure = "the secret was supplied under a different name"
         case _:
-            failure = "it holds something else than `id` and `value`, both text"
+            failure = "the file must contain exactly `id` and `value`, both strings"
     raise SopsReadError(failure)
 
 
@@ -133,9 +133,9 @@ def value_problem(schema: Schema, value: Secret) -> str | None:
     """
     raw = value.reveal()
     if not raw:
-        return "it is empty"
+        return "the value is empty"
     if len(raw) > LARGEST:
-        return f"it is longer than {LARGEST} bytes"
+        return f"the value is longer than {LARGEST} bytes"
     any_bytes = schema.get("lines") == "many" and not schema.keys() & _OF_CHARACTERS
     return None if any_bytes else text_problem(schema, value)
 
@@ -146,9 +146,9 @@ def text_problem(schema: Schema, value: Secret) -> str | None:
     try:
         text = value.text()
     except ValueError:
-        return "it is no text, and its contract wants text"
+        return "the value is binary, but its contract requires text"
     wrong = check_value(schema, text)
-    return None if wrong is None else f"its value is outside its contract: {wrong}"
+    return None if wrong is None else f"the value does not match its contract: {wrong}"
 
 
 _OF_CHARACTERS = frozenset({"pattern", "format", "enum", "const", "minLength", "maxLength"})

@@ -18,11 +18,13 @@ _CRYPT_ROUNDS = 5000
 def make_hash(by: str, value: Secret) -> Secret:
     """A new hash of `value`: by bcrypt, argon2id or sha512-crypt. Raises `CannotMakeError`."""
     if by not in _HASHES:
-        raise CannotMakeError(f"the vault makes no hash by `{by}`; it makes {', '.join(_HASHES)}")
+        raise CannotMakeError(f"unknown hash algorithm `{by}`; the vault supports {', '.join(_HASHES)}")
     try:
         return Secret(_HASHES[by](value.reveal()))
     except ValueError:
-        failure = CannotMakeError(f"{by} takes no value such as this: it is too long, or has a NUL in it")
+        failure = CannotMakeError(
+            f"{by} cannot hash this value because it is too long or contains a NUL character"
+        )
     raise failure  # out here it carries no frames, whose locals hold the value (S53)
 
 
@@ -30,7 +32,7 @@ def _bcrypt(value: bytes) -> bytes:
     import bcrypt  # here and below: most pulls of the vault make no hash
 
     if b"\0" in value:
-        raise ValueError("many an implementation stops there")
+        raise ValueError("many bcrypt implementations truncate at a NUL character")
     return bcrypt.hashpw(value, bcrypt.gensalt())
 
 

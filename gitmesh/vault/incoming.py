@@ -94,13 +94,20 @@ def fetch_confirms(
         try:
             opened = open_confirms(blob or b"", nodes[node], approved_secrets.mesh, key)
             mark = HighWaterMark(opened.document.seq, opened.digest, opened.document.epoch)
-            incoming.marks[node] = incoming.marks.get(node, NEVER).advance(mark, f"confirms of {node}")
+            incoming.marks[node] = incoming.marks.get(node, NEVER).advance(mark, f"confirmations from {node}")
         except VerificationError as wrong:
             again = {
-                VerificationReason.ROLLBACK: f"; that ends when {node} says them again: within an hour "
-                "if its clock is right, and as much later as that has run ahead before",
-                VerificationReason.SIGNATURE: "; after `node replace` they are the old machine's: do nothing",
-                VerificationReason.UNSEAL: "; after a new vault they are for the old one: do nothing",
+                VerificationReason.ROLLBACK: (
+                    f"; this clears when {node} resends its confirmations, within an hour if its clock is "
+                    "correct, plus however far that clock was ahead before"
+                ),
+                VerificationReason.SIGNATURE: (
+                    "; after `node replace`, these confirmations come from the old machine and need no action"
+                ),
+                VerificationReason.UNSEAL: (
+                    "; after the vault is replaced, these confirmations are for the old vault and need no "
+                    "action"
+                ),
             }.get(wrong.why, "")
             incoming.remarks.append(f"{node}: {wrong.message}{again}")
             continue
@@ -147,14 +154,16 @@ def _hear_confirms(
     for secret, confirm in sorted(opened.confirms.items()):
         if secret not in approved_secrets.secrets or not approved_secrets.roles(secret, node):
             if confirm.issued is not None and not is_held(confirm):
-                incoming.remarks.append(f"{node} delivered a value of {secret}, which is not its to issue")
+                incoming.remarks.append(
+                    f"{node} delivered a value for {secret}, which it is not allowed to issue"
+                )
             continue
         if confirm.applied or confirm.authenticated or confirm.wrong is not None:
             before = state.secrets.get(secret)
             known = max(0 if before is None else before.version, incoming.signed.get(secret, 0))
             if confirm.version > known + _AHEAD:
                 incoming.remarks.append(
-                    f"{node} confirms version {confirm.version} of {secret}, which was never given out"
+                    f"{node} confirmed version {confirm.version} of {secret}, which the vault never issued"
                 )
                 continue
             incoming.confirmed.setdefault(secret, {})[node] = confirm
@@ -180,4 +189,4 @@ def _hear_issued(
             node, epoch, confirm.issued, "b" if confirm.slot == "b" else "a", confirm.version
         )
     else:
-        incoming.remarks.append(f"{node} delivered a value of {secret}, which is not its to issue")
+        incoming.remarks.append(f"{node} delivered a value for {secret}, which it is not allowed to issue")

@@ -37,8 +37,10 @@ def value_in_use(root: Path, accepted: Mapping[str, bytes], secret: str, back: i
     value = reader_version(states[secret].stands)
     slots = store.read(node_of(secret)).get(secret, {})
     if value is None or value.slot not in slots:
-        raise UnknownSecretError(f"{secret} has no value that works yet")
+        raise UnknownSecretError(f"{secret} has no working value yet")
     values = (slots[value.slot].value, *slots[value.slot].replaced)
     if back >= len(values):
-        raise UnknownSecretError(f"earlier values that the vault keeps of {secret}: {len(values) - 1}")
+        raise UnknownSecretError(
+            f"the vault has no value of {secret} that old (earlier values stored: {len(values) - 1})"
+        )
     return values[back]

@@ -28,19 +28,19 @@ def make(form: str, length: int | None, schema: Schema) -> Secret:
     """A new value of `form`, `length` characters long (43 where that is None) but within the schema's
     minLength and maxLength, that fits the schema. Raises `CannotMakeError`."""
     if form not in ALPHABETS:
-        raise CannotMakeError(f"the vault makes no value of form `{form}`; it makes {', '.join(ALPHABETS)}")
+        raise CannotMakeError(f"unknown secret form `{form}`; the vault can generate {', '.join(ALPHABETS)}")
     characters = generated_length(schema, MADE_LENGTH if length is None else length)
     if characters < 1:
-        raise CannotMakeError("a made value has at least one character")
+        raise CannotMakeError("a generated value must have at least one character")
     if form == "mixed" and characters < len(_CLASSES):
-        raise CannotMakeError(f"a mixed value has at least {len(_CLASSES)} characters")
+        raise CannotMakeError(f"a mixed value must have at least {len(_CLASSES)} characters")
     wrong: str | None = None
     for _ in range(_TRIES):
         value = Secret(_MAKERS[form](characters))
         wrong = check_value(schema, value.text())
         if wrong is None:
             return value
-    raise CannotMakeError(f"no value of form `{form}` fits its schema: {wrong}")
+    raise CannotMakeError(f"no generated value of form `{form}` matches the schema: {wrong}")
 
 
 _CLASSES = (

@@ -51,10 +51,12 @@ def reveal(
         elif before.get(secret) == to:
             pass  # once: whoever took it away has it, or asks anew
         elif to not in allowed:
-            found.remarks.append(f"{secret}: not revealed to {to[:40]}…, which is no key of the root's")
+            found.remarks.append(
+                f"{secret}: not revealed to {to[:40]}…, because that key is not in the trust root"
+            )
             continue
         elif secret not in kept:
-            found.remarks.append(f"{secret}: revealed once there is a value")
+            found.remarks.append(f"{secret}: will be revealed when it has a value")
             continue
         else:
             value, epoch = kept[secret], approved_secrets.vault.epoch
@@ -63,7 +65,7 @@ def reveal(
             )
             found.did.append(f"the vault revealed {secret} to {to[:40]}…")
         found.revealed[secret] = to
-        found.remarks.append(f"{secret}: revealed; once it was read: gitmesh reveal {secret} --done")
+        found.remarks.append(f"{secret}: revealed; after reading it, run: gitmesh reveal {secret} --done")
     return found
 
 

@@ -91,17 +91,17 @@ class RotationDriver(Struct, frozen=True):
         if self._begun(secret) > (0 if before is None else before.begun or 0) and not self._taken_back(
             secret
         ):
-            return "it is said to begin anew"
+            return "a fresh start was requested"
         if spec.rotation == "never":
             return ""
         if before is not None and before.by is not None and before.by != spec.applier:
-            return f"{spec.applier} serves it now"
+            return f"its provider is now {spec.applier}"
         if self.is_abandoned(secret):
             return ""
         if spec.generation > stored_value.generation:
-            return f"rotation {spec.generation} was asked for"
+            return f"rotation {spec.generation} was requested"
         if spec.max_age is not None and self.now - stored_value.made_at >= _spread(secret, spec.max_age):
-            return "its value is old"
+            return "its value reached the maximum age"
         return ""
 
     def _begun(self, secret: str) -> int:
@@ -134,13 +134,13 @@ class RotationDriver(Struct, frozen=True):
         if before.next is None:
             # Its last phases would end at the next provider, where nobody has set this value.
             moves = before.by not in (None, spec.applier) and spec.rotation != "never"
-            return f"{spec.applier} serves it now" if moves else ""
+            return f"its provider is now {spec.applier}" if moves else ""
         if before.next_by != spec.applier:
-            return f"{spec.applier} serves it now"
+            return f"its provider is now {spec.applier}"
         refused = before.phase is Phase.ENSURE and any((before.waits_on or {}).values())
         waited = self.now - (before.since or 0) >= _PATIENCE
         if refused and waited and (before.tries or 0) + 1 < _TRIES:
-            return "its provider refused the last value"
+            return "its provider rejected the last value"
         return ""
 
     def step(self, secret: str, state: RotationState, version: int) -> RotationState:

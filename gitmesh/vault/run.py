@@ -53,12 +53,12 @@ from gitmesh.vault.store_update import StoreUpdate
 
 KEYS = "etc/gitmesh/vault"
 _LOST = "see docs/how-to/recover-vault.md"
-_OVERTAKEN = "a newer deploy came during this pull: the vault takes it up with the next one"
+_OVERTAKEN = "a newer deploy was published during this pull; the vault will process it in the next pull"
 
 
 def with_way_back(wrong: SopsReadError) -> str:
     """What is wrong with the store, and the command that brings it back."""
-    return str(wrong) if needs_vault_recovery(str(wrong)) else f"{wrong}; bring it back: {RECOVER}"
+    return str(wrong) if needs_vault_recovery(str(wrong)) else f"{wrong}; recover the store: {RECOVER}"
 
 
 class VaultResult(Struct):
@@ -92,17 +92,20 @@ class Vault(Struct, frozen=True):
             sign, seal = read_key(keys / "sign", SigningKey), read_key(keys / "seal", SealingKey)
             age = read_key(keys / "age", AgeKey)
         except FileNotFoundError as gone:
-            raise InvalidKeyError(f"{gone.filename} is not there", RECOVER) from None
+            raise InvalidKeyError(f"{gone.filename} does not exist", RECOVER) from None
         except OSError as wrong:
             raise InvalidKeyError(f"{wrong.filename or keys}: {wrong.strerror}") from None
         except InvalidKeyError as wrong:
             if wrong.fix is not None:
                 raise
-            raise InvalidKeyError(f"{wrong.message}; without a copy of it, remove it and {_LOST}") from None
+            raise InvalidKeyError(
+                f"{wrong.message}; if you have no copy of the key, remove the file and {_LOST}"
+            ) from None
         role = root.roles.vault
         if (sign.public_text, seal.public_text, age.public_text) != (role.sign, role.seal, role.age):
             raise VerificationError(
-                VerificationReason.NOT_MY_KEY, f"the vault's keys on this node are not the root's; {_LOST}"
+                VerificationReason.NOT_MY_KEY,
+                f"the vault keys on this node do not match the trust root; {_LOST}",
             )
         return cls(sign, seal, keys / "age", root_folder, machine)
 
@@ -134,7 +137,7 @@ class Vault(Struct, frozen=True):
         except Exception as wrong:
             # Its text may quote a value, and this is published in the node's report.
             at = traceback.extract_tb(wrong.__traceback__)[-1]
-            why = f"{type(wrong).__name__} in {Path(at.filename).name}:{at.lineno}, a fault of gitmesh"
+            why = f"{type(wrong).__name__} in {Path(at.filename).name}:{at.lineno} (a bug in gitmesh)"
         raise SopsReadError(why)  # out here it carries no frames, whose locals hold the values (S53)
 
     def _run(
@@ -153,7 +156,9 @@ class Vault(Struct, frozen=True):
         (place, left), node = store_places(self.root_folder, files), head.trusted.root.roles.vault.node
         if left is not None and (left / STATE).exists():
             # It is not lost. One that was recovered here would be replaced by the older one.
-            raise FileNotFoundError(errno.ENOENT, f"its store is to be moved here from {left}", str(place))
+            raise FileNotFoundError(
+                errno.ENOENT, f"the vault's store must be moved here from {left}", str(place)
+            )
         box = Mailbox.look(cache, mailbox, access, [WHOLE_REF] if mailbox == origin else [])
         whole = fetch_approved_secrets(
             cache, origin, access, box.there.get(WHOLE_REF) if mailbox == origin else None
@@ -205,11 +210,9 @@ class Vault(Struct, frozen=True):
         mine = approved_secrets.readers().get(approved_secrets.vault.node)
         if mine is None or mine.sign not in self.machine:
             # It would make, in a thief's hands, the values that are to put the thief out (G14).
-            return VaultResult(
-                remarks=["the vault does nothing: this machine is revoked, or another took its place"]
-            )
+            return VaultResult(remarks=["the vault is inactive because this machine was revoked or replaced"])
         if place is None:
-            return VaultResult(remarks=["the approval gives the vault no store on this node"])
+            return VaultResult(remarks=["the approval does not define a vault store on this node"])
         root = approved_secrets.head.trusted.root
         store = Store(place, self.age_file, (root.roles.vault.age, *root.recovery.age))
         vault_result = VaultResult()
@@ -309,7 +312,7 @@ class _VaultRun(Struct, frozen=True):
             or self.approved_secrets.vault.epoch > 1
         ):
             raise SopsReadError(
-                f"its store is not in {self.place}, and this mesh has had one; bring it back: {RECOVER}"
+                f"the vault's existing store is missing from {self.place}; recover the store: {RECOVER}"
             )
 
     def _save(self, state: VaultState) -> VaultState:
@@ -327,7 +330,7 @@ class _VaultRun(Struct, frozen=True):
         try:
             self.mailbox.put({BACKUP: files}, state.backup.issued)
         except RepoError as wrong:
-            self.result.remarks.append(f"the store could not be saved in the mailbox: {wrong.message}")
+            self.result.remarks.append(f"the store could not be backed up to the mailbox: {wrong.message}")
         return state
 
     def _reveal(self, state: VaultState, kept: Mapping[str, StoredValue]) -> None:
@@ -338,7 +341,7 @@ class _VaultRun(Struct, frozen=True):
             if found.files != found.standing:
                 self.mailbox.put({REVEAL: found.files or None}, self.now)
         except RepoError as wrong:
-            self.result.remarks.append(f"nothing new is revealed: {wrong.message}")
+            self.result.remarks.append(f"revealed secrets could not be published: {wrong.message}")
             return
         self.result.did += found.did
         self.result.remarks += found.remarks
@@ -360,5 +363,5 @@ class _VaultRun(Struct, frozen=True):
             self.mailbox.put(gone, self.now)
         except RepoError as wrong:
             self.result.remarks.append(
-                f"what was sealed for nodes that left is not taken away: {wrong.message}"
+                f"the sealed secrets of removed nodes could not be deleted: {wrong.message}"
             )

@@ -71,13 +71,13 @@ class Sealer(Struct, frozen=True):
             files = self._node(node, of, last)
             if files is None:
                 sealed.remarks.append(
-                    f"nothing is sealed for {node}: it has newer values than the store, and what was sealed "
-                    "with them is gone from the mailbox"
+                    f"no secrets were sealed for {node}: the node has newer values than the store, and "
+                    "their sealed copies are missing from the mailbox"
                 )
                 continue
             local = load_sealed(self.location, node)
             if files != last.files:
-                sealed.did.append(f"the vault sealed for {node}")
+                sealed.did.append(f"the vault sealed secrets for {node}")
             if files != local:
                 self._write(node, files, local)
             if files:

@@ -58,7 +58,7 @@ def follow_secret_renames(
     if orphaned.keys() - state.orphans.keys():
         store.write(ORPHANED, {each: slots for each, slots in orphaned.items() if each in state.orphans})
     renamed = {old: new for new, old in came.items() if old != new}
-    did = tuple(f"the vault goes on with {old} as {new}" for old, new in sorted(renamed.items()))
+    did = tuple(f"the vault renamed {old} to {new}" for old, new in sorted(renamed.items()))
     return SecretRenames(state, identities, renamed, did)
 
 

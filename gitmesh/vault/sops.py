@@ -30,7 +30,7 @@ VERSION = "3.10.0"
 _RECIPIENT = re.compile(r"age1[0-9a-z]+", re.ASCII)
 _VALUE = re.compile(r"ENC\[AES256_GCM,data:(.+),iv:(.+),tag:(.+),type:(.+)\]")
 _ARMOUR = ("-----BEGIN AGE ENCRYPTED FILE-----\n", "-----END AGE ENCRYPTED FILE-----\n")
-_CHANGED = "it was changed after it was encrypted"
+_CHANGED = "the file was modified after it was encrypted"
 _NONCE = 32
 """Bytes of a nonce; what sops takes, and more than AES-GCM asks for."""
 
@@ -64,7 +64,9 @@ def encrypt(plain: Secret, recipients: Sequence[str], form: Form = "json") -> by
     try:
         readers = {each: pyrage.x25519.Recipient.from_str(each) for each in recipients}
     except pyrage.RecipientError:
-        raise SopsEncryptError("a SOPS file needs age recipients, `age1…`, and one is none") from None
+        raise SopsEncryptError(
+            "a SOPS file needs age recipients, `age1…`, but one recipient is invalid"
+        ) from None
     file_key = Secret(secrets.token_bytes(32))
     document = _sealed(plain, file_key)
     document["sops"] |= {
@@ -75,7 +77,7 @@ def encrypt(plain: Secret, recipients: Sequence[str], form: Form = "json") -> by
     }
     fault = fault_of(document)
     if fault is not None:
-        raise SopsEncryptError(f"a SOPS file would leave a value in the clear: {fault.message}")
+        raise SopsEncryptError(f"the SOPS file would contain an unencrypted value: {fault.message}")
     return _as_yaml(document) if form == "yaml" else f"{json.dumps(document, indent=1)}\n".encode()
 
 
@@ -88,7 +90,7 @@ def decrypt(blob: bytes, key_file: Path, form: Form = "json") -> dict[str, Json]
     document = _sealed_document(blob, form)
     file_key = _file_key(document["sops"], _identities(key_file))
     if file_key is None:
-        raise SopsReadError("it is encrypted to other keys than this one")
+        raise SopsReadError("the file is not encrypted to this key")
     found, wrong = _opened(document, file_key)
     if wrong:
         raise SopsReadError(wrong)  # out here it carries no frame that holds a value (S53)
@@ -101,7 +103,7 @@ def recipients_of(blob: bytes) -> frozenset[str]:
         case {"sops": {"age": [*entries]}}:
             return frozenset(str(each.get("recipient")) for each in entries if isinstance(each, dict))
         case _:
-            raise SopsReadError("it names no age recipients")
+            raise SopsReadError("the file lists no age recipients")
 
 
 # --- the key of a file ---------------------------------------------------------------------------------
@@ -235,7 +237,7 @@ def _opened(document: Mapping[str, Json], key: Secret) -> tuple[dict[str, Json],
         about = document["sops"]
         mac, _ = cipher.open(about["mac"], str(about.get("lastmodified", "")))
     except _OtherTypeError:
-        return {}, "a value in it is neither text, a whole number nor true or false"
+        return {}, "the file contains a value that is not a string, integer or boolean"
     except ValueError:
         return {}, _CHANGED
     return (found, "") if secrets.compare_digest(mac, checksum) else ({}, _CHANGED)
@@ -288,24 +290,28 @@ def _sealed_document(blob: bytes, form: Form) -> dict[str, Json]:
 def _yaml(blob: bytes) -> dict[str, Json]:
     value, refusals = read_yaml("", blob)
     if refusals or not isinstance(value, dict):
-        raise SopsReadError("it is no YAML that gitmesh reads" if refusals else "it is no map")
+        raise SopsReadError(
+            "the file contains invalid or unsupported YAML"
+            if refusals
+            else "the file does not contain a mapping"
+        )
     return value
 
 
 def _json(blob: Secret) -> dict[str, Json]:
-    failure = "it is no JSON"
+    failure = "the file is not valid JSON"
     try:
         value = json.loads(
             blob.reveal(), object_pairs_hook=_once, parse_float=_no_number, parse_constant=_no_number
         )
     except _DuplicateKeyError:
-        failure = "a name stands in it twice"
+        failure = "the file contains a duplicate key"
     except (ValueError, RecursionError):
         pass
     else:
         if isinstance(value, dict):
             return value
-        failure = "it is no map"
+        failure = "the file does not contain a mapping"
     raise SopsReadError(failure)
 
 

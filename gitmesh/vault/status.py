@@ -58,7 +58,7 @@ def _standing(secret: str, approved: SliceSecret, state: VaultState) -> SecretSt
     )
 
 
-_WINDOW = "from its provider's next pull to its reader's"
+_WINDOW = "from the provider's next pull until the consumer's next pull"
 
 
 def _describe_wait(phase: Phase, node: str, wrong: str) -> str:

@@ -109,13 +109,13 @@ class Store:
         """The secrets in a file of that node, wherever it comes from. Raises `SopsReadError`,
         `SopsEncryptError`."""
         if not _NODE.fullmatch(node):
-            raise SopsReadError("a file that no node is called by")
+            raise SopsReadError("a store file is not named after a node")
         try:
             if node not in self._opened or self._opened[node][0] != blob:  # a run reads each twice
                 self._opened[node] = (blob, _entries(node, sops.decrypt(blob, self._key_file)))
             return {secret: dict(slots) for secret, slots in self._opened[node][1].items()}
         except SopsReadError as wrong:
-            failure = SopsReadError(f"the vault's file of {node}: {wrong}")
+            failure = SopsReadError(f"the vault's file for {node}: {wrong}")
         raise failure  # out here it carries no frames, whose locals hold the values (S53)
 
     def write(self, node: str, entries: Entries) -> bool:
@@ -170,7 +170,7 @@ class Store:
         except canonical.NotCanonicalError as wrong:
             raise SopsReadError(f"the vault's state: {wrong}") from None
         if not isinstance(state, dict):
-            raise SopsReadError("the vault's state is no map")
+            raise SopsReadError("the vault's state is not a mapping")
         return state
 
     def write_state(self, state: Mapping[str, Json]) -> bool:
@@ -187,7 +187,7 @@ class Store:
 
     def _file(self, node: str) -> Path:
         if not _NODE.fullmatch(node):
-            raise ValueError("no node has this name")
+            raise ValueError("invalid node name")
         return self._location / f"{node}.json"
 
 
@@ -195,7 +195,7 @@ def _plain(node: str, entries: Entries) -> Secret:
     """The JSON that a file encrypts."""
     for secret, slots in entries.items():
         if not slots:
-            raise UnstorableValueError(f"{secret} has no value to keep")
+            raise UnstorableValueError(f"{secret} has no value to store")
     secrets = {
         secret: {slot: _to_json(secret, stored_value) for slot, stored_value in sorted(slots.items())}
         for secret, slots in sorted(entries.items())
@@ -207,15 +207,15 @@ def _entries(node: str, document: dict[str, Json]) -> dict[str, dict[Slot, Store
     match document:
         case {"node": str(name), "secrets": dict(secrets), **rest} if not rest:
             if name != node:
-                raise SopsReadError("it is another node's")
+                raise SopsReadError("the file belongs to another node")
             return {secret: _slots(secret, slots) for secret, slots in secrets.items()}
         case _:
-            raise SopsReadError("it holds something else")
+            raise SopsReadError("the file has an unexpected structure")
 
 
 def _to_json(secret: str, stored_value: StoredValue) -> dict[str, Json]:
     if not stored_value.value.reveal():
-        raise UnstorableValueError(f"{secret}: an empty value can't be kept encrypted")
+        raise UnstorableValueError(f"{secret}: an empty value cannot be encrypted")
     hashed = {} if stored_value.hashed is None else {"hashed": asdict(stored_value.hashed)}
     source = {} if stored_value.source is None else {"source": stored_value.source}
     replaced = [base64.b64encode(each.reveal()).decode() for each in stored_value.replaced]
@@ -236,7 +236,9 @@ def _from_base64(secret: str, encoded: str) -> Secret:
         return Secret(base64.b64decode(encoded, validate=True))
     except ValueError:
         pass
-    raise SopsReadError(f"{secret} is kept in no base64")  # out here it carries no frames (S53)
+    raise SopsReadError(
+        f"the stored value of {secret} is not valid base64"
+    )  # out here it carries no frames (S53)
 
 
 def _slots(secret: str, slots: Json) -> dict[Slot, StoredValue]:
@@ -275,4 +277,4 @@ def _kept(secret: str, value: Json) -> StoredValue:
         case {"value": {"b64": str(encoded)}, **others} if value["value"].keys() == {"b64"}:
             return replace(_kept(secret, {**others, "value": "-"}), value=_from_base64(secret, encoded))
         case _:
-            raise SopsReadError(f"{secret} is kept in a form that this version does not know")
+            raise SopsReadError(f"{secret} is stored in a format that this version does not support")

@@ -118,7 +118,9 @@ class StoreUpdate:
             if node not in having:
                 self._store.write(node, {})
             elif self._store.readdress(node):
-                self.made.did.append(f"the vault encrypted its file of {node} to the keys of this root")
+                self.made.did.append(
+                    f"the vault re-encrypted its file for {node} to the keys of the current trust root"
+                )
         return self.made
 
     def _keep(self, secrets: Iterable[str], make_one: _Make) -> None:
@@ -135,9 +137,9 @@ class StoreUpdate:
                     make_one(secret, self._approved_secrets.secrets[secret], entries)
             try:
                 if self._store.write(node, entries):
-                    self.made.did.append(f"the vault kept secrets of {node}")
+                    self.made.did.append(f"the vault stored secrets for {node}")
             except UnstorableValueError as wrong:
-                self.made.remarks.append(f"nothing new of {node} is kept: {wrong}")
+                self.made.remarks.append(f"new secrets for {node} were not stored: {wrong}")
                 entries = self._entries(node)
                 for secret in mine:
                     self._look(secret, entries)
@@ -156,8 +158,8 @@ class StoreUpdate:
         """Only its application finds out that data does not open, and no revert brings the value back."""
         if kept.replaced and kept.value not in kept.replaced and self._now - kept.made_at < _NOTED:
             self.made.remarks.append(
-                f"{secret} got another value, and the vault keeps the one before; if its data needs that, "
-                "see docs/how-to/rotate-secrets.md"
+                f"{secret} has a new value, and the vault keeps the previous one; if existing data needs "
+                "the previous value, see docs/how-to/rotate-secrets.md"
             )
 
     def _replaced(self, secret: str, last: StoredValue | None) -> tuple[Secret, ...]:
@@ -264,7 +266,7 @@ class StoreUpdate:
             self._step(secret, approved, entries)
             stored_value = self._main(secret, entries)
             if stored_value is not None and value_problem(approved.schema, stored_value.value) is not None:
-                self.made.remarks.append(f"{secret}: its value no longer fits its contract, and is kept")
+                self.made.remarks.append(f"{secret}: the value no longer matches its contract, but was kept")
 
     def _step(self, secret: str, approved: SliceSecret, entries: Entries) -> None:
         """Take the secret's rotation one phase on, where everybody has confirmed, and keep what it needs."""
@@ -281,7 +283,7 @@ class StoreUpdate:
             kept = replace(kept, generation=bound(kept.generation, approved.generation))
             slots = {**slots, state.current.slot: kept}
         if state != before:
-            self.made.did.append(f"the rotation of {secret} is at {state.phase}")
+            self.made.did.append(f"the rotation of {secret} reached phase {state.phase}")
         self.made.stands[secret] = state
         last = self._state.secrets.get(secret)
         wanted = slots_to_keep(None if last is None else last.stands, state)
@@ -316,7 +318,7 @@ class StoreUpdate:
         except VerificationError as refused:
             wrong = refused.message
         if wrong is not None:
-            self.made.waits[secret] = f"what {node} has of it does not count: {wrong}"
+            self.made.waits[secret] = f"the value that {node} holds was rejected: {wrong}"
             return True
         same = last if last is not None and last.value == value else None
         if last is not None and state is not None:
@@ -327,7 +329,9 @@ class StoreUpdate:
             if last.version > seen and (same or not (forgot or approved.takes in ("never", "first-start"))):
                 return False
         if not self._listens:
-            self.made.waits[secret] = f"{node} has a value of it that the store has not; take it: {RECOVER}"
+            self.made.waits[secret] = (
+                f"{node} holds a value that is missing from the store; recover it: {RECOVER}"
+            )
             return True
         slot: Slot = "b" if confirm.slot == "b" else "a"
         version = self.numbers.fresh(secret)
@@ -338,7 +342,7 @@ class StoreUpdate:
         entries[secret] = {slot: replace(stored_value, version=version, replaced=replaced)}
         self.made.stands[secret] = self._first(secret, SecretVersion(slot, version))
         self.numbers.newest[secret] = version
-        self.made.did.append(f"the vault goes on with {secret} as {node} has it, as version {version}")
+        self.made.did.append(f"the vault recovered {secret} from {node} as version {version}")
         return True
 
     def _make(self, secret: str, approved: SliceSecret, entries: Entries) -> None:
@@ -351,11 +355,15 @@ class StoreUpdate:
         elif seen > self.numbers.left(secret) and (
             approved.rotation == "never" or not self.numbers.may_raise(secret)
         ):
-            self.made.waits[secret] = f"nodes have version {seen} of it, and the store has none: {RECOVER}"
+            self.made.waits[secret] = (
+                f"nodes have version {seen} of this secret, but the store has none; recover it: {RECOVER}"
+            )
             return
         if self._behind and is_bound_to_data(approved.takes, approved.applier):
             # The backup may have it under an earlier id, of which no node says anything any more.
-            self.made.waits[secret] = f"the newer backup may have it, so none is made: {RECOVER}"
+            self.made.waits[secret] = (
+                f"no value was generated because the newer backup may contain one; recover it: {RECOVER}"
+            )
             return
         try:
             value = make(approved.form, approved.length, approved.schema)
@@ -363,13 +371,15 @@ class StoreUpdate:
             self.made.waits[secret] = str(wrong)
             return
         self._enter(secret, approved, entries, value)
-        self.made.did.append(f"the vault made {secret}" + (f" anew: {why}" if why else ""))
+        self.made.did.append(f"the vault generated {secret}" + (f" again: {why}" if why else ""))
 
     def _take_handed(self, secret: str, approved: SliceSecret, entries: Entries) -> None:
         last = self._main(secret, entries)
         digest, name = approved.handed_sha256, approved.handed
         if digest is None or name is None:
-            self.made.waits[secret] = "the approval does not say which handed file it is: gitmesh deploy"
+            self.made.waits[secret] = (
+                "the approval does not specify the secret's file in handed/; run gitmesh deploy"
+            )
             return
         if last is not None and last.source is not None:
             self.handed.note(secret, last.source)
@@ -397,7 +407,7 @@ class StoreUpdate:
         else:
             self._enter(secret, approved, entries, value, source=digest)
             self.handed.note(secret, digest)
-            self.made.did.append(f"the vault took {secret} as it was handed over")
+            self.made.did.append(f"the vault stored the supplied value of {secret}")
 
     def _take_issued(self, secret: str, approved: SliceSecret, entries: Entries) -> None:
         last, state = self._main(secret, entries), self.made.stands.get(secret)
@@ -407,7 +417,7 @@ class StoreUpdate:
         if issue is None or digest in taken:
             if last is None:
                 on = ", ".join(self._approved_secrets.appliers(secret)) or "nobody"
-                self.made.waits[secret] = f"its backend has not issued it yet: {on} delivers it"
+                self.made.waits[secret] = f"the provider has not issued this secret yet; {on} will deliver it"
             else:
                 self._ask_for_another(secret, last)
             return
@@ -421,10 +431,10 @@ class StoreUpdate:
         except VerificationError as refused:
             wrong = refused.message
         if wrong is not None:
-            self.made.waits[secret] = f"what {issue.node} delivered does not count: {wrong}"
+            self.made.waits[secret] = f"the value that {issue.node} delivered was rejected: {wrong}"
             return
         self._enter(secret, approved, entries, value, source=digest, slot=issue.slot)
-        self.made.did.append(f"the vault took {secret} as it was issued")
+        self.made.did.append(f"the vault stored the issued value of {secret}")
 
     def _ask_for_another(self, secret: str, last: StoredValue) -> None:
         """Where a rotation is due, let the backend issue the next value: it hears of it by its number
@@ -456,7 +466,7 @@ class StoreUpdate:
             self.made.waits[secret] = str(wrong)
             return
         self._enter(secret, approved, entries, text, hashed=hashed, generation=value.generation)
-        self.made.did.append(f"the vault made {secret}")
+        self.made.did.append(f"the vault generated {secret}")
 
     def _enter(
         self,
@@ -528,11 +538,11 @@ class StoreUpdate:
             self.made.stands[secret] = self._first(secret, SecretVersion(main.slot, version))
             self.numbers.newest[secret] = version
             self.made.raised.add(secret)
-            self.made.did.append(f"the vault gives {secret} out again as version {version}")
+            self.made.did.append(f"the vault reissued {secret} as version {version}")
             return
         self.made.waits[secret] = (
-            f"nodes have version {seen} of it, and the store version {kept.version}: "
-            f"it was restored from an old backup; bring back the newest: {RECOVER}"
+            f"nodes have version {seen} of this secret, but the store was restored from an old backup and "
+            f"has version {kept.version}; recover the newest backup: {RECOVER}"
         )
 
     def states(self) -> Mapping[str, SecretState]:

@@ -16,7 +16,7 @@ from gitmesh.host.fill.result import FilledDirectory, assign_command
 from gitmesh.host.node.expectations import MARKER, has_marker, holds_anything, marker_in, rename_range
 
 UPGRADE_PAGE = "docs/how-to/upgrade-database.md"
-_PUT_ASIDE = "the command puts that aside, so choose another place if it is somebody else's"
+_PUT_ASIDE = "the command moves that content aside, so choose another place if something else uses it"
 _ENTRIES = "-mindepth 1 -maxdepth 1"
 
 
@@ -43,20 +43,24 @@ def with_earlier_places(
         is_local = place.node == node and each.earlier is None
         if place == DataOrigin(node, each.location):
             if each.moving is not None:
-                ways.append(f"it is here: say so: {assign_command(id_, f'--moved {name}')}")
+                ways.append(
+                    f"it is already here, so confirm the move: {assign_command(id_, f'--moved {name}')}"
+                )
         elif is_local and each.marker is not None and has_marker(root, place.location, each.marker):
             taken = holds_anything(root, each.location, each.subs)
             ways.append(move_hint(root, place.location, each.location, taken))
         elif is_local and is_at_hand:
             continue  # such as a mistyped place, to which nothing was brought
         elif place.node == node or each.earlier is not None:
-            ways.append(f"it is in {place.location} on {place.node}: bring it from there")
+            ways.append(f"it is in {place.location} on {place.node}: copy it from there")
         else:
             ways.append(f"it is in {place.location} on {place.node}: {rsync(root, place, location)}")
     if not ways:
         return why
-    doubt = "no deploy has heard how an earlier move or `place` ended; if its data was brought no further,"
-    return f"{doubt} {'; or '.join(ways)}; else {why}"
+    doubt = (
+        "no deploy has recorded the result of an earlier move or `place`; if the data was not moved further,"
+    )
+    return f"{doubt} {'; or '.join(ways)}; otherwise {why}"
 
 
 def copies_aside(root: RootDir, each: FilledDirectory) -> str:
@@ -70,7 +74,7 @@ def copies_aside(root: RootDir, each: FilledDirectory) -> str:
         str(place.with_name(name)) for name in root.entries(str(place.parent)) if name.startswith(until)
     )
     found = sorted(root.shown(at) for at in beside if has_marker(root, at, each.marker))
-    return f"what lay here before a copy is in {', '.join(found)}; " if found else ""
+    return f"the content that a copy replaced is in {', '.join(found)}; " if found else ""
 
 
 def last_place(root: RootDir, each: FilledDirectory, last: str) -> str:
@@ -80,7 +84,7 @@ def last_place(root: RootDir, each: FilledDirectory, last: str) -> str:
         return ""
     if not (_is_bare(root, last, each.subs) and _is_bare(root, each.location, each.subs)):
         return ""
-    return f"{_absent(root, last)}; here: "
+    return f"{_absent(root, last)}; at the new location: "
 
 
 def is_left_at(root: RootDir, each: FilledDirectory) -> bool:
@@ -95,7 +99,9 @@ def _is_bare(root: RootDir, location: str, subs: tuple[str, ...] = ()) -> bool:
 
 
 def _absent(root: RootDir, origin: str) -> str:
-    return f"its data was last in {root.shown(origin)}, where nothing lies now: mount or restore it there"
+    return (
+        f"its data was last in {root.shown(origin)}, which is now empty or missing; mount or restore it there"
+    )
 
 
 def is_in_systems_use(root: RootDir, location: str) -> bool:
@@ -128,7 +134,7 @@ def move_hint(root: RootDir, origin: str, location: str, taken: bool, moved: str
     if _is_bare(root, origin):
         return _absent(root, origin)
     if taken and (why := _must_stay(root, origin, location)):
-        return f"its data still is in {old}, and {why}"
+        return f"its data is still in {old}, and {why}"
     old_disk, new_disk = rename_range(Path(old)), rename_range(Path(new))
     stays, then = old_disk == old, ""
     if Path(origin) in Path(location).parents:
@@ -136,7 +142,7 @@ def move_hint(root: RootDir, origin: str, location: str, taken: bool, moved: str
         first = Path(location).relative_to(origin).parts[0]
         is_left = set(root.entries(origin)) - {first, "lost+found"}
         if moved and not is_left and root.exists(f"{location}/{MARKER}"):
-            return f"its data has come here from {old}: say so: {moved}"
+            return f"its data was moved here from {old}; confirm the move: {moved}"
         old, new, first = map(shlex.quote, (root.shown(origin), new, first))
         how = f"mkdir -p {new} && find {old} {_ENTRIES} ! -name {first} -exec mv -b -t {new} {{}} +"
     elif Path(location) in Path(origin).parents:
@@ -158,25 +164,31 @@ def move_hint(root: RootDir, origin: str, location: str, taken: bool, moved: str
         aside = f"mv -T {new} {new}{UNTIL} && " if taken else ""
         how = f"{aside}mkdir -p {above} && mv -T {old} {new}"
     if stays and moved:
-        then = f", then say so: {moved}"
+        then = f", then confirm the move: {moved}"
     is_aside = taken and Path(location) not in Path(origin).parents
-    other = f", and other content lies here ({_PUT_ASIDE})" if is_aside else ""
-    return f"its data still is in {old}{other}: stop what uses it, then {guarded(root, how)}{then}"
+    other = f", and this directory has other content ({_PUT_ASIDE})" if is_aside else ""
+    return (
+        f"its data is still in {old}{other}; stop everything that uses it, then run: "
+        f"{guarded(root, how)}{then}"
+    )
 
 
 def _must_stay(root: RootDir, origin: str, location: str) -> str:
     """Why what lies at `location` is not to be put aside, and what to do; empty where it may be."""
     if is_in_systems_use(root, location):
-        return "this is a folder of the system: let `gitmesh place` name one below it"
+        return "this is a system directory; choose a subdirectory with `gitmesh place`"
     ours, theirs = marker_in(root, origin), marker_in(root, location)
     # On another disk it may be what a move that broke off has brought.
     is_beside = rename_range(Path(root.shown(origin))) == rename_range(Path(root.shown(location)))
     if ours and not theirs and is_beside and Path(origin) in Path(location).parents:
-        return "this folder is a part of it: take that `gitmesh place` back, or let it name a new folder"
+        return (
+            "this directory is part of that data; revert the `gitmesh place` change, or choose a new "
+            "directory"
+        )
     if ours and theirs and describe_marker(ours) != describe_marker(theirs):
         return (
-            f"{describe_marker(theirs)} lies here, which has to leave first; where the two change "
-            "places, let `gitmesh place` name a third one for this until then"
+            f"this directory holds {describe_marker(theirs)}, which must be moved out first; to swap the "
+            "two, use `gitmesh place` to move this data to a third location first"
         )
     return ""
 
@@ -184,11 +196,14 @@ def _must_stay(root: RootDir, origin: str, location: str) -> str:
 def upgrade_hint(version: str, id_: str = "") -> str:
     """What is said of data that no copy of its files brings over. `id_` is its assignment, where the data
     stays on this machine."""
-    how = f"dump it and load it here ({UPGRADE_PAGE})"
+    how = f"dump the data and load it here ({UPGRADE_PAGE})"
     if id_:
         module, _, node = id_.partition("@")
-        how = f"for a later PostgreSQL, `gitmesh pull --upgrade {module}` on {node} does all; by hand, {how}"
-    return f"is of version {version}, which the new image does not read: {how}"
+        how = (
+            f"to upgrade PostgreSQL automatically, run `gitmesh pull --upgrade {module}` on {node}; to "
+            f"upgrade manually, {how}"
+        )
+    return f"was written by version {version}, and the new image cannot read it; {how}"
 
 
 def copy_hint(
@@ -197,23 +212,27 @@ def copy_hint(
     """Where the data of a directory is that comes from another node, and how to bring it to `location`, where
     it takes the place of an `older` copy: files that were deleted since must not be back. From a node that is
     `lost` nothing is copied."""
-    last_step = f"say so: {assign_command(id_, f'--moved {name}')}"
+    last_step = f"confirm the move: {assign_command(id_, f'--moved {name}')}"
     if each.lost:
         gone = f"its data was on {origin.node}, which is revoked"
-        return f"{gone}: restore a backup of it to {location}, then {last_step}"
-    copy = f"copy it, {rsync(root, origin, location)}"
+        return f"{gone}; restore a backup to {location}, then {last_step}"
+    copy = f"copy the data: {rsync(root, origin, location)}"
     if each.removed:
         # It takes no deploy any more, and nobody hears whether it has stopped.
-        copy = f"it is out of the mesh and may run on, so first run `sudo gitmesh leave` there, then {copy}"
+        copy = (
+            "that node was removed from the mesh but may still run the service, so first run `sudo gitmesh "
+            f"leave` there, then {copy}"
+        )
     if older and DataOrigin(node_of(id_), each.location) in each.unconfirmed:
         # `with_earlier_places` offers the word. There may be nothing to copy, and this be the only data.
-        return f"its data is on {origin.node}: look that {origin.location} there is not empty, then {copy}"
+        return f"its data is on {origin.node}; check that {origin.location} is not empty there, then {copy}"
     if older:
         return (
-            f"its data is on {origin.node}, and a copy is here: if that is today's, {last_step}; else {copy}"
+            f"its data is on {origin.node}, and this node has a copy; if the copy is up to date, "
+            f"{last_step}; otherwise {copy}"
         )
     backup = f"if that machine is gone, restore a backup to {location}"
-    return f"its data is on {origin.node}: {backup}; else {copy}, then {last_step}"
+    return f"its data is on {origin.node}; {backup}; otherwise {copy}, then {last_step}"
 
 
 def rsync(root: RootDir, origin: DataOrigin, location: str) -> str:

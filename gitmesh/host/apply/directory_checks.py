@@ -61,7 +61,7 @@ from gitmesh.host.node.expectations import (
 from gitmesh.host.node.state import ManagedDirectory
 
 _UNWRITABLE = frozenset({errno.EACCES, errno.EPERM, errno.EROFS})
-_VANISHED = "it was there and is gone: mount or restore it, or make it by hand to start with an empty one"
+_VANISHED = "the directory has disappeared; mount or restore it, or create it manually to start with no data"
 
 
 class ContentGoneError(OSError):
@@ -185,20 +185,20 @@ class Directories(Struct, frozen=True):
         if noted != place:
             self.root.write(note, place)
         there, old = marker_in(self.root, each.location), self.root.shown(origin.location)
-        say = f"say so: {assign_command(self.filled.id, f'--moved {name}')}"
+        say = f"confirm the move: {assign_command(self.filled.id, f'--moved {name}')}"
         if there is not None and marker_blob(there) == marker_blob(own):
-            return f"has the marker of {old}, so that version {each.earlier} does not start again: {say}"
+            return f"has the marker from {old}, so version {each.earlier} will not start again; {say}"
         self._check_old_place(MarkedFolder(origin.location, own, folder.subs, folder.fresh))
-        older = "holds an older copy: move it away, unless you go back to it; " * (there == own)
+        older = "holds an older copy; move it away unless you want to roll back to it; " * (there == own)
         last = f"copy the file {MARKER} here as the last step"
-        steps = f"nothing is started before that or a revert; {last}"
+        steps = f"the service does not start until you do that or revert the upgrade; {last}"
         if runs_on:
             steps = (
-                f"version {each.earlier} runs on: stop it before you take its data, and {last}, which keeps "
-                "it from starting again"
+                f"version {each.earlier} is still running, so stop it before you dump its data, and {last}, "
+                "which prevents it from starting again"
             )
         hint = upgrade_hint(each.earlier, self.filled.id)
-        return f"{older}its data, in {old}, {hint}; {steps}; then {say}"
+        return f"{older}its data in {old} {hint}; {steps}; then {say}"
 
     def check_still_there(self, name: str, last: ManagedDirectory | None) -> None:
         """Raises `ContentGoneError` where a directory has lost its content at the place where it was `last`
@@ -214,7 +214,9 @@ class Directories(Struct, frozen=True):
         try:
             lying = self._look(old, gone=False).lying
         except ContentGoneError as gone:
-            raise ContentGoneError(f"it is to come from {self.root.shown(old.location)}: {gone}") from None
+            raise ContentGoneError(
+                f"its data must come from {self.root.shown(old.location)}: {gone}"
+            ) from None
         if lying is not None and lying.marker is None:
             self._mark(old, old.marker, None)
 
@@ -258,13 +260,15 @@ class Directories(Struct, frozen=True):
             how = move_hint(self.root, origin, each.location, taken=True)
             meant = self._this_is_it(folder)
             if each.moving is not None:
-                meant = f"{assign_command(self.filled.id, f'--moved {name}')}, and status has the last step"
-            return f"from an earlier stay; if that is meant: {meant}; else {how}"
+                meant = (
+                    f"{assign_command(self.filled.id, f'--moved {name}')}, then see status for the last step"
+                )
+            return f"left from an earlier use of this location; to use that copy: {meant}; otherwise {how}"
         old = self.root.shown(origin)
         meant = guarded(self.root, f"cp -a {shlex.quote(f'{old}/{MARKER}')} {marker}")
         return (
-            f"from an earlier try or before an upgrade; if that is meant: {meant}{say}; "
-            f"else move it away: its data, in {old}, {upgrade_hint(each.earlier, self.filled.id)}"
+            f"left from an earlier attempt or from before an upgrade; to use that copy: {meant}{say}; "
+            f"otherwise move it away: the current data in {old} {upgrade_hint(each.earlier, self.filled.id)}"
         )
 
     def missed_its_move(self, name: str) -> bool:
@@ -313,8 +317,9 @@ class Directories(Struct, frozen=True):
             return
         if (there.mesh, there.as_) != (own.mesh, own.as_):
             raise ContentGoneError(
-                f"holds {describe_marker(there, own.mesh)}, and {describe_marker(own)} is to come here: "
-                f"move that away, or choose another place: gitmesh place {self.filled.id} {name} PATH"
+                f"holds {describe_marker(there, own.mesh)}, but is the destination for "
+                f"{describe_marker(own)}; move the existing content away, or choose another place: gitmesh "
+                f"place {self.filled.id} {name} PATH"
             )
 
     def has_older(self, name: str) -> bool:
@@ -365,8 +370,8 @@ class Directories(Struct, frozen=True):
         if said and each.earlier is not None and self._is_not_loaded(each, origin):
             self.await_content(name)
             raise ContentGoneError(
-                f"its data, in {self.root.shown(origin)}, {upgrade_hint(each.earlier, self.filled.id)}, "
-                f"then copy the file {MARKER} here"
+                f"its data in {self.root.shown(origin)} {upgrade_hint(each.earlier, self.filled.id)}, then "
+                f"copy the file {MARKER} here"
             )
         if said and self._holds_anything(each):
             self.await_content(name)  # a commit says that it is here, which its marker has to show
@@ -420,7 +425,9 @@ class Directories(Struct, frozen=True):
         expected = expected_in(self.root, folder.kept)
         if isinstance(expected, OnMount):
             if self._mount(folder) != expected:
-                raise ContentGoneError(f"nothing is mounted at {expected.at} {self._since(folder)}: mount it")
+                raise ContentGoneError(
+                    f"nothing has been mounted at {expected.at} {self._since(folder)}; mount the disk"
+                )
             return UsableDirectory(folder, expected, None, ContentVerdict.GOES_ON)
         if gone and not isinstance(expected, Marker | AwaitedContent):
             raise ContentGoneError(_VANISHED)
@@ -466,12 +473,13 @@ class Directories(Struct, frozen=True):
             return
         if written:
             raise ContentGoneError(
-                f"being restored: it starts once nothing was written there for {QUIET} seconds"
+                f"being restored: the service starts after {QUIET} seconds without writes to this directory"
             )
         marker = shlex.quote(self.root.shown(f"{folder.location}/{MARKER}"))
         raise ContentGoneError(
-            f"its restore seems to have broken off at {str(last)!r}: run it again"
-            f"{self._or_copy(folder, expected)}; if everything is there: chmod 444 {marker} && touch {marker}"
+            f"the restore appears to have been interrupted at {str(last)!r}; run it "
+            f"again{self._or_copy(folder, expected)}; if the data is complete: chmod 444 {marker} && touch "
+            f"{marker}"
         )
 
     def _others(self, folder: MarkedFolder) -> set[str]:
@@ -498,38 +506,42 @@ class Directories(Struct, frozen=True):
         since, wanted = self._since(folder), describe_marker(folder.marker)
         came, here = folder.came, self.root.shown(folder.location)
         if found is ContentVerdict.GONE:
-            lies = "empty" if self.root.exists(folder.location) else "not there"
+            lies = "empty" if self.root.exists(folder.location) else "missing"
             bring = "mount or restore it"
             if isinstance(expected, AwaitedContent):
                 bring = f"copy or restore it{self._or_copy(folder, expected)}"
-            return f"{lies} {since}, and {wanted} is expected: {bring}; {self._anew(folder)}"
+            return f"{lies} {since}, but {wanted} is expected; {bring}; {self._anew(folder)}"
         there = shlex.quote(self.root.shown(f"{folder.location}/{MARKER}"))
         if found is ContentVerdict.LEFT:
-            source = f"its last machine (`gitmesh purge` lists it): copy that here, with {MARKER}"
+            source = f"its previous node (`gitmesh purge` lists it): copy the data here, including {MARKER}"
             if came is not None:
                 source = f"{came.node}: {rsync(self.root, came, here)}"
             return (
-                f"holds the older copy, from before it stopped on its last machine, and waits {since} for "
-                f"{wanted} from {source}; if it never ran there: {self._this_is_it(folder)}"
+                "holds an older copy, taken before the service stopped on its previous node, and has been "
+                f"waiting {since} for {wanted} from {source}; if the service never ran there: "
+                f"{self._this_is_it(folder)}"
             )
         holds = {
             ContentVerdict.ANOTHERS: ""
             if content.marker is None
             else describe_marker(content.marker, folder.marker.mesh),
-            ContentVerdict.OLDER: f"what {wanted} was before it began anew",
-            ContentVerdict.DOUBTED: "something without a marker",
+            ContentVerdict.OLDER: f"the data of {wanted} from before its fresh start",
+            ContentVerdict.DOUBTED: "content without a marker",
         }[found]
         if isinstance(expected, Marker):
             mark = f"cp {shlex.quote(self.root.shown(folder.kept))}/expected {there}"
-            ways = f"mount or restore that; if this is it: {guarded(self.root, mark)}"
+            ways = (
+                f"mount or restore the expected data; if this is the correct data: {guarded(self.root, mark)}"
+            )
         elif found is ContentVerdict.DOUBTED:
             ways = (
-                f"it may be half a copy, or an old one; copy or restore all of it, with {MARKER}"
-                f"{self._or_copy(folder, expected)}; if this is it: {self._this_is_it(folder)}"
+                "the copy may be incomplete or outdated; copy or restore all of the data, including "
+                f"{MARKER}{self._or_copy(folder, expected)}; if this is the correct data: "
+                f"{self._this_is_it(folder)}"
             )
         else:
-            ways = f"mount or restore that; if this is to become it: {self._this_is_it(folder)}"
-        return f"holds {holds} {since}, and {wanted} is expected: {ways}"
+            ways = f"mount or restore the expected data; to use this data instead: {self._this_is_it(folder)}"
+        return f"holds {holds} {since}, but {wanted} is expected; {ways}"
 
     def _or_copy(self, folder: MarkedFolder, expected: ExpectedContent) -> str:
         """The copy from where a commit says that it came. A machine that takes another's place waits too, and
@@ -539,11 +551,14 @@ class Directories(Struct, frozen=True):
         origin, came = move_source(self.root, folder.kept), folder.came
         if origin not in (None, folder.location) and holds_anything(self.root, str(origin), folder.subs):
             taken = self.root.exists(folder.location)
-            return f"; if it never came whole, {move_hint(self.root, str(origin), folder.location, taken)}"
+            return (
+                "; if the move was never completed, "
+                f"{move_hint(self.root, str(origin), folder.location, taken)}"
+            )
         if came is None:
             return ""
         copy = rsync(self.root, came, self.root.shown(folder.location))
-        return f"; if it never came whole from {came.node}: {copy}"
+        return f"; if the copy from {came.node} was never completed: {copy}"
 
     def _this_is_it(self, folder: MarkedFolder) -> str:
         """The command by which a person says that what lies there is the data. It writes nothing there: on
@@ -556,5 +571,5 @@ class Directories(Struct, frozen=True):
 
     def _anew(self, folder: MarkedFolder) -> str:
         if folder.fresh:
-            return f"to begin with nothing, in the mesh's repository: {folder.fresh}"
-        return f"to begin with nothing: rm -r {shlex.quote(self.root.shown(folder.kept))}"
+            return f"to start with no data, run in the mesh repository: {folder.fresh}"
+        return f"to start with no data: rm -r {shlex.quote(self.root.shown(folder.kept))}"

@@ -62,7 +62,7 @@ def _against_former_nodes(
         made = None if report is None else (report.keys or {}).get(key.identity)
         if made is not None and not key.follows(made):
             ways = _ways_out(bundle, secret, id_, node)
-            return f"{ways}; if {node} is lost or lies: gitmesh node revoke {node}"
+            return f"{ways}; if {node} is lost or compromised: gitmesh node revoke {node}"
         seen = seen or made == key.made
         # A restored git host has reports from before the key was made.
         if report is None or report.deploy_seq < bundle.verified.deploy.seq:
@@ -70,8 +70,8 @@ def _against_former_nodes(
     if seen or not silent:
         return ""
     return (
-        f"{silent} has yet to report which value it had: let {silent} pull; "
-        f"if that machine is gone for good: gitmesh node revoke {silent}"
+        f"{silent} has not yet reported which value it used; let {silent} pull; if that machine is "
+        f"permanently gone: gitmesh node revoke {silent}"
     )
 
 
@@ -82,8 +82,8 @@ def _if_forgotten(bundle: OpenedBundle, secret: str) -> str:
     if give_up is None:
         return ""
     return (
-        f"the vault has made it anew after a restore, and data from before needs the one that it had: "
-        f"bring back a later backup of the vault; if no data needs the old value: {give_up}"
+        "the vault generated a new value after a restore, but existing data needs the old value; restore a "
+        f"newer backup of the vault; if no data needs the old value: {give_up}"
     )
 
 
@@ -91,8 +91,8 @@ def _ways_out(bundle: OpenedBundle, secret: str, before: str, node: str) -> str:
     """`before` says under which name the data got its key, which `node` has."""
     give_up = _fresh_command(bundle, secret) or f"remove /{KEYS} on {node}"
     return (
-        f"the vault has another value than {before} had, which its data needs: take any move or rename "
-        f"back, let {node} pull, and run gitmesh vault recover "
+        f"the vault's value differs from the one that {before} used and that its data needs; revert any "
+        f"move or rename, let {node} pull, and run gitmesh vault recover "
         f"(docs/how-to/recover-vault.md#recover-newer-secrets); if no data needs the old value: {give_up}"
     )
 

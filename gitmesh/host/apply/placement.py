@@ -140,7 +140,7 @@ def place_directories(
             placement.failed[shown] = error_reason(error)
             if isinstance(error, OSError) and error.errno == errno.ELOOP:
                 place = f"gitmesh place {filled.id} {name} PATH"
-                placement.failed[shown] += f": mount the folder there, or name it by its real path: {place}"
+                placement.failed[shown] += f"; mount the directory there, or specify its real path: {place}"
             if isinstance(error, ContentGoneError):
                 why = error_reason(error)
                 with suppress(OSError, PathEscapeError):
@@ -163,9 +163,9 @@ def _is_new(root: RootDir, directory: FilledDirectory) -> bool:
 
 def _upgrade_it(id_: str, name: str, origin: DataOrigin, version: str) -> str:
     return (
-        f"its data, in {origin.location} on {origin.node}, {upgrade_hint(version)}; "
-        "nothing is started before that or a revert, at a boot neither; "
-        f"then say so: {assign_command(id_, f'--moved {name}')}"
+        f"its data in {origin.location} on {origin.node} {upgrade_hint(version)}; the service does not "
+        "start, even at boot, until you do that or revert the upgrade; then confirm the move: "
+        f"{assign_command(id_, f'--moved {name}')}"
     )
 
 
@@ -201,8 +201,9 @@ def _place_directory(
         if found is not None and not was_ours and is_in_systems_use(root, wanted.location):
             owner = ":".join(map(str, wanted.owner))
             raise OSError(
-                "is a folder of the system, and keeps its owner and mode: place the directory in a folder "
-                f"below it; if all of it is meant: chown {owner} {shown} && chmod {wanted.mode:o} {shown}"
+                "is a system directory, so its owner and mode were not changed; place the data in a "
+                f"subdirectory; to use the whole directory: chown {owner} {shown} && chmod {wanted.mode:o} "
+                f"{shown}"
             )
         if before.directories.get(key) == wanted:
             placement.drifted.append(shown)
@@ -210,7 +211,7 @@ def _place_directory(
         try:
             keeps_owner = not root.make_directory(wanted.location, wanted.mode, wanted.owner)
         except OSError as error:
-            raise OSError(error.errno, f"can't be made: {error_reason(error)}") from error
+            raise OSError(error.errno, f"cannot be created: {error_reason(error)}") from error
     if keeps_owner:
         placement.unset.append(shown)
     placement.directories[key] = wanted
@@ -277,7 +278,7 @@ def place_files(
         try:
             _place_file(root, path, item, before, placement, booted)
         except (OSError, PathEscapeError) as error:
-            placement.failed[root.shown(path)] = f"can't be written: {error_reason(error)}"
+            placement.failed[root.shown(path)] = f"cannot be written: {error_reason(error)}"
             # What stood there before is still there and still ours to remove.
             if path in before.files:
                 placement.files[path] = before.files[path]
@@ -338,7 +339,7 @@ def prune(root: RootDir, gone: Mapping[str, str], placement: Placement) -> None:
                 placement.removed.append(shown)
             _prune_folders(root, path)
         except (OSError, PathEscapeError) as error:
-            placement.failed[shown] = f"can't be removed: {error_reason(error)}"
+            placement.failed[shown] = f"cannot be removed: {error_reason(error)}"
             placement.files[path] = mark
 
 

@@ -71,19 +71,20 @@ def purge(
                     _leave_to_containers(root, orphan, declaration, containers())
                 if awaited(orphan.assignment) and holds_anything(root, orphan.where):
                     raise OSError(
-                        f"it may be the only copy, and goes once {orphan.assignment} works at its new place: "
-                        "bring the data there; if nobody needs it, remove it by hand"
+                        f"it may be the only copy, so it is kept until {orphan.assignment} is healthy at "
+                        "its new location; copy the data there, or remove the directory manually if it is "
+                        "not needed"
                     )
                 if not _is_its_own(root, orphan, declaration) and holds_anything(root, orphan.where):
                     raise OSError(
-                        f"no marker says that what lies there was {orphan.assignment}'s: if nobody needs it, "
-                        "remove it by hand; else revert the commit of this purge"
+                        f"no marker shows that its content belonged to {orphan.assignment}; remove the "
+                        "directory manually if it is not needed, otherwise revert the purge commit"
                     )
                 forget(root, orphan.where, declaration)
                 if _remove(root, orphan.where):
                     purged.done.append(f"purged {id_}: {root.shown(orphan.where)}")
             except (OSError, PathEscapeError, ContainerError) as error:
-                purged.failed[id_] = f"{root.shown(orphan.where)} is not purged: {error_reason(error)}"
+                purged.failed[id_] = f"{root.shown(orphan.where)} was not purged: {error_reason(error)}"
                 continue
         purged.ids.append(id_)
     return purged
@@ -125,18 +126,19 @@ def _used(declaration: Declaration, applied: AppliedState) -> Iterator[tuple[str
 def _check(root: RootDir, where: str, used: Mapping[str, str]) -> None:
     for path, by in used.items():
         if path.startswith("/") and (_is_within(root, path, where) or _is_within(root, where, path)):
-            raise OSError(f"{by} uses {root.shown(path)}: revert the commit of this purge")
+            raise OSError(f"{by} uses {root.shown(path)}; revert the purge commit")
     whole = root.shown(where)
     mounted = next((each for each in _mounts() if is_at_or_below(each, whole)), None)
     if mounted is not None:
-        raise OSError(f"something is mounted at {mounted}: unmount it first")
+        raise OSError(f"a file system is mounted at {mounted}; unmount it first")
     # An empty mount point looks like a directory that was removed by hand, and nobody would look again.
     for point in _fstab_mount_points(root):
         if not point or not where.startswith(f"{point}/"):
             continue  # and is not looked at: a network disk that is down may never answer
         if os.path.realpath(root.shown(point)) not in _mounts() and not holds_anything(root, where):
             raise OSError(
-                f"its disk is not mounted at {point}: mount it, or take it out of /etc/fstab if it is gone"
+                f"its disk is not mounted at {point}; mount the disk, or remove it from /etc/fstab if it no "
+                "longer exists"
             )
 
 
@@ -154,8 +156,8 @@ def _leave_to_containers(
                 forget(root, orphan.where, declaration)
                 root.remove(f"{orphan.where}/{MARKER}")
             raise OSError(
-                f"{each.name} of {each.engine} mounts it: revert the commit of this purge; if nobody needs "
-                "it, remove it by hand"
+                f"{each.engine} container {each.name} mounts it; revert the purge commit, or remove the "
+                "directory manually if it is not needed"
             )
 
 

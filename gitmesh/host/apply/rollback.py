@@ -168,7 +168,7 @@ def _overruled(
             if _moves(newest.assignments.get(id_), applied[id_]):
                 runtime.resume(id_)
             elif why_ := runtime.overruled(id_):
-                found[id_] = f"left alone: {why_}"
+                found[id_] = f"left unchanged: {why_}"
     return found
 
 
@@ -279,11 +279,11 @@ def _why_it_stays(
 ) -> str:
     """Why what failed is not put back to what worked last; empty where it is."""
     if known.worked in ("", bundle) or (back is not None and back.digest == new.digest):
-        return "nothing else has worked"
+        return "there is no earlier working version"
     if back is None:
-        return "what worked before can't be had any more"
+        return "the last working version is no longer available"
     if back.digest in known.bad:
-        return "what worked before does not work either"
+        return "the last working version also fails"
     return rollback_obstacle(back.spec, new.spec) or ""
 
 

@@ -128,20 +128,20 @@ def fill(declaration: Declaration, values: Values) -> FilledDeclaration:
     return FilledDeclaration(done, tuple(waiting), tuple(withheld), resting=resting)
 
 
-_COPY = "copy it to the new provider, or restore a backup of it there"
+_COPY = "copy the data to the new provider, or restore a backup there"
 
 
 def copy_instructions(spec: AssignmentSpec, name: str) -> str:
     """How a person gets the data of a requirement to its provider."""
-    return f"bring it over: {spec.bring[name]}" if spec.bring.get(name) else _COPY
+    return f"copy the data: {spec.bring[name]}" if spec.bring.get(name) else _COPY
 
 
 def awaiting_data_message(provider: str | None, spec: AssignmentSpec, name: str) -> str:
     """What is said of a requirement whose data a commit says moved to `provider`. The command alone names
     from where: its last login may be of a provider that the data never came to."""
     return (
-        f"it is stopped until {provider} has its data, which a commit says moved there; if that was not "
-        f"copied yet, {copy_instructions(spec, name)}; then it starts by itself"
+        f"the service is stopped until {provider} has its data, which a commit marks as moved there; if you "
+        f"have not done so yet, {copy_instructions(spec, name)}; the service then starts automatically"
     )
 
 
@@ -149,14 +149,14 @@ def awaiting_stamp_message(provider: str | None, spec: AssignmentSpec, name: str
     """What is said of a requirement whose `provider` has what an earlier stay left, for all that one sees."""
     if not spec.bring.get(name):
         return (
-            f"it is stopped, since {provider} may still have what an earlier stay left: put today's data in "
-            f"its place; once that is done, or if the old is meant: {spec.stamps[name].command}; "
-            "then it starts by itself"
+            f"the service is stopped because {provider} may still have outdated data from an earlier use; "
+            "replace it with the current data; after that, or to keep the old data, run: "
+            f"{spec.stamps[name].command}; the service then starts automatically"
         )
     return (
-        f"it is stopped, since what {provider} has may be of an earlier stay or a rehearsal; if you put it "
-        f"there, and it is today's: {spec.stamps[name].command}; else {copy_instructions(spec, name)}; "
-        "then it starts by itself"
+        f"the service is stopped because the data at {provider} may be left from an earlier use or a "
+        f"rehearsal; if you copied it there and it is up to date: {spec.stamps[name].command}; otherwise "
+        f"{copy_instructions(spec, name)}; the service then starts automatically"
     )
 
 
@@ -177,24 +177,23 @@ def _bring_over(declaration: Declaration, id_: str, name: str) -> str:
     how, secret = copy_instructions(spec, name), declaration.secrets.get(f"{id_}.{name}")
     if secret is not None and secret.by == spec.moving[name]:
         return (
-            f"it is stopped, since its move from {secret.by} was taken back; if it never ran with the other "
-            f"provider, its data is still at {secret.by}: say so: "
-            f"{assign_command(id_, f'--moved {name}')}; if it "
-            f"did, first {how}; then say the same"
+            f"the service is stopped because its move from {secret.by} was reverted; if it never ran with "
+            f"the other provider, its data is still at {secret.by}, so confirm that: "
+            f"{assign_command(id_, f'--moved {name}')}; if it did, first {how}; then confirm in the same way"
         )
     is_provider = "@" in spec.moving[name]
     back = (
         (
-            "skip the copy if this takes back a move of which nothing was copied; "
-            "if that server is gone, restore a backup in place of the copy; "
+            "skip the copy if you are reverting a move that copied nothing; if that server is gone, restore "
+            "a backup instead of copying; "
         )
         if is_provider
         else ""
     )
     return (
-        f"it {'is stopped' if is_provider else 'has not started'}, and its data is at {spec.moving[name]}: "
-        f"{how}; then, in the mesh's repository: "
-        f"{assign_command(id_, f'--moved {name}')}; {back}or, to begin with nothing: "
+        f"the service {'is stopped' if is_provider else 'has not started'}, and its data is at "
+        f"{spec.moving[name]}; {how}; then run in the mesh repository: "
+        f"{assign_command(id_, f'--moved {name}')}; {back}or, to start with no data: "
         f"{assign_command(id_, f'--fresh {name}')}"
     )
 
@@ -278,9 +277,7 @@ class Filler(Struct, frozen=True):
     ) -> Dependency | WithheldValue | None:
         spec = self.declaration.secrets.get(hole.secret)
         if spec is None:
-            return WithheldValue(
-                assignment, VAULT, hole.secret, "the declaration says nothing of this secret"
-            )
+            return WithheldValue(assignment, VAULT, hole.secret, "this secret is not in the declaration")
         on = spec.by or VAULT
         given = self.values.secrets.get(hole.secret)
         if given is None or given.by not in (None, spec.by):
@@ -289,11 +286,18 @@ class Filler(Struct, frozen=True):
         if isinstance(hole, LoginHole):
             login = self._login(hole.secret)
             wrong = login is None or formats.breaks_a_line(login)
-            return WithheldValue(assignment, on, hole.secret, "it came without a login") if wrong else None
+            return (
+                WithheldValue(assignment, on, hole.secret, "the secret was delivered without a valid login")
+                if wrong
+                else None
+            )
         if value_problem(spec.schema, given.value) is not None:
             # What the check says could quote a part of the value.
             return WithheldValue(
-                assignment, on, hole.secret, f"its value does not fit the contract's {spec.field}"
+                assignment,
+                on,
+                hole.secret,
+                f"the value does not match the contract's schema for {spec.field}",
             )
         return None
 
@@ -301,7 +305,7 @@ class Filler(Struct, frozen=True):
         spec = self.declaration.answers.get(hole.to)
         if spec is None or spec.by != hole.by or hole.field not in spec.fields:
             return WithheldValue(
-                assignment, hole.by, hole.to, f"the declaration says nothing of {hole.field}"
+                assignment, hole.by, hole.to, f"the field {hole.field} is not in the declaration"
             )
         given = self.values.answers.get(hole.to)
         if given is None:
@@ -312,12 +316,14 @@ class Filler(Struct, frozen=True):
                 assignment,
                 hole.by,
                 hole.to,
-                f"{hole.by} answered other fields than the contract's {expected}",
+                f"{hole.by} returned fields that differ from the contract's fields: {expected}",
             )
         for name, schema in sorted(spec.fields.items()):
             wrong = check_value(schema, given[name])
             if wrong is not None:
-                return WithheldValue(assignment, hole.by, hole.to, f"{hole.by} answered {name}: {wrong}")
+                return WithheldValue(
+                    assignment, hole.by, hole.to, f"{hole.by} returned an invalid {name}: {wrong}"
+                )
         return None
 
     def _whose(self, found: Iterable[Hole]) -> str:
@@ -338,7 +344,9 @@ class Filler(Struct, frozen=True):
             case SecretHole():
                 given = self.values.secrets[hole.secret].value
                 if text_problem(self.declaration.secrets[hole.secret].schema, given) is not None:
-                    raise formats.UnwritableError(f"{hole.secret} is no text, and can only be a whole file")
+                    raise formats.UnwritableError(
+                        f"{hole.secret} is not valid text, so it can only be used as a whole file"
+                    )
                 value = given.text()
             case LoginHole():
                 value = self._login(hole.secret) or ""
@@ -346,7 +354,7 @@ class Filler(Struct, frozen=True):
                 answered = self.values.answers[hole.to][hole.field]
                 if answered is None or isinstance(answered, list | Mapping):
                     raise formats.UnwritableError(
-                        f"{hole.field} of {hole.by} stands in a text and is no scalar"
+                        f"{hole.field} of {hole.by} is used in a string but is not a scalar"
                     )
                 value = formats.as_text(answered)
             case _:
@@ -363,9 +371,9 @@ class Filler(Struct, frozen=True):
         """For places that others can read: a secret there is refused, whoever approved it (A5)."""
         filled = self._text(text)
         if isinstance(filled, Secret):
-            raise formats.UnwritableError(f"{where}: a secret reaches a container as a file only")
+            raise formats.UnwritableError(f"{where}: a secret can only be passed to a container as a file")
         if "\0" in filled:
-            raise formats.UnwritableError(f"{where}: a NUL in it")
+            raise formats.UnwritableError(f"{where}: the value contains a NUL character")
         return filled
 
     def _value(self, text: FillableText) -> Json:
@@ -469,14 +477,14 @@ def parse_owner(text: str) -> Owner:
     """`1000:1000` as numbers; `1000` alone is both. Raises `UnwritableError` for a name."""
     user, _, group = text.partition(":")
     if not user.isdecimal() or not (group or user).isdecimal():
-        raise formats.UnwritableError("an owner is two numbers, such as 1000:1000")
+        raise formats.UnwritableError("the owner must be numeric, such as 1000:1000")
     return int(user), int(group or user)
 
 
 def mode(text: str) -> int:
     """`0750` as a number. Raises `UnwritableError`."""
     if not re.fullmatch("[0-7]{3,4}", text):
-        raise formats.UnwritableError("a mode is an octal number, such as 0750")
+        raise formats.UnwritableError("the mode must be an octal number, such as 0750")
     return int(text, 8)
 
 
@@ -492,7 +500,7 @@ def _decoded(path: str, content: str) -> bytes:
     try:
         return base64.b64decode(content, validate=True)
     except ValueError:
-        raise formats.UnwritableError(f"{path}: its content is no base64") from None
+        raise formats.UnwritableError(f"{path}: the content is not valid base64") from None
 
 
 def _has_secret(text: FillableText) -> bool:
@@ -509,4 +517,6 @@ def _put(tree: Json, steps: list[str], value: Json) -> Json:
         return [*tree[:number], _put(tree[number], rest, value), *tree[number + 1 :]]
     if isinstance(tree, Mapping) and step in tree:
         return {**tree, step: _put(tree[step], rest, value)}
-    raise formats.UnwritableError("a hole stands where the structure has no place")
+    raise formats.UnwritableError(
+        "a placeholder refers to a path that does not exist in the file's structure"
+    )

@@ -45,7 +45,7 @@ _LEFT = "left/"
 """Among the kept documents, as `left/<version>.<slot>.<secret>`: the sealed values that lie in data whose
 assignment is not here any more. Nothing is given them; they tell whether a vault has forgotten them."""
 _KEEPS_ITS_SECRETS = (
-    "the node keeps the secrets that it has. If the vault was restored: gitmesh vault recover there "
+    "the node keeps its current secrets; if the vault was restored, run on its node: gitmesh vault recover "
     "(docs/how-to/recover-vault.md#recover-newer-secrets)"
 )
 _HEAD = ("approval.json", "deploy.json", "shard.json", "slice.json", "declaration.json")
@@ -129,7 +129,7 @@ def open_bundle(
         others = _at_odds(declaration, mine, offered, [*(before or ()), *offered.other_than(known)])
         if others or taking.behind or (before is not None and offered.index is None):
             whys = [why for whose, why in taking.refused if whose == "vault"]
-            whys += [f"it has another value of {', '.join(others)}, or none"] * bool(others)
+            whys += [f"the vault has a different value, or no value, for {', '.join(others)}"] * bool(others)
             taking.go_on_with(mine, f"{'; '.join(whys)}; {_KEEPS_ITS_SECRETS}")
             lasting = (each for each in others if _lasts(declaration.secrets[each]))
             taking.used[_DISPUTED] = "\n".join(lasting).encode()
@@ -265,7 +265,7 @@ class _BundleOpener:
             try:
                 if path not in files:
                     raise VerificationError(
-                        VerificationReason.MISSING, f"{path}: missing, since the fetch was incomplete"
+                        VerificationReason.MISSING, f"{path}: missing because the fetch was incomplete"
                     )
                 found = read(files[path])
             except VerificationError as wrong:

@@ -53,8 +53,9 @@ class UnconfirmedStop(Struct, frozen=True):
     def __str__(self) -> str:
         node = node_of(self.assignment)
         return (
-            f"{node} has not reported that {self.assignment} stopped, so copy nothing yet: let {node} pull, "
-            f"and resume it if it is paused; if that machine is gone for good: gitmesh node revoke {node}"
+            f"{node} has not reported that {self.assignment} stopped, so do not copy the data yet; let "
+            f"{node} pull, and resume it if it is paused; if that machine is permanently gone: gitmesh node "
+            f"revoke {node}"
         )
 
 

@@ -56,6 +56,6 @@ def _remark(to: str, spec: AnswersSpec, had: Mapping[str, Json], has: Mapping[st
     assignment, _, requirement = to.rpartition(".")
     changed = ", ".join(name for name in sorted(spec.fields) if had.get(name) != has.get(name))
     return (
-        f"{assignment}: held back: {spec.by} answers another {changed} for {requirement}; accept it with "
-        f"rotations.yaml: {{{to}: {spec.generation + 1}}}"
+        f"{assignment}: held back: {spec.by} returned a different {changed} for {requirement}; to accept "
+        f"the change, set in rotations.yaml: {{{to}: {spec.generation + 1}}}"
     )

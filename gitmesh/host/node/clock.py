@@ -15,7 +15,9 @@ def clock_behind_message(now: int, newest: int) -> str | None:
     """What to say where the clock, at `now`, is behind documents that were signed at `newest`; in seconds."""
     if now >= newest - BEHIND:
         return None
-    return f"{_says(now)}, which is before what it took last was signed: if that is wrong, set it"
+    return (
+        f"{_says(now)}, which is before the last accepted deploy was signed; correct the clock if it is wrong"
+    )
 
 
 def in_utc(seconds: int) -> str:
@@ -25,9 +27,9 @@ def in_utc(seconds: int) -> str:
 
 def clock_ahead_hint(now: int) -> str:
     """What to say beside a document that has expired by the clock, which may be ahead."""
-    return f"{_says(now)}: if that is wrong, set it"
+    return f"{_says(now)}; correct the clock if it is wrong"
 
 
 def _says(now: int) -> str:
     # The day alone: what is reported is to be the same from one pull to the next.
-    return f"this machine's clock says {datetime.fromtimestamp(now, UTC):%Y-%m-%d}"
+    return f"this machine's clock shows {datetime.fromtimestamp(now, UTC):%Y-%m-%d}"

@@ -100,7 +100,7 @@ def _keygen(*arguments: str) -> str:
             ["ssh-keygen", *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
         )
     except FileNotFoundError:
-        raise InvalidKeyError("ssh-keygen is not on this machine", "apt-get install openssh-client") from None
+        raise InvalidKeyError("ssh-keygen is not installed", "apt-get install openssh-client") from None
     if done.returncode:
         last = done.stderr.strip().rpartition("\n")[2]
         raise InvalidKeyError(f"ssh-keygen: {last or 'failed'}")

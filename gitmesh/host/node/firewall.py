@@ -27,7 +27,7 @@ _Chains = Mapping[str, Sequence[str]]
 """By chain, where its rules may send the packet in question: `_ACCEPT`, or a chain."""
 _OF_CONTAINERS = ("lo", "podman", "cni-", "docker", "br-", "virbr")
 """How the interfaces begin by which no other machine comes."""
-_KEPT, _IN_NFTABLES = "  # and where your rules are kept", "  # and in /etc/nftables.conf"
+_KEPT, _IN_NFTABLES = "  # also add this to your saved rules", "  # also add this to /etc/nftables.conf"
 
 
 class Traffic(Enum):
@@ -165,7 +165,7 @@ def of_iptables(
         )
     else:
         command = " && ".join(f"sudo iptables -I FORWARD {each.value}" for each in needed)
-        yield BlockingRule("iptables' chain FORWARD", f"{command}{_KEPT}", dropped, by)
+        yield BlockingRule("iptables chain FORWARD", f"{command}{_KEPT}", dropped, by)
 
 
 def _iptables_chains(lines: Sequence[str], asked: _Question) -> _Chains:
@@ -252,9 +252,7 @@ def of_nft(output: str, ways: Sequence[str] = (), *, doubts: bool = False) -> It
                 "ct state established,related accept",
             )
             inserted = "; ".join(f"insert rule {where} {each}" for each in missing)
-            yield BlockingRule(
-                f"nftables' chain {where}", f"sudo nft '{inserted}'{_IN_NFTABLES}", dropped, by
-            )
+            yield BlockingRule(f"nftables chain {where}", f"sudo nft '{inserted}'{_IN_NFTABLES}", dropped, by)
 
 
 def _nft_chains(rules: Sequence[Mapping[str, Any]], asked: _Question) -> _Chains:

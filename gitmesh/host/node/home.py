@@ -38,7 +38,7 @@ def apply_lock(home: Path) -> Iterator[None]:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise BusyError(f"another pull is at work in {home}") from None
+            raise BusyError(f"another pull is running in {home}") from None
         yield
     finally:
         os.close(descriptor)

@@ -59,7 +59,7 @@ class Installation(Struct, frozen=True):
         except FileNotFoundError:
             return Access(own)
         except fsops.ExposedFileError:
-            raise InvalidKeyError(f"{https}: others may read it", f"chmod 600 {https}") from None
+            raise InvalidKeyError(f"{https} is readable by other users", f"chmod 600 {https}") from None
         return Access(own, https)
 
 
@@ -70,14 +70,15 @@ def read_own_key(root: Path, name: str, kind: type[Key]) -> Key:
     try:
         return read_key(path, kind)
     except FileNotFoundError:
-        what = f"{path} is not there"
+        what = f"{path} does not exist"
     except InvalidKeyError as wrong:
         if wrong.fix is not None:
             raise
         what = wrong.message
     raise InvalidKeyError(
-        f"{what}: restore it from a backup. Without one this machine needs new keys: move what is left of "
-        f"{path.parent} aside, and enrol it again as this command says, run in the mesh's repository",
+        f"{what}; restore the key from a backup. Without a backup, this machine needs new keys: move "
+        f"{path.parent} aside, run the following command in the mesh repository, and enrol the machine "
+        "again as it instructs",
         f"gitmesh node replace {read_installation(root).node}",
     )
 
@@ -96,12 +97,14 @@ def read_installation(root: Path) -> Installation:
     try:
         value, refusals = document.read(str(path), path.read_bytes())
     except FileNotFoundError:
-        raise NotEnrolledError(f"{path} is not there: this node has not enrolled") from None
+        raise NotEnrolledError(f"this node is not enrolled: {path} does not exist") from None
     texts = isinstance(value, dict) and all(isinstance(each, str) for each in value.values())
     if refusals or not texts or value.keys() - {_RUNTIME} != set(_KEYS):
-        raise NotEnrolledError(f"{path} does not say {', '.join(_KEYS)}, and nothing else but `{_RUNTIME}`")
+        raise NotEnrolledError(
+            f"{path} must contain exactly the keys {', '.join(_KEYS)}, and optionally `{_RUNTIME}`"
+        )
     if _RUNTIME in value and value[_RUNTIME] not in RUNTIMES:
-        raise NotEnrolledError(f"{path}: no such runtime; there are {', '.join(sorted(RUNTIMES))}")
+        raise NotEnrolledError(f"{path}: unknown runtime; expected one of {', '.join(sorted(RUNTIMES))}")
     node, origin, mailbox, root_sha256 = (value[key] for key in _KEYS)
     return Installation(
         root=root,

@@ -66,4 +66,6 @@ def secrets_on_disk_warnings(root: Path, secrets: Path) -> list[str]:
     (S59)."""
     if root != _MACHINE or not secrets.exists() or is_in_memory(secrets):
         return []
-    return [f"{secrets} lies on a disk, so that secrets stay there: mount a tmpfs at {_MACHINE / 'run'}"]
+    return [
+        f"{secrets} is on a disk, so secrets are stored persistently; mount a tmpfs at {_MACHINE / 'run'}"
+    ]

@@ -69,7 +69,8 @@ def _load(root: RootDir, path: str) -> Outbox:
         raise DamagedStateError(
             root.shown(path),
             "is damaged",
-            "restore it from a backup, or enrol this node anew: its numbers must not go back",
+            "restore it from a backup or enrol this node again, because its sequence numbers must not "
+            "decrease",
         ) from None
 
 

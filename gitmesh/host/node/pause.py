@@ -81,7 +81,9 @@ def _read(root: RootDir, path: str, kind: type[_Noun]) -> _Noun:
         return kind()
     except (ValueError, RecursionError, DecodeError):
         shown = root.shown(path)
-        raise DamagedStateError(shown, "is damaged", f"remove it, which ends a pause: `rm {shown}`") from None
+        raise DamagedStateError(
+            shown, "is damaged", f"remove the file, which also ends any local pause: `rm {shown}`"
+        ) from None
 
 
 def _save(root: RootDir, pauses: _Pauses) -> None:

@@ -107,7 +107,7 @@ def read_policy(root: Path) -> Policy:
         span = refusals[0].at.span
         raise _broken(path, f"line {span.line}: {refusals[0].message}" if span else refusals[0].message)
     if not isinstance(value, dict) or not value.keys() <= {*_LISTS, "ports"}:
-        raise _broken(path, f"expected {', '.join(_LISTS)} and ports, each of them optional")
+        raise _broken(path, f"expected only the optional keys {', '.join(_LISTS)} and ports")
     roots, registries, capabilities = (_texts(path, value, key) for key in _LISTS)
     return Policy(roots, registries, capabilities, _ports(path, value.get("ports")))
 
@@ -135,9 +135,9 @@ def _texts(path: Path, value: Mapping[str, Json], key: str) -> tuple[str, ...] |
     if listed is None and key not in value:
         return None
     if not isinstance(listed, list) or not all(isinstance(each, str) for each in listed):
-        raise _broken(path, f"{key}: expected a list of texts")
+        raise _broken(path, f"{key}: expected a list of strings")
     if key == "roots" and not all(each.startswith("/") for each in listed):
-        raise _broken(path, "roots: expected whole paths, such as /srv")
+        raise _broken(path, "roots: expected absolute paths, such as /srv")
     return tuple(listed)
 
 
@@ -152,4 +152,6 @@ def _ports(path: Path, value: Json) -> tuple[int, int] | None:
 
 
 def _broken(path: Path, why: str) -> DamagedStateError:
-    return DamagedStateError(str(path), f"is no policy ({why})", "mend it; until then nothing is applied")
+    return DamagedStateError(
+        str(path), f"is not a valid policy ({why})", "correct the file; nothing is applied until then"
+    )

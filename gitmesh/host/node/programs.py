@@ -108,7 +108,7 @@ def run(*command: str, limit: int = _LIMIT) -> subprocess.CompletedProcess[str]:
     except FileNotFoundError:
         raise ContainerError(f"{command[0]} is not installed") from None
     except subprocess.TimeoutExpired:
-        raise ContainerError(f"{command[0]} {command[1]} took more than {limit} s") from None
+        raise ContainerError(f"{command[0]} {command[1]} timed out after {limit} s") from None
 
 
 def last_line(text: str) -> str:

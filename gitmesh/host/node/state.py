@@ -140,8 +140,8 @@ class StateStore:
     def applied(self) -> AppliedState:
         """What is applied; nothing on a new node."""
         way_out = (
-            "{remove} and run `gitmesh pull`: everything is checked and written anew, and files of "
-            "assignments that left meanwhile stay behind"
+            "run {remove} and `gitmesh pull`, which checks and rewrites everything; files of assignments "
+            "that were removed in the meantime are left behind"
         )
         return self._load(_APPLIED, AppliedState, way_out) or AppliedState()
 
@@ -151,7 +151,7 @@ class StateStore:
 
     def tried(self) -> dict[str, RunHistory]:
         """By assignment, what running it has shown; nothing on a new node."""
-        way_out = "{remove} and run `gitmesh pull`: what did not work is then tried again"
+        way_out = "run {remove} and `gitmesh pull`, which also retries versions that failed before"
         return dict((self._load(_TRIED, _RunHistories, way_out) or _RunHistories()).assignments)
 
     def save_tried(self, tried: Mapping[str, RunHistory]) -> None:
@@ -161,7 +161,7 @@ class StateStore:
 
     def purged(self) -> tuple[str, ...]:
         """The ids of orphans that were purged here, and that purges.yaml still named then."""
-        way_out = "restore it from a backup, or take every line out of purges.yaml, deploy, and {remove}"
+        way_out = "restore it from a backup, or remove all entries from purges.yaml, deploy, and run {remove}"
         return (self._load(_PURGED, _PurgedIds, way_out) or _PurgedIds()).ids
 
     def save_purged(self, ids: Collection[str]) -> None:
@@ -171,7 +171,9 @@ class StateStore:
 
     def started_upgrades(self) -> dict[str, frozenset[str]]:
         """By identity, the images that were started here and may have migrated its data."""
-        way_out = "make sure that no deployed image is older than its data, {remove} and run `gitmesh pull`"
+        way_out = (
+            "make sure that no deployed image is older than its data, then run {remove} and `gitmesh pull`"
+        )
         return dict((self._load(_UPGRADES, _StartedUpgrades, way_out) or _StartedUpgrades()).images)
 
     def save_started_upgrades(self, images: Mapping[str, frozenset[str]]) -> None:
@@ -180,7 +182,7 @@ class StateStore:
 
     def keys(self) -> dict[str, KnownKey]:
         """By identity, the keys that services had here, also those that left."""
-        way_out = "{remove} and run `gitmesh pull`: the keys that the vault has now are then taken"
+        way_out = "run {remove} and `gitmesh pull`, which accepts the vault's current keys"
         return dict((self._load(KEYS, _KnownKeys, way_out) or _KnownKeys()).keys)
 
     def save_keys(self, keys: Mapping[str, KnownKey]) -> None:
@@ -195,7 +197,7 @@ class StateStore:
 
     def answers(self) -> AcceptedAnswers:
         """The answers it goes by; none on a new node."""
-        way_out = "{remove} and run `gitmesh pull`: what providers answer now is then taken"
+        way_out = "run {remove} and `gitmesh pull`, which accepts the providers' current answers"
         return self._load(_ANSWERS, AcceptedAnswers, way_out) or AcceptedAnswers()
 
     def save_answers(self, taken: AcceptedAnswers) -> None:
@@ -206,8 +208,8 @@ class StateStore:
     def served(self) -> ServedConsumers:
         """Whom this node's providers made something for; nobody on a new node."""
         way_out = (
-            "{remove} and run `gitmesh pull`: everybody is served anew, and logins of consumers that left "
-            "meanwhile stay behind"
+            "run {remove} and `gitmesh pull`, which provisions all consumers again; logins of consumers "
+            "that were removed in the meantime are left behind"
         )
         return self._load(SERVED, ServedConsumers, way_out) or ServedConsumers()
 
@@ -260,7 +262,7 @@ class StateStore:
             path = f"{ACCEPTED}/{bundle.name}/{document}"
             found[document] = self._root.read_if_there(path) or b""
             if hashlib.sha256(found[document]).hexdigest() != digest:
-                raise self._damaged(path, "is not what was accepted", _PULL_AGAIN)
+                raise self._damaged(path, "differs from the accepted document", _PULL_AGAIN)
         return found
 
     def accepted_name(self) -> str:
@@ -296,7 +298,7 @@ class StateStore:
         except codec.DecodeError as malformed:
             raise self._damaged(path, f"is damaged ({malformed})", way_out) from None
         except (ValueError, RecursionError):
-            raise self._damaged(path, "is damaged: it is no whole JSON", way_out) from None
+            raise self._damaged(path, "is damaged (invalid JSON)", way_out) from None
 
     def _damaged(self, path: str, why: str, way_out: str) -> DamagedStateError:
         shown = self._root.shown(path)
@@ -306,7 +308,7 @@ class StateStore:
         self._root.update(path, _blob(codec.encode(noun)), 0o600)
 
 
-_PULL_AGAIN = "run `gitmesh pull`: it fetches and verifies every document again"
+_PULL_AGAIN = "run `gitmesh pull` to fetch and verify all documents again"
 
 
 def _blob(value: object) -> bytes:

@@ -73,7 +73,10 @@ def make_key(root: RootDir) -> str:
 def _private_key(root: RootDir) -> str:
     text = root.read(KEY_FILE).decode(errors="replace").strip()
     if not re.fullmatch(KEY, text):
-        raise ContainerError(f"/{KEY_FILE} holds no key: remove it, pull, and run `gitmesh enrol --renew`")
+        raise ContainerError(
+            f"/{KEY_FILE} does not contain a valid key; remove the file, pull, and run `gitmesh enrol "
+            "--renew`"
+        )
     return text
 
 
@@ -85,7 +88,7 @@ def config_text(address: str, spec: WireGuardSpec, private_key: str) -> str:
     coming up, and `wg syncconf` does not forget where a peer behind a NAT really is."""
     network = network_of(address)
     if network is None:
-        raise ContainerError("its address is no private one of IPv4")
+        raise ContainerError("the node's address is not a private IPv4 address")
     lines = ["[Interface]", f"Address = {address}/{PREFIX}", f"ListenPort = {spec.port}"]
     lines.append(f"PrivateKey = {private_key}")
     peers = []
@@ -93,7 +96,7 @@ def config_text(address: str, spec: WireGuardSpec, private_key: str) -> str:
         named = re.fullmatch(r"[a-z0-9-]+", name) and re.fullmatch(KEY, peer.key)
         placed = network_of(peer.address) == network and (peer.endpoint is None or is_endpoint(peer.endpoint))
         if not (named and placed):
-            raise ContainerError(f"the peer {name!r} has no proper name, key, address or endpoint")
+            raise ContainerError(f"peer {name!r} has an invalid name, key, address or endpoint")
         if peer.endpoint is not None:
             lines.append(f"PostUp = wg set %i peer {peer.key} endpoint '{peer.endpoint}' &")
         peers += ["", f"# {name}", "[Peer]", f"PublicKey = {peer.key}", f"AllowedIPs = {peer.address}/32"]
@@ -158,13 +161,16 @@ def silent_tunnels(node: str, spec: WireGuardSpec, heard: tuple[str, ...]) -> It
     for name, peer in spec.peers.items():
         if peer.key not in heard:
             way = (
-                f"{node} needs an endpoint, since {name} has none, and a firewall has to let UDP port "
-                f"{spec.port} in there"
+                f"give {node} an endpoint, because {name} has none, and allow inbound UDP port {spec.port} "
+                "at that endpoint"
                 if peer.endpoint is None
-                else f"a firewall has to let UDP port {port_of(peer.endpoint)} in at "
-                f"{peer.endpoint.rpartition(':')[0]}, or {spec.port} at {node}"
+                else f"allow inbound UDP port {port_of(peer.endpoint)} in the firewall of "
+                f"{peer.endpoint.rpartition(':')[0]}, or port {spec.port} in the firewall of {node}"
             )
-            message = f"has no WireGuard handshake with {name}: if it lasts once both have pulled, {way}"
+            message = (
+                f"has no WireGuard handshake with {name}; if this persists after both nodes have pulled, "
+                f"{way}"
+            )
             yield Condition(node, Reason.TUNNEL_SILENT, message, on=name)
 
 

@@ -56,10 +56,14 @@ class Backoff(Struct, frozen=True):
     @property
     def remark(self) -> str:
         """What its owner can do."""
-        cause = "the mesh no longer has this machine" if self.certain else "git does not let this machine in"
-        when = "to take gitmesh off it" if self.certain else "if it was taken out of the mesh"
-        asks = "no more, unless by `sudo gitmesh pull`" if self.has_ended else "ever more seldom"
-        return f"{cause}, so it asks {asks}; {when}: sudo gitmesh leave"
+        cause = (
+            "this machine is no longer in the mesh"
+            if self.certain
+            else "the git host denies this machine access"
+        )
+        when = "to uninstall gitmesh" if self.certain else "if it was removed from the mesh"
+        asks = "only when you run `sudo gitmesh pull`" if self.has_ended else "at increasing intervals"
+        return f"{cause}, so it pulls {asks}; {when}: sudo gitmesh leave"
 
 
 def load_backoff(root: RootDir, node: str) -> Backoff | None:

@@ -72,11 +72,11 @@ def apply_conditions(declaration: Declaration, summary: ApplySummary) -> Iterato
             yield PullFinding(Condition(id_, reason, f"{_verb(reason)}: {what}: {why}"), error, detail=why)
     for each in summary.failing:
         if each.put_back:
-            message = f"did not work as of deploy {each.deploy}, and was put back: {each.why}"
+            message = f"failed in deploy {each.deploy} and was rolled back: {each.why}"
             error = ApplyFailure(
                 each.assignment,
-                f"does not work as of deploy {each.deploy}, and what worked before runs in its place: "
-                f"{each.why}; to try it again: gitmesh pull --retry",
+                f"failed in deploy {each.deploy} and was rolled back to the last working version: "
+                f"{each.why}; to retry: gitmesh pull --retry",
             )
             yield PullFinding(
                 Condition(each.assignment, Reason.ROLLED_BACK, message, since=each.since), error
@@ -106,7 +106,7 @@ def errors_of_containers(summary: ApplySummary) -> Iterator[ApplyFailure]:
                 if outcome.reasons.get(what) not in UNDER_WAY
             )
     yield from (
-        ApplyFailure(each.assignment, f"does not work: {each.why}; not put back: {each.stays}")
+        ApplyFailure(each.assignment, f"is failing: {each.why}; not rolled back: {each.stays}")
         for each in summary.failing
         if not each.put_back
     )
@@ -119,12 +119,12 @@ def _of_jobs(
     for name, why in summary.failed_jobs[id_].items():
         lines, error = summary.job_lines.get((id_, name), ()), ApplyFailure(id_, f"job {name}: {why}")
         if name in specs and specs[name].schedule == INIT and summary.unwell.get(id_):
-            message = f"does not start: its job {name} comes first, and {why}"
+            message = f"cannot start until its init job {name} succeeds: {why}"
             # At a first start or a boot it may only be early; else it has taken a service away.
             severity = Severity.FAILED if late or id_ in summary.replaced else Severity.WAITING
             yield PullFinding(Condition(id_, Reason.START_FAILED, message, severity, lines=lines), error)
         else:
-            message = f"has trouble with its job {name}: {why}"
+            message = f"has a problem with job {name}: {why}"
             yield PullFinding(Condition(id_, Reason.JOB_FAILED, message, lines=lines), error)
 
 
@@ -133,7 +133,7 @@ def _of_look(id_: str, look: HealthSample, since: int, *, late: bool) -> Conditi
     health = look.health
     reason = Reason.UNHEALTHY if late and health.reason is Reason.STARTING else health.reason
     whose = "" if look.container == module_of(id_) else f"({look.container}) "
-    why = health.why or "its check has not passed"
+    why = health.why or "its health check has not passed"
     message = {Reason.STARTING: "is starting", Reason.CONTAINER_ENDED: why}.get(
         reason, f"{_verb(reason)}: {why}"
     )
@@ -143,16 +143,16 @@ def _of_look(id_: str, look: HealthSample, since: int, *, late: bool) -> Conditi
 
 def _verb(reason: Reason) -> str:
     return {
-        Reason.DATA_MISSING: "lacks its data",
-        Reason.IMAGE_UNAVAILABLE: "can't get its image",
-        Reason.AWAITS_TAKE_OVER: "waits for the take-over",
-        Reason.AWAITS_IMAGE: "waits for its image",
-        Reason.AWAITS_JOB: "waits for a job",
-        Reason.ADDRESS_MISSING: "does not start",
-        Reason.PORT_TAKEN: "can't have its port",
-        Reason.START_FAILED: "does not start",
-        Reason.UNHEALTHY: "runs, and is not healthy",
-        Reason.PORT_BLOCKED: "runs, and can't be reached",
+        Reason.DATA_MISSING: "is missing its data",
+        Reason.IMAGE_UNAVAILABLE: "cannot pull its image",
+        Reason.AWAITS_TAKE_OVER: "is waiting for the takeover",
+        Reason.AWAITS_IMAGE: "is waiting for its image",
+        Reason.AWAITS_JOB: "is waiting for a job",
+        Reason.ADDRESS_MISSING: "cannot start",
+        Reason.PORT_TAKEN: "cannot bind its port",
+        Reason.START_FAILED: "cannot start",
+        Reason.UNHEALTHY: "is running but unhealthy",
+        Reason.PORT_BLOCKED: "is running but unreachable",
     }.get(reason, "could not be applied")
 
 
@@ -163,10 +163,10 @@ def provision_conditions(
     answered before: one of those that is silent has failed, and any other is still to come."""
     for subject, why in provision_result.failed:
         assignment, _, requirement = subject.partition(".")
-        message = f"has trouble with its {requirement}: {why}" if requirement else f"has trouble: {why}"
+        message = f"has a problem with its {requirement}: {why}" if requirement else f"has a problem: {why}"
         error = ApplyFailure(subject, why)
         if (subject, why) in provision_result.timed_out:
-            yield PullFinding(Condition(subject, Reason.BACKEND_DOWN, f"hangs: {why}"), error)
+            yield PullFinding(Condition(subject, Reason.BACKEND_DOWN, f"is unresponsive: {why}"), error)
         else:
             yield PullFinding(Condition(assignment, Reason.PROVIDER_REFUSED, message), error)
     answered = {key.partition("/")[0] for key, each in served.items() if each.mark}
@@ -181,13 +181,17 @@ def _of_wait(
     id_ = wait.assignment
     if wait.on in map(describe_backend, declaration.assignments[id_].provides.values()):
         if id_ in busy:  # it answers, and a restart would have it begin again
-            return Condition(id_, Reason.AWAITS_BACKEND, f"takes no requests now ({wait.on}: {busy[id_]})")
+            return Condition(
+                id_,
+                Reason.AWAITS_BACKEND,
+                f"is not accepting requests at the moment ({wait.on}: {busy[id_]})",
+            )
         if id_ in answered:
-            return Condition(id_, Reason.BACKEND_DOWN, f"does not answer any more ({wait.on})")
-        return Condition(id_, Reason.AWAITS_BACKEND, f"does not answer yet ({wait.on})")
+            return Condition(id_, Reason.BACKEND_DOWN, f"has stopped responding ({wait.on})")
+        return Condition(id_, Reason.AWAITS_BACKEND, f"is not responding yet ({wait.on})")
     if "@" in wait.on or wait.on == VAULT:
         return waiting_condition(id_, wait.on, wait.requirement)
-    return Condition(id_, Reason.AWAITS_CERTIFICATE, f"waits for {wait.on}")
+    return Condition(id_, Reason.AWAITS_CERTIFICATE, f"is waiting for {wait.on}")
 
 
 def of_errors(node: str, errors: Iterable[ApplyFailure]) -> list[PullFinding]:
@@ -225,7 +229,7 @@ def with_errors(
     ]
     for error in (each for each in errors if each.subject not in paused):
         if error.subject == "vault" and vaults and vaults[0] not in paused:
-            message = f"makes and seals no secrets: {error.message}"
+            message = f"cannot generate or seal secrets: {error.message}"
             conditions[vaults[0]] = Condition(vaults[0], Reason.VAULT_FAILED, message)
             yield PullFinding(conditions[vaults[0]], error)
         elif error.subject in conditions:

@@ -36,7 +36,7 @@ def run_vault_if_held(
     try:
         vault_result = _run(node, fetched, trusted)
     except (VerificationError, RepoError, InvalidKeyError, SopsReadError, SopsEncryptError) as wrong:
-        return replace(fetched, refused=[*fetched.refused, ("vault", f"it did not run: {wrong}")])
+        return replace(fetched, refused=[*fetched.refused, ("vault", f"the vault did not run: {wrong}")])
     notes.new += vault_result.did
     notes.remarks += [each for each in vault_result.remarks if each != BEHIND]
     if BEHIND in vault_result.remarks:

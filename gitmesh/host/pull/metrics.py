@@ -40,10 +40,10 @@ def write_metrics(path: Path, result: PullResult | None, code: int, now: int) ->
     success = now if code == 0 else _last(before, _SUCCESS)
     repaired = _last(before, _REPAIRED) + (_drifted(result) if result else 0)
     lines = [
-        *_metric("gitmesh_last_pull_timestamp_seconds", "When this node pulled last.", now),
-        *_metric("gitmesh_last_pull_exit_code", "0 done, 1 something failed, 75 stale.", code),
-        *(_metric(_SUCCESS, "When a pull last ended with nothing failed.", success) if success else ()),
-        *_metric(_REPAIRED, "What somebody changed and a pull repaired.", repaired, "counter"),
+        *_metric("gitmesh_last_pull_timestamp_seconds", "Time of this node's last pull.", now),
+        *_metric("gitmesh_last_pull_exit_code", "Exit code: 0 success, 1 failure, 75 stale.", code),
+        *(_metric(_SUCCESS, "Time of the last pull without failures.", success) if success else ()),
+        *_metric(_REPAIRED, "Number of manual changes that pulls repaired.", repaired, "counter"),
         *(() if result is None else _of(result)),
     ]
     fsops.write(path, "".join(f"{line}\n" for line in lines).encode(), 0o644)
@@ -51,13 +51,15 @@ def write_metrics(path: Path, result: PullResult | None, code: int, now: int) ->
 
 def _of(result: PullResult) -> Iterator[str]:
     labels = f'{{node="{result.node}",version="{__version__}"}}'
-    yield from _metric("gitmesh_info", "The node, and the gitmesh that pulled.", 1, labels=labels)
-    yield from _metric("gitmesh_deploy_seq", "The deploy that this node runs.", result.seq)
-    yield from _metric("gitmesh_stale", "Whether newer documents did not count.", int(bool(result.stale)))
-    yield from _metric("gitmesh_paused", "Whether nothing new is applied for now.", int(bool(result.paused)))
-    yield from _metric("gitmesh_waiting", "Requirements that wait on others.", len(result.waiting))
-    yield from _metric("gitmesh_failed", "What could not be applied.", len(result.failed))
-    yield "# HELP gitmesh_condition_since_timestamp_seconds Since when each condition stands."
+    yield from _metric("gitmesh_info", "Node name and gitmesh version.", 1, labels=labels)
+    yield from _metric("gitmesh_deploy_seq", "Number of the deploy that this node runs.", result.seq)
+    yield from _metric(
+        "gitmesh_stale", "Whether fetching or verifying a deploy failed.", int(bool(result.stale))
+    )
+    yield from _metric("gitmesh_paused", "Whether this node is paused.", int(bool(result.paused)))
+    yield from _metric("gitmesh_waiting", "Number of requirements that are waiting.", len(result.waiting))
+    yield from _metric("gitmesh_failed", "Number of failures in the last pull.", len(result.failed))
+    yield "# HELP gitmesh_condition_since_timestamp_seconds Start time of each current condition."
     yield "# TYPE gitmesh_condition_since_timestamp_seconds gauge"
     # One series for all that have the same labels: node_exporter drops a file that has one twice.
     since = {(each.subject, each.reason, each.severity): each.since for each in result.conditions}
@@ -65,7 +67,7 @@ def _of(result: PullResult) -> Iterator[str]:
         labels = f'subject="{subject}",reason="{reason}",severity="{severity}"'
         yield f"gitmesh_condition_since_timestamp_seconds{{{labels}}} {seconds}"
     waits, fails = {each.assignment for each in result.waiting}, {each.subject for each in result.failed}
-    yield "# HELP gitmesh_assignment Each assignment in its state: applied, waiting, failed."
+    yield "# HELP gitmesh_assignment State of each assignment: applied, waiting or failed."
     yield "# TYPE gitmesh_assignment gauge"
     for each in sorted({*waits, *(result.runs or ())}):
         state = "failed" if each in fails else "waiting" if each in waits else "applied"

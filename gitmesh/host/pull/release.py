@@ -56,11 +56,13 @@ def release_problems(root: RootDir, wanted: str | None) -> tuple[list[ApplyFailu
         return [], []
     tried = _tried(root)
     if tried is not None and tried.version == wanted:
-        return [ApplyFailure("gitmesh", f"{wanted} is declared, and {__version__} runs on: {tried.why}")], []
-    runs = f"gitmesh {wanted} is declared, and {__version__} runs"
+        return [
+            ApplyFailure("gitmesh", f"{wanted} is declared, but {__version__} is still running: {tried.why}")
+        ], []
+    runs = f"gitmesh {wanted} is declared, but {__version__} is running"
     try:
         if read_settings(root.path).releases is None:
-            return [], [f"{runs}: {root.shown(SETTINGS_FILE)} names no `releases`"]
+            return [], [f"{runs}: {root.shown(SETTINGS_FILE)} does not set `releases`"]
     except DamagedStateError as damaged:
         return [], [f"{runs}: {damaged}"]
     return [], []
@@ -82,7 +84,7 @@ def switch_release(root: Path, wanted: str | None, seq: int, now: int) -> Iterat
         if tried is not None and tried.version == wanted and tried.when <= now < tried.when + AGAIN:
             return
         # Kept before it begins: one that takes the machine down is not begun again each minute.
-        _keep(files, ReleaseAttempt(wanted, now, "it was stopped while it was tried"))
+        _keep(files, ReleaseAttempt(wanted, now, "the upgrade attempt was interrupted"))
         try:
             if not (folder / _WHOLE).exists():
                 _install(folder, wanted, source)
@@ -94,7 +96,7 @@ def switch_release(root: Path, wanted: str | None, seq: int, now: int) -> Iterat
             raise
         files.remove(_TRIED)
     _remove_others(root, wanted)
-    yield f"gitmesh {wanted} pulls from now on, and {__version__} no more"
+    yield f"switched to gitmesh {wanted} from {__version__}"
 
 
 def _runs(root: Path, folder: Path) -> bool:
@@ -105,7 +107,7 @@ def _runs(root: Path, folder: Path) -> bool:
 
 def _install(folder: Path, version: str, source: str) -> None:
     if not _VERSION.fullmatch(version):
-        raise BrokenReleaseError("that is no release's name")
+        raise BrokenReleaseError("the version is not a valid release number")
     if folder.exists():  # what a killed run left
         shutil.rmtree(folder)
     fsops.make_directory(folder, 0o755)
@@ -121,16 +123,16 @@ def _try(folder: Path, version: str, root: Path, seq: int) -> None:
     """Its first pull, by hand: it has to know its name, and to accept what runs."""
     output = _run([str(folder / "bin/gitmesh"), "--version"]).stdout.strip()
     if output != f"gitmesh {version}":
-        raise BrokenReleaseError(f"it calls itself {output!a}")
+        raise BrokenReleaseError(f"the installed program reports its version as {output!a}")
     pull = [str(folder / "bin/gitmesh"), "pull", "--root", str(root), "--format", "json"]
     done = _run(pull, codes=(0, 1, 75))
     try:
         pulled = json.loads(done.stdout)
         deploy, summary = int(pulled["deploy"]), str(pulled["summary"])
     except (ValueError, KeyError, TypeError):
-        raise BrokenReleaseError(f"its first pull ended with: {_last_words(done)}") from None
+        raise BrokenReleaseError(f"its first pull failed: {_last_words(done)}") from None
     if deploy < seq:
-        raise BrokenReleaseError(f"its first pull did not accept what runs: {summary}")
+        raise BrokenReleaseError(f"its first pull did not accept the current deploy: {summary}")
 
 
 def _switch(folder: Path, root: Path) -> None:

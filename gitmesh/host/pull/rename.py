@@ -65,9 +65,11 @@ def other_name_hint(accepted: Mapping[str, bytes], name: str) -> tuple[str, str]
     command = f"sudo gitmesh enrol {name} --renamed"
     with suppress(VerificationError):
         if read_slice(accepted.get("slice.json", b"")).node != name:
-            return f"the mesh calls this machine `{name}` now", command
-    clone = "On a clone, run `sudo gitmesh leave` and enrol again"
-    return f"this machine has the keys of `{name}`. {clone}; only if no other machine is {name}", command
+            return f"this node was renamed to `{name}`", command
+    clone = "If it is a cloned machine, run `sudo gitmesh leave` and enrol again"
+    return (
+        f"this machine has the keys of `{name}`. {clone}. Rename it only if no other machine is {name}"
+    ), command
 
 
 def current_node_name(cache: Path, installation: Installation) -> str | None:

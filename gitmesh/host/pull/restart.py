@@ -45,7 +45,7 @@ def restart(
             filled = last_applied(LocalNode.read(installation, root, now)).get(id_)
             runtime = runtime_of(root, declaration, Values(), installation.runtime)
             if filled is None or not runtime.starts_containers:
-                raise ContainerError(f"{id_} was never started here")
+                raise ContainerError(f"{id_} has never been started on this node")
             order = [each for each in container_order(filled) if each in containers]
             # systemd does both halves itself, so that Ctrl-C or a lost connection leaves nothing stopped.
             for name in order:

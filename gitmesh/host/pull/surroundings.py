@@ -100,7 +100,7 @@ def _unreached(
     alive |= _alive(probe_ports((address, _SSH) for address, _ in replies if address not in alive))
     for (id_, other), (address, port) in used.items():
         if not replies[address, port].taken:
-            how = "connection refused" if replies[address, port] is Reply.REFUSED else "no answer"
+            how = "connection refused" if replies[address, port] is Reply.REFUSED else "no response"
             reason = Reason.PORT_UNREACHABLE if address in alive else Reason.NODE_UNREACHABLE
             yield Condition(id_, reason, format_unreachable(other, f"{how} at {address}:{port}"), on=other)
 

@@ -93,5 +93,5 @@ def stands(
     }
     yield from (drifted[id_] for id_ in sorted(drifted))
     if rollout is not None:
-        why = f"until it has worked on {', '.join(rollout.first)}"
+        why = f"until it is healthy on {', '.join(rollout.first)}"
         yield from (AssignmentNote(id_, RunState.HELD, why=why) for id_ in summary.held)

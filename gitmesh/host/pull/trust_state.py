@@ -38,20 +38,20 @@ def follow_roots(root: RootDir, files: Mapping[str, bytes], pinned: str, notes: 
         if 1 not in roots:
             raise VerificationError(
                 VerificationReason.MISSING,
-                "origin shows no root, so nothing was deployed yet: gitmesh deploy",
+                "origin has no trust root because nothing has been deployed yet; run gitmesh deploy",
             ) from None
         trusted = pinned_root(roots[1], pinned)
         save_counters(root, before)
         root.write(ROOT_FILE, trusted.blob, 0o600)
     if lost:
         notes.remarks.append(
-            "the numbers it saw before were lost, so that any deploy which has not expired counted"
+            "the stored sequence numbers were lost, so this pull could accept any unexpired deploy"
         )
     if roots.get(trusted.root.version, trusted.blob) != trusted.blob:
         # Its deploys may still verify, by a key that both name, while this node goes on trusting lost ones.
         why = (
-            f"origin's root {trusted.root.version} is not the one that this node trusts: if the mesh began "
-            "anew, tell this node (docs/how-to/reset-trust.md)"
+            f"trust root {trusted.root.version} on origin is not the one that this node trusts; if the "
+            "mesh's trust was reset, reset it on this node too (docs/how-to/reset-trust.md)"
         )
         notes.failed.append(ApplyFailure("root", why))
     trusted, counters, accepted = walk_roots(trusted, roots, before)

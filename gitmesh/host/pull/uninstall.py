@@ -111,15 +111,13 @@ def _staying(root: RootDir, declaration: Declaration | None) -> Iterator[tuple[s
         for id_, applied in StateStore(root).applied().assignments.items():
             whole = (name for name in applied.directories if "/" not in name)
             yield from ((applied.directories[name].location, f"{name} of {id_}") for name in whole)
-    yield from (
-        (each, "the mesh's repository") for each in (repositories(declaration) if declaration else ())
-    )
+    yield from ((each, "the mesh repository") for each in (repositories(declaration) if declaration else ()))
     if declaration is not None:
-        yield f"/{handover_folder(declaration.name)}", "files and secrets of services that were handed over"
+        yield f"/{handover_folder(declaration.name)}", "files and secrets of services that were kept running"
     for each in (RECOVERED, REPLACED):
-        yield f"/{each}", "a store of the vault"
+        yield f"/{each}", "a vault store"
     for each in set(root.entries(ETC)).difference(_OF_THE_NODE):
-        yield f"/{ETC}/{each}", "a key of the mesh, perhaps its only copy"
+        yield f"/{ETC}/{each}", "a mesh key, possibly the only copy"
 
 
 def _state(root: RootDir, stays: Mapping[str, str]) -> Iterator[str]:
@@ -135,7 +133,7 @@ def uninstall(root: RootDir, footprint: Footprint, kept_in: str, doing: Callable
     if live:
         run("systemctl", "disable", "--now", TIMER)
     with (
-        exclusive_lock(root.path / HOME, lambda _: doing("waiting for a pull"))
+        exclusive_lock(root.path / HOME, lambda _: doing("waiting for a running pull to finish"))
         if root.exists(HOME)
         else nullcontext()
     ):
@@ -149,7 +147,7 @@ def uninstall(root: RootDir, footprint: Footprint, kept_in: str, doing: Callable
             doing("stopping the services")
             # The pull too: one that waits for the lock, or has just let go of it, would write its notes anew.
             run("systemctl", "stop", SERVICE, *started, BOOT, "gitmesh-image-*", "gitmesh-git-*")
-            run("systemd-cat", f"--identifier={LEAVES}", "echo", "gitmesh is taken off this machine")
+            run("systemd-cat", f"--identifier={LEAVES}", "echo", "uninstalling gitmesh from this machine")
         if has_podman(root.path) and not kept_in:
             doing("removing containers, networks, volumes and images")
             _remove_podmans(footprint.meshes)
@@ -164,7 +162,7 @@ def uninstall(root: RootDir, footprint: Footprint, kept_in: str, doing: Callable
         systemctl("daemon-reload")
         run("systemctl", "reset-failed", *started, "gitmesh*")
     if running:
-        doing("starting the services as the machine's own")
+        doing("starting the services as standalone units")
         systemctl("start", *running, missing_is_fine=True)
 
 

@@ -99,7 +99,7 @@ def upgrade(installation: Installation, id_: str, now: int, say: Callable[[str],
     """Bring over the data of that assignment of the accepted deploy; `say` hears of each step. Returns the
     command by which a commit says that it is there, or nothing where one has. Raises `UpgradeError`,
     `ContainerError`, and as a pull does."""
-    waits = "waits for a pull, which is at work here"
+    waits = "waiting for a running pull to finish"
     with RootDir(installation.root) as root, exclusive_lock(installation.root / HOME, lambda _: say(waits)):
         end_upgrade(root)
         _check_not_paused(root, id_, now)
@@ -107,12 +107,12 @@ def upgrade(installation: Installation, id_: str, now: int, say: Callable[[str],
         bundle = reopen(node, last_accepted(node).accepted, Notes())
         filled = None if bundle is None else fill(node, bundle).declaration.assignments.get(id_)
         if bundle is None or filled is None:
-            raise UpgradeError("it waits for something else first, which `gitmesh pull` names")
+            raise UpgradeError("the assignment is waiting for something else; run `gitmesh pull` for details")
         name = _directory(root, filled)
         if not runtime_of(root, bundle.declaration, bundle.values, installation.runtime).starts_containers:
             raise _by_hand("this node runs no containers")
         if not all(is_here(each.spec.image) for each in filled.containers.values()):
-            raise UpgradeError("its new image is not here yet; `gitmesh pull` says why")
+            raise UpgradeError("the new image has not been pulled yet; run `gitmesh pull` for details")
         new = _version(filled, filled.directories[name].location)
         _check_later(new, name)
         before: list[FilledAssignment | None] = [*last_applied(node).values()]
@@ -124,7 +124,7 @@ def upgrade(installation: Installation, id_: str, now: int, say: Callable[[str],
         if not _is_brought(root, old, new, filled.directories[name].subs):
             _check_room(root, old, new)
             if said:
-                say("a commit has said `moved` already, so the old server does not start again if this fails")
+                say("a commit already sets `moved`, so the old server will not restart if the upgrade fails")
             _bring(root, MeshOwner(bundle.declaration.mesh, bundle.declaration.name), old, new, say)
         return "" if said else assign_command(id_, f"--moved {name}")
 
@@ -138,7 +138,9 @@ def end_upgrade(root: RootDir) -> None:
     try:
         undo = codec.decode(_Undo, json.loads(blob))
     except (ValueError, codec.DecodeError):
-        raise DamagedStateError(root.shown(_UNDO), "is damaged", "remove it, and boot the machine") from None
+        raise DamagedStateError(
+            root.shown(_UNDO), "is damaged", "remove the file and reboot the machine"
+        ) from None
     for each in podman("ps", "--all", "--quiet", f"--filter=label={_LABEL}").split():
         podman("rm", "--force", "--ignore", "--volumes", each)
     for folder in (FILES, SECRETS):
@@ -157,7 +159,7 @@ def end_upgrade(root: RootDir) -> None:
 
 
 def _by_hand(why: str) -> UpgradeError:
-    return UpgradeError(f"{why}, so its data is brought over by hand ({UPGRADE_PAGE})")
+    return UpgradeError(f"{why}, so the data must be upgraded manually ({UPGRADE_PAGE})")
 
 
 def _check_not_paused(root: RootDir, id_: str, now: int) -> None:
@@ -166,7 +168,7 @@ def _check_not_paused(root: RootDir, id_: str, now: int) -> None:
     if pause or id_ in paused_assignments(root, now):
         name = id_ if pause is None else "" if pause.here else node_of(id_)
         raise UpgradeError(
-            f"no commit would start the new server during a pause; first: gitmesh node resume {name}".strip()
+            f"the new server cannot start during a pause; first run: gitmesh node resume {name}".strip()
         )
 
 
@@ -175,14 +177,14 @@ def _directory(root: RootDir, filled: FilledAssignment) -> str:
     names = [name for name, each in filled.directories.items() if each.earlier and is_awaited(root, each)]
     if not names:
         raise UpgradeError(
-            "it waits for no upgrade, which a commit begins once a module with `upgrade: {major: manual}` is "
-            f"deployed ({UPGRADE_PAGE})"
+            "no upgrade is pending; deploy a module with `upgrade: {major: manual}`, then commit the new "
+            f"version ({UPGRADE_PAGE})"
         )
     origin = filled.directories[names[0]].moving
     if origin is not None and not filled.id.endswith(f"@{origin.node}"):
-        raise _by_hand(f"it comes from {origin.node}")
+        raise _by_hand(f"the assignment is moving from {origin.node}")
     if names[1:]:
-        raise _by_hand("it has more than one new directory")
+        raise _by_hand("the assignment has more than one new directory")
     return names[0]
 
 
@@ -198,11 +200,15 @@ def _version(filled: FilledAssignment, location: str) -> _Version:
                 found.append(_Version(filled, name, location, mounted_at(each, folder) or ""))
                 if not is_at_or_below(found[-1].cluster, location):
                     raise UpgradeError(
-                        f"{name} would have its data in {folder}, outside of {location}: let its module "
-                        "mount that directory there, or set PGDATA"
+                        f"{name} would store its data in {folder}, outside {location}; mount the directory "
+                        "at that path in the module, or set PGDATA"
                     )
     if len(found) != 1:
-        raise _by_hand("it has several servers" if found else "it is not PostgreSQL's image or built on that")
+        raise _by_hand(
+            "the assignment has several servers"
+            if found
+            else "the image is not based on the PostgreSQL image"
+        )
     return found[0]
 
 
@@ -213,8 +219,8 @@ def _check_later(new: _Version, name: str) -> None:
     had = new.filled.directories[name].earlier
     if had and has and compare(has, had) < 0:
         raise UpgradeError(
-            f"no dump brings it from version {had} back to {has}: stay with {had}, or go back to the data "
-            f"from before the upgrade, without what was written since ({UPGRADE_PAGE})"
+            f"a dump cannot downgrade the data from version {had} to {has}; stay on {had}, or roll back to "
+            f"the data from before the upgrade and lose all later writes ({UPGRADE_PAGE})"
         )
 
 
@@ -229,16 +235,18 @@ def _old_version(root: RootDir, before: Iterable[FilledAssignment], new: _Versio
                 continue
             old, kept = _version(filled, each.location), folder_of(marker.as_, marker.directory)
             if marker_in(root, old.location) != marker or not root.exists(f"{old.cluster}/PG_VERSION"):
-                raise UpgradeError(f"its data is not in {root.shown(old.cluster)}; `gitmesh pull` says more")
+                raise UpgradeError(
+                    f"the data is not in {root.shown(old.cluster)}; run `gitmesh pull` for details"
+                )
             # Without one of these the old server would start again after the copy.
             noted = root.read_if_there(f"{kept}/{NEXT_PLACE}") == root.shown(new.location).encode()
             if not (noted or isinstance(expected_in(root, kept), AwaitedContent)):
-                raise UpgradeError("no pull has begun to wait for its data; `gitmesh pull` says why")
+                raise UpgradeError("no pull has prepared the upgrade yet; run `gitmesh pull` for details")
             if is_at_or_below(old.location, new.location) or is_at_or_below(new.location, old.cluster):
-                raise UpgradeError("its old and its new directory lie in each other: choose another place")
+                raise UpgradeError("the old and new directories overlap; choose another place")
             return old
     raise UpgradeError(
-        "this node does not know how the old version ran: revert the upgrade, and begin it anew"
+        "this node no longer has the old version's configuration; revert the upgrade and start it again"
     )
 
 
@@ -249,7 +257,7 @@ def _is_brought(root: RootDir, old: _Version, new: _Version, subs: Collection[st
         return True
     if there is not None or holds_anything(root, new.location, subs):
         shown = shlex.quote(root.shown(new.location))
-        raise UpgradeError(f"{shown} holds an older copy, or something else: remove it, or move it away")
+        raise UpgradeError(f"{shown} holds an older copy or other content; remove it or move it away")
     return False
 
 
@@ -260,8 +268,8 @@ def _check_room(root: RootDir, old: _Version, new: _Version) -> None:
     free = shutil.disk_usage(next(each for each in (place, *place.parents) if each.exists())).free
     if free < needed:
         raise UpgradeError(
-            f"{place} has room for {free >> 20} MiB, and needs about {needed >> 20}: make room, or choose "
-            "another place"
+            f"{place} has {free >> 20} MiB free, but the upgrade needs about {needed >> 20} MiB; free some "
+            "space or choose another place"
         )
 
 
@@ -275,7 +283,7 @@ def _bring(root: RootDir, owner: MeshOwner, old: _Version, new: _Version, say: C
     undo = _Undo(new.location, () if ran in ("inactive", "failed") else (unit,))
     root.write(_UNDO, json.dumps(codec.encode(undo)).encode())
     try:
-        say(f"starts the new server on {root.shown(new.location)}, where nobody reaches it")
+        say(f"starting the new server in isolation on {root.shown(new.location)}")
         _make_directories(root, old, new)
         target = _start(root, owner, new, f"{name}.upgrade", OLD_SOCKETS)
         target.port()
@@ -284,27 +292,27 @@ def _bring(root: RootDir, owner: MeshOwner, old: _Version, new: _Version, say: C
             check_dump(source, target)
             source.shell("sql -c CHECKPOINT")  # or its stop may take longer than its service waits
         for each in (*settings_left_behind(source, target), *_beside(root, old)):
-            say(f"does not come along: {each}")
-        say("stops the old server, and starts it where nobody reaches it")
+            say(f"not migrated: {each}")
+        say("stopping the old server and restarting it in isolation")
         manual_changes.record_own_stop(root, unit)
         stop_container(unit)
         if source.lock():
             raise UpgradeError(
-                f"a server runs on {root.shown(old.cluster)}, or was killed: the old one has to start and "
-                "stop cleanly first"
+                f"a server is still running on {root.shown(old.cluster)} or was killed; start the old "
+                "server and stop it cleanly first"
             )
         podman("rm", "--ignore", name)  # what a power cut has left; this ends nothing that runs
         source = _start(root, owner, old, name, SOCKETS)
         check_dump(source, target)
         for each in load_dump(source, target):
             say(each)
-        say("stops both servers")
+        say("stopping both servers")
         target.stop()
         if run("sync", "--file-system", root.shown(new.cluster), limit=NO_LIMIT).returncode:
-            raise UpgradeError(f"{root.shown(new.cluster)} could not be written to its disk")
+            raise UpgradeError(f"{root.shown(new.cluster)} could not be flushed to disk")
         source.stop()
         if state_of(unit) not in ("inactive", "failed"):
-            raise UpgradeError(f"somebody has started {unit} meanwhile")
+            raise UpgradeError(f"{unit} was started during the upgrade")
         root.write(f"{new.location}/{MARKER}", root.read(f"{old.location}/{MARKER}"), 0o444)
     finally:
         try:

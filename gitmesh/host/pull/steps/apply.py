@@ -80,9 +80,9 @@ def _network(node: LocalNode, declaration: Declaration) -> Notes:
     """Bring the mesh's own WireGuard up, or take it away. Where that fails, the rest is still applied."""
     try:
         if declaration.wireguard is None:
-            return Notes(new=["wireguard: taken down"] if wireguard.take_down(node.root) else [])
+            return Notes(new=["wireguard: interface removed"] if wireguard.take_down(node.root) else [])
         changed = wireguard.bring_up(node.root, declaration.address, declaration.wireguard, node.now)
     except ContainerError as wrong:
         return Notes(failed=[ApplyFailure("wireguard", str(wrong))])
-    peers = ", ".join(declaration.wireguard.peers) or "no peer"
+    peers = ", ".join(declaration.wireguard.peers) or "no peers"
     return Notes(new=[f"wireguard: {declaration.address}, with {peers}"] if changed else [])

@@ -121,7 +121,7 @@ def _news(
 def _done(confirm: Confirm, last: Confirm | None, *, is_tried: bool) -> str:
     if last is not None and confirm == replace(last, stopped=True):
         return "retired the old login"
-    used = "signed in with" if is_tried else "passed on"
+    used = "authenticated with" if is_tried else "forwarded"
     verb = "delivered" if confirm.issued else used if confirm.authenticated else "set"
     return f"{verb} the login"
 

@@ -110,7 +110,7 @@ def _notes(outcome: ApplyResult) -> Notes:
         "wrote": outcome.changed, "repaired": outcome.drifted, "removed": outcome.removed,
         "started": outcome.started,
     }  # fmt: skip
-    left = {"skipped, since this node can't run it": outcome.not_run, "owner not set": outcome.unset_owners}
+    left = {"skipped because this node cannot run it": outcome.not_run, "owner not set": outcome.unset_owners}
     return Notes(
         new=[f"{outcome.assignment}: {verb} {len(each)}" for verb, each in did.items() if each],
         remarks=[f"{outcome.assignment}: {what}: {one}" for what, each in left.items() for one in each],

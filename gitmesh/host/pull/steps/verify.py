@@ -59,7 +59,7 @@ def verify(node: LocalNode, fetched: FetchResult) -> VerifyResult:
     node could go on with."""
     notes = Notes()
     if fetched.damaged:
-        notes.remarks.append(f"{fetched.damaged}: it was fetched and verified again")
+        notes.remarks.append(f"{fetched.damaged}; the documents were fetched and verified again")
     newest, seen = None, load_counters(node.root).deploy.seq
     error: VerificationError | RepoError | None = fetched.error
     if fetched.documents is not None:
@@ -175,13 +175,13 @@ def _accept(node: LocalNode, bundle: OpenedBundle, notes: Notes) -> None:
     """Counters and bundle are durable first, so that a kill can't let an older deploy count again."""
     seq = bundle.verified.deploy.seq
     if seq > load_counters(node.root).deploy.seq:
-        notes.new.append(f"took deploy {seq}")
+        notes.new.append(f"accepted deploy {seq}")
     save_counters(node.root, bundle.counters)
     node.state.accept(seq, bundle.files, node.state.in_use())
     pair = node.own.of(bundle.files["slice.json"])
     if node.own.renewing(pair) and bundle.renewed:
         node.own.put_in_use(pair)
-        notes.new.append(f"its keys of epoch {bundle.verified.slice.epoch} are in use")
+        notes.new.append(f"switched to the node keys of epoch {bundle.verified.slice.epoch}")
 
 
 def reopen(
@@ -211,6 +211,8 @@ def reopen(
             earlier=keys.earlier, known=known,
         )  # fmt: skip
     except (VerificationError, KeyError, FileNotFoundError) as wrong:
-        why = wrong if node.root.exists(ROOT_FILE) else "this node has no root to check it against"
-        notes.remarks.append(f"what was accepted last does not count any more, and runs on untouched: {why}")
+        why = wrong if node.root.exists(ROOT_FILE) else "this node has no trust root to verify it against"
+        notes.remarks.append(
+            f"the last accepted deploy now fails verification, so its services keep running unchanged: {why}"
+        )
         return None
