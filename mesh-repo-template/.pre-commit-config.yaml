@@ -1,5 +1,5 @@
-# `pre-commit install` runs the check at each commit. It runs the gitmesh of the machine it is on. To have pre-commit
-# install the one that your nodes run, put its repository and commit here instead (docs/how-to/git-hosts.md of gitmesh).
+# Run `pre-commit install` to check every commit with the locally installed gitmesh. To use the version that your nodes
+# run, specify its repository and commit here instead (see gitmesh's docs/how-to/git-hosts.md).
 repos:
   - repo: local
     hooks:

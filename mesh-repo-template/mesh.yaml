@@ -1,5 +1,5 @@
-# The mesh as a whole. Give it an id of your own, 32 random hex digits; it never changes after genesis,
-# since every signed document names it.
+# Mesh-wide settings. Replace the id with your own 32 random hex digits. It must not change after genesis,
+# because every signed document contains it.
 mesh: hellas
 id: 7f0c2b9e41d84a6fb3a1c05d9e2f6a10
 
@@ -9,7 +9,7 @@ origin: ssh://git@git.example.org/hellas.git
 mailbox: ssh://git@git.example.org/hellas.git
 deploy: {branch: deploy}
 
-# The release of gitmesh that nodes run. What came with a newer one is used once that stands here.
+# The gitmesh release that the nodes run. Raise it after an upgrade to enable the new release's features.
 gitmesh: '0.3.0'
 
 domain: example.org

@@ -1,8 +1,8 @@
 contract: analytics-site
-about: A site that an analytics server counts visits of.
+about: A site registered with an analytics server.
 asks:
   domain: {type: string, format: hostname}
 fields:
   script: {type: string, format: uri}
-  # Only the running server knows it: the provider answers, and until then the consumer waits.
+  # The running provider generates this ID. The consumer waits until it is available.
   site:   {type: string, pattern: '[0-9a-f-]{36}'}

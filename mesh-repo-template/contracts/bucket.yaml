@@ -1,5 +1,5 @@
 contract: bucket
-about: An S3 bucket, and a key that reaches it and no other.
+about: An S3 bucket and an access key restricted to it.
 fields:
   host:       {type: string, format: hostname}
   port:       {type: integer, minimum: 1, maximum: 65535}

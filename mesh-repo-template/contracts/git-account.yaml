@@ -1,3 +1,3 @@
 contract: git-account
-about: A node's account on the mesh's own git. The mesh asks for one itself, for each node that is enrolled.
+about: A node's account on the mesh's git server. gitmesh requests one for each enrolled node.
 fields: {}

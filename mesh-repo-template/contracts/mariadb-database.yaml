@@ -1,5 +1,5 @@
 contract: mariadb-database
-about: A MariaDB database with all rights for its consumer.
+about: A MariaDB database on which its consumer has all privileges.
 fields:
   host:     {type: string, format: hostname}
   port:     {type: integer, minimum: 1, maximum: 65535}

@@ -9,6 +9,6 @@ fields:
   database: {type: string, maxLength: 63}
   user:     {type: string, maxLength: 63}
   password: {type: string, secret: true, minLength: 24, pattern: '[A-Za-z0-9]+'}
-  # For software that wants everything in one address; each part is percent-encoded where it needs to be.
+  # For software that takes a connection URL. Each part is percent-encoded as needed.
   url:      {type: string, secret: true, derived: 'postgresql://{user}:{password}@{host}:{port}/{database}?sslmode={tls}'}
 credential: {login: user, secret: password, by: vault, rotation: two, check: postgres}

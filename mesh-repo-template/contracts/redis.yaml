@@ -1,5 +1,5 @@
 contract: redis
-about: A login of a Redis or Valkey server, with a key prefix and a database number to keep consumers apart.
+about: A login on a Redis or Valkey server, with a key prefix and a database number that separate consumers.
 fields:
   host:     {type: string, format: hostname}
   port:     {type: integer, minimum: 1, maximum: 65535}

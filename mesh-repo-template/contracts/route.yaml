@@ -1,11 +1,11 @@
 contract: route
-about: A public name, with TLS, that reaches a port of its consumer.
-# Two consumers can't have one name: compared without regard to case, a trailing dot or the default port.
+about: A public host name with TLS that routes to a port of its consumer.
+# Two consumers cannot share a name. The comparison ignores case, a trailing dot and the default port.
 unique: [name]
 asks:
   upstream: {type: string, pattern: '[a-z0-9.-]+:[0-9]+'}
   scheme:   {enum: [http, https, h2c], default: http}
-  # A module can't know the name; the assignment says it: `values: {web.name: git.example.org}`.
+  # Set the name in the assignment: `values: {web.name: git.example.org}`.
   name:     {type: string, format: hostname, from: operator}
 fields:
   url:   {type: string, format: uri, derived: 'https://{name}'}

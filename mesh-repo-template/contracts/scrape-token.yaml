@@ -1,5 +1,5 @@
 contract: scrape-token
-about: As `scrape`, with a token that the monitoring server shows and the consumer verifies.
+about: Like `scrape`, with a token that the monitoring server sends and the consumer verifies.
 asks:
   address: {type: string, pattern: '[a-z0-9.-]+:[0-9]+'}
   path:    {type: string, default: /metrics}

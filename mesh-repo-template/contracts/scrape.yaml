@@ -1,5 +1,5 @@
 contract: scrape
-about: A monitoring server collects measurements from an address of its consumer.
+about: A monitoring server collects metrics from an address of its consumer.
 asks:
   address: {type: string, pattern: '[a-z0-9.-]+:[0-9]+'}
   path:    {type: string, default: /metrics}

@@ -1,5 +1,5 @@
 contract: smtp
-about: An account for handing in mail, over TLS from the first byte.
+about: An SMTP account for sending mail over implicit TLS.
 fields:
   host:     {type: string, format: hostname}
   port:     {type: integer, minimum: 1, maximum: 65535}

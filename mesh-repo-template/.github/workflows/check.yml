@@ -1,5 +1,5 @@
-# A change that does not resolve can't be merged: make `check` a required check of the branch `main`. It reads
-# files and needs no secret, so a fork's pull request is checked too, and whatever that changes here gains nothing.
+# Make `check` a required status check for `main`, so that invalid changes cannot be merged. The job is read-only and
+# uses no secrets, so it is safe for pull requests from forks, even if they edit this workflow.
 name: check
 
 on:
@@ -24,7 +24,7 @@ jobs:
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
-          # The branch before the change, and the deploy branch with the record of what must not move.
+          # Fetch the base branch and the deploy branch, which records existing ports and data locations.
           fetch-depth: 0
           persist-credentials: false
       - name: Install gitmesh
@@ -32,23 +32,23 @@ jobs:
           python3 -m venv "$RUNNER_TEMP/gitmesh"
           "$RUNNER_TEMP/gitmesh/bin/pip" --disable-pip-version-check install --quiet -r .github/requirements.txt
           echo "$RUNNER_TEMP/gitmesh/bin" >> "$GITHUB_PATH"
-      - name: Does it resolve?
+      - name: Check the configuration
         run: |
           gitmesh check --revision HEAD --format github && exit
           refused=$?
           gitmesh check --revision HEAD --format markdown > comment.md || cat comment.md >> "$GITHUB_STEP_SUMMARY"
           exit "$refused"
-      - name: What will it do?
+      - name: Show the plan
         if: github.event_name == 'pull_request'
-        # HEAD is the change merged into main, and its first parent is main. Where main does not resolve, which this
-        # change may mend, it is compared with what was deployed last; before the first deploy there is nothing to.
+        # HEAD is the change merged into main, and its first parent is main. If main itself is invalid, compare with the
+        # last deployment instead. Before the first deployment there is nothing to compare with.
         run: |
           gitmesh plan HEAD^1 HEAD --format markdown > plan.md ||
             gitmesh plan --head HEAD --format markdown > plan.md ||
             exit 0
           mv plan.md comment.md
           cat comment.md >> "$GITHUB_STEP_SUMMARY"
-      - name: Keep it for the comment
+      - name: Save the output for the comment
         if: always() && github.event_name == 'pull_request'
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:

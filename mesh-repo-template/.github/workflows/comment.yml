@@ -1,9 +1,9 @@
-# Puts what `check` said of a pull request under it. `check` runs what the pull request brings and has no right to
-# write; this runs what stands on main, may write a comment, and takes nothing of the pull request but that text.
+# Posts the output of `check` as a pull request comment. `check` runs the pull request's code without write access.
+# This workflow has write access, so it runs from main and takes only that output from the pull request.
 name: comment
 
 on:
-  workflow_run: # zizmor: ignore[dangerous-triggers] nothing of the pull request is checked out or run here
+  workflow_run: # zizmor: ignore[dangerous-triggers] no code from the pull request is checked out or run here
     workflows: [check]
     types: [completed]
 
@@ -20,8 +20,8 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 5
     permissions:
-      actions: read # to fetch what the check said
-      pull-requests: write # to put it under the pull request
+      actions: read # to download the output of the check
+      pull-requests: write # to post the comment
     env:
       GH_TOKEN: ${{ github.token }}
       GH_REPO: ${{ github.repository }}
@@ -29,20 +29,20 @@ jobs:
       COMMIT: ${{ github.event.workflow_run.head_sha }}
       BRANCH: ${{ github.event.workflow_run.head_repository.owner.login }}:${{ github.event.workflow_run.head_branch }}
     steps:
-      - name: Put it under the pull request
-        # Which pull request it is, GitHub says and not the text: it is the open one whose head was checked.
+      - name: Comment on the pull request
+        # The output is untrusted, so ask GitHub for the open pull request whose head commit was checked.
         run: |
           number=$(gh api --method GET "repos/$GH_REPO/pulls" -f state=open -f "head=$BRANCH" \
             --jq "map(select(.head.sha == \"$COMMIT\")) | .[0].number // empty")
-          [ -n "$number" ] || { echo 'The pull request has moved on.'; exit 0; }
-          gh run download "$RUN" --name comment --dir said || { echo 'The check said nothing.'; exit 0; }
+          [ -n "$number" ] || { echo 'The pull request was closed or has newer commits.'; exit 0; }
+          gh run download "$RUN" --name comment --dir said || { echo 'The check produced no output.'; exit 0; }
           mark='<!-- what the mesh resolves to -->'
           {
             printf '%s\n' "$mark"
             printf 'What the check of %s said (it ran with the workflow of the pull request itself):\n\n' "$COMMIT"
             head -c 60000 said/comment.md
           } > comment.md
-          # Ours is found by its mark: other workflows comment under the same name.
+          # Find our comment by its marker, because other workflows comment as the same user.
           ours=$(gh api --paginate "repos/$GH_REPO/issues/$number/comments" \
             --jq "map(select(.user.type == \"Bot\" and (.body | startswith(\"$mark\")))) | .[0].id // empty" | head -n 1)
           if [ -n "$ours" ]; then

@@ -1,11 +1,11 @@
-# The controller: what is merged is resolved, approved and published; the nodes pull it. Where operators approve, it
-# publishes what they signed: start it after the last signature, or it does so the next day. Its key is the secret
-# GITMESH_DEPLOY_KEY of the environment `deploy`. Limit that environment to the branch main, or whoever can push a
-# branch can read the key. A day without a merge renews what stands, before it expires.
+# The controller: resolves, approves and publishes main for the nodes to pull. A daily run renews the deployment before
+# it expires. If operators approve changes, start this workflow after the last signature or wait for the daily run.
+# Store the controller key as the secret GITMESH_DEPLOY_KEY in the environment `deploy`. Restrict that environment to
+# the branch main, or anyone who can push a branch can read the key.
 #
-# Where a rollout waits for its first nodes, or a service has moved to another provider, it reads what the nodes report
-# in the mailbox: the secret GITMESH_MAILBOX of that environment is an ssh key that may read there or, where mesh.yaml
-# has the mailbox by https, a token.
+# During a staged rollout, or after a service moves to another provider, the controller reads node reports from the
+# mailbox. Set the secret GITMESH_MAILBOX in the same environment to an SSH key with read access to the mailbox,
+# or to a token if the mailbox URL in mesh.yaml uses HTTPS.
 name: deploy
 
 on:
@@ -22,7 +22,7 @@ on:
 
 permissions: {}
 
-# One at a time. What waits may be overtaken by a newer one, and what runs is never cut off.
+# Run one deployment at a time. A newer run may replace a queued run, but never cancels one in progress.
 concurrency:
   group: deploy
   cancel-in-progress: false
@@ -36,7 +36,7 @@ jobs:
     environment: deploy
     permissions:
       contents: write # to publish the deploy branch and each node's ref
-      actions: write # to stay enabled
+      actions: write # to keep the schedule enabled
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -54,7 +54,7 @@ jobs:
           HOST: ${{ github.server_url }}
           ORIGIN: ${{ vars.GITMESH_ORIGIN || github.repository }}
           RESTORED: ${{ inputs.restored && 'yes' || '' }}
-        # A deploy that another one overtook resolves anew by itself. No secret is an argument of a program.
+        # gitmesh retries if another deployment is published first. Secrets are never passed as arguments.
         run: |
           umask 077
           HOST=${HOST#https://}
@@ -67,13 +67,13 @@ jobs:
               mkdir -p ~/.ssh && gh api meta --jq ".ssh_keys[] | \"$HOST \" + ." >> ~/.ssh/known_hosts ;;
             ?*) printf 'https://mailbox:%s@%s\n' "$MAILBOX" "$HOST" > "$RUNNER_TEMP/credentials" ;;
           esac
-          # The first line is for who names no user, as mesh.yaml does, and this one for origin above.
+          # The first credential matches URLs without a user, as in mesh.yaml. This one matches ORIGIN above.
           printf 'https://x-access-token:%s@%s\n' "$GH_TOKEN" "$HOST" >> "$RUNNER_TEMP/credentials"
           unset KEY MAILBOX GH_TOKEN
           gitmesh deploy ${RESTORED:+--restored} --wait 20 --origin "$ORIGIN" --key "$RUNNER_TEMP/deploy.key" \
             --credentials "$RUNNER_TEMP/credentials" --cache "$RUNNER_TEMP/controller.git"
-      - name: Stay enabled
-        # GitHub ends the schedule of a public repository after 60 days without a change; this begins them anew.
+      - name: Keep the schedule enabled
+        # GitHub disables schedules in a public repository after 60 days without activity. This resets that period.
         if: always() && github.event_name == 'schedule'
         env:
           GH_TOKEN: ${{ github.token }}

@@ -1,4 +1,4 @@
-# The seat makes this server the one that `gitmesh assign` offers first, once there is a second.
+# If there are several PostgreSQL servers, `gitmesh assign` suggests the holder of this seat first.
 holds:
   # mesh-store (seat)
   - mesh-store
@@ -7,6 +7,6 @@ values:
 place:
   # data (directory)
   # sql (port)
-# as (its identity, after a move)
-# moved (data that has arrived)
-# fresh (data that begins anew)
+# as (identity to keep after a move)
+# moved (data that was copied to its new location)
+# fresh (data that starts empty)

@@ -1,6 +1,6 @@
 place:
   # data (directory)
   # tcp (port)
-# as (its identity, after a move)
-# moved (data that has arrived)
-# fresh (data that begins anew)
+# as (identity to keep after a move)
+# moved (data that was copied to its new location)
+# fresh (data that starts empty)

@@ -1,5 +1,5 @@
 module: caddy
-about: The way in from the internet, with certificates that it renews itself.
+about: A reverse proxy for public traffic, with automatic TLS certificates.
 seats: [mesh-edge]
 requires:
   data:    {host: directory, owner: '0:0', mode: '0700'}
@@ -8,15 +8,15 @@ requires:
   https:   {host: port, number: 443, protocol: tcp+udp, reach: public}
   metrics: {host: port, listens: 2020}
   machine: {host: machine}
-  # Whose the accounts at the certificate authorities are. Without one Caddy asks Let's Encrypt alone.
+  # The email address for certificate authority accounts. Without one, Caddy uses only Let's Encrypt.
   acme:    {operator: {type: string, format: email}}
   scraped: {module: scrape, optional: true, address: '${metrics:address}'}
 containers:
   caddy:
     image: docker.io/library/caddy:2.10.2@sha256:c3d7ee5d2b11f9dc54f947f68a734c84e9c9666c92c88a7f30b9cba5da182adb
-    # It starts with the routes that the adapter had set, which Caddy saves under /config whenever they run. A full disk or a
-    # power cut may have cut that off, or one site's certificate, with which no site starts. So what was saved is tried once:
-    # after that it begins with the Caddyfile, and the next pull sets each route that works.
+    # Start with the routes that Caddy saved in /config. A full disk or a power cut can truncate that file or a certificate,
+    # which prevents all sites from starting. The saved configuration is therefore tried only once. If it fails,
+    # Caddy starts from the Caddyfile, and the next pull restores every working route.
     command:
       - sh
       - -c
@@ -25,7 +25,7 @@ containers:
         test -s $saved && caddy validate --config $saved && mv $saved /config/tried.json &&
           exec caddy run --config /config/tried.json
         exec caddy run --config /etc/caddy/Caddyfile
-    # The admin API has no password, so it is at a socket: a port would be open to the node's other containers.
+    # The admin API has no password, so it listens on a socket. A port would be open to the node's other containers.
     files:
       /etc/caddy/Caddyfile: |
         {
@@ -42,7 +42,7 @@ containers:
     publish: [http, https, metrics]
     health: {http: {port: metrics, path: /metrics}, within: 30s}
 jobs:
-  # What Caddy saved is of the Caddyfile that it began with: where that is another now, it begins anew.
+  # The saved configuration derives from the Caddyfile, so discard it when the Caddyfile changes.
   begin:
     at: init
     like: caddy

@@ -4,17 +4,17 @@ requires:
   database: {module: postgres-database, narrow: {password: {minLength: 32}}}
   web:      {module: route, upstream: '${http:address}'}
   smtp:     {module: smtp, optional: true}
-  # Gitea's files don't move with this: copy them with any S3 client, after you add a bucket or before you drop it.
-  # The bucket's attachments/, avatars/ and repo-avatars/ are those folders below data/ in the directory `data`,
-  # its lfs/ is git/lfs/ there, and packages/, actions_log/ and actions_artifacts/ lie at the top. 1000 owns them.
+  # Existing files are not migrated. Copy them with an S3 client after you add a bucket or before you remove it. In the
+  # directory `data`, the bucket's attachments/, avatars/ and repo-avatars/ are under data/, lfs/ is git/lfs/, and
+  # packages/, actions_log/ and actions_artifacts/ are at the top level. The files must belong to UID 1000.
   objects:  {module: bucket, optional: true}
   stats:    {module: analytics-site, optional: true, domain: '${web:name}'}
   scraped:  {module: scrape-token, optional: true, address: '${http:address}'}
-  # Gitea encrypts what it stores with this one, so it can't be changed afterwards.
+  # Gitea encrypts stored data with this key, so it cannot be rotated.
   key:      {module: secret, takes: never}
   internal: {module: secret}
   jwt:      {module: secret, form: base64url, length: 43}
-  # The first password of the user `admin`, which a Gitea that has an administrator does not need.
+  # The initial password of the user `admin`. Unused if Gitea already has an administrator.
   admin:    {module: secret, takes: first-start}
   data:     {host: directory, owner: '1000:1000', mode: '0750'}
   config:   {host: directory, owner: '1000:1000', mode: '0700'}
@@ -43,11 +43,11 @@ containers:
       GITEA__security__INTERNAL_TOKEN__FILE: {file: '${internal:value}'}
       GITEA__security__REVERSE_PROXY_TRUSTED_PROXIES: '${web:proxy}'
       GITEA__oauth2__JWT_SECRET__FILE: {file: '${jwt:value}'}
-      # An administrator makes accounts. Else whoever finds the public name first may make one.
+      # Only administrators create accounts. Otherwise, anyone who finds the site could register.
       GITEA__service__DISABLE_REGISTRATION: 'true'
-      # The image keeps in app.ini what it was once given: the token of a scraper that has left would go on working.
+      # The image persists settings in app.ini. Without this line, a removed scraper's token would keep working.
       GITEA__metrics__ENABLED: 'false'
-    # Gitea's own folder for templates; nothing of the node lies behind it.
+    # Gitea's template directory. It exists only inside the container.
     image-paths: [/opt/gitea/custom]
     files:
       /opt/mesh/provision: {from: provision.sh, mode: '0555'}

@@ -1,5 +1,5 @@
 module: gitmesh-controller
-about: Deploys what was merged, and renews the last deploy before it expires.
+about: Deploys merged changes and renews the current deployment before it expires.
 seats: [mesh-controller]
 requires:
   home: {host: directory, owner: '0:0', mode: '0700'}

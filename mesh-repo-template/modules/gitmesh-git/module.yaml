@@ -1,10 +1,10 @@
 module: gitmesh-git
-about: Gives each enrolled node its account on the mesh's bare repository, over ssh. It runs inside `gitmesh pull`.
+about: Gives each enrolled node SSH access to the mesh's bare repository. Runs inside `gitmesh pull`.
 seats: [mesh-git]
-# Both are there already, and the assignment says where: `place: {repo: /srv/git/hellas.git, ssh: /srv/git/.ssh}`.
+# Both paths must exist. Set them in the assignment: `place: {repo: /srv/git/hellas.git, ssh: /srv/git/.ssh}`.
 requires:
   repo: {host: access, allow: write}
-  # The folder of the account's authorized_keys. What gitmesh did not write in that file stays.
+  # The directory that contains the git account's authorized_keys. gitmesh preserves lines that it did not write.
   ssh:  {host: access, allow: write}
 provides:
   git-account:

@@ -1,5 +1,5 @@
 module: gitmesh-vault
-about: Makes every shared secret and seals it to the nodes that need it. It runs inside `gitmesh pull`.
+about: Generates shared secrets and seals them to the nodes that need them. Runs inside `gitmesh pull`.
 seats: [mesh-vault]
 requires:
   store: {host: directory, owner: '0:0', mode: '0700'}

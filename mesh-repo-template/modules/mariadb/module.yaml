@@ -1,14 +1,14 @@
 module: mariadb
-about: A MariaDB server; gives every consumer a database and a login of its own.
+about: A MariaDB server that gives each consumer its own database and login.
 requires:
-  # The image reads it at its first start only. A later one is set by the adapter, which is what `apply` says.
+  # The image reads this password only at first start. With `takes: apply`, the adapter sets rotated passwords.
   root: {module: secret, takes: apply}
   data: {host: directory, owner: '999:999', mode: '0750'}
   sql:  {host: port, listens: 3306}
 containers:
   mariadb:
     image: docker.io/library/mariadb:11.8.3@sha256:ae6119716edac6998ae85508431b3d2e666530ddf4e94c61a10710caec9b0f71
-    # `MARIADB_AUTO_UPGRADE` has the image bring its own tables over, before it listens; no earlier version reads them then.
+    # `MARIADB_AUTO_UPGRADE` migrates the system tables before the server listens. Older versions cannot read them afterwards.
     upgrade: {minor: confirmed}
     user: '999:999'
     stop: {within: 120s}
@@ -16,9 +16,9 @@ containers:
       MARIADB_ROOT_PASSWORD_FILE: {file: '${root:value}'}
       MARIADB_AUTO_UPGRADE: '1'
     files:
-      # The image calls this name at an upgrade, for its own tables alone. Those of consumers need it too, before anybody writes:
-      # from 11.5 on an earlier table WITH SYSTEM VERSIONING looks empty until it is rebuilt. `--force` goes on past a folder
-      # that is no database. Where such a table is left, the start ends here, and the next one tries again.
+      # The image runs this command to upgrade only the system tables. This wrapper also upgrades consumers' tables before any
+      # write: since 11.5, an older table WITH SYSTEM VERSIONING appears empty until it is rebuilt. `--force` skips directories
+      # that are not databases. If such a table is not rebuilt, startup fails and the next start tries again.
       /usr/local/bin/mariadb-upgrade:
         mode: '0555'
         text: |

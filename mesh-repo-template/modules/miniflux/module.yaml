@@ -3,8 +3,8 @@ about: A feed reader.
 requires:
   database: {module: postgres-database}
   web:      {module: route, upstream: '${http:address}'}
-  # Read when the user `admin` is created: rotating it would change nothing, so it is refused. Each start that finds no user of
-  # that name makes one: before you rename or delete it, take CREATE_ADMIN out.
+  # Read only when the user `admin` is created, so gitmesh refuses to rotate it. Miniflux recreates a missing `admin` at
+  # every start. Remove CREATE_ADMIN before you rename or delete that user.
   admin:    {module: secret, takes: first-start}
   http:     {host: port, listens: 8080}
 containers:

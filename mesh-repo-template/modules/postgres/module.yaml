@@ -1,17 +1,17 @@
 module: postgres
-about: A PostgreSQL server; gives every consumer a database and a login of its own.
+about: A PostgreSQL server that gives each consumer its own database and login.
 seats: [mesh-store]
 requires:
-  # The image reads it at its first start only. A later one is set by the adapter, which is what `apply` says.
+  # The image reads this password only at first start. With `takes: apply`, the adapter sets rotated passwords.
   superuser: {module: secret, takes: apply}
   data:      {host: directory, owner: '999:999', mode: '0700'}
   sql:       {host: port, listens: 5432}
-  # Where the cluster is in the container; a server that was there before gitmesh may have it elsewhere.
+  # The data directory inside the container. An adopted server may use a different path.
   cluster:   {operator: {type: string}, default: /var/lib/postgresql/data/pgdata}
 containers:
   postgres:
     image: docker.io/library/postgres:17.6@sha256:00bc86618629af00d2937fdc5a5d63db3ff8450acf52f0636ec813c7f4902929
-    # A server reads the data of its own major version alone.
+    # PostgreSQL cannot read data from another major version.
     upgrade: {major: manual}
     user: '999:999'
     command: [postgres, -c, max_connections=300]
@@ -28,7 +28,7 @@ containers:
     health: {command: [pg_isready, -h, 127.0.0.1, -U, postgres], within: 60s}
 provides:
   postgres-database:
-    # What the image brings along. A consumer that asks for another extension is told so.
+    # Extensions included in the image. gitmesh refuses a consumer that requests any other extension.
     accepts:
       extensions:
         items: {enum: [citext, cube, earthdistance, hstore, pg_trgm, unaccent, uuid-ossp]}

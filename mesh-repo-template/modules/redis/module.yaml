@@ -1,5 +1,5 @@
 module: redis
-about: A Redis server; gives every consumer a login, a key prefix and a database number.
+about: A Redis server that gives each consumer a login, a key prefix and a database number.
 requires:
   admin: {module: secret, takes: apply}
   data:  {host: directory, owner: '999:999', mode: '0750'}
@@ -15,7 +15,7 @@ containers:
     publish: [tcp]
     health: {tcp: tcp, within: 30s}
 jobs:
-  # Redis has no file for its password, but one for its users, where a digest is enough.
+  # Redis cannot read its password from a file, so write the password's hash to the ACL file.
   first-user:
     at: init
     like: redis
@@ -29,8 +29,8 @@ jobs:
         test ! -s /data/users.acl || exit 0
         digest=$(sha256sum < /run/secrets/admin | head -c 64)
         echo "user default on #$digest ~* &* +@all" > /data/users.acl
-  # With an append-only file Redis does not read a snapshot. Where there is one alone, from a server that was adopted or from a
-  # backup, it is loaded here and gives the first such file, as Redis' own manual has it.
+  # Redis ignores snapshots in append-only mode. If only a snapshot exists, from an adopted server or a backup,
+  # convert it to an append-only file as described in the Redis manual.
   snapshot:
     at: init
     like: redis
@@ -48,8 +48,8 @@ jobs:
         while ask info persistence | grep -Eq '^aof_rewrite_(in_progress|scheduled):1'; do sleep 0.2; done
         ask info persistence | grep -q '^aof_last_bgrewrite_status:ok'
         ask shutdown
-  # A power cut may leave zeros in the place of the last writes. Redis goes on past a file that is cut short, and not past these.
-  # A whole file ends in a line end. One that still grows is a running server's.
+  # A power cut can leave trailing zeros in the append-only file. Redis accepts a truncated file but not zeros, so remove them.
+  # An intact file ends in a newline. A file that is still growing belongs to a running server and is skipped.
   power-cut:
     at: init
     like: redis

@@ -1,5 +1,5 @@
 module: umami
-about: Counts visits of web sites, without cookies.
+about: Web analytics without cookies.
 requires:
   database: {module: postgres-database}
   web:      {module: route, upstream: '${http:address}'}
@@ -13,21 +13,21 @@ containers:
     upgrade: {minor: automatic, version: '2.20'}
     user: '1001:1001'
     env:
-      # A migration of an empty database makes `admin` with a known password, and after a crash no job comes first.
-      # So only the job migrates.
+      # Migrating an empty database creates `admin` with a default password, and init jobs do not run after a crash.
+      # Only the first-start job, which replaces that password, may therefore run migrations.
       SKIP_DB_MIGRATION: '1'
     env-file:
       reason: Umami has no option that reads either value from a file.
       env:
         DATABASE_URL: '${database:url}'
-        # Without one of its own Umami derives it from DATABASE_URL, and a rotation would log everyone out.
+        # By default Umami derives this from DATABASE_URL, so rotating the database password would log everyone out.
         APP_SECRET: '${app:value}'
     files:
       /opt/mesh/provision.mjs: {from: provision.mjs}
     publish: [http]
     health: {http: {port: http, path: /api/heartbeat}, within: 120s}
 jobs:
-  # Umami makes `admin` with a known password. Here it gets its own one, while nobody can reach Umami yet.
+  # Umami creates `admin` with a default password. This job replaces it before Umami is reachable.
   first-start:
     at: init
     like: umami

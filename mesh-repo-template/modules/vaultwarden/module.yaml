@@ -4,7 +4,7 @@ requires:
   database: {module: postgres-database}
   web:      {module: route, upstream: '${http:address}'}
   smtp:     {module: smtp, optional: true}
-  # Opens the page `/admin`, where people are invited.
+  # The token for the `/admin` page, where you invite users.
   admin:    {module: secret}
   data:     {host: directory, owner: '1000:1000', mode: '0700'}
   http:     {host: port, listens: 8080}
@@ -18,9 +18,9 @@ containers:
       DOMAIN: '${web:url}'
       DATABASE_URL_FILE: {file: '${database:url}'}
       ADMIN_TOKEN_FILE: {file: '${admin:value}'}
-      # Else whoever finds the public name may make an account.
+      # Otherwise, anyone who finds the site could register.
       SIGNUPS_ALLOWED: 'false'
-      # It limits sign-ins by address. Caddy sets this header, and passes on the default, X-Real-IP, as a visitor wrote it.
+      # Logins are rate-limited by IP address. Caddy sets this header, but a visitor could forge the default, X-Real-IP.
       IP_HEADER: X-Forwarded-For
     files:
       /etc/vaultwarden.sh: {from: before-start.sh, mode: '0444'}
