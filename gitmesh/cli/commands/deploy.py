@@ -88,7 +88,7 @@ def deploy(
             signing = read_key(key, SigningKey)
         except NotEnrolledError as wrong:
             raise CommandError(
-                f"--origin is required because {wrong}", "gitmesh deploy --origin URL --key FILE"
+                f"no --origin was given, and {wrong}", "gitmesh deploy --origin URL --key FILE"
             ) from None
         except FileNotFoundError:
             raise CommandError(

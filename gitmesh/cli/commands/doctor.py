@@ -22,7 +22,7 @@ def doctor(root: Path, form: str) -> None:
     Checks everything that a pull needs, and changes nothing. If --root is not /, only the node's own files
     and remotes are checked.
 
-    Exits with 1 if a check fails. Warnings do not prevent pulls and do not change the exit code.
+    Exits with 1 if a check fails. A `doubtful` result does not prevent pulls or change the exit code.
     """
     try:
         from gitmesh.host.doctor import machine_checks, node_checks

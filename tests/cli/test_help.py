@@ -1,0 +1,69 @@
+"""The command list, `gitmesh help`, and hints for other tools' command names."""
+
+from __future__ import annotations
+
+import inspect
+
+import pytest
+from click.testing import CliRunner, Result
+
+from gitmesh.cli.main import HINTS, cli
+from tests.cli.test_examples import TOP, command_of, names
+from tests.cli.test_named_commands import fault
+from tests.real import PROJECT
+
+
+def gitmesh(*words: str) -> Result:
+    # Click uses 78 columns of an 80-column terminal.
+    return CliRunner().invoke(cli, words, prog_name="gitmesh", terminal_width=78)
+
+
+@pytest.mark.parametrize("name", names())
+def test_summary_is_complete_on_one_line_at_80_columns(name: str) -> None:
+    *parent, last = name.split()
+    summary = inspect.cleandoc(command_of(name.split())[0].help or "").partition("\n\n")[0]
+    assert len(summary) <= 55 and summary.endswith(".")
+    assert [last, summary] in [line.split(None, 1) for line in gitmesh(*parent, "-h").output.splitlines()]
+
+
+def test_everyday_commands_are_listed_first() -> None:
+    page = gitmesh("--help").output
+    positions = [page.index(f"\n  {name}  ") for name in ("start", "status", "assign", "trust", "boot")]
+    assert positions == sorted(positions)
+
+
+@pytest.mark.parametrize("name", ["", *names()])
+def test_help_command_prints_the_same_page_as_the_option(name: str) -> None:
+    done = gitmesh("help", *name.split())
+    assert (done.exit_code, done.stdout) == (0, gitmesh(*name.split(), "--help").stdout)
+
+
+@pytest.mark.parametrize(
+    ("words", "hint"),
+    [
+        ("uninstall", "gitmesh leave"),
+        ("secret set", "gitmesh hand"),
+        ("rollback", "git revert"),
+        ("backup", "backup-restore.md"),
+        ("upgrade", "gitmesh image update"),
+        ("remove", "gitmesh unassign"),
+        ("help uninstall", "gitmesh leave"),
+        ("help chekc", "did you mean `check`"),
+        ("help node nothing", "gitmesh node -"),
+        ("help check more", "gitmesh check --help"),
+    ],
+)
+def test_unknown_command_is_a_usage_error_with_a_hint(words: str, hint: str) -> None:
+    done = gitmesh(*words.split())
+    assert (done.exit_code, done.stdout) == (2, "")
+    assert hint in done.stderr
+
+
+@pytest.mark.parametrize("word", HINTS)
+def test_hints_name_existing_commands_and_pages(word: str) -> None:
+    assert word not in TOP
+    for _, how in HINTS[word]:
+        if how.startswith("see "):
+            assert (PROJECT / how.removeprefix("see ")).is_file()
+        else:
+            assert fault(how) is None
