@@ -145,7 +145,7 @@ def test_row_33_a_rewritten_main_changes_no_approval_and_an_audit_says_so(tmp_pa
     assert {each.stale for each in world.round().values()} == {""}
     with pytest.raises(RepoError) as gone:
         audited(world)
-    assert "is not on main any more" in gone.value.message
+    assert "is no longer on main" in gone.value.message
 
 
 def test_where_history_is_cut_its_own_record_is_used_and_it_is_said(tmp_path: Path) -> None:
@@ -161,7 +161,7 @@ def test_where_history_is_cut_its_own_record_is_used_and_it_is_said(tmp_path: Pa
     assert (found.differs, found.own_record) == ((), True)
     with pytest.raises(RepoError) as gone:
         audited(world, 3)
-    assert "deploy 3 is not on the deploy branch: the oldest there is 4" in gone.value.message
+    assert "deploy 3 is not on the deploy branch, whose oldest deploy is 4" in gone.value.message
 
 
 def test_before_the_first_deploy_there_is_nothing_to_audit(tmp_path: Path) -> None:

@@ -135,7 +135,7 @@ def test_what_stands_is_renewed_where_nobody_can_tell_what_nodes_run(world: Worl
     world.commit_push()
     before = world.deployed()["record.json"]
     done = world.deploy(world.pass_time(DAY))
-    assert done.held is not None and done.held.refused and "can't be read" in done.held.message
+    assert done.held is not None and done.held.refused and "cannot be read" in done.held.message
     assert (done.seq, world.deployed()["record.json"]) == (3, before)
 
 

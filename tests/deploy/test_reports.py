@@ -51,7 +51,7 @@ def test_row_05_a_host_that_shows_nodes_the_old_deploy_is_noticed(world: World) 
     world.deploy()
     world.pull("delphi")
     world.pull("sparta")
-    assert listen(world) == Acknowledgements(3, {"athens": "took deploy 2 last"})
+    assert listen(world) == Acknowledgements(3, {"athens": "last accepted deploy 2"})
     world.pull("athens")
     assert listen(world) == Acknowledgements(3, {})
 
@@ -71,11 +71,11 @@ def test_row_10_a_node_that_was_shown_another_deploy_is_no_answer(world: World) 
     world.deploy()
     world.round()
     rewrite(world, deploy_sha256="0" * 64)
-    assert "somebody shows two worlds" in listen(world).missing["athens"]
+    assert "two different histories" in listen(world).missing["athens"]
     rewrite(world, deploy_seq=9)
-    assert "took deploy 9, which is not shown here" in listen(world).missing["athens"]
+    assert "accepted deploy 9, which is not visible" in listen(world).missing["athens"]
     rewrite(world, deploy_seq=2, stale="rollback: deploy")
-    assert "refuses what it is shown now: rollback: deploy" in listen(world).missing["athens"]
+    assert "rejects the deploy it now receives: rollback: deploy" in listen(world).missing["athens"]
 
 
 @pytest.mark.rule("G10")
@@ -88,7 +88,7 @@ def test_a_report_that_does_not_count_is_none(world: World) -> None:
         {"report.json": world.files("refs/gitmesh/report/delphi")["report.json"]},
     ):
         world.send(REPORT, files)
-        assert listen(world).missing == {"athens": "sent a report that does not count"}
+        assert listen(world).missing == {"athens": "sent a report that fails verification"}
     world.send(REPORT, None)
     assert listen(world).missing == {"athens": "has not reported yet"}
     world.send(REPORT, {"report.json": blob})

@@ -33,7 +33,7 @@ def test_under_an_expired_root_nothing_is_published_until_it_is_renewed(world: W
     for _ in range(2):
         done = world.deploy()
         assert done.held is not None and done.held.refused
-        assert done.held.message.startswith("root 1 has expired")
+        assert done.held.message.startswith("trust root 1 has expired")
         assert done.held.command == "gitmesh trust renew --key FILE"
         assert (done.seq, done.pushed) == (1, ()) and world.refs() == before
         world.pass_time(DAY)

@@ -165,7 +165,7 @@ def test_a_main_that_lacks_what_was_deployed_is_named_with_what_brings_it_back(w
     put_back(world, older)
     git(world.bare, "update-ref", "refs/heads/main", main)
     restored = replace(world.controller(), restored=True)
-    with pytest.raises(RepoError, match=f"main lacks commit {newest[:12]}, which deploy 2 is of") as lacks:
+    with pytest.raises(RepoError, match=f"missing commit {newest[:12]}, the source of deploy 2") as lacks:
         restored.deploy()
     subprocess.run(shlex.split(lacks.value.command), check=True, capture_output=True)
     assert git(world.bare, "rev-parse", "main").strip() == newest
@@ -268,7 +268,7 @@ def run_up(world: World) -> None:
 @pytest.mark.rule("F1", "S8")
 def test_row_08_a_merge_begins_its_numbers_anew_under_a_root_without_the_stolen_key(world: World) -> None:
     run_up(world)
-    with pytest.raises(RepoError, match="ran it up") as failed:
+    with pytest.raises(RepoError, match="exhausted the sequence numbers") as failed:
         world.deploy(world.pass_time(DAY))
     assert failed.value.command == "gitmesh trust deployer --set KEY --key FILE"
     new, root = SigningKey.generate(), world.trusted_root()

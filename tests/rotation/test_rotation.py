@@ -171,7 +171,7 @@ def test_a_login_that_is_changed_in_place_says_how_long_its_reader_lacks_one(rot
     world.pull("delphi", world.pass_time(60))
     assert rotated.phase() is Phase.CHANGE and rotated.held() == f"{OWNER}_a"
     told = CliRunner().invoke(cli, ["vault", "status", "--root", str(world.root("delphi"))]).output
-    assert "without it from its provider's next pull to its reader's" in told, told
+    assert "from the provider's next pull until the consumer's" in told, told
     world.pull("sparta", world.pass_time(60))
     with pytest.raises(AssertionError, match="no login that works"):
         rotated.held()
@@ -206,7 +206,7 @@ def test_another_provider_serves_the_consumer_before_the_first_one_lets_go(rotat
     for node in (*NODES, *NODES):
         rotated.world.pull(node, rotated.world.pass_time(60))
     (said,) = (each for each in rotated.world.pull("athens").failed if "pg_dump" in each.message)
-    assert "it is stopped, and its data is at postgres@sparta" in said.message
+    assert "is stopped, and its data is at postgres@sparta" in said.message
     assert [each for each in rotated.server.logins if each.startswith(OWNER)], "its data can be looked at"
     rotated.servers[DELPHI].resources[OWNER] = [*rotated.server.resources[OWNER]]  # as the command does
     rotated.world.edit("assignments/athens/gitea.yaml", ["moved"], {"data": True})

@@ -48,7 +48,7 @@ _UNSAY = re.compile(r"remove `([^`]+)` from (?:`([\w-]+): ([\w-]+)` in )?(\S+\.y
 _WRONG = re.compile(r"(?:^(?=\S+ is no )|has no requirement )`([^`]+)`")
 _MEANT = re.compile(r"did you mean `([^`]+)`")
 _COPY = re.compile(r"rsync -aHAX --numeric-ids |(mv -T \S+ \S+ \+%s\) && )?mkdir -p \S+ && mv -T ")
-_SAID = re.compile(r"(?:then\b[^;]*?|say so): (gitmesh assign \S+ \S+ --moved [\w-]+)")
+_SAID = re.compile(r"(?:then\b[^;]*?|confirm the move|confirm that): (gitmesh assign \S+ \S+ --moved [\w-]+)")
 _CHOICE = re.compile(r"choose with one of\n\s+(--\S+ \S+|--\S+)")
 
 
@@ -213,7 +213,7 @@ class Household:
         lines = [
             found[0]
             for found in GUARDED.finditer(why)
-            if _COPY.match(found["command"]) or why.endswith("bring it over: ", 0, found.start())
+            if _COPY.match(found["command"]) or why.endswith("copy the data: ", 0, found.start())
         ]
         lines += _SAID.findall(GUARDED.sub("", why))
         for line in lines:
@@ -314,7 +314,7 @@ class Household:
         pulled = self.world.pull(node)
         self._failing = self._failing | {node} if pulled.failed else self._failing - {node}
         started = self._play(node, {each.assignment for each in pulled.outcomes if each.result != APPLIED})
-        did = started or any(not each.startswith("took deploy ") for each in pulled.new)
+        did = started or any(not each.startswith("accepted deploy ") for each in pulled.new)
         self._seen[node] = {} if did else shown
         return did
 

@@ -89,7 +89,7 @@ def way_out(lived: Year) -> None:
     run(lived, block)
     pulls(lived, 1)
     lived.house.settle()
-    assert "all is well" in status(lived), status(lived)
+    assert "all services are healthy" in status(lived), status(lived)
 
 
 def secrets(lived: Year, node: str) -> dict[Path, bytes]:
@@ -131,7 +131,7 @@ def test_the_way_out_at_once_with_a_server_that_is_newer_than_the_backup(lived: 
     way_out(lived)
     change(lived, "rotate notes@sparta.database", "rotate notes@athens.database")
     assert notes(lived, "sparta").kept() == {"x"} and notes(lived, "athens").kept()
-    assert "all is well" in status(lived)
+    assert "all services are healthy" in status(lived)
 
 
 def test_no_plan_says_that_the_store_begins_anew(lived: Year) -> None:
@@ -147,7 +147,7 @@ def test_the_store_goes_to_another_place_without_the_recovery_key(lived: Year) -
     lived.house.see_through()
     change(lived, "rotate notes@athens.database")
     lived.holds()
-    assert "all is well" in status(lived), status(lived)
+    assert "all services are healthy" in status(lived), status(lived)
 
 
 # --- the record is older than what runs ------------------------------------------------------------------
@@ -184,7 +184,7 @@ def goes_on(lived: Year, node: str, words: set[str]) -> None:
     for _ in range(3):
         pulls(lived, 1)
         assert notes(lived, node).kept() == words
-    assert "all is well" in status(lived), status(lived)
+    assert "all services are healthy" in status(lived), status(lived)
 
 
 HISTORIES = {
@@ -236,7 +236,7 @@ def test_nothing_is_published_while_main_is_refused_and_no_purge_is_guessed(live
     lose_host(lived)
     push(lived)
     stood = lived.world.deployed()
-    with pytest.raises(Stuck, match=r"(?s)gitmesh purge o2 --done.*nothing is published.*deploy --restored"):
+    with pytest.raises(Stuck, match=r"(?s)gitmesh purge o2 --done.*nothing was published.*deploy --restored"):
         run(lived, RESTORED)
     assert lived.world.deployed() == stood
     lived.house.run("purge", "o2", "--done")
@@ -253,7 +253,7 @@ def test_a_clone_brings_the_deploys_back_and_the_backups_main_is_not_published(l
     lose_host(lived)
     for node in lived.house.nodes:
         lived.house.pull(node)
-    with pytest.raises(Stuck, match="main is the backup's"):
+    with pytest.raises(Stuck, match="main comes from a backup"):
         run(lived, RESTORED)
     (line,) = re.findall(
         "`(git push --atomic .*)`",
@@ -276,7 +276,7 @@ def test_a_node_has_no_older_database_copied_over_the_one_it_worked_with(lived: 
     run(lived, RESTORED)
     pulls(lived, 3)
     said = " ".join(lived.house.states()["notes@delphi"]["why"])
-    assert "copy nothing" in said and "bring it over" not in said, said
+    assert "do not copy the data yet" in said and "copy the data: " not in said, said
     lived.house.see_through()
     assert notes(lived, "delphi").kept() == words
 
@@ -290,7 +290,7 @@ def test_the_timer_renews_nothing_that_nodes_have_left_behind(lived: Year) -> No
     stood = lived.world.deployed()
     for node in lived.house.nodes:
         lived.house.pull(node)
-    with pytest.raises(Stuck, match=r"(?s)took deploy.*The git host was restored.*deploy --restored"):
+    with pytest.raises(Stuck, match=r"(?s)accepted deploy.*restore-git-host\.md.*deploy --restored"):
         lived.house.live(1)
     assert lived.world.deployed() == stood
     push(lived)
@@ -436,7 +436,7 @@ def test_a_vault_that_went_back_makes_no_other_key_for_a_service_that_moves(live
     house.see_through()
     assert notes(lived, "delphi").kept() == {"x"}
     assert "something is wrong with delphi" in before and "gitmesh vault recover" in before
-    assert "all is well" in status(lived)
+    assert "all services are healthy" in status(lived)
 
 
 def test_a_database_that_began_after_the_backup_of_its_machine_is_not_made_anew(lived: Year) -> None:
@@ -455,7 +455,7 @@ def test_a_database_that_began_after_the_backup_of_its_machine_is_not_made_anew(
     pulls(lived, 5)
     assert "had the database notes_sparta for it, which is gone" in status(lived)
     change(lived, "assign notes sparta --fresh database")
-    assert "all is well" in status(lived)
+    assert "all services are healthy" in status(lived)
 
 
 def test_a_key_that_only_the_vaults_machine_had_is_not_made_anew_without_a_word(lived: Year) -> None:
@@ -468,7 +468,7 @@ def test_a_key_that_only_the_vaults_machine_had_is_not_made_anew_without_a_word(
     run(lived, *recipes()[SECTION])
     pulls(lived, 3)
     said = status(lived)
-    assert "made it anew after a restore" in said
+    assert "generated a new value after a restore" in said
     assert not (lived.world.root("delphi") / "run/gitmesh/secrets/notes@delphi").exists()
     lived.house.run("assign", "notes", "delphi", "--fresh", "key")
     lived.house.publish("its key is lost")
@@ -476,4 +476,4 @@ def test_a_key_that_only_the_vaults_machine_had_is_not_made_anew_without_a_word(
     pulls(lived, 3)
     assert "`files` of notes_delphi is expected" in status(lived)
     change(lived, "assign notes delphi --fresh files")
-    assert "all is well" in status(lived), status(lived)
+    assert "all services are healthy" in status(lived), status(lived)

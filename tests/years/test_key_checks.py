@@ -95,8 +95,8 @@ def held_back(lived: Year, how: str, *, early: bool = False, signed: bool = Fals
     if "try: gitmesh vault recover" in status(lived):  # which can't bring a key whose id is gone
         recover(lived)
     said = " ".join(lived.house.states()[id_]["why"])
-    assert "the vault has another value than notes@sparta" in said and "#recover-newer-secrets" in said, (
-        status(lived)
+    assert "differs from the one that notes@sparta" in said and "#recover-newer-secrets" in said, status(
+        lived
     )
     assert not list(lived.world.root("delphi").glob("run/gitmesh/secrets/notes*"))
     return said
@@ -123,13 +123,11 @@ def test_no_service_starts_with_another_key(lived: Year, how: str, early: bool, 
     recover(lived)
     lived.house.see_through()
     assert notes(lived, "sparta").kept() == {"x"}
-    assert "got another value" not in status(lived), (
-        "who takes the one before gives it a key that it never had"
-    )
+    assert "has a new value" not in status(lived), "who takes the one before gives it a key that it never had"
     if how == "move" and not signed:
         change(lived, "move notes@sparta delphi")
         assert notes(lived, "delphi").kept() == {"x"}
-    assert "all is well" in status(lived), status(lived)
+    assert "all services are healthy" in status(lived), status(lived)
 
 
 FRESH_KEY = r"gitmesh assign \S+ \S+ --fresh key"
@@ -161,13 +159,13 @@ def test_a_server_gets_no_other_administrators_password(lived: Year) -> None:
     for node in lived.house.nodes * 2:
         lived.world.pull(node)
     lived.house.fetch()
-    assert "another value than postgres@athens.superuser had" in status(lived)
+    assert "differs from the one that postgres@athens.superuser used" in status(lived)
     git(lived.world.mesh, "revert", "--no-edit", "HEAD")
     lived.house.publish("it is taken back")
     lived.house._tell_renamed()
     recover(lived)
     assert before and before.items() <= secrets(lived, "athens").items()
-    assert "all is well" in status(lived), status(lived)
+    assert "all services are healthy" in status(lived), status(lived)
 
 
 def test_a_service_without_a_directory_keeps_its_key_though_its_new_node_pulls_late(lived: Year) -> None:
@@ -185,14 +183,14 @@ def test_a_service_without_a_directory_keeps_its_key_though_its_new_node_pulls_l
     house.live(2)
     house.nodes.append("athens")
     pulls(lived, 2)
-    assert "another value than rows@sparta had" in status(lived)
+    assert "differs from the one that rows@sparta used" in status(lived)
     assert not any("rows@" in str(each) for each in secrets(lived, "athens"))
     git(lived.world.mesh, "revert", "--no-edit", "HEAD")
     house.publish("it is taken back")
     house.deploy()
     recover(lived)
     assert len(had) == 2 and had.items() <= secrets(lived, "sparta").items()
-    assert "all is well" in status(lived), status(lived)
+    assert "all services are healthy" in status(lived), status(lived)
 
 
 def test_a_key_that_the_vault_replaces_knowingly_is_taken(lived: Year) -> None:
@@ -204,7 +202,7 @@ def test_a_key_that_the_vault_replaces_knowingly_is_taken(lived: Year) -> None:
     ):
         changes(lived, *lines)
         keys.append(tasks.at(lived.world).secrets()["APP__KEY__FILE"].reveal())
-    assert len(set(keys)) == 3 and "all is well" in status(lived), status(lived)
+    assert len(set(keys)) == 3 and "all services are healthy" in status(lived), status(lived)
 
 
 # --- the way on, and who is waited for -------------------------------------------------------------------
@@ -237,7 +235,7 @@ def test_a_password_that_nobody_has_any_more_can_be_given_up(lived: Year) -> Non
     (file,) = re.findall(r"remove /(\S+) on athens", lived.house.states()["postgres@athens"]["why"][0])
     (lived.world.root("athens") / file).unlink()
     lived.house.settle()
-    assert "all is well" in status(lived), status(lived)
+    assert "all services are healthy" in status(lived), status(lived)
 
 
 def test_no_machine_is_waited_for_where_another_has_had_that_very_key(lived: Year) -> None:
@@ -275,7 +273,7 @@ def test_a_key_that_the_vault_takes_back_still_replaces_those_before_it(lived: Y
     recover(lived)
     house.live(1)
     change(lived, "move tasks@athens sparta")
-    assert "all is well" in status(lived), status(lived)
+    assert "all services are healthy" in status(lived), status(lived)
 
 
 # --- a key is replaced by mistake ------------------------------------------------------------------------
@@ -295,7 +293,7 @@ def test_a_key_that_was_replaced_by_mistake_comes_back(lived: Year, how: str) ->
             assert "its data may need" in house.run("hand", key, "--file", str(file))
             assert "its data may need" in house.run("plan")
             house.merge("the wrong file")
-    assert f"{key} got another value" in status(lived) and "how-to/rotate-secrets.md" in status(lived)
+    assert f"{key} has a new value" in status(lived) and "how-to/rotate-secrets.md" in status(lived)
 
     world.edit("assignments/athens/notes.yaml", ["fresh"], False)
     world.edit(module, ["requires", "key"], handed)
@@ -305,11 +303,11 @@ def test_a_key_that_was_replaced_by_mistake_comes_back(lived: Year, how: str) ->
     file.write_text(house.run(*reveal.split()[1:], "--root", str(world.root("delphi"))))
     change(lived, f"{hand.removeprefix('gitmesh ')} --file {file}")
     lived.holds()
-    assert "got another value" not in status(lived)
+    assert "has a new value" not in status(lived)
 
     Definition("notes").write(world)
     (world.mesh / f"handed/{key}.yaml").unlink()
     house.merge("the vault keeps it")
     change(lived, "move notes@athens delphi")
     lived.holds()
-    assert "all is well" in status(lived), status(lived)
+    assert "all services are healthy" in status(lived), status(lived)

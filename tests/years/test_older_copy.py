@@ -84,7 +84,7 @@ def test_it_waits_until_the_latest_is_brought(lived: Year, way: str) -> None:
     id_ = f"notes@{early.split()[2]}"
     assert house.states()[id_]["state"] != "applied"
     says(lived, early, *house.nodes)
-    assert re.search("older copy|earlier stay", why(lived, id_))
+    assert re.search("older copy|earlier use", why(lived, id_))
     house.see_through()
     lived.holds()
 
@@ -97,7 +97,7 @@ def test_the_latest_is_not_purged_while_the_older_waits_and_a_person_may_mean_th
     (orphan,) = re.findall(r"\b(o\d+)\b.*/srv/notes", house.run("purge"))
     says(lived, f"purge {orphan} --yes", *house.nodes)
     assert at(lived, "athens", "/srv/notes/kept").is_dir()
-    house.type(re.findall(r"is meant: (if .*?; fi)", why(lived, "notes@athens"))[0])
+    house.type(re.findall(r"use that copy: (if .*?; fi)", why(lived, "notes@athens"))[0])
     house.settle()
     assert house.states()["notes@athens"]["state"] == "applied"
 
@@ -126,10 +126,10 @@ def test_an_upgrade_that_is_tried_again_does_not_start_on_the_first_try(lived: Y
     says(lived, "place postgres@sparta data /var/lib/mesh/postgres/data-18", *house.nodes)
     old, new = (at(lived, "sparta", f"/var/lib/mesh/postgres/{each}") for each in ("data", "data-18"))
     check = ["sh", "-c", may_start.TEXT, "-", old, at(lived, "sparta", folder_of("postgres_sparta", "data"))]
-    assert "17 runs on" in why(lived, "postgres@sparta") and not subprocess.run(check).returncode
+    assert "17 is still running" in why(lived, "postgres@sparta") and not subprocess.run(check).returncode
     assert "`gitmesh pull --upgrade postgres` on sparta" in why(lived, "postgres@sparta")
     asked = ("pull", "--root", str(lived.world.root("sparta")), "--upgrade")
-    assert "by hand (docs/how-to/upgrade-database.md" in house.run(*asked, "postgres", expect=(1,)), (
+    assert "manually (docs/how-to/upgrade-database.md" in house.run(*asked, "postgres", expect=(1,)), (
         "it runs no containers"
     )
     assert "postgres" in house.run(*asked, "postgrse", expect=(2,))
@@ -143,7 +143,7 @@ def test_an_upgrade_that_is_tried_again_does_not_start_on_the_first_try(lived: Y
         assert not subprocess.run(check).returncode
     assert "older copy" in why(lived, "postgres@sparta")
     says(lived, "assign postgres sparta --moved data", *house.nodes)
-    assert "older copy" in why(lived, "postgres@sparta") and "dump it" in why(lived, "postgres@sparta")
+    assert "older copy" in why(lived, "postgres@sparta") and "dump the data" in why(lived, "postgres@sparta")
     copy(old / ".gitmesh", new)
     house.pull("sparta")
     house.fetch()
@@ -319,4 +319,4 @@ def test_what_began_anew_on_another_machine_comes_back_and_is_told_from_what_sta
         assert why(lived, "notes@athens") == ""
         assert (lived.world.root("athens") / "var/lib/mesh/notes/files/new").exists()
     else:
-        assert "before it began anew" in why(lived, "notes@athens")
+        assert "before its fresh start" in why(lived, "notes@athens")

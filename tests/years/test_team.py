@@ -236,7 +236,7 @@ class Decade:
 
     def counts_for_nothing(self, key: SshSigner | SigningKey) -> None:
         """Whoever has the key neither approves nor deploys with it, and no root that nodes go by names it."""
-        with pytest.raises((UnsignableError, RepoError), match="does not name"):
+        with pytest.raises((UnsignableError, RepoError), match="does not list"):
             if isinstance(key, SshSigner):
                 approve(self.world, key, renew=True)
             else:
@@ -256,7 +256,7 @@ class Decade:
         try:
             approve(self.world, *self.chance.sample(list(self.members.values()), 2), renew=True)
         except UnsignableError as refused:
-            assert "before your key could approve" in str(refused)
+            assert "before your key became an approver" in str(refused)
 
     def leave(self) -> None:
         """Somebody leaves, and another joins."""

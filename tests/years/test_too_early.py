@@ -64,7 +64,7 @@ def test_the_old_copy_does_not_pass_on_a_machine_that_saw_nothing_of_the_way_bac
     lived.keep()
     says(lived, "move notes@delphi athens", "delphi")
     says(lived, "assign notes athens --moved files", *lived.house.nodes)
-    assert "the older copy" in str(lived.house.states()["notes@athens"]["why"])
+    assert "an older copy, taken before" in str(lived.house.states()["notes@athens"]["why"])
     lived.house.see_through()
     lived.holds()
 
@@ -83,7 +83,7 @@ def test_no_pull_of_the_consumer_has_other_trouble_after_a_pin(
     monkeypatch.setattr(type(lived.world), "pull", watched)
     lived.house.run("pin", "notes@athens", "database", "postgres@delphi")
     lived.house.merge("another provider")
-    assert trouble and not [each for each in trouble if each and "it is stopped" not in each]
+    assert trouble and not [each for each in trouble if each and "the service is stopped" not in each]
 
 
 @pytest.mark.parametrize("paused", [True, False], ids=["paused", "silent"])
@@ -143,7 +143,7 @@ def test_the_way_back_from_a_beginning_that_was_meant_as_a_move(lived: Year) -> 
     for word in ("fresh", "moved"):
         lived.world.edit("assignments/delphi/notes.yaml", [word], [])
     says(lived, re.findall(r"gitmesh (move .*)", said)[0], *house.nodes)
-    assert "if that is today's" in why(lived, "notes@athens")
+    assert "if the copy is up to date" in why(lived, "notes@athens")
     says(lived, "assign notes athens --moved files", *house.nodes)
     lived.holds()
 
@@ -165,9 +165,9 @@ def test_the_database_of_an_earlier_stay_does_not_pass(lived: Year, way: str) ->
         lived.keep()
     says(lived, "pin notes@athens database postgres@sparta", *house.nodes)
     says(lived, "assign notes athens --moved database", *house.nodes)
-    assert not runs(lived) and "earlier stay" in why(lived, "notes@athens")
+    assert not runs(lived) and "earlier use" in why(lived, "notes@athens")
     if way != "copied":
-        house.type(re.findall(r"today's: (if .*?; fi); ", why(lived, "notes@athens"))[0])
+        house.type(re.findall(r"up to date: (if .*?; fi); ", why(lived, "notes@athens"))[0])
         house.settle()
         assert runs(lived)
     house.see_through()
@@ -181,7 +181,7 @@ def test_the_next_move_names_the_place_that_the_data_may_never_have_left(lived: 
     says(lived, "move notes@delphi sparta", *house.nodes)
     assert "athens:/var/lib/mesh/notes/files/" in why(lived, "notes@sparta")
     says(lived, "assign notes sparta --moved files", *house.nodes)
-    assert house.do(re.split("(?<=; fi); else", why(lived, "notes@sparta"))[0])
+    assert house.do(re.split("(?<=; fi); otherwise", why(lived, "notes@sparta"))[0])
     house.settle()
     house.live(1)
     lived.holds()
@@ -199,7 +199,7 @@ def test_the_revert_of_an_upgrade_that_never_happened_says_that_the_data_is_here
         git(lived.world.mesh, "revert", "--no-commit", commit)
         merged(lived, "back", *house.nodes)
     line = "assign postgres sparta --moved data"
-    assert f"it is here: say so: gitmesh {line}" in why(lived, "postgres@sparta")
+    assert f"already here, so confirm the move: gitmesh {line}" in why(lived, "postgres@sparta")
     says(lived, line, *house.nodes)
     lived.holds()
 
@@ -218,7 +218,7 @@ def test_a_database_that_the_record_knows_nothing_of_does_not_pass(lived: Year, 
     says(lived, "assign notes athens --moved database", *house.nodes)
     assert not runs(lived)
     if way != "copied":
-        house.type(re.findall(r"today's: (if .*?; fi); ", why(lived, "notes@athens"))[0])
+        house.type(re.findall(r"up to date: (if .*?; fi); ", why(lived, "notes@athens"))[0])
         house.settle()
         assert runs(lived)
     house.see_through()
@@ -265,7 +265,7 @@ def test_a_rename_of_the_new_servers_node_changes_nothing_until_it_is_told(lived
     says(lived, f"node rename delphi pythia --key {key}", "athens")
     assert runs(lived) == copied
     if copied:
-        assert "bring it over" not in why(lived, "notes@athens")
+        assert "copy the data: " not in why(lived, "notes@athens")
         (notes,) = (each for each in lived.software if each.id == "notes@athens")
         with notes.at(lived.world).session():  # by the name that it was started with
             pass
@@ -303,7 +303,7 @@ def test_no_copy_is_offered_to_the_server_that_it_has_worked_with_since(lived: Y
     says(lived, there, "athens")
     for node in ("delphi", "athens") * 3:
         house.pull(node)
-        assert "bring it over" not in why(lived, "notes@athens")
+        assert "copy the data: " not in why(lived, "notes@athens")
     house.settle()
     house.live(2)
     lived.holds()

@@ -31,7 +31,9 @@ def tell(lived: Year, old: str, name: str) -> None:
     lived.house.nodes[lived.house.nodes.index(old)] = name
     lived.house.run("enrol", name, "--renamed", "--root", str(lived.world.root("delphi")))
     lived.house.settle()
-    assert "all is well" in status(lived) and f"gitmesh-vault@{name}" in status(lived), status(lived)
+    assert "all services are healthy" in status(lived) and f"gitmesh-vault@{name}" in status(lived), status(
+        lived
+    )
 
 
 def test_it_is_one_command_and_so_is_the_way_back(lived: Year) -> None:

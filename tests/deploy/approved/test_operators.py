@@ -48,11 +48,11 @@ def test_nothing_of_main_is_published_before_enough_operators_signed(world: Worl
     before = unsigned_files(world.deployed())
     done = world.deploy(world.pass_time(DAY))
     assert done.held is not None and not done.held.refused
-    assert done.held.message == f"commit {commit[:12]} of main waits for operators to approve it"
+    assert done.held.message == f"commit {commit[:12]} on main is waiting for operator approval"
     first = approve(world, ADA)
     assert (first.complete, first.wanting) == (False, 1)
     done = world.deploy(world.pass_time(DAY))
-    assert done.held is not None and "waits for 1 more to sign it" in done.held.message
+    assert done.held is not None and "needs 1 more" in done.held.message
     assert unsigned_files(world.deployed()) == before
     assert approve(world, BOB).complete
     done = world.deploy()
@@ -110,7 +110,7 @@ def test_what_stands_is_not_signed_again_but_for_another_term(world: World) -> N
     done = world.deploy(world.pass_time(2))
     assert unsigned_files(world.deployed()) == before, "main is not read for it"
     assert (standing(world).seq, done.expires) == (3, now + APPROVAL_LIFE)
-    assert done.held is not None and not done.held.refused and "waits for operators" in done.held.message
+    assert done.held is not None and not done.held.refused and "operator approval" in done.held.message
     assert world.pull("athens").stale == ""
 
 
@@ -122,7 +122,7 @@ def test_a_renewal_voids_no_signature_unasked(world: World) -> None:
     for key in (ADA, BOB):
         with pytest.raises(UnsignableError) as refused:
             approve(world, key, renew=True)
-        assert "1 of 2, would be void" in refused.value.message and "--anew" in refused.value.message
+        assert "has 1 of 2 signatures" in refused.value.message and "--anew" in refused.value.message
     assert world.files(APPROVAL) == before
     assert approve(world, BOB).complete, "Ada's signature counts"
     assert world.deploy().held is None and standing(world).source.commit == commit
@@ -169,14 +169,14 @@ def test_a_stranger_can_not_sign(world: World) -> None:
     rename(world)
     with pytest.raises(UnsignableError) as refused:
         approve(world, SigningKey(b"x" * 32))
-    assert "does not name" in refused.value.message
+    assert "does not list" in refused.value.message
 
 
 def test_where_a_merge_approves_operators_are_told(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     with pytest.raises(UnsignableError) as refused:
         approve(world, ADA)
-    assert "a merge approves" in refused.value.message
+    assert "approves changes by merging" in refused.value.message
 
 
 @pytest.mark.rule("F3", "S35")
@@ -187,7 +187,7 @@ def test_row_35_what_resolves_to_something_else_gets_no_second_signature(world: 
     world.send(APPROVAL, {"approval.json": sign_document(forged, [ADA])})
     with pytest.raises(UnsignableError) as refused:
         approve(world, BOB)
-    assert "resolves to something else than it does here" in refused.value.message
+    assert "does not match what commit" in refused.value.message
     # Even with two signatures the controller does not publish it.
     world.send(APPROVAL, {"approval.json": sign_document(forged, [ADA, EVE])})
     done = world.deploy(world.pass_time(DAY))
@@ -204,7 +204,7 @@ def test_main_goes_on_while_others_sign(world: World) -> None:
     assert [(each.approval.source.commit, each.wanting) for each in waits] == [(first, 0), (second, 1)]
     done = world.deploy()
     assert standing(world).source.commit == first, "what enough signed is published, whatever came after it"
-    assert done.held is not None and "waits for 1 more to sign it" in done.held.message
+    assert done.held is not None and "needs 1 more" in done.held.message
     assert world.pull("athens").stale == ""
     assert approve(world, EVE).complete
     assert world.deploy().held is None
@@ -342,7 +342,7 @@ def test_row_35_whoever_lost_to_another_main_is_told(world: World, monkeypatch: 
     monkeypatch.setattr(PUT, overtaken)
     with pytest.raises(UnsignableError) as refused:
         approve(world, ADA)
-    assert "others have signed something else" in refused.value.message
+    assert "changed while you were reviewing" in refused.value.message
 
 
 @pytest.mark.rule("F3")
@@ -369,7 +369,7 @@ def test_row_15_what_the_new_roots_operators_did_not_sign_is_not_published_under
     world.round()
     appoint(world)
     done = world.deploy(world.pass_time(DAY))
-    assert done.held is not None and "waits for operators to approve it" in done.held.message
+    assert done.held is not None and "operator approval" in done.held.message
     assert done.seq == 2 and "trust/2.root.json" not in world.deployed(), "renewed under the root that stands"
     assert {each.stale for each in world.round().values()} == {""}
     approve(world, ADA, BOB)
@@ -422,7 +422,7 @@ def test_row_15_who_left_signs_nothing_more_and_the_others_signatures_stay(world
     approve(world, ADA, EVE)
     appoint(world, [ADA, BOB], 2)
     done = world.deploy(world.pass_time(DAY))
-    assert done.held is not None and "waits for 1 more to sign it" in done.held.message
+    assert done.held is not None and "needs 1 more" in done.held.message
     waits = operator(world, BOB).approve(yes)
     assert [each.wanting for each in waits] == [0, 1]
     approve(world, ADA)
@@ -433,7 +433,7 @@ def test_row_15_who_left_signs_nothing_more_and_the_others_signatures_stay(world
 def test_whoever_joined_since_renews_nothing_and_is_sent_to_sign_main(world):
     newcomer = SigningKey(bytes([9]) * 32)
     appoint(world, (ADA, BOB, newcomer))
-    with pytest.raises(UnsignableError, match="before your key could approve"):
+    with pytest.raises(UnsignableError, match="before your key became an approver"):
         approve(world, newcomer, renew=True)
     signed = approve(world, newcomer, ADA)
     world.deploy()
