@@ -97,7 +97,7 @@ def test_a_mesh_that_is_stuck_already_gets_out(world: World, monkeypatch: pytest
     counters = {**json.loads((world.folder / "controller.counters.json").read_bytes())}
     counters["newest"] = json.loads(seen)["newest"]
     (world.folder / "controller.counters.json").write_text(json.dumps(counters))
-    assert stale(world) == {"deploy: expired; what runs keeps running (expired)"}
+    assert stale(world) == {"deploy: expired; running services are not affected (expired)"}
     assert world.deploy().seq == 4, "with nothing new to say"
     assert stale(world) == {""}
 

@@ -173,7 +173,7 @@ def test_a_database_that_is_gone_begins_anew_once_nodes_can_hear_it(tmp_path: Pa
     anew = ["assign", "gitea", "athens", "--fresh", "database", "--repo", str(world.mesh)]
     done = CliRunner().invoke(cli, anew)
     assert done.exit_code == 1 and not git(world.mesh, "status", "--short")
-    assert "no node would hear that `database` of gitea@athens begins anew" in done.stderr
+    assert "cannot reset `database` of gitea@athens" in done.stderr
     run(world, done.stderr.partition("  try: ")[2])
     world.commit_push("a newer release")
     assert world.deploy().refusals == ()
@@ -199,7 +199,7 @@ def test_another_major_version_of_a_database_is_refused_before_the_merge(
     world.write(path, (old if not upgrade else module).replace("/postgres:17.", "/postgres:18."))
     world.commit_push("PostgreSQL 18")
     refusal = refused(world)
-    assert refusal.code is Code.UPGRADE_UNSAID and "its data is of version 17" in refusal.message
+    assert refusal.code is Code.UPGRADE_UNSAID and "data is from version 17" in refusal.message
 
     run(world, str(refusal.answers[0].command))
     world.commit_push("PostgreSQL 18, elsewhere")

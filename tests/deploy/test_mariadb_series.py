@@ -39,10 +39,10 @@ def test_another_release_series_is_refused_until_the_commit_says_so(tmp_path: Pa
 
     with_image(world, "12.1.2")
     refusal = refused(world)
-    assert refusal.code is Code.UPGRADE_UNSAID and "no way back" in refusal.message
+    assert refusal.code is Code.UPGRADE_UNSAID and "irreversibly" in refusal.message
     assert refusal.answers[0].command == "gitmesh assign mariadb sparta --moved data"
     run(world, refusal.answers[0].command)
-    assert "there is no way back" in gitmesh("plan", "--repo", world.mesh).output
+    assert "irreversibly" in gitmesh("plan", "--repo", world.mesh).output
     world.commit_push("it is backed up")
     deployed(world)
 

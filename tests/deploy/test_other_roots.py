@@ -48,7 +48,7 @@ def test_an_operator_signs_nothing_under_roots_that_are_others_than_they_saw(wor
     for key in (ADA, BOB):
         with pytest.raises(VerificationError) as caught:
             operator(world, key).approve(yes)
-        assert caught.value.why is VerificationReason.ROOT and "another than was seen" in caught.value.message
+        assert caught.value.why is VerificationReason.ROOT and "seen earlier" in caught.value.message
 
 
 @pytest.mark.rule("F1")
@@ -71,6 +71,6 @@ def test_a_clone_that_saw_the_first_root_goes_on_from_it(world: World, command: 
     assert run("trust", "roots", "--threshold", "1")[0] == 0  # the first that is asked of the root here
     forge(world)
     code, said = run(*command)
-    assert code == 1 and "another than was seen here before" in said, said
+    assert code == 1 and "differs from the one seen earlier" in said, said
     assert not (world.mesh / "handed/token.yaml").exists()
     assert not (world.mesh / "trust/next.root.json").exists()

@@ -120,8 +120,8 @@ def test_a_server_from_a_backup_is_put_right_by_one_pull(rotated: Rotated) -> No
     rotated.server.logins = backup
     pulled = rotated.world.pull("sparta", rotated.world.pass_time(60))
     assert rotated.held() == f"{OWNER}_b" and set(rotated.server.logins) == {f"{OWNER}_b"}
-    assert any(f"put {DATABASE} right" in each for each in pulled.new), pulled.new
-    assert any(f"closed an old login of {DATABASE}" in each for each in pulled.new)
+    assert any(f"repaired {DATABASE}:" in each for each in pulled.new), pulled.new
+    assert any(f"disabled an old login of {DATABASE}" in each for each in pulled.new)
     assert not rotated.world.pull("sparta", rotated.world.pass_time(60)).new
 
 

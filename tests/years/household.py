@@ -43,13 +43,15 @@ States = Mapping[str, Mapping[str, Any]]
 
 _SAY = re.compile(r"`([\w-]+): (?!NAME`)([^`]+)` in (\S+\.yaml)")
 """Not a new name: no third application is ever meant."""
-_WAS = re.compile(r"say `was: ([\w-]+)` for it in (\S+\.yaml)")
-_UNSAY = re.compile(r"remove `([^`]+)` from (?:`([\w-]+): ([\w-]+)` in )?(\S+\.yaml)")
-_WRONG = re.compile(r"(?:^(?=\S+ is no )|has no requirement )`([^`]+)`")
+_WAS = re.compile(r"set `was: ([\w-]+)` for it in (\S+\.yaml)")
+_UNSAY = re.compile(
+    r"remove (?:the leftover )?`([^`]+)` from (?:`([\w-]+): ([\w-]+)` in )?(\S+\.yaml)(?! and set)"
+)
+_WRONG = re.compile(r"(?:^(?=\S+ is not )|has no (?:\S+ )?requirement )`([^`]+)`")
 _MEANT = re.compile(r"did you mean `([^`]+)`")
 _COPY = re.compile(r"rsync -aHAX --numeric-ids |(mv -T \S+ \S+ \+%s\) && )?mkdir -p \S+ && mv -T ")
 _SAID = re.compile(r"(?:then\b[^;]*?|confirm the move|confirm that): (gitmesh assign \S+ \S+ --moved [\w-]+)")
-_CHOICE = re.compile(r"choose with one of\n\s+(--\S+ \S+|--\S+)")
+_CHOICE = re.compile(r"choose one with\n\s+(--\S+ \S+|--\S+)")
 
 
 class Stuck(AssertionError):

@@ -453,7 +453,7 @@ def test_a_database_that_began_after_the_backup_of_its_machine_is_not_made_anew(
     restore(lived)
     run(lived, *recipes()[SECTION])
     pulls(lived, 5)
-    assert "had the database notes_sparta for it, which is gone" in status(lived)
+    assert "has lost the database notes_sparta" in status(lived)
     change(lived, "assign notes sparta --fresh database")
     assert "all services are healthy" in status(lived)
 

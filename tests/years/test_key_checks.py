@@ -290,8 +290,8 @@ def test_a_key_that_was_replaced_by_mistake_comes_back(lived: Year, how: str) ->
         world.edit(module, ["requires", "key"], handed)
         for value in ("GMCANARY" * 6, "GMCANARY" * 7):
             file.write_text(value)
-            assert "its data may need" in house.run("hand", key, "--file", str(file))
-            assert "its data may need" in house.run("plan")
+            assert "existing data may need" in house.run("hand", key, "--file", str(file))
+            assert "existing data may need" in house.run("plan")
             house.merge("the wrong file")
     assert f"{key} has a new value" in status(lived) and "how-to/rotate-secrets.md" in status(lived)
 

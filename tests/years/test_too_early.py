@@ -53,7 +53,9 @@ def test_nothing_starts_without_its_database(lived: Year, between: tuple[str, ..
 def test_a_pull_tells_a_server_that_is_down_from_a_value_that_has_not_come(lived: Year) -> None:
     says(lived, "rotate notes@athens.database", "delphi", "sparta")
     lived.house.servers.pop("postgres@sparta").stop()
-    assert "for notes@athens.database: its server does not answer" in as_text(lived.world.pull("athens"))
+    assert "for notes@athens.database: the provider's server is not responding" in as_text(
+        lived.world.pull("athens")
+    )
 
 
 def test_the_old_copy_does_not_pass_on_a_machine_that_saw_nothing_of_the_way_back(lived: Year) -> None:
@@ -122,7 +124,7 @@ def test_a_machine_that_is_removed_with_the_move_is_said_to_run_on(lived: Year) 
     lived.house.run("move", "notes@athens", "delphi")
     assert "gitmesh leave" not in lived.house.run("check")
     (lived.world.mesh / "nodes/athens.yaml").unlink()
-    assert "runs on with notes@athens" in lived.house.run("check")
+    assert "keeps running notes@athens" in lived.house.run("check")
     merged(lived, "athens is retired", *lived.house.nodes)
     assert runs(lived)
     said = why(lived, "notes@delphi")
@@ -277,13 +279,13 @@ def test_a_move_in_two_commits_is_warned_of_and_has_a_way_to_its_data(lived: Yea
     assign = ("assign", "tasks", "delphi", "--pin", "database=postgres@delphi")
     says(lived, "unassign tasks sparta", *house.nodes)
     for said in (house.run(*assign), house.run("check")):
-        assert "tasks@delphi begins empty, with new keys, and tasks@sparta has left data" in said
+        assert "tasks@delphi starts empty with new secrets, although the data of tasks@sparta" in said
         assert "`as: tasks_sparta` in assignments/delphi/tasks.yaml" in said
     if too_late:
         house.merge("it begins empty")
-        assert "begins empty" not in house.run("check")
+        assert "starts empty" not in house.run("check")
         file.write_text(f"as: tasks_sparta\n{file.read_text()}")
-        assert "unassign it, deploy, and assign it with `as: tasks_sparta`" in house.run("check", expect=(3,))
+        assert "deploy, and assign it with `as: tasks_sparta`" in house.run("check", expect=(3,))
         git(lived.world.mesh, "checkout", ".")
         says(lived, "unassign tasks delphi", *house.nodes)
         house.run(*assign)
@@ -324,9 +326,9 @@ def test_a_way_back_that_no_deploy_can_tell_from_a_revert_starts_on_no_older_cop
         says(lived, f"pin notes@athens database {server}", *house.nodes)
         says(lived, "assign notes athens --moved database", *house.nodes)
         said = why(lived, "notes@athens")
-        assert not runs(lived) and f"after {server}, and nothing shows" in said
+        assert not runs(lived) and f"after {server}, and there is no evidence" in said
         assert house.do(said)
-        house.type(re.findall(r"is meant: (if .*?; fi); ", said)[0])
+        house.type(re.findall(r"older data, run: (if .*?; fi); ", said)[0])
         house.pull("athens")
         assert lived.software[0].at(lived.world).kept() == lived.software[0].words
     house.settle()

@@ -40,7 +40,7 @@ def test_it_is_one_command_and_so_is_the_way_back(lived: Year) -> None:
     house, before = lived.house, own_secrets(lived)
     assert len(before) == 5
     said = signed(lived, "node", "rename", "delphi", "pythia")
-    assert "will be  on pythia, epoch 1" in said and "beware" not in said and "refused" not in said, said
+    assert "will be  on pythia, epoch 1" in said and "warning:" not in said and "refused" not in said, said
     lived.world.commit_push("delphi is called pythia")
     house.deploy()
 
