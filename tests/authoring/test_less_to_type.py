@@ -65,8 +65,8 @@ def lay(tmp_path, monkeypatch):
 
 def test_the_public_name_is_the_modules_and_a_second_one_has_its_node_in_it(lay):
     lay(mesh("http: 8080"))
-    assert "people reach it as app.example.org;" in gitmesh("assign", "app", "athens").output
-    assert "people reach it as app-sparta.example.org;" in gitmesh("assign", "app", "sparta").output
+    assert "the public host name is app.example.org;" in gitmesh("assign", "app", "athens").output
+    assert "the public host name is app-sparta.example.org;" in gitmesh("assign", "app", "sparta").output
     assert gitmesh("check").exit_code == 0
 
 

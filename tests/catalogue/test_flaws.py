@@ -142,7 +142,7 @@ def test_of_what_only_looks_like_it_nothing_is_said(files: dict[str, bytes]) -> 
 def test_a_prefix_that_redis_enforces_is_not_offered_as_unused() -> None:
     (refusal,) = refusals_of(mesh(URL, REDIS))
     answers = " ".join(each.text for each in refusal.answers)
-    assert "a server of its own" in answers and "unused" not in answers
+    assert "a dedicated server" in answers and "unused" not in answers
 
 
 def test_the_answer_to_crlf_mends_the_script(tmp_path: Path) -> None:

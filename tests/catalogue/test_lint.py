@@ -282,7 +282,7 @@ def test_it_finds_the_mesh_around_the_folder_that_one_is_in(tmp_path: Path, monk
 @pytest.mark.parametrize("server", ["postgres", "mariadb"])
 def test_a_database_that_is_served_under_another_name_is_warned_of(tmp_path: Path, server: str) -> None:
     folder = shutil.copytree(PROJECT / "mesh-repo-template", tmp_path / "mesh")
-    assert "are told another" not in run(folder).output
+    assert "serves a different name" not in run(folder).output
     file = folder / f"modules/{server}/module.yaml"
     file.write_text(file.read_text().replace("database: '${consumer:as}'", "database: '${consumer:as}_db'"))
-    assert "calls a consumer's database `${consumer:as}`, and consumers are told" in run(folder).output
+    assert "database `${consumer:as}`, but the module serves a different name" in run(folder).output

@@ -124,7 +124,7 @@ def test_an_update_shows_what_differs_and_moves_the_pin(mesh: Path, shop: Path) 
     ]
     assert "-about: A ticket." in said["diff"]
     assert set(held(mesh)) == {"contracts/seat.yaml", "contracts/ticket.yaml", "modules/tool/module.yaml"}
-    assert "holds" in run(mesh, "update", "shop", "--yes").output
+    assert "is already at" in run(mesh, "update", "shop", "--yes").output
 
 
 def test_nothing_of_a_difference_is_obeyed_by_a_terminal(mesh: Path, shop: Path) -> None:
@@ -204,19 +204,19 @@ def test_row_29_a_link_a_long_file_and_a_bad_name_are_refused(mesh: Path, shop: 
     said = json.loads(vendor(mesh, shop, "--format", "json", code=3).output)
     REFUSED.validate(said)
     assert {each["code"] for each in said["refusals"]} == {"file-kind", "file-name", "file-too-large"}
-    assert "nothing is vendored until" in vendor(mesh, shop, code=3).output
+    assert "nothing was vendored" in vendor(mesh, shop, code=3).output
     assert not (mesh / "catalogue").exists()
 
 
 def test_what_holds_no_definition_is_said(mesh: Path, tmp_path: Path) -> None:
     commit(make(tmp_path / "other", {"README.md": "x"}))
-    assert "holds no modules/" in vendor(mesh, tmp_path / "other", code=1).output
+    assert "has no modules/" in vendor(mesh, tmp_path / "other", code=1).output
 
 
 def test_what_is_refused_in_the_mesh_is_said_at_once(mesh: Path, shop: Path) -> None:
     change(shop, contracts__route=(mesh / "contracts/route.yaml").read_text())
     said = vendor(mesh, shop).output
-    assert "still to answer" in said and "refused[defined-twice]" in said
+    assert "still to fix" in said and "refused[defined-twice]" in said
 
 
 @pytest.mark.rule("G15")

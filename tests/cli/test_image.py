@@ -61,7 +61,7 @@ def test_pin_writes_the_digest_that_lacks_and_nothing_else(mesh, registry, writt
     run("image", "pin")
     assert contents(mesh) == before | {"modules/notes/module.yaml": NOTES.format(f":{tag}@{digest}").encode()}
     run("check")
-    assert run("image", "pin").startswith("no image has to change\nafter editing a tag, name its module")
+    assert run("image", "pin").startswith("no images need to change\nif you edited a tag")
 
 
 def test_check_names_the_command_that_pins(mesh):
@@ -75,7 +75,7 @@ def test_a_digest_is_replaced_only_in_a_module_that_is_named(mesh, registry):
     file = notes(mesh, f":2.5@{old}")
     run("image", "pin")
     assert old in file.read_text()
-    assert "2.5 has another digest now" in run("image", "pin", "notes")
+    assert "2.5 has a new digest" in run("image", "pin", "notes")
     assert new in file.read_text()
 
 
@@ -113,7 +113,7 @@ def test_an_image_for_one_architecture_is_told_where_a_nodes_file_says_none(mesh
     notes(mesh, ":2.4")
     assert "alone" not in run("image", "pin")
     registry.push("example/notes:2.4", ("amd64",))
-    assert "built for amd64 alone, and nodes/athens.yaml does not say" in run("image", "pin", "notes")
+    assert "only for amd64, and nodes/athens.yaml does not specify" in run("image", "pin", "notes")
     said = json.loads(run("image", "pin", "notes", "--format", "json"))
     assert "nodes/athens.yaml" in said["images"][0]["warning"]
     edit(mesh / "nodes/athens.yaml", ["machine", "arch"], "x86_64")
@@ -184,4 +184,4 @@ def test_update_names_a_new_volume_another_user_and_a_port_that_is_gone(mesh, re
     volume, user, port = (
         each for each in run("image", "update", "notes").splitlines() if "the new image" in each
     )
-    assert "/uploads" in volume and "`app`" in user and "may still say 80:" in port
+    assert "/uploads" in volume and "`app`" in user and "may still be set to 80;" in port

@@ -42,12 +42,12 @@ def test_a_draft_that_keeps_a_slip_can_be_begun_anew(mesh):
 def test_a_folder_without_a_definition_is_not_called_a_module(mesh):
     (mesh / "modules/wiki").mkdir()
     (mesh / "modules/wiki/compose.yaml").write_text("")
-    assert "modules/wiki has files, and no module.yaml" in imported(mesh, APP).output
+    assert "modules/wiki contains files but no module.yaml" in imported(mesh, APP).output
 
 
 def test_an_application_is_told_that_it_is_no_superuser_any_more(mesh):
     assert (
-        "no superuser: list what it creates under `extensions` of `database`"
+        "not a superuser (list the extensions that the application creates under `extensions` of `database`"
         in imported(mesh, APP, SERVER).output
     )
 
@@ -57,10 +57,10 @@ def test_a_password_that_comes_after_the_data_has_to_be_set_by_hand(mesh):
     said = imported(
         mesh, web, "db: {image: 'postgres:17', environment: [POSTGRES_HOST_AUTH_METHOD=trust]}"
     ).output
-    assert "pg_hba.conf" in said and "nothing gives it a password" in said
+    assert "pg_hba.conf" in said and "service has no password" in said
     said = imported(mesh, web, SERVER).output
-    assert "a new password only while it has no data" in said and "nothing gives it a password" not in said
-    assert "pg_hba.conf, and restart it" in said
+    assert "a new password if it has no data" in said and "service has no password" not in said
+    assert "pg_hba.conf and restart the server" in said
 
 
 def test_a_renamed_service_has_the_port_and_the_layout_of_the_old_one(mesh):
@@ -110,7 +110,7 @@ def test_a_service_with_two_names_is_not_imported_until_it_has_one(mesh, ours, t
     first = file.read_text()
     compose.write_text(compose.read_text().replace("web:", f"{theirs}:").replace("a/b:1", "fork/b:2"))
     file.write_text(first.replace("  web:\n", f"  {ours}:\n"))
-    assert f"call it `{right}`" in gitmesh("import", "compose", compose, "--yes", "--repo", mesh).output
+    assert f" to `{right}` in " in gitmesh("import", "compose", compose, "--yes", "--repo", mesh).output
     file.write_text(file.read_text().replace(f"  {ours}:\n", f"  {right}:\n"))
     gitmesh("import", "compose", compose, "--yes", "--repo", mesh)
     assert file.read_text() == first.replace("  web:\n", f"  {right}:\n").replace("a/b:1", "fork/b:2")
@@ -118,7 +118,7 @@ def test_a_service_with_two_names_is_not_imported_until_it_has_one(mesh, ours, t
 
 def test_a_variable_that_has_swallowed_the_next_line_is_asked_about(mesh):
     assert (
-        "is a `-` missing"
+        "a missing `-`"
         in imported(mesh, "web: {image: a/b:1, environment: [WORKERS=8 LOG_LEVEL=info]}").output
     )
 
@@ -128,7 +128,7 @@ def test_what_is_required_anew_and_reaches_no_container_is_asked_about(mesh):
     file = mesh / "modules/wiki/module.yaml"
     file.write_text(file.read_text().replace("DOOR: open", "DOOR: shut"))
     said = imported(mesh, "web: {image: a/b:1, environment: ['DOOR=${DOOR}']}").output
-    assert "requires.door: it is new, and your edit keeps it from its container" in said
+    assert "requires.door: this new requirement is unused" in said
 
 
 def test_a_conflict_in_the_file_of_variables_changes_no_module(mesh):
@@ -136,7 +136,7 @@ def test_a_conflict_in_the_file_of_variables_changes_no_module(mesh):
     variables.write_text("WORKERS=1\n")
     imported(mesh, web)
     variables.write_text("<<<<<<< HEAD\nWORKERS=2\n=======\nWORKERS=3\n>>>>>>> theirs\n")
-    assert "finish the merge; modules/wiki stays as it is" in imported(mesh, web).output
+    assert "finish the merge; modules/wiki was not changed" in imported(mesh, web).output
 
 
 def test_an_adopted_key_that_no_env_file_can_hold_becomes_a_file_at_the_next_import(mesh):
@@ -148,7 +148,7 @@ def test_an_adopted_key_that_no_env_file_can_hold_becomes_a_file_at_the_next_imp
     assert (
         web["env"] == {"ENCRYPTION_KEY_FILE": {"file": "${encryption-key:value}"}} and "env-file" not in web
     )
-    assert "export ENCRYPTION_KEY" in web["entrypoint"][2] and "the vault makes its own" not in said
+    assert "export ENCRYPTION_KEY" in web["entrypoint"][2] and "the vault generates a new value" not in said
     assert module["requires"]["encryption-key"]["source"] == "operator"
 
 
@@ -169,7 +169,7 @@ def test_two_projects_are_not_laid_over_each_other(mesh, file):
     done = gitmesh(
         "import", "compose", "--repo", mesh, mesh.parent / "shop" / file, mesh.parent / "wiki" / file
     )
-    assert "import one at a time" in done.output and not (mesh / "modules/shop").exists()
+    assert "import one project at a time" in done.output and not (mesh / "modules/shop").exists()
 
 
 def test_a_file_of_the_module_that_git_ignores_is_named_until_it_is_added(mesh):
@@ -206,12 +206,19 @@ def test_a_password_that_is_typed_into_a_module_is_warned_of_and_not_shown(mesh,
     file = mesh / "modules/wiki/module.yaml"
     file.write_text(file.read_text().replace("WORKERS: two", line))
     done = gitmesh("check", "--repo", mesh)
-    assert done.exit_code == 0 and "seems to hold a password" in done.stderr and "tulip" not in done.output
+    assert (
+        done.exit_code == 0
+        and "appears to contain a plaintext password" in done.stderr
+        and "tulip" not in done.output
+    )
 
 
 def test_a_place_that_is_written_as_a_mount_of_compose_is_warned_of(mesh):
     imported(mesh, test_adopt_imported.WEB)
-    assert "folder alone" in gitmesh("place", "wiki@athens", "data", "/srv/wiki:/data", "--repo", mesh).output
+    assert (
+        "only the host path"
+        in gitmesh("place", "wiki@athens", "data", "/srv/wiki:/data", "--repo", mesh).output
+    )
 
 
 def test_such_a_password_leaves_the_env_file_of_a_server_that_takes_a_file_too(mesh, monkeypatch):
@@ -227,7 +234,7 @@ def test_such_a_password_leaves_the_env_file_of_a_server_that_takes_a_file_too(m
         "gitmesh.cli.commands.import_.inspect_images", lambda names, _: (dict.fromkeys(names, image), {})
     )
     said = gitmesh("import", "compose", mesh.parent / "wiki", "--yes", "--repo", mesh).output
-    assert "env-file" not in file.read_text() and "stays in the module" not in said
+    assert "env-file" not in file.read_text() and "keeps the old definition" not in said
     whole, compose = file.read_text(), mesh.parent / "wiki/compose.yaml"
     first = compose.read_text()
     for placeholder in ("change-me-1", ""):
@@ -246,7 +253,7 @@ def test_a_slip_under_publish_ends_no_import(mesh, slip):
 
 def test_who_only_mounts_the_socket_of_docker_is_told_that_it_sees_nothing(mesh):
     said = imported(mesh, "heal: {image: a/b:1, volumes: ['/var/run/docker.sock:/run/engine']}").output
-    assert re.search("knows none of the containers.*the mount /run/engine of `heal`", said)
+    assert re.search("does not show the containers.*the mount /run/engine of `heal`", said)
 
 
 def test_an_unread_line_of_variables_lets_no_default_take_its_place(mesh):
@@ -254,7 +261,7 @@ def test_an_unread_line_of_variables_lets_no_default_take_its_place(mesh):
     env.write_text("SIGNUPS=false\n")
     imported(mesh, web)
     env.write_text('SIGNUPS="false\n')
-    assert ".env:1: a quote that is never closed; modules/wiki stays as it is" in imported(mesh, web).output
+    assert ".env:1: a quote is never closed; modules/wiki was not changed" in imported(mesh, web).output
 
 
 def test_a_secret_takes_no_file_variable_that_is_set(mesh):
@@ -295,12 +302,12 @@ def test_an_image_that_its_node_cannot_run_is_left_out(mesh, monkeypatch, arch, 
 
 def test_a_missing_file_of_variables_is_named(mesh):
     web = "web: {image: a/b:1, environment: {COLOUR: '${COLOUR}'}}"
-    assert "wiki/.env:1  it is not there" in imported(mesh, web).output
+    assert "wiki/.env:1  this file does not exist" in imported(mesh, web).output
     (mesh.parent / "wiki/.env").write_text("")
-    assert "it is not there" not in imported(mesh, web).output
+    assert "this file does not exist" not in imported(mesh, web).output
 
 
 def test_options_of_a_tmpfs_that_yaml_cut_off_are_left_out(mesh):
     done = imported(mesh, "web: {image: a/b:1, tmpfs: [/tmp:size=64m,exec]}")
-    assert done.exit_code == 1 and "so quote each" in done.output
+    assert done.exit_code == 1 and "quote each entry" in done.output
     assert gitmesh("check", "--repo", mesh).exit_code == 0

@@ -74,10 +74,11 @@ def test_one_command_makes_a_module_that_resolves(mesh: Path, forge: Path) -> No
     assert [each.split(":")[0] for each in lines if not each.startswith(" ")] == [
         "taken over", "asks you", "left out", "wrote modules/forge/module.yaml",
         "wrote modules/forge/imported.yaml", "wrote assignments/athens/forge.yaml",
-        "values that were not recognised as secrets are written in clear", "next",
-        "its directories without a `place` are new; to go on with the data of what runs, before you commit",
+        "values that were not recognised as secrets are written in plain text", "next",
+        "directories without a `place` start empty",
+        "to keep the data of the running containers, run this before you commit",
     ]  # fmt: skip
-    assert f"  {forge}/compose.yaml:7  web.ports: its route reaches it" in lines
+    assert f"  {forge}/compose.yaml:7  web.ports: reachable through the route" in lines
     module = (mesh / "modules/forge/module.yaml").read_text()
     assert re.search(r"image: docker.io/example/forge:2@sha256:[0-9a-f]{64}\n", module)
     assert "user: '1000'\n" in module
@@ -89,9 +90,9 @@ def test_one_command_makes_a_module_that_resolves(mesh: Path, forge: Path) -> No
 def test_it_says_where_to_look_for_a_secret_that_it_missed(mesh: Path, forge: Path) -> None:
     (forge / "site.conf").write_text("word tulip\n")
     (forge / "compose.yaml").write_text(COMPOSE.replace('"data:/data"', '"./site.conf:/site.conf:ro"'))
-    (note,) = (each for each in imported(mesh, forge).output.splitlines() if "in clear" in each)
-    assert "before you commit, read module.yaml, site.conf, imported.yaml in modules/forge" in note
-    assert "in clear" not in imported(mesh, forge).output
+    (note,) = (each for each in imported(mesh, forge).output.splitlines() if "in plain text" in each)
+    assert "before you commit, review module.yaml, site.conf, imported.yaml in modules/forge" in note
+    assert "in plain text" not in imported(mesh, forge).output
     (forge / "site.conf").write_text("word rose\n")
     notes = json.loads(imported(mesh, forge, "--yes", "--format", "json").output)["notes"]
     assert "read site.conf, imported.yaml in" in notes[0]
@@ -103,7 +104,9 @@ def test_passwords_that_the_next_step_would_commit_are_named(mesh, forge):
     inside = shutil.copytree(forge, mesh / "old")
     (inside / ".env").write_text("PASSWORD=tulip-and-rose\n")
     (mesh / ".gitignore").write_text("")
-    assert f"in clear in {inside}/compose.yaml, {inside}/.env: " in imported(mesh, inside).output
+    assert (
+        f"{inside}/compose.yaml, {inside}/.env may contain plaintext secrets" in imported(mesh, inside).output
+    )
     (inside / ".gitignore").write_text("*\n")
     assert "warning" not in imported(mesh, inside, "--name", "ignored").output
 
@@ -111,7 +114,9 @@ def test_passwords_that_the_next_step_would_commit_are_named(mesh, forge):
 def test_an_image_that_its_registry_lacks_is_called_so(mesh: Path, forge: Path) -> None:
     (forge / "compose.yaml").write_text(COMPOSE.replace("example/forge:2", "example/gone:2"))
     done = imported(mesh, forge)
-    assert re.search(r"web.image: its digest: \S+/example/gone:2 is not there; ", done.output)
+    assert re.search(
+        r"web.image: the image digest is unknown: \S+/example/gone:2 does not exist; ", done.output
+    )
     assert "gitmesh image pin" in done.output
 
 
@@ -133,7 +138,7 @@ def test_an_assignment_is_whole_though_a_digest_comes_later(mesh, forge, registr
 
 
 def test_a_server_that_runs_on_no_node_is_asked_for(mesh, forge):
-    assert "runs on no node" not in imported(mesh, forge, "--dry-run").output
+    assert "not assigned to any node" not in imported(mesh, forge, "--dry-run").output
     (mesh / "assignments/sparta/postgres.yaml").unlink()
     assert "\n      gitmesh assign postgres NODE\n" in imported(mesh, forge).output
 
@@ -151,7 +156,7 @@ def test_what_is_left_out_is_named_and_ends_in_1(mesh: Path, forge: Path) -> Non
     done = imported(mesh, forge)
     assert done.exit_code == 1
     assert (
-        f"left out: 1\n  {forge}/compose.yaml:7  web.sysctls: the machine's settings are its own"
+        f"left out: 1\n  {forge}/compose.yaml:7  web.sysctls: a module cannot set kernel parameters"
         in done.output
     )
     assert (mesh / "modules/forge/module.yaml").exists()
@@ -183,17 +188,19 @@ def test_once_more_it_writes_what_is_new_and_keeps_what_a_person_wrote(mesh: Pat
     file.write_text(edited)
     again = imported(mesh, forge)
     assert again.exit_code == 0
-    assert "modules/forge differs by those edits; nothing was written" in again.output
+    assert "modules/forge differs only by the edits above; nothing was written" in again.output
 
     new = COMPOSE.replace("3000", "4000").replace("forge:2", "forge:3")
     (forge / "compose.yaml").write_text(new.replace("    ports:", "    mem_limit: 1g\n    ports:"))
     shown = imported(mesh, forge)
     assert shown.exit_code == 1
-    assert "nothing was written; with --yes it is" in shown.output
+    assert "nothing was written; pass --yes" in shown.output
     assert file.read_text() == edited
     done = imported(mesh, forge, "--yes")
     assert done.exit_code == 0
-    assert "requires.http.listens: stays as you wrote it; the import had 3000, and now 4000" in done.output
+    assert (
+        "requires.http.listens: keeps your edit; the imported value changed from 3000 to 4000" in done.output
+    )
     assert re.search(r"containers.web.image: was \S+forge:2\S+, is now \S+forge:3", shown.output)
     assert 'containers.web.limits: is new: {"memory": "1g"}' in shown.output
     text = file.read_text()
@@ -208,7 +215,7 @@ def test_an_assignment_keeps_what_it_says(mesh: Path, forge: Path) -> None:
     before = (mesh / "assignments/athens/forge.yaml").read_text()
     again = imported(mesh, forge, "--node", "athens")
     assert again.exit_code == 0
-    assert "keeps code.forge.net, and the files say git.forge.net" in again.output
+    assert "keeps code.forge.net, but the Compose files specify git.forge.net" in again.output
     assert (mesh / "assignments/athens/forge.yaml").read_text() == before
 
 
@@ -226,7 +233,7 @@ def test_a_program_reads_the_same(mesh: Path, forge: Path) -> None:
 WRONG = [
     ("services: {web: {image: a}", 1, "compose.yaml:"),
     ("services: {}\n", 1, "it has no `services`"),
-    ("services:\n  a: {image: b, profiles: [x]}\n", 1, "no service of it is on"),
+    ("services:\n  a: {image: b, profiles: [x]}\n", 1, "no service is enabled"),
 ]
 
 
@@ -242,7 +249,7 @@ def test_a_module_of_ones_own_is_not_written_over(mesh: Path, forge: Path) -> No
     before = (mesh / "modules/gitea/module.yaml").read_bytes()
     done = imported(mesh, forge, "--name", "gitea")
     assert done.exit_code == 2
-    assert "was not imported" in str(done.exception) + done.output
+    assert "no record of an import" in str(done.exception) + done.output
     assert (mesh / "modules/gitea/module.yaml").read_bytes() == before
 
 
@@ -291,7 +298,7 @@ def test_adopting_it_lets_it_wait_for_a_copy_of_its_database(mesh: Path, forge: 
     assert "gitmesh import compose /srv/forge/compose.yaml\n" in adopt(mesh, source=running).output
     imported(mesh, forge, "--node", "athens")
     done = adopt(mesh, source=running)
-    assert "`gitmesh status` has the one command" in done.output and "--take-over" not in done.output
+    assert "`gitmesh status` prints the command" in done.output and "--take-over" not in done.output
     assert written(mesh).keys() == {"forge"}, "its old server becomes no provider"
     resolution, refused = open_mesh(mesh).resolve()
     assert not refused
@@ -320,17 +327,19 @@ def test_adopting_it_lets_no_vault_make_a_key_that_its_data_depends_on(mesh: Pat
     shutil.rmtree(mesh / "assignments/athens")
     imported(mesh, forge, "--node", "athens")
     done = adopt(mesh, source=changed(mesh, change))
-    assert re.search(r"first: hand over its `encryption-key`: ssh (-J \S+ )?root@\S+ 'docker ", done.output)
+    assert re.search(
+        r"first: supply the secret `encryption-key`: ssh (-J \S+ )?root@\S+ 'docker ", done.output
+    )
     assert [each.subject for each in open_mesh(mesh).resolve()[1]] == ["forge@athens.encryption-key"]
 
 
 def test_under_another_name_it_says_that_the_node_will_not_wait(mesh: Path, forge: Path) -> None:
-    assert "would start it empty" in imported(mesh, forge, "--name", "other").output
+    assert "would start the service without data" in imported(mesh, forge, "--name", "other").output
 
 
 def test_utf_16_is_read_and_another_encoding_is_named_at_its_line(mesh: Path, forge: Path) -> None:
     (forge / "compose.yaml").write_text(f"\n# café\n{COMPOSE}", "latin-1")
-    assert "compose.yaml:2  this is no text in UTF-8; save" in imported(mesh, forge).output
+    assert "compose.yaml:2  the file is not valid UTF-8; save" in imported(mesh, forge).output
     (forge / "compose.yaml").write_text(COMPOSE, "utf-16", newline="\r\n")
     assert imported(mesh, forge).exit_code == 0
 
@@ -355,7 +364,7 @@ def test_new_files_and_what_goes_are_told_as_such(mesh: Path, forge: Path) -> No
     assert "next: git add -A" in imported(mesh, forge).output
     (forge / "compose.yaml").write_text(COMPOSE.replace('    volumes: ["data:/data"]\n', ""))
     said = imported(mesh, forge).output
-    assert "requires.data: the files no longer have it" in said and "directories are new" not in said
+    assert "requires.data: the Compose files no longer contain" in said and "start empty" not in said
 
 
 def test_broken_yaml_takes_no_service_out_of_a_module(mesh: Path, forge: Path) -> None:
@@ -387,7 +396,7 @@ def test_an_edited_file_that_is_mounted_no_more_is_said_to_be(mesh: Path, forge:
     imported(mesh, forge)
     (mesh / "modules/forge/a.ini").write_text("a=2")
     (forge / "a.ini").write_text("password=GMCANARY2")
-    assert "a.ini: is mounted no more" in imported(mesh, forge).output
+    assert "a.ini: is no longer mounted" in imported(mesh, forge).output
 
 
 def test_what_was_moved_is_not_assigned_again_where_it_was(mesh: Path, forge: Path) -> None:
@@ -462,7 +471,7 @@ def test_an_import_that_reads_less_takes_nothing_away(mesh, forge, gone):
     before = (mesh / "modules/forge/module.yaml").read_text()
     (forge / gone).unlink()
     done = gitmesh(*command)
-    assert done.exit_code and gone in done.output and "stays" in done.output
+    assert done.exit_code and gone in done.output and "was not changed" in done.output
     assert (mesh / "modules/forge/module.yaml").read_text() == before
 
 

@@ -28,7 +28,7 @@ def ports(mesh):
 def test_the_label_that_is_asked_for_moves_the_route(mesh):
     assert "caddy: NAME" in anew(mesh, A, B) and routed(mesh) == ["a"]
     refused, labelled = refusals(mesh), B.replace("}", ", labels: {caddy: b.birds.net}}")
-    assert "led to `a`, and leads to `b`" in anew(mesh, A, labelled)
+    assert "changes from `a` to `b`" in anew(mesh, A, labelled)
     assert routed(mesh) == ["b"] and ports(mesh) == [80, 80] and refusals(mesh) == refused
     assert "nothing was written" in anew(mesh, A, labelled)
 
@@ -57,7 +57,7 @@ def test_a_route_that_was_taken_out_is_not_said_to_be_there(mesh):
     anew(mesh, A)
     take_out(mesh, "requires", "web")
     taken = anew(mesh, A).partition("asks you")[0]
-    assert "people reach it" not in taken and "its route reaches it" not in taken
+    assert "publicly reachable" not in taken and "reachable through the route" not in taken
 
 
 @pytest.mark.parametrize(
@@ -89,7 +89,7 @@ def test_a_route_that_is_said_to_be_off_is_off_until_a_person_uses_it(mesh, node
     said = gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki", *node, "--yes").output
     assert "--use web" in said and not is_on() and refusals(mesh) == refused
     gitmesh("pin", "--repo", mesh, "wiki@athens", "web", "caddy@delphi")
-    assert "route is off" not in anew(mesh, private) and is_on()
+    assert "route is disabled" not in anew(mesh, private) and is_on()
 
 
 def changed(more):
@@ -99,7 +99,7 @@ def changed(more):
 @pytest.mark.parametrize(
     ("first", "then", "asked"),
     [
-        (A.replace("8081", "127.0.0.1:8081"), A, "was off, and is on"),
+        (A.replace("8081", "127.0.0.1:8081"), A, "was disabled and is now enabled"),
         (
             changed("volumes: ['/mnt/a/media:/m']"),
             changed("volumes: ['/mnt/b/media:/m']"),
@@ -116,7 +116,7 @@ def test_what_differs_from_a_first_import_or_lets_people_in_is_asked(mesh, first
 @pytest.mark.parametrize("then", [A, changed("labels: {caddy: b.birds.net}")])
 def test_the_list_has_the_name_that_the_assignment_has(mesh, then):
     anew(mesh, changed("labels: {caddy: a.birds.net}"))
-    assert re.findall("people reach it.*", anew(mesh, then)) == ["people reach it as a.birds.net"]
+    assert re.findall("publicly reachable.*", anew(mesh, then)) == ["publicly reachable at a.birds.net"]
 
 
 def test_a_name_that_no_assignment_gets_is_asked_for(mesh):
@@ -158,7 +158,7 @@ def test_importing_again_gives_what_a_first_import_gives(mesh, name, override):
 @pytest.mark.parametrize("slip", ["{8081: 3000}", "'8081:${PORT}'", "'8081;3000', '9000:9000'"])
 def test_a_port_that_cannot_be_read_does_not_move_the_route(mesh, slip):
     anew(mesh, "a: {image: x/a:1, ports: ['8081:3000']}")
-    assert "stays as it is" in anew(mesh, f"a: {{image: x/a:1, ports: [{slip}]}}")
+    assert "was not changed" in anew(mesh, f"a: {{image: x/a:1, ports: [{slip}]}}")
     assert ports(mesh) == [3000]
 
 
@@ -179,29 +179,29 @@ def test_a_project_under_a_new_name_is_asked_about(mesh, tmp_path):
 def test_each_import_names_where_the_module_differs_from_the_files(mesh):
     """As after a revert that forgot `imported.yaml`: nothing is new, and the two don't agree."""
     again(mesh)
-    assert "says so already" in again(mesh)
+    assert "is up to date" in again(mesh)
     copy, file = mesh / "modules/wiki/plain.conf", mesh / "modules/wiki/module.yaml"
     copy.write_text("a = 0\n")
     file.write_text(file.read_text().replace("MODE: fast", "MODE: slow"))
     take_out(mesh, "containers", "web", "health")
     said = again(mesh)
-    assert 'containers.web.env.MODE: stays as you wrote it; the import has "fast"' in said
-    assert "containers.web.health: stays out" in said and "plain.conf: stays as you wrote it" in said
-    assert "says so already" not in said and "plain.conf, beside the module" not in said
-    assert "to have the project's, remove it and import again" in said
+    assert 'containers.web.env.MODE: keeps your edit; the imported value is "fast"' in said
+    assert "containers.web.health: stays removed" in said and "plain.conf: keeps your edit" in said
+    assert "is up to date" not in said and "directory as plain.conf" not in said
+    assert "delete this file and import again" in said
     copy.unlink()
     file.write_text(file.read_text().replace("MODE: slow", "MODE: '${web:url}'"))
     said = again(mesh)
-    assert "plain.conf: stays" not in said and copy.read_text() == "a = 1\n"
-    assert "MODE: stays as you wrote it; the import has plain text" in said
+    assert "plain.conf: keeps" not in said and copy.read_text() == "a = 1\n"
+    assert "MODE: keeps your edit; the imported value is plain text" in said
 
 
 def test_a_file_that_compose_passes_over_is_asked_about(mesh):
     again(mesh)
-    assert "it is not read" not in again(mesh)
+    assert "this file was not read" not in again(mesh)
     for name in ("docker-compose.yml", "docker-compose.override.yml"):
         (mesh.parent / "wiki" / name).write_text("services: {}")
-        assert f"{name}:1  it is not read" in again(mesh)
+        assert f"{name}:1  this file was not read" in again(mesh)
 
 
 @pytest.mark.parametrize("name", ["module.yaml", "imported.yaml"])
@@ -209,18 +209,18 @@ def test_a_file_that_compose_passes_over_is_asked_about(mesh):
 def test_a_file_of_the_module_that_was_emptied_is_named(mesh, name, text):
     again(mesh)
     (mesh / "modules/wiki" / name).write_text(text)
-    assert re.search(rf"modules/wiki/{name}.*bring it back from git", again(mesh))
+    assert re.search(rf"modules/wiki/{name}.*restore the file from git", again(mesh))
     assert (mesh / "modules/wiki" / name).read_text() == text
 
 
 def test_a_module_yaml_that_is_gone_is_named(mesh):
     again(mesh)
     (mesh / "modules/wiki/module.yaml").unlink()
-    assert "modules/wiki/module.yaml is gone" in again(mesh)
+    assert "modules/wiki/module.yaml is missing" in again(mesh)
 
 
 def test_a_mounted_file_with_an_open_merge_is_not_copied(mesh):
     again(mesh)
     said = again(mesh, ("plain.conf", "a = 1", "b = 1\n<<<<<<< HEAD\na = 2\n=======\na = 3\n>>>>>>> other"))
-    assert "plain.conf:2  web.volumes: git has left two versions" in said.partition("left out")[2]
+    assert "plain.conf:2  web.volumes: unresolved git merge conflict" in said.partition("left out")[2]
     assert (mesh / "modules/wiki/plain.conf").read_text() == "a = 1\n"

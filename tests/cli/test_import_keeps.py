@@ -29,7 +29,7 @@ def test_old_data_gets_its_old_secret_whatever_that_is_called(mesh, variable):
     name = variable.lower().replace("_", "-")
     web = f"web: {{image: a/b:1, volumes: ['data:/data'], environment: {{{variable}: GMCANARY1}}}}"
     told = imported(mesh, web).output
-    assert "data that you have" in told and f"gitmesh hand wiki@athens.{name}\n" in told
+    assert "keep existing data" in told and f"gitmesh hand wiki@athens.{name}\n" in told
     said = adopted(mesh, container("web", "a/b:1", [f"{variable}=GMCANARY1"], [volume("data")]))
     assert re.search(rf'"{variable}=.* \| gitmesh hand wiki@athens.{name} ', said)
     assert "GMCANARY" not in told + said
@@ -117,7 +117,7 @@ def test_importing_again_takes_nothing_away(mesh, how):
     after = leaves(module(mesh))
     if how != "a value that needs a shell":
         assert {keys: after.get(keys) for keys in before} == before
-        assert "stays in the module" in said and MODULE in said
+        assert "keeps the old definition" in said and MODULE in said
     assert "GMCANARY" not in said and (mesh / "modules/wiki/plain.conf").exists()
     assert {each for each in refusals(mesh) - refused if each[0].value != "handed-missing"} == set()
     assert "nothing was written" in again(mesh, LESS[how])
@@ -147,7 +147,7 @@ def test_what_is_taken_out_by_hand_is_listed_no_more(mesh):
 def test_a_renamed_service_does_not_run_twice_on_its_data(mesh):
     again(mesh)
     before, renamed = module(mesh), ("compose.yaml", "  worker:", "  helper:")
-    assert "`helper` would run beside `worker`" in again(mesh, renamed) and module(mesh) == before
+    assert re.search("`helper` would share .* with `worker`", again(mesh, renamed)) and module(mesh) == before
     (mesh / MODULE).write_bytes(drop((mesh / MODULE).read_bytes(), ["containers", "worker"]))
     again(mesh, renamed)
     assert module(mesh)["containers"]["helper"] == before["containers"]["worker"]
@@ -215,7 +215,7 @@ def test_keys_that_are_renamed_together_are_not_guessed(mesh):
         text.replace("ENCRYPTION_KEY:", "MASTER_KEY:").replace("OTP_SALT:", "MFA_SALT:")
     )
     said = anew(mesh, renamed)
-    assert "would get" not in said and "no longer have it" not in said
+    assert "would get" not in said and "no longer contain" not in said
     variables = module(mesh)["containers"]["app"]["env-file"]["env"]
     assert variables == {"MASTER_KEY": "${encryption-key:value}", "MFA_SALT": "${otp-salt:value}"}
     assert module(mesh)["requires"].keys() == before["requires"].keys()
@@ -233,7 +233,7 @@ def test_what_was_taken_out_by_hand_does_not_come_back_in_pieces(mesh, keys):
     anew(mesh, services % ("", "environment: {A: b}"))
     take_out(mesh, *keys.split())
     said = anew(mesh, services % ("/udp", "environment: {A: b, C: d}"))
-    assert "stays as you wrote it" in said
+    assert "keeps your edit" in said
     assert not [each for each in leaves(module(mesh)) if " ".join(each).startswith(keys)]
 
 
@@ -247,7 +247,7 @@ def test_a_new_variable_comes_though_the_only_old_one_was_taken_out(mesh):
 def test_a_secret_whose_new_value_needs_a_file_gets_one_and_keeps_it(mesh):
     web = "web: {image: a/b:1, entrypoint: [run], environment: {SMTP_PASSWORD: '%s'}}"
     anew(mesh, web % "GMCANARY1")
-    assert "stays in the module" not in anew(mesh, web % "GMCANARY$$2")
+    assert "keeps the old definition" not in anew(mesh, web % "GMCANARY$$2")
     after = module(mesh)
     assert after["containers"]["web"]["env"] == {"SMTP_PASSWORD_FILE": {"file": "${smtp-password:value}"}}
     anew(mesh, web % "changeme")

@@ -79,11 +79,11 @@ def test_a_slip_tells_no_secret_and_is_undone_by_its_mend(mesh, seed):
         done = gitmesh("import", "compose", template.folder, "--name", "app", "--yes", "--repo", mesh)
         if not isinstance(done.exception, SystemExit | CommandError | None):
             raise done.exception
-        said[:] = re.findall(r"(\S+): the files .* stays in the module", done.output)
+        said[:] = re.findall(r"(\S+): the Compose files .* keeps the old definition", done.output)
         texts = [done.output, *(each.read_text() for each in folder.rglob("*") if each.is_file())]
         lines = "\n".join(texts).splitlines()
         assert not [line for line in lines if any(each in line for each in secrets)], "told"
-        assert "mend that in the module" in done.output or not open_mesh(mesh).refused
+        assert "fix that in the module" in done.output or not open_mesh(mesh).refused
         file = folder / "module.yaml"
         return leaves(read(file.name, file.read_bytes())[0]) if file.exists() else {}
 

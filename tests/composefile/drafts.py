@@ -51,7 +51,7 @@ def said(of: ModuleDraft, outcome: Disposition) -> dict[str, str]:
 def staying(of: ModuleDraft) -> str:
     """What the question about the new address names."""
     asked = (text for about, text in said(of, Disposition.ASKS).items() if about.endswith("'s address"))
-    return next(asked, "").partition("as it was: ")[2]
+    return next(asked, "").partition("unchanged settings: ")[2]
 
 
 def refused(of: ModuleDraft, **assignment: Any) -> list[str]:

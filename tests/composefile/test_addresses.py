@@ -94,7 +94,7 @@ def test_the_address_of_a_server_that_is_called_otherwise_stays(tmp_path, variab
 )
 def test_a_name_that_may_be_another_servers_is_asked_about(tmp_path, variable, is_asked):
     done = drafted(tmp_path, f"services: {{app: {{image: ex/app:1, environment: {{{variable}: '{NAME}'}}}}}}")
-    assert ("may mean another server" in asked(done)) == is_asked
+    assert ("may refer to another server" in asked(done)) == is_asked
 
 
 def test_a_port_that_nobody_publishes_counts_only_in_the_services_own_address(tmp_path):

@@ -63,7 +63,7 @@ def test_a_person_says_that_it_stays_a_container(imports):
     assert "db" in done.module["containers"] and "db" not in said(done, Disposition.ASKS)
     assert "container" in said(done, Disposition.TAKEN)["db.x-gitmesh"]
     later = imports((URL, DB), (URL, OWN))
-    assert "db" in later.module["containers"] and "begins empty" in said(later, Disposition.ASKS)["db"]
+    assert "db" in later.module["containers"] and "starts empty" in said(later, Disposition.ASKS)["db"]
 
 
 def test_another_word_there_is_named(imports):
@@ -117,4 +117,4 @@ def test_a_mounted_file_stays_when_docker_has_made_a_folder_in_its_place(tmp_pat
     (folder / "app.yml").mkdir()
     again = carry_over(drafted(folder, text), before.remembered, before.module)
     assert again.module["containers"] == before.module["containers"]
-    assert "it stays" in said(again, Disposition.ASKS)["containers.app./etc/app.yml"]
+    assert "keeps the old definition" in said(again, Disposition.ASKS)["containers.app./etc/app.yml"]

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from gitmesh.composefile.ledger import Disposition
+from gitmesh.composefile.ledger import Disposition, Topic
 from gitmesh.composefile.load import load
 from tests.composefile.drafts import drafted, refused, said
 from tests.composefile.official import PROGRAM, official
@@ -58,9 +58,7 @@ def test_a_user_who_is_called_as_a_service_is_no_reason_to_wait_for_that(tmp_pat
 )
 def test_a_shell_that_only_the_module_needs_is_asked_about(tmp_path, key, is_asked):
     done = drafted(tmp_path, f"services: {{app: {{image: a, {key}}}}}")
-    assert (
-        any("has the image `sh`?" in each.message for each in done.account.of(Disposition.ASKS)) is is_asked
-    )
+    assert any(each.topic is Topic.NEEDS_SHELL for each in done.account.of(Disposition.ASKS)) is is_asked
 
 
 @pytest.mark.parametrize(

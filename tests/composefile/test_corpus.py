@@ -100,11 +100,15 @@ def untrue(done: ModuleDraft) -> list[str]:
         part, _, key = each.about.rpartition(".")
         service, named = services.get(to_module_name(part), {}), re.match(r"`([a-z0-9-]+)[`:]", each.message)
         lacks_key = service and named and key != "ports" and named[1] not in (*service, *requires)
-        if lacks_key or any(
-            one not in written for one in re.findall(r"\$\{[a-z0-9-]+:[a-z]+\}", each.message)
+        lacks_requirement = set(each.drafted.reads) - requires.keys()
+        if (
+            lacks_key
+            or lacks_requirement
+            or any(one not in written for one in re.findall(r"\$\{[a-z0-9-]+:[a-z]+\}", each.message))
         ):
             found.append(f"{each.about}: {each.message}")
-    off = {each.command.split()[1] for each in done.account.entries if "route is off" in each.message}
+    offered = {one.name for each in done.account.entries for one in each.answers if one.action == "use"}
+    off = {name for name in offered if requires[name].get("module") != "secret"}
     routes = {name for name, each in requires.items() if each.get("module") == "route" and "optional" in each}
     return found + sorted(off ^ routes)
 
@@ -223,7 +227,7 @@ def _answered(said: dict[str, Json], name: str, refusal: Refusal) -> bool:
         or re.search(r"(^|-)p?[ug]id$", key)  # a tool can know these
     ):
         return False
-    if "nothing says where" in refusal.message:
+    if "has no path on" in refusal.message:
         said.setdefault("place", {})[key] = f"/mnt/{key}"
     else:
         said.setdefault("values", {})[key] = f"{key.replace('.', '-')}.{name}.example.net"

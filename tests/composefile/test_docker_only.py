@@ -1,5 +1,6 @@
 """What only Docker has is asked about, with its line."""
 
+import re
 import subprocess
 
 import pytest
@@ -10,8 +11,12 @@ from tests.composefile.drafts import DIGEST, Everything, drafted, refused
 
 
 def asked(done):
-    found = (each for each in done.account.of(Disposition.ASKS) if "Docker's" in each.message)
-    return [each.message.partition("as it was: ")[2] for each in found]
+    found = (
+        each
+        for each in done.account.of(Disposition.ASKS)
+        if re.search("Docker's|unlike in Docker", each.message)
+    )
+    return [each.message.partition("unchanged settings: ")[2] for each in found]
 
 
 def project(folder, text):
@@ -76,7 +81,7 @@ def test_raw_sockets_are_asked_about_where_they_may_be_missed(tmp_path, service,
 def test_a_link_is_an_order_and_another_time_zone_is_asked_about(tmp_path):
     a = "a: {image: a/b:1, links: ['b:c'], environment: {TZ: Asia/Tokyo}}"
     done = drafted(tmp_path, f"services: {{{a}, b: {{image: a/b:1}}}}")
-    assert done.module["containers"]["a"]["after"] == ["b"] and "say `timezone`" in str(done.account)
+    assert done.module["containers"]["a"]["after"] == ["b"] and "set `timezone`" in str(done.account)
 
 
 @pytest.mark.parametrize("key", ["tty", "stdin_open"])

@@ -112,7 +112,7 @@ RULE = "traefik.http.routers.a.rule=Host(`a.example.net`)"
 )
 def test_letting_everybody_in_is_asked_unless_a_proxy_did(folder, keys, is_asked):
     done = drafted(folder, f"services: {{web: {{image: a/b:1, {keys}}}}}")
-    assert any("everybody" in each.message for each in done.account.of(Disposition.ASKS)) == is_asked
+    assert any("public" in each.message for each in done.account.of(Disposition.ASKS)) == is_asked
 
 
 def test_what_runs_once_is_a_job_though_nobody_waits_for_it(folder):
@@ -493,13 +493,13 @@ def test_a_password_in_code_is_found_however_that_is_spelt(folder, file, text):
 )
 def test_words_of_sql_are_no_passwords(folder, file, text):
     done = mounting(folder, file, text)
-    assert done.files == {file: text.encode()} and "may have a secret" not in repr(done)
+    assert done.files == {file: text.encode()} and "may contain a secret" not in repr(done)
 
 
 def test_the_line_of_a_password_in_a_row_is_named(folder):
     text = "-- CREATE USER g PASSWORD 'sunflower24';\nINSERT INTO u (name, password) VALUES ('a', 'daisy');"
     done = drafted(folder, project("volumes: ['./a.sql:/a.sql:ro']"), a__sql=text)
-    assert "line 2 of /a.sql may have a secret" in repr(done) and "sunflower24" not in repr(done)
+    assert "line 2 of /a.sql may contain a secret" in repr(done) and "sunflower24" not in repr(done)
     assert all(each.get("module") != "secret" for each in done.module["requires"].values())
 
 
@@ -514,7 +514,7 @@ def test_the_line_of_a_password_in_a_row_is_named(folder):
 )
 def test_the_line_of_a_password_that_is_in_no_known_quotes_is_named(folder, file, line):
     done = mounting(folder, file, f"\n{line}\n")
-    assert f"line 2 of /{file} may have a secret" in repr(done)
+    assert f"line 2 of /{file} may contain a secret" in repr(done)
 
 
 @pytest.mark.parametrize(
@@ -532,7 +532,7 @@ def test_the_line_of_a_password_that_is_in_no_known_quotes_is_named(folder, file
 )
 def test_an_entry_in_curly_quotes_is_left_out(folder, key):
     done = drafted(folder, project(key))
-    assert "write straight ones" in said(done, Disposition.LEFT)[""] and ascii(done.module) == repr(
+    assert "use straight quotes" in said(done, Disposition.LEFT)[""] and ascii(done.module) == repr(
         done.module
     )
 
@@ -545,7 +545,7 @@ def test_of_a_job_that_nobody_waited_for_one_is_asked_whether_it_may_run_again(f
         f"services: {{app: {{image: a/b:1, depends_on: {waits}}}, seed: {{image: a/b:1, command: [seed]}}}}"
     )
     done = drafted(folder, text)
-    assert "at each of their starts" in said(done, Disposition.TAKEN)["seed"]
+    assert "before every start" in said(done, Disposition.TAKEN)["seed"]
     assert ("only once" in said(done, Disposition.ASKS).get("seed.restart", "")) is is_asked
 
 

@@ -79,7 +79,9 @@ def test_a_database_is_required_and_wired(folder: Path) -> None:
     assert done.assignment == {"values": {"web.name": "git.forge.net"}}
     assert not done.account.of(Disposition.LEFT)
     assert all(
-        "everybody" in each.message or each.about == "db" for each in done.account.of(Disposition.ASKS)
+        any(one in each.message for one in ("makes this service public", "anyone who can reach"))
+        or each.about == "db"
+        for each in done.account.of(Disposition.ASKS)
     )
     assert refused(done) == []
 
@@ -125,11 +127,11 @@ STAYS = [
     (
         "DB_HOST: db, DB_USER: u, DB_PASSWORD: GMCANARY1, DB_NAME: app",
         "",
-        "in which variable its port would go",
+        "no environment variable is known for the port",
     ),
     ("URL: 'postgres://u:GMCANARY1@db:5432/other'", "", "`URL` uses another database of it"),
-    ("URL: 'postgres://u:GMCANARY1@db:5432/app'", SCRIPT, "it begins with data or scripts of its own"),
-    ("A: b", "", "no variable of another service names it"),
+    ("URL: 'postgres://u:GMCANARY1@db:5432/app'", SCRIPT, "custom data or scripts"),
+    ("A: b", "", "no other service names this server"),
 ]
 
 
@@ -276,7 +278,7 @@ services:
         "--grant access:docker-sock",
     ]
     assert [each.message.split("/")[-1] for each in done.account.of(Disposition.LEFT)] == [
-        "gone.conf is not there: put the file or folder there, and import again"
+        "gone.conf does not exist; create the file or directory and import again"
     ]
 
 
@@ -306,10 +308,10 @@ services:
     assert web["limits"] == {"memory": "1g", "cpus": "0.5"}
     assert web["stop"] == {"within": "90s"}
     assert said(done, Disposition.LEFT) == {
-        "web.dns": "a container asks the node's DNS",
-        "other": "it is built: push the image to a registry, and say `image`",
+        "web.dns": "containers use the node's DNS settings",
+        "other": "gitmesh does not build images; push the image to a registry and set `image`",
     }
-    assert said(done, Disposition.ASKS)["web.privileged"].startswith("reaches beyond the container")
+    assert said(done, Disposition.ASKS)["web.privileged"].endswith("needs an explicit grant")
 
 
 def test_what_nobody_gave_a_value_is_asked_and_never_empty(folder: Path) -> None:
@@ -329,7 +331,7 @@ volumes: {nas: {driver_opts: {type: nfs, device: ":/x"}}}
     assert web["image"] == f"docker.io/a/b:latest@{DIGEST}"
     assert web["env"] == {"TITLE": "The ${name:value}", "SITE_URL": "${web:url}/x"}
     asked = said(done, Disposition.ASKS)
-    assert asked["web.image"] == "nothing gives `TAG` a value, so that this is docker.io/a/b:latest now"
+    assert asked["web.image"] == "`TAG` is not set, so the image is docker.io/a/b:latest"
     assert {"NAME", "web.volumes"} < set(asked)
     assert list(said(done, Disposition.LEFT)) == ["volumes.nas"]
 
@@ -402,5 +404,5 @@ def test_the_rest_of_an_images_volume_around_a_mount_is_asked_about(folder, moun
     images = {"docker.io/example/logs:1": RemoteImage(DIGEST, config={"Volumes": {"/srv": {}, "/cache": {}}})}
     done = draft(load([folder / "compose.yaml"], ()), "logs", template().mesh, images)
     asked = " ".join(said(done, Disposition.ASKS).values())
-    assert ("compose kept all of /srv," in asked) is is_asked
-    assert "compose kept all of /cache" not in asked
+    assert ("Compose kept all of /srv," in asked) is is_asked
+    assert "Compose kept all of /cache" not in asked

@@ -50,7 +50,7 @@ def test_jobs_that_wait_for_each_other_are_in_the_order_in_which_a_node_runs_the
     order = sorted(jobs, key=lambda name: ("after" in jobs[name], name))
     assert [jobs[name]["command"] for name in order] == [["make"], ["alter"], ["fill"]]
     assert not said(done, Disposition.LEFT) and not refused(done, values=NAMED)
-    assert "a node runs" in said(done, Disposition.TAKEN)["fill.depends_on"]
+    assert "jobs run in name order" in said(done, Disposition.TAKEN)["fill.depends_on"]
 
 
 def test_jobs_in_a_circle_and_a_container_between_two_are_left_out(app):
@@ -172,13 +172,13 @@ def test_no_route_leads_to_what_answers_nobody(folder, text, routed):
 
 
 def test_what_is_only_started_again_after_a_failure_is_asked_about(app):
-    assert "whenever it ends" in said(app(load="restart: on-failure"), Disposition.ASKS)["load"]
+    assert "whenever it exits" in said(app(load="restart: on-failure"), Disposition.ASKS)["load"]
 
 
 def test_what_changes_for_a_network_is_said(app):
     done = app("network_mode: 'service:vpn'", vpn="ports: ['${SMTP}:25']")
     assert "VPN" in said(done, Disposition.LEFT)["web.network_mode"]
-    assert "a number of its own" in said(done, Disposition.ASKS)["vpn.ports"]
+    assert "an allocated port number" in said(done, Disposition.ASKS)["vpn.ports"]
 
 
 def test_capabilities_are_one_question(app):

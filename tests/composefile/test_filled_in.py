@@ -75,7 +75,7 @@ def test_one_file_of_variables_for_all_does_not_make_a_secret_their_own(folder):
     both = project("env_file: .env", other="image: c/d:1, env_file: .env")
     env = "SCRAPER_PASSWORD=GMCANARY1\nCAMERA=rtsp://a:GMCANARY2@192.0.2.1/\nOTP_SECRET=GMCANARY3\n"
     done = drafted(folder, both, __env=env)
-    assert "knows the old one" in said(done, Disposition.ASKS)["SCRAPER_PASSWORD"]
+    assert "uses the old value" in said(done, Disposition.ASKS)["SCRAPER_PASSWORD"]
     assert done.module["requires"]["camera"]["source"] == "operator"
     assert done.module["requires"]["otp-secret"]["takes"] == "never"
 

@@ -143,7 +143,7 @@ def test_a_name_that_stays_in_a_variable_of_unknown_kind_is_asked_about(app):
 def test_an_address_without_a_value_is_the_routes_and_is_asked_about(app, given, expected):
     done = app(given)
     assert env(done) == expected
-    assert "no file gives" in said(done, Disposition.ASKS)[f"app.environment.{next(iter(expected))}"]
+    assert "uses an unset variable" in said(done, Disposition.ASKS)[f"app.environment.{next(iter(expected))}"]
 
 
 @pytest.mark.parametrize(

@@ -51,7 +51,7 @@ def test_what_data_depends_on_is_not_rotated_and_is_asked_where_the_data_is_ther
     done = drafted(folder, project(web, db=db), __env="TOKEN=GMCANARY1")
     takes = {name: each["takes"] for name, each in done.module["requires"].items() if "takes" in each}
     assert takes == {"app-key": "never", "restic-password": "never", "db-pass": "first-start"}
-    assert sum("data that you have" in each for each in said(done, Disposition.ASKS).values()) == 3
+    assert sum("keep existing data" in each for each in said(done, Disposition.ASKS).values()) == 3
 
 
 @pytest.mark.parametrize("first", ["start ", ""])
@@ -137,4 +137,4 @@ def test_a_folder_of_settings_that_the_image_keeps_its_state_in_is_a_directory(f
 def test_a_name_server_keeps_its_port_and_leaves_podmans_addresses_alone(folder, address):
     done = drafted(folder, f"services: {{dns: {{image: a/b:1, ports: ['{address}53:53/udp']}}}}")
     assert done.module["requires"]["dns"] == {"host": "port", "listens": 53, "protocol": "udp", "number": 53}
-    assert "podman" in said(done, Disposition.ASKS)["dns.ports"] and not refused(done)
+    assert "Podman" in said(done, Disposition.ASKS)["dns.ports"] and not refused(done)

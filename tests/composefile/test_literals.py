@@ -21,7 +21,11 @@ def mounted(folder, name, text):
     done = drafted(folder, project(web), **{name: text})
     file = done.module["containers"]["web"]["files"][f"/{name}"]
     written = file["text"].replace("$${", "${") if "text" in file else done.files[file["from"]].decode()
-    return written, [each for each in done.account.of(Disposition.ASKS) if "in clear" in each.message], done
+    return (
+        written,
+        [each for each in done.account.of(Disposition.ASKS) if "in plain text" in each.message],
+        done,
+    )
 
 
 @pytest.mark.parametrize(

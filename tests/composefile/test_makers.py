@@ -66,7 +66,7 @@ def test_ports_that_fewer_reach_than_before_are_asked_about(folder):
     text = "services:\n  web: {image: a/b, ports: ['21115:21115', '21118:21118', '3479:3478/udp']}\n"
     done = drafted(folder, text + "  db: {image: mongo, ports: ['27017:27017']}\n")
     asked = "\n".join(each.message for each in done.account.of(Disposition.ASKS))
-    assert "`reach: public, number: 3479`" in asked and "speaks HTTP at 21115" in asked
+    assert "`reach: public, number: 3479`" in asked and "port 21115 serves HTTP" in asked
     assert "`mongo`" in asked and "reach" not in done.module["requires"]["mongo"]
 
 
@@ -113,7 +113,7 @@ def test_of_a_key_that_stands_twice_the_first_is_taken(folder):
 def test_a_service_that_nothing_keeps_running_and_nobody_uses_may_end(folder, base, web, is_asked):
     services = f"base: {{image: 'a/b:1'{base}}}, web: {{image: 'a/b:1', ports: ['80:80']{web}}}"
     done = drafted(folder, f"services: {{{services}}}")
-    assert ("whenever it ends" in said(done, Disposition.ASKS).get("base", "")) is is_asked
+    assert ("whenever it exits" in said(done, Disposition.ASKS).get("base", "")) is is_asked
     assert "base" in done.module["containers"]
 
 
@@ -156,4 +156,6 @@ def test_a_secret_that_is_read_from_a_variable_is_the_same_wherever_that_stands(
     done = drafted(folder, text, __env="DB_PASSWORD=GMCANARY1\n")
     (name,) = (name for name, each in done.module["requires"].items() if each.get("module") == "secret")
     assert all(f"${{{name}:value}}" in str(each) for each in done.module["containers"].values())
-    assert "GMCANARY" not in str(done.module) and "nobody gave" not in str(said(done, Disposition.ASKS))
+    assert "GMCANARY" not in str(done.module) and "secret has no value" not in str(
+        said(done, Disposition.ASKS)
+    )

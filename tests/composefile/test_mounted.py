@@ -128,7 +128,7 @@ def test_a_key_that_two_services_mount_is_handed_over_once(tmp_path):
 def test_a_reversed_mount_is_left_out(tmp_path, mount):
     done = drafted(tmp_path, f"services: {{a: {{image: a/b:1, volumes: ['{mount}']}}}}")
     assert "mounts" not in done.module["containers"]["a"]
-    assert any("comes second" in each.message for each in done.account.of(Disposition.LEFT))
+    assert any("must come second" in each.message for each in done.account.of(Disposition.LEFT))
 
 
 @pytest.mark.parametrize("rest", ["\texit;\n", "a = 1 \n  \nb = 2\n", "\t\n", "b\n  "])
@@ -141,4 +141,4 @@ def test_a_file_with_tabs_or_blanks_keeps_its_lines_in_a_module_that_can_be_edit
 
 def test_the_name_of_a_variable_of_php_is_not_taken_for_a_secret(folder):
     done = drafted(folder, project(MOUNT), a__conf="<?php\n$wgEnotifUserTalk = false;\n$wgDBssl = false;\n")
-    assert not any("may have a secret" in each.message for each in done.account.of(Disposition.ASKS))
+    assert not any("may contain a secret" in each.message for each in done.account.of(Disposition.ASKS))

@@ -64,7 +64,10 @@ def test_the_vault_makes_a_login_only_if_its_server_is_told_it(tmp_path, login, 
 """,
     )
     assert [name[:4] for name in handed(done)] == ([] if is_told else ["amqp"])
-    assert any("`queue` is not told" in each for each in said(done, Disposition.ASKS).values()) is not is_told
+    assert (
+        any("`queue` does not receive" in each for each in said(done, Disposition.ASKS).values())
+        is not is_told
+    )
 
 
 def handed(done):
@@ -110,7 +113,7 @@ def test_a_login_that_the_vault_has_made_since_the_last_import_stays_and_is_aske
     before["requires"]["amqp-password"] = {"module": "secret"}
     done = draft(load([tmp_path / "compose.yaml"]), "app", template().mesh, Everything(), before=before)
     assert not handed(done)
-    assert "`queue` is not told" in said(done, Disposition.ASKS)["AMQP_PASSWORD"]
+    assert "`queue` does not receive" in said(done, Disposition.ASKS)["AMQP_PASSWORD"]
 
 
 def test_a_volume_that_nothing_calls_a_cache_is_asked_about(tmp_path):
@@ -189,7 +192,7 @@ def test_a_password_is_not_drawn_anew_while_an_address_has_it_encoded(tmp_path):
     requires, asked = done.module["requires"], said(done, Disposition.ASKS)
     assert requires["postgres-password"]["source"] == requires["store"]["source"] == "operator"
     assert "percent-encoded" in asked["STORE"] and "percent-encoded" in asked["POSTGRES_PASSWORD"]
-    assert "not told" not in asked["STORE"]
+    assert "does not receive" not in asked["STORE"]
 
 
 def test_a_keys_fingerprint_is_not_drawn(tmp_path):

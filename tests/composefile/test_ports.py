@@ -45,9 +45,7 @@ def test_the_route_is_chosen_by_what_the_file_says_too(tmp_path, ports, fetched,
     health = f", healthcheck: {{test: 'wget http://localhost:{fetched}/'}}" if fetched else ""
     done = drafted(tmp_path, f"services: {{app: {{image: a/b:1, ports: [{ports}]{health}}}}}")
     assert done.module["requires"]["http"]["listens"] == routed
-    assert (
-        any("unless it speaks HTTP" in each.message for each in done.account.of(Disposition.ASKS)) is is_asked
-    )
+    assert any("serves HTTP" in each.message for each in done.account.of(Disposition.ASKS)) is is_asked
 
 
 @pytest.mark.parametrize(
@@ -64,7 +62,7 @@ def test_the_route_is_chosen_by_what_the_file_says_too(tmp_path, ports, fetched,
 def test_a_label_or_a_known_image_settles_only_the_port_that_it_tells(tmp_path, service, routed, is_asked):
     done = drafted(tmp_path, f"services: {{app: {{{service}}}}}")
     assert done.module["requires"]["http"]["listens"] == routed
-    assert ("unless it speaks HTTP" in said(done, Disposition.ASKS).get("app.ports", "")) is is_asked
+    assert ("serves HTTP" in said(done, Disposition.ASKS).get("app.ports", "")) is is_asked
 
 
 def test_a_long_range_is_left_out_alone(tmp_path):

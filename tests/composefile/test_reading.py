@@ -44,9 +44,12 @@ MANY = "a: &a [x, x]\n" + "".join(
 
 BROKEN = [
     ("", "compose.yaml:1: this file is empty"),
-    ("- a\n", "compose.yaml:1: this is no compose file; one begins with a map, such as `services:`"),
-    ("a: 1\nb: c: d\n", "compose.yaml:2: a `: ` where no key can stand: quote the text that holds it"),
-    ("services:\n  a: *b\n", "compose.yaml:2: an alias (`*`) of what no anchor (`&`) names before it"),
+    (
+        "- a\n",
+        "compose.yaml:1: this is not a Compose file; start the file with a mapping, such as `services:`",
+    ),
+    ("a: 1\nb: c: d\n", "compose.yaml:2: unexpected `: `; quote the text that contains it"),
+    ("services:\n  a: *b\n", "compose.yaml:2: an alias (`*`) has no earlier anchor (`&`)"),
     (MANY, "100,000"),
 ]
 
@@ -81,15 +84,15 @@ include: [https://example.org/compose.yaml]
 """)
     project = load([Path("compose.yaml")])
     assert [f"{each.at}: {each.message}" for each in project.problems] == [
-        "compose.yaml:7: a `${` that compose can't read",
-        "compose.yaml:5: `services.a.ports`: not of the form that compose takes here",
-        "compose.yaml:4: `services.a.comand`: compose knows no such key",
-        "compose.yaml:10: a quote in this command that is never closed",
-        "compose.yaml:12: two ranges of ports that are not equally long",
-        "compose.yaml:12: no port",
-        "compose.yaml:13: `include`: https is not fetched; download it, and name the file",
-        "compose.yaml:11: `extends`: the service `nobody` is not there",
-        "compose.yaml:6: `env_file`: gone.env is not there",
+        "compose.yaml:7: invalid `${` interpolation",
+        "compose.yaml:5: `services.a.ports`: the value does not match the Compose specification",
+        "compose.yaml:4: `services.a.comand`: unknown Compose key",
+        "compose.yaml:10: a quote in this command is never closed",
+        "compose.yaml:12: the host and container port ranges differ in length",
+        "compose.yaml:12: invalid port",
+        "compose.yaml:13: `include`: https sources are not fetched; download the file and use its local path",
+        "compose.yaml:11: `extends`: the service `nobody` does not exist",
+        "compose.yaml:6: `env_file`: gone.env does not exist",
     ]
     assert project.problems[2].answer == "did you mean `command`?"
     assert sorted(project.parts) == ["a", "b"]

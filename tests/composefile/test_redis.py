@@ -38,7 +38,7 @@ def test_an_address_and_a_prefix_are_enough(folder):
     assert done.module["requires"]["redis"] == {"module": "redis"}
     expected = {"REDIS_URL": WHOLE, "REDIS_KEY_PREFIX": "${redis:prefix}shop", "CACHE_DRIVER": "redis"}
     assert variables(done) == expected
-    assert "begins empty" in said(done, Disposition.ASKS)["redis"]
+    assert "starts empty" in said(done, Disposition.ASKS)["redis"]
     assert not done.tells_secret and not refused(done, values={"web.name": "a.example.net"})
 
 
@@ -90,16 +90,16 @@ def test_it_takes_no_name_that_a_secret_has(folder):
     [
         (project(URL), "key prefix"),
         (project(f"{URL}, CACHE_PREFIX: a, TABLE_PREFIX: b"), "key prefix"),
-        (project("REDIS_HOST: redis, REDIS_PORT: 6379, REDIS_PREFIX: a"), "nothing says in which variable"),
-        (project(f"{PREFIXED}, QUEUE: 'redis://redis/3'"), "several of its databases"),
-        (project(f"{PREFIXED}, QUEUE: 'redis://redis'"), "several of its databases"),
+        (project("REDIS_HOST: redis, REDIS_PORT: 6379, REDIS_PREFIX: a"), "no environment variable is known"),
+        (project(f"{PREFIXED}, QUEUE: 'redis://redis/3'"), "several Redis databases"),
+        (project(f"{PREFIXED}, QUEUE: 'redis://redis'"), "several Redis databases"),
         (project(f"{PREFIXED}, QUEUE: 'rediss://redis/2'"), "would not reach"),
         (project(f"{PREFIXED}, RATE_LIMITER: redis"), "`RATE_LIMITER`"),
         (project(PREFIXED, other="job: {image: a/b:1, depends_on: [redis]}"), "`job` waits for it"),
         (project(PREFIXED, other=f"job: {{image: a/b:1, environment: {{{URL}}}}}"), "`job`"),
         (project(PREFIXED, server="command: [--maxmemory-policy, allkeys-lru]"), "--maxmemory-policy"),
-        (project(PREFIXED, server="command: redis-server /etc/redis.conf"), "settings of its own"),
-        (project(PREFIXED, server="volumes: ['./a:/etc/redis']"), "settings of its own"),
+        (project(PREFIXED, server="command: redis-server /etc/redis.conf"), "custom settings"),
+        (project(PREFIXED, server="volumes: ['./a:/etc/redis']"), "custom settings"),
         (project(f"{PREFIXED}, CELERY_BROKER_URL: 'redis://redis/2'"), "Celery"),
         (project(PREFIXED, "ghcr.io/paperless-ngx/paperless-ngx"), "Celery"),
         (project("QUEUE_BULL_REDIS_HOST: redis", "n8nio/n8n:1.50.0"), "N8N_REDIS_KEY_PREFIX"),

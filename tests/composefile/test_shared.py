@@ -54,7 +54,7 @@ def test_who_reads_what_another_writes_has_the_same_directory(folder, writer, re
 def test_one_inside_the_other_is_not_frozen_and_is_asked(folder, writer, reader):
     done = two(folder, writer, reader)
     assert not done.files
-    assert any("lies inside" in each.message for each in done.account.of(Disposition.ASKS))
+    assert any("is inside" in each.message for each in done.account.of(Disposition.ASKS))
 
 
 def test_a_config_that_lies_in_a_written_folder_is_asked(folder):
@@ -95,7 +95,7 @@ def test_a_folder_that_the_project_does_not_fill_is_not_the_modules_own(folder, 
 
 def test_who_is_to_place_a_directory_is_told_what_the_node_changes_there(folder):
     done = drafted(folder, "services: {web: {image: a/b:1, environment: [PUID=7], volumes: ['/srv/a:/a']}}")
-    assert "owner 7:7 and the mode 0750" in said(done, Disposition.ASKS)["web.volumes"]
+    assert "owner 7:7 and mode 0750" in said(done, Disposition.ASKS)["web.volumes"]
 
 
 def test_a_directory_stays_one_when_a_persons_folder_inside_it_is_mounted_later(folder):

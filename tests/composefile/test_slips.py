@@ -12,8 +12,8 @@ from tests.composefile.drafts import drafted
 @pytest.mark.parametrize(
     ("lines", "told"),
     [
-        ("volumes: ['C:\\Users\\me\\data:/data']", "a path of Windows"),
-        ("volumes: ['C:/Users/me/data:/data:ro']", "a path of Windows"),
+        ("volumes: ['C:\\Users\\me\\data:/data']", "Windows paths"),
+        ("volumes: ['C:/Users/me/data:/data:ro']", "Windows paths"),
         ("ports: [“80:80”]", "curly quotes"),
     ],
 )
@@ -45,8 +45,8 @@ def test_a_secret_that_would_be_written_is_told_by_its_line(tmp_path):
 @pytest.mark.parametrize(
     ("keys", "answer"),
     [
-        ("environment: [A=1, B: 2]", "write `NAME=value`"),
-        ("environment: [A=1], volumes: [./data: /data]", "no blank after `:`"),
+        ("environment: [A=1, B: 2]", "list items as `NAME=value`"),
+        ("environment: [A=1], volumes: [./data: /data]", "remove the space after `:`"),
         ("environment: [A=1], volumes: [./data/data]", "`./folder:/path`"),
     ],
 )
@@ -70,7 +70,7 @@ def test_an_item_that_is_indented_too_far_is_no_part_of_the_one_above(tmp_path, 
 def test_a_mount_whose_path_runs_on_is_left_out(tmp_path, end):
     done = drafted(tmp_path, f"services: {{a: {{image: a/b:1, volumes: ['./a:/a{end}', './c:/c - d e:z']}}}}")
     (left,) = done.account.of(Disposition.LEFT)
-    assert "more than a path" in left.message
+    assert "extra text follows" in left.message
     assert list(done.module["containers"]["a"]["mounts"]) == ["/c - d e"]
 
 
@@ -78,10 +78,10 @@ def test_a_mount_whose_path_runs_on_is_left_out(tmp_path, end):
 def test_a_variable_without_its_dash_is_asked_about(tmp_path, name):
     lines = f"    environment:\n      - {name}=UTC\n        DEBUG=1\n"
     done = drafted(tmp_path, f"services:\n  a:\n    image: a/b:1\n{lines}")
-    assert any("is a `-` missing" in each.message for each in done.account.of(Disposition.ASKS))
+    assert any("a missing `-`" in each.message for each in done.account.of(Disposition.ASKS))
 
 
 def test_a_long_dash_before_an_item_is_called_so(tmp_path):
     lines = "    volumes:\n      - ./a:/a\n      \u2013 ./b:/b\n"
     (left,) = drafted(tmp_path, f"services:\n  a:\n    image: a/b:1\n{lines}").account.of(Disposition.LEFT)
-    assert left.at.line == 6 and "write `-`" in left.message
+    assert left.at.line == 6 and "must start with `-`" in left.message

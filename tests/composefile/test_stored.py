@@ -60,7 +60,7 @@ def test_a_container_still_answers_to_the_name_that_others_knew(tmp_path, text):
     done = drafted(tmp_path, text)
     assert done.module["containers"]["db"]["hostname"] == "shop-sql"
     assert not refused(done, values={"web.name": "a.example.org"})
-    assert "shop-sql" not in said(done, Disposition.ASKS).get("db", "").partition("still say")[2]
+    assert "shop-sql" not in said(done, Disposition.ASKS).get("db", "").partition("still use")[2]
 
 
 def test_a_later_import_gives_no_new_host_name_since_data_may_lie_under_the_old(tmp_path):
@@ -94,7 +94,7 @@ def test_a_name_with_an_underscore_is_kept(tmp_path):
 
 def test_a_name_that_is_lost_is_asked_about_with_the_one_to_store(tmp_path):
     done = drafted(tmp_path, shop().replace("shop-sql", "ShopSql"))
-    assert "`ShopSql`: change it there to `db`" in said(done, Disposition.ASKS)["db"]
+    assert "`ShopSql`; change such references to `db`" in said(done, Disposition.ASKS)["db"]
 
 
 @pytest.mark.parametrize("authority", [False, True])
@@ -105,4 +105,4 @@ def test_the_copy_of_a_certificate_is_asked_about_since_nothing_renews_it(tmp_pa
     subprocess.run([*make.split(), usage, "-config", "/dev/null"], cwd=tmp_path, check=True)
     sections = "secrets: {a: {file: a.pem}}\nconfigs: {a: {file: a.pem}}"
     done = drafted(tmp_path, f"services: {{app: {{image: a/b:1, restart: always, {mount}}}}}\n{sections}")
-    assert any("renews" in each.message for each in done.account.of(Disposition.ASKS)) != authority
+    assert any("never renewed" in each.message for each in done.account.of(Disposition.ASKS)) != authority

@@ -34,7 +34,7 @@ def test_a_secret_without_a_value_is_optional(folder, variable):
 def test_one_that_can_not_stay_away_is_drawn_and_said_to_be_new(folder, more):
     done = drafted(folder, APP % more)
     assert "optional" not in done.module["requires"]["encryption-key"]
-    assert any(each.startswith("nobody gave it a value") for each in said(done, Disposition.ASKS).values())
+    assert any("secret has no value" in each for each in said(done, Disposition.ASKS).values())
     assert refused(done, values=NAME) == []
 
 
@@ -66,7 +66,7 @@ def test_a_secret_that_was_in_use_stays_when_its_value_leaves_the_files(folder):
 def test_one_that_compose_insists_on_is_required_though_it_is_handed_over(folder, name):
     done = drafted(folder, APP % f"environment: ['{name}=${{GIVEN:?}}']")
     assert done.module["requires"]["given"] == {"module": "secret", "source": "operator"}
-    assert any(each.startswith("nobody gave it a value") for each in said(done, Disposition.ASKS).values())
+    assert any("secret has no value" in each for each in said(done, Disposition.ASKS).values())
 
 
 @pytest.mark.parametrize(
@@ -113,7 +113,7 @@ def test_what_follows_a_dollar_in_a_password_is_no_name(folder, keys, env, line,
     done = drafted(folder, (APP % keys).replace("%s", password), __env=env.replace("%s", password))
     assert "nflower" not in repr(done)
     (left,) = done.account.of(Disposition.LEFT)
-    assert str(left.at).endswith(line) and "if it is meant as a dollar" in left.message
+    assert str(left.at).endswith(line) and "for a literal dollar sign" in left.message
     # As under compose, what stands around the dollar is the password.
     required = [each for each in done.module["requires"].values() if each.get("module") == "secret"]
     assert required == ([] if password.startswith("$") else [{"module": "secret", "source": "operator"}])
@@ -123,7 +123,7 @@ def test_what_follows_a_dollar_in_a_password_is_no_name(folder, keys, env, line,
 def test_a_variable_in_a_password_is_one_still(folder, value):
     done = drafted(folder, APP % f"environment: {{SMTP_PASSWORD: '{value}'}}")
     assert not done.account.of(Disposition.LEFT)
-    assert said(done, Disposition.ASKS)["SMTP_PASSWORD"].startswith("nobody gave it a value")
+    assert "secret has no value" in said(done, Disposition.ASKS)["SMTP_PASSWORD"]
 
 
 @pytest.mark.parametrize("dollar", ["$$", "$"], ids=["escaped", "dropped by compose"])

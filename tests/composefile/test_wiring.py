@@ -85,7 +85,7 @@ def test_a_shell_reaches_a_container_by_its_new_name(folder):
 
 def test_who_came_by_its_published_port_is_asked_for(folder):
     done = drafted(folder, project().replace("container_name: shop_pg", "ports: ['5432:5432']"))
-    assert "outside" in said(done, Disposition.ASKS)["db.ports"]
+    assert "external clients" in said(done, Disposition.ASKS)["db.ports"]
 
 
 def test_a_server_under_another_name_says_why_it_stays(folder):
@@ -115,11 +115,11 @@ def test_a_server_with_other_extensions_says_that_it_stays(folder, image):
 @pytest.mark.parametrize(
     ("variables", "why"),
     [
-        ("APP_DATABASE_USER: app", "`APP_DATABASE_USER` uses another login of it"),
-        ("DATABASE_APP_PASSWORD: GMCANARY2", "`DATABASE_APP_PASSWORD` uses another login of it"),
-        ("READER: 'postgres://app:GMCANARY2@db/shop'", "`READER` uses another login of it"),
-        ("READER: 'host=db user=app dbname=shop'", "`READER` uses another login of it"),
-        ("PGUSER: app", "`PGUSER` uses another login of it"),
+        ("APP_DATABASE_USER: app", "`APP_DATABASE_USER` uses another login"),
+        ("DATABASE_APP_PASSWORD: GMCANARY2", "`DATABASE_APP_PASSWORD` uses another login"),
+        ("READER: 'postgres://app:GMCANARY2@db/shop'", "`READER` uses another login"),
+        ("READER: 'host=db user=app dbname=shop'", "`READER` uses another login"),
+        ("PGUSER: app", "`PGUSER` uses another login"),
         ("QUEUE_DATABASE_NAME: jobs", "`QUEUE_DATABASE_NAME` uses another database of it"),
     ],
 )
@@ -145,7 +145,7 @@ def test_one_question_names_what_the_server_was_told_and_what_its_users_still_sa
     text = project(variables="PGSSLMODE: disable, DB_TYPE: postgres, OWNER: ann")
     done = drafted(folder, text.replace("{POSTGRES_USER", "{LC_COLLATE: C, POSTGRES_USER"))
     question = said(done, Disposition.ASKS)["db"]
-    assert "without `LC_COLLATE`; look at what stays as it was: `PGSSLMODE`, `OWNER`." in question
+    assert "without `LC_COLLATE`; review these unchanged settings: `PGSSLMODE`, `OWNER`." in question
     assert "its own version" not in said(drafted(folder, project()), Disposition.ASKS)["db"]
 
 

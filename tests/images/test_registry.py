@@ -19,14 +19,14 @@ def test_it_tells_the_digest_and_what_the_image_says_whichever_machine_asks(tmp_
             registry.push("a/b:1", built, User="1000", ExposedPorts=ports), "1000", (80, 3000), built
         )
         names = [f"{registry.address}/a/b:1", f"{registry.address}/a/gone:1"]
-        assert inspect_images(names, {}) == ({names[0]: known}, {names[1]: f"{names[1]} is not there"})
+        assert inspect_images(names, {}) == ({names[0]: known}, {names[1]: f"{names[1]} does not exist"})
         assert inspect_images(["docker.io/a/b:1"], {"docker.io": Registry(registry.address)}) == (
             {"docker.io/a/b:1": known},
             {},
         )
-        with pytest.raises(RegistryError, match="a/gone:1 is not there"):
+        with pytest.raises(RegistryError, match="a/gone:1 does not exist"):
             inspect(names[1], {})
-        with pytest.raises(RegistryError, match="is no name of an image"):
+        with pytest.raises(RegistryError, match="is not a valid image name"):
             inspect(f"{registry.address}/A/b:1", {})
 
 
@@ -35,7 +35,7 @@ def test_a_private_registry_is_told_from_one_that_is_down(tmp_path):
     with serving(tmp_path, private=True) as registry, pytest.raises(RegistryError) as denied:
         inspect(f"{registry.address}/a/b:1", {})
     assert denied.value.command == f"skopeo login {registry.address}"
-    with pytest.raises(RegistryError, match=r"connection refused.*a network, or a mirror"):
+    with pytest.raises(RegistryError, match=r"connection refused.*network or set a mirror"):
         inspect(f"{registry.address}/a/b:1", {})
 
 
