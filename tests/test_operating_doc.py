@@ -131,12 +131,12 @@ def sort_otherwise(house: House) -> None:
     changed = "UPDATE pg_database SET datcollversion = 'older' WHERE datallowconn"
     house.run(f'# on sparta\nsudo podman exec -i hellas.postgres.postgres psql -U postgres -c "{changed}"\n')
     house.pull("sparta")
-    assert "from another base system" in house.status()
+    assert "sorts text differently" in house.status()
 
 
 def rebuilt(house: House) -> None:
     house.pull("sparta")
-    assert "from another base system" not in house.status()
+    assert "sorts text differently" not in house.status()
 
 
 def another_provider(house: House) -> None:
@@ -164,7 +164,7 @@ def older_password(house: House) -> None:
     changed = "ALTER USER postgres PASSWORD 'older'"
     house.run(f'# on sparta\nsudo podman exec -i hellas.postgres.postgres psql -U postgres -c "{changed}"\n')
     house.pull("sparta")
-    assert "refuses its administrator" in house.status()
+    assert "rejected the administrator login" in house.status()
 
 
 def restored(house: House) -> None:
@@ -243,7 +243,7 @@ def test_it_does_what_it_says(house: House, title: str) -> None:
         assert b"other.example.org" in house.world.deployed()["nodes/athens/declaration.json"]
     if title.startswith("Restore a directory"):
         lose_disk(house)
-    if title.startswith("Take"):
+    if title == "Remove a service":
         house.world.write("assignments/athens/redis.yaml", "")
         house.world.commit_push("athens keeps something")
         house.run(AS_THE_HOOK)
@@ -321,7 +321,7 @@ def served(house: House) -> Iterator[None]:
             with PostgresSession(address, port, "postgres", administrator, "postgres") as session:
                 session.run("DROP DATABASE gitea_athens WITH (FORCE)")
             house.pull("sparta", "athens")
-            gone = "postgres@sparta had the database gitea_athens for it, which is gone since"
+            gone = r"postgres@sparta has lost the database gitea_athens \(missing since"
             assert re.search(f"failed +gitea@athens .*{gone}", house.status())
             yield
 

@@ -121,7 +121,7 @@ def test_the_story_from_three_refusals_to_a_login_that_works(told: Told) -> None
     _three_refusals(told)
     _answered(told)
     story.deploy()
-    assert "deploy 1: for athens, delphi, sparta" in told.said()
+    assert "deploy 1: published for athens, delphi, sparta" in told.said()
     _pulled(told, port)
     story.show()
     assert re.search(r"as gitea_athens_a, acting as gitea_athens, in database gitea_athens\.", told.said())
@@ -189,12 +189,12 @@ def _pulled(told: Told, port: int) -> None:
     assert story._start_postgres()
     assert story._round()
     assert told.pulled["sparta"]["new"] == [
-        "postgres@sparta: made gitea_athens for gitea@athens.database",
+        "postgres@sparta: created gitea_athens for gitea@athens.database",
         "set the login of gitea@athens.database",
     ]
     assert told.waiting() == CADDY | {"gitea@athens": gitea}
     assert story._round()
-    assert "signed in with the login of gitea@athens.database" in told.pulled["athens"]["new"]
+    assert "authenticated with the login of gitea@athens.database" in told.pulled["athens"]["new"]
     assert told.waiting() == CADDY
     assert {each["state"] for id_, each in told.assignments().items() if id_ not in CADDY} == {"applied"}
     story._round()
@@ -229,7 +229,7 @@ def _nothing_new(told: Told) -> None:
     bare = told.story.folder / "origin.git"
     before = git(bare, "for-each-ref")
     told.story.repeat()
-    assert "deploy 1 stands; nothing is new" in told.said()
+    assert "deploy 1 is current; no changes" in told.said()
     assert {node: each["new"] for node, each in told.pulled.items()} == {node: [] for node in NODES}
     assert [each["assignment"] for node in NODES for each in told.pulled[node]["waiting"]] == list(CADDY)
     assert git(bare, "for-each-ref") == before

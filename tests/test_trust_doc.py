@@ -126,7 +126,9 @@ sudo gitmesh deploy
 """)
     assert b"other.example.org" in house.world.deployed()["nodes/athens/declaration.json"]
     house.run("# on your machine\ngitmesh audit\n")
-    assert re.search(r"^signed by SHA256:\S+ \(alice\), SHA256:\S+ \(bob\) \(root 2\)$", house.said, re.M)
+    assert re.search(
+        r"^signed by SHA256:\S+ \(alice\), SHA256:\S+ \(bob\) \(trust root 2\)$", house.said, re.M
+    )
 
 
 @pytest.mark.rule("G14")
@@ -226,7 +228,7 @@ def test_row_15_an_operator_leaves(team: House) -> None:
     change(team, "Remove an operator")
     roles = team.world.trusted_root().roles
     assert roles.approver == roles.root == of(team, "alice", "bob")
-    assert "one lost key, and no root can follow" in team.said
+    assert "if one key is lost, the trust root can never be updated" in team.said
 
 
 @pytest.mark.rule("S15")
@@ -334,7 +336,7 @@ def test_row_01_the_git_host_is_restored(team: House, copy: str) -> None:
     assert secrets(house) == had
     assert b"forge.example.org" in house.world.deployed()["nodes/athens/declaration.json"]
     house.run("# on your machine\ngit pull && gitmesh approve\n# on the controller\nsudo gitmesh deploy\n")
-    assert house.said.endswith("stands; nothing is new\n")
+    assert house.said.endswith("is current; no changes\n")
 
 
 @pytest.mark.rule("C9")
@@ -392,7 +394,7 @@ git clone -q "$ORIGIN" hellas && cd hellas && git rm -q 'trust/*.root.json' && {
 sudo gitmesh genesis 2>&1 || true
 test ! -e trust/1.root.json
 """)
-    assert f"{left} holds a key that root 2 took out" in team.said
+    assert f"{left} contains a key that trust root 2 removed" in team.said
     team.run(f"# on the vault's node\ncd hellas\n{team.said.rpartition('try: ')[2]}sudo gitmesh genesis\n")
     assert left.read_bytes() != (team.home("you") / "keys/root.key").read_bytes()
 
@@ -401,7 +403,7 @@ def test_a_node_that_is_told_the_wrong_root_says_so(house: House) -> None:
     house.pull("sparta")
     tells = SECTIONS["Reset with a working vault"][0].partition("# on each node\n")[2]
     house.run(f"# on sparta\nROOT={'a' * 64}\n{tells.rstrip()} 2>&1 || test $? = 75\n")
-    assert "is not the one whose sha256 this node was given" in house.said
+    assert "does not match the sha256 given to this node" in house.said
 
 
 def test_a_new_beginning_warns_where_the_store_is_not(house: House) -> None:
@@ -420,7 +422,7 @@ def test_a_node_that_is_left_out_of_a_new_beginning_says_so(house: House) -> Non
     (house.world.root("delphi") / ROOT_KEY).unlink(missing_ok=True)
     begins, _, tells = SECTIONS["Reset with a working vault"][0].partition("# on each node\n")
     house.run(begins)
-    other = "origin's root 1 is not the one that this node trusts"
+    other = "trust root 1 on origin is not the one that this node trusts"
     house.world.pull("sparta", int(time.time()))
     assert other in house.status()
     house.run(f"# on sparta\n{tells}")

@@ -74,7 +74,7 @@ gitmesh check
 # on the controller
 sudo gitmesh deploy
 """)
-    awaited = "the root that names the vault on athens waits to be signed"
+    awaited = "the trust root that moves the vault to athens is not signed yet"
     assert house.said.count(awaited) == 2 and house.said.count("gitmesh trust sign --key FILE") >= 2
     assert house.world.deployed()["approval.json"] == stood["approval.json"]
     house.run(bob + signed)
@@ -87,7 +87,10 @@ sudo gitmesh deploy
     for _ in range(3):
         told += "\n".join(says(house.world.pull(node, int(time.time()))) for node in there)
     assert "rsync" not in told + house.said + house.status(), "its store comes from the backup alone"
-    assert "move-data gitmesh-vault@athens.store (from its backup, gitmesh vault recover" in house.said
+    assert (
+        "move-data gitmesh-vault@athens.store (from its backup, restore it with gitmesh vault recover"
+        in house.said
+    )
     assert {path: each for path, each in had.items() if Path(path).exists()} == secrets(house)
     assert house.world.files("refs/gitmesh/sealed/sparta")
     assert not says(house.world.pull("athens", int(time.time())))
@@ -116,7 +119,7 @@ def test_who_wants_it_to_stay_is_told_a_command_that_leaves_it(tmp_path: Path) -
     assert gitmesh("check", "--repo", world.mesh).exit_code == 0
     gitmesh("assign", "--repo", world.mesh, "gitmesh-vault", "athens", "--hold", "mesh-vault")
     told = gitmesh("check", "--repo", world.mesh)
-    assert "take `mesh-vault` out of `holds` in assignments/athens/gitmesh-vault.yaml" in told.output
+    assert "remove `mesh-vault` from `holds` in assignments/athens/gitmesh-vault.yaml" in told.output
 
 
 def half_moved(house: House, more: str = "") -> None:

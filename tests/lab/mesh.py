@@ -133,7 +133,7 @@ class House:
         """Whether its pulls do, by what its journal said last of that."""
         asked = "journalctl --boot --quiet -t gitmesh -o cat -n 1 --grep='keeps running deploy'"
         said = self.lab[node].shell(asked, check=False)
-        return not said or said.startswith("over: ")
+        return not said or said.startswith("resolved: ")
 
     def doctor(self, node: str) -> dict[str, str]:
         """How `gitmesh doctor` finds things there, by what it looked at."""

@@ -142,7 +142,7 @@ def test_the_laptop_looks_at_it_and_restarts_it(booted: Lab) -> None:
 
     assert "Starting new Web server" in at_a_terminal(f"timeout --foreground 10 {logs}")
     shown, restarted, password, lost = map(at_a_terminal, others)
-    assert "GITEA__database__HOST" in shown and f"gitea@{SERVER} runs again" in restarted
+    assert "GITEA__database__HOST" in shown and f"restarted gitea@{SERVER}:" in restarted
     assert revealed(booted, SERVER) in password and "/var/lib/mesh/gitea/data" in lost
 
 
@@ -206,7 +206,9 @@ def pull_until_well(booted: Lab) -> None:
         time.sleep(4)  # systemd starts no unit more often
         for name in (SERVER, SECOND):
             booted[name].shell("systemctl start gitmesh.service", check=False)
-        if "all is well" in (said := typed(booted, "cd example && gitmesh status", check=False).said):
+        if "all services are healthy" in (
+            said := typed(booted, "cd example && gitmesh status", check=False).said
+        ):
             return
     pytest.fail(said)
 

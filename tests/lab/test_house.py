@@ -209,7 +209,7 @@ def test_a_directory_that_is_placed_elsewhere_waits_for_its_data(house: House, s
     house.deploy("a new disk")
     house.until("it says what to do", lambda: "mv -T" in house.why("postgres@sparta"))
     assert not house.runs("sparta", POSTGRES)
-    command = house.why("postgres@sparta").partition("then ")[2]
+    command = house.why("postgres@sparta").partition("then run: ")[2]
     sparta.shell(command)
     site.comes_back("on-a-new-disk")
     assert (sparta.files / "srv/postgres/pgdata/PG_VERSION").exists()

@@ -136,7 +136,7 @@ def test_doctor_has_the_command_that_opens_dockers_firewall(house: House) -> Non
 def test_radicale_and_webdis_go_on_with_their_folder_and_volume(house: House) -> None:
     said = house.sh(f"gitmesh import compose /srv/forge --node {FIRST}")
     said = house.sh(command("before you commit: (.*)", said))
-    assert "its image is" not in said and "sudo gitmesh doctor" in said
+    assert "the image changes from" not in said and "sudo gitmesh doctor" in said
     house.deploy("adopt them")
     house.sh(command("(gitmesh pull --take-over .*)", said), check=False)
     comes_up(house, "calendar", "ada/dates/1.ics", "SUMMARY:Dentist", *ADA)
@@ -146,11 +146,11 @@ def test_radicale_and_webdis_go_on_with_their_folder_and_volume(house: House) ->
 
 def test_gitea_starts_once_its_database_is_loaded(house: House) -> None:
     forge = f"forge@{FIRST}"
-    house.until("it waits for its database", lambda: "bring it over" in house.why(forge))
+    house.until("it waits for its database", lambda: "copy the data:" in house.why(forge))
     assert not house.runs(FIRST, "hellas.forge.server")
     house.lab[FIRST].run(*CURL, *ADA, "--json", '{"title": "meanwhile"}', f"http://127.0.0.1:3000/{ISSUES}")
     said = house.sh("gitmesh status", check=False)
-    house.sh(command(r"bring it over:\n +(.*)", said))
+    house.sh(command(r"copy the data:\n +(.*)", said))
     assert not in_docker(house)
     house.sh(command("(gitmesh assign forge .*--moved .*)", said))
     house.deploy("its database is there")

@@ -162,7 +162,7 @@ def test_a_firewall_is_loaded_anew_and_docker_moves_in(house: House, site: Site)
 def test_a_service_is_stopped_and_another_paused_by_hand(house: House, site: Site) -> None:
     house.lab["sparta"].shell(f"systemctl stop {POSTGRES}")
     said = blames(house, {"postgres@sparta": "assignment-paused"})["postgres@sparta"]
-    assert f"somebody has stopped {POSTGRES}.service" in said and house.stands("postgres@sparta") == "paused"
+    assert f"{POSTGRES}.service was stopped manually" in said and house.stands("postgres@sparta") == "paused"
     assert not house.runs("sparta", POSTGRES) and house.sh("gitmesh status > /dev/null; echo $?") == "0\n"
     house.sh("gitmesh node resume postgres@sparta")
     house.sh("gitmesh node pause gitea@delphi --reason 'looking into it' --until 2999-01-01")
@@ -202,7 +202,7 @@ def test_an_upgrade_of_debian_takes_its_python_and_brings_quadlet(house: House, 
     delphi.shell(f"rm /etc/fstab && umount {packages} && gitmesh enrol --timer")
     fragment = f"systemctl show --value -pFragmentPath {GITEA}"
     house.until("Quadlet makes it", lambda: delphi.shell(fragment).startswith("/run/systemd/generator/"))
-    assert house.sh("gitmesh restart gitea").endswith("gitea@delphi runs again: gitea\n")
+    assert house.sh("gitmesh restart gitea").endswith("restarted gitea@delphi: gitea\n")
     delphi.reboot()
     left_alone(house, site)
 
@@ -234,14 +234,14 @@ def test_a_machine_leaves_and_its_services_go_on_as_its_own(house: House, site: 
     house.until("it says how to leave", lambda: "sudo gitmesh leave" in sparta.shell(told))
 
     asked = sparta.run("gitmesh", "leave", "--keep-running", check=False)
-    assert asked.status == 2 and f"stays: {DATA}  (data of postgres@sparta)" in asked.said
+    assert asked.status == 2 and f"will keep: {DATA}  (data of postgres@sparta)" in asked.said
     sparta.shell("gitmesh leave --keep-running --yes")
     assert sparta.shell("ls -d /etc/gitmesh /var/lib/gitmesh /run/gitmesh 2> /dev/null; true") == ""
     site.comes_back("handed-over")
     sparta.reboot()
     site.comes_back("handed-over-and-booted")
     assert "gitmesh" not in sparta.shell("systemctl list-units --all; systemctl list-timers --all")
-    assert sparta.shell("gitmesh leave").startswith("gitmesh has nothing on this machine\n")
+    assert sparta.shell("gitmesh leave").startswith("gitmesh is not installed on this machine\n")
 
 
 @pytest.mark.rule("E5", "G12")
@@ -253,7 +253,7 @@ def test_a_machine_leaves_with_its_services_and_keeps_their_data(house: House, s
     listing = "find /var/lib/mesh /srv/git -maxdepth 3 ! -type s | grep -Ev '[.]git/(objects/|gc[.])'"
     data = set(delphi.shell(listing).splitlines())
     said = delphi.shell("gitmesh leave --yes")
-    assert "this machine held the vault" in said and "stays: /etc/gitmesh/recovery.age" in said
+    assert "this node managed the vault" in said and "will keep: /etc/gitmesh/recovery.age" in said
     assert (
         delphi.shell("podman ps --all --format={{.Names}}; podman network ls --quiet") == "theirs\npodman\n"
     )

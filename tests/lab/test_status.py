@@ -72,7 +72,7 @@ def test_a_certificate_that_does_not_come(house: House) -> None:
     house.edit("modules/caddy/module.yaml", NO_AUTHORITY, "local_certs")
     house.deploy("an authority of its own")
     blames(house, {})
-    assert house.sh("gitmesh status --watch").startswith("hellas: all is well\n")
+    assert house.sh("gitmesh status --watch").startswith("hellas: all services are healthy\n")
 
 
 def test_looking_and_doing_from_another_machine(house: House) -> None:
@@ -85,11 +85,11 @@ def test_looking_and_doing_from_another_machine(house: House) -> None:
     assert "postgres_password_file  <-  ********" in shown and "/var/lib/mesh/postgres/data" in shown
     assert password not in shown
     before = house.sh("gitmesh logs postgres --since 1h").count("ready to accept connections")
-    assert house.sh("gitmesh restart postgres").endswith("postgres@sparta runs again: postgres\n")
+    assert house.sh("gitmesh restart postgres").endswith("restarted postgres@sparta: postgres\n")
     here = house.lab["sparta"].run("gitmesh", "logs", "postgres", "--since", "1h").said
     assert here.count("ready to accept connections") == before + 1 > 1
     blames(house, {})
-    assert "drifted" not in house.sh("gitmesh status")
+    assert "drift" not in house.sh("gitmesh status")
 
 
 def test_a_wrong_word_a_missing_image_and_a_taken_port(house: House) -> None:
@@ -109,9 +109,9 @@ def test_a_wrong_word_a_missing_image_and_a_taken_port(house: House) -> None:
     house.deploy("three mistakes")
     wrong = {"hello@sparta": "container-ended", "absent@sparta": "image-unavailable"}
     said = blames(house, wrong | {"second@sparta": "port-taken"})
-    assert said["hello@sparta"] == "hello@sparta ended with status 127: respnd: applet not found"
+    assert said["hello@sparta"] == "hello@sparta exited with status 127: respnd: applet not found"
     assert "manifest unknown" in said["absent@sparta"] and ":8099" in said["second@sparta"]
-    assert "drifted" not in house.sh("gitmesh status", check=False), "it ends by itself"
+    assert "drift" not in house.sh("gitmesh status", check=False), "it ends by itself"
 
     house.lab["sparta"].run("systemctl", "stop", "first")
     blames(house, wrong)
@@ -147,7 +147,7 @@ def test_a_firewall_that_is_loaded_anew_and_one_that_drops(house: House) -> None
     assert "DNAT" in sparta.shell("iptables -t nat -S")
     sparta.shell("iptables -I FORWARD -i mesh -j DROP")
     said = blames(house, {"postgres@sparta": "port-unreachable"})["postgres@sparta"]
-    assert "from delphi: no answer at" in said and said.endswith(NO_DATABASE)
+    assert "from delphi: no response at" in said and said.endswith(NO_DATABASE)
     sparta.shell("iptables -D FORWARD -i mesh -j DROP")
     blames(house, {})
 
@@ -198,7 +198,7 @@ def test_a_machine_that_is_killed(house: House) -> None:
     house.lab["sparta"].cut_power()
     house.lab.network.cut("sparta")  # its namespace outlives it, and would go on answering
     said = blames(house, {"sparta": "node-silent"})
-    assert said["sparta"].endswith(f", and delphi can't reach it: {NO_DATABASE}")
+    assert said["sparta"].endswith(f", and delphi cannot reach it: {NO_DATABASE}")
     assert house.stands("postgres@sparta") == "stale"
     lost = json.loads(house.sh("gitmesh what-if sparta --format json"))
     assert [each["where"] for each in lost["only-there"]] == [

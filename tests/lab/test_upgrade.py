@@ -145,15 +145,15 @@ def is_as_before(house: House) -> bool:
 
 def test_what_can_be_known_is_refused_while_the_old_server_runs(house: House) -> None:
     running = house.sh("podman ps --quiet")
-    assert "waits for no upgrade" in refused(house)
+    assert "no upgrade is pending" in refused(house)
     house.sh("gitmesh node pause --reason upgrade --until 2099-01-01")
     assert refused(house).endswith("gitmesh node resume\n")
     house.sh("gitmesh node resume")
     house.sh(f"{BEGIN}gitmesh deploy\nmkdir {NEW} && mount -t tmpfs -o size=4m tmpfs {NEW}")
-    assert "has room for 4 MiB" in refused(house)
+    assert "has 4 MiB free" in refused(house)
     house.sh(f"umount {NEW}")
     asked(house, "CREATE EXTENSION citext; ALTER DATABASE first ALLOW_CONNECTIONS false")
-    assert "would leave out first" in refused(house)
+    assert "would omit first" in refused(house)
     asked(house, "ALTER DATABASE first ALLOW_CONNECTIONS true")
     assert "the extension citext" in refused(house)
     asked(house, "DROP EXTENSION citext; SET password_encryption = md5; CREATE USER aged PASSWORD 'b'")
@@ -205,8 +205,8 @@ def test_the_old_server_starts_until_its_data_is_brought_over_and_after_a_revert
     asked(house, "DROP TABLE odd")
     said = house.sh(UPGRADE)
     assert said.splitlines()[-1].strip() == FINISH.splitlines()[0]
-    assert re.findall("does not come along: .*/(.*)", said) == ["postgresql.auto.conf"]
-    assert "does not come along: ALTER ROLE ALL SET DateStyle" in said
+    assert re.findall("not migrated: .*/(.*)", said) == ["postgresql.auto.conf"]
+    assert "not migrated: ALTER ROLE ALL SET DateStyle" in said
     assert house.sh(UPGRADE).splitlines() == said.splitlines()[-2:], "once more, it says what comes next"
     assert house.lab[FIRST].run("systemctl", "start", SERVER, check=False).status
     house.sh(f"systemctl stop {SERVER}\ngit revert --no-edit HEAD && git push -q && gitmesh deploy")
@@ -220,7 +220,7 @@ def test_roles_passwords_and_rows_come_along_also_where_moved_was_said_too_early
     house.sh("git revert --no-edit HEAD && git push -q && gitmesh deploy")
     assert "older copy" in refused(house)
     house.sh(f"rm -r {NEW}\ngit fetch -q\n{FINISH}gitmesh deploy")
-    assert "one of the next pulls starts it" in house.sh(UPGRADE)
+    assert "starts within the next few pulls" in house.sh(UPGRADE)
     house.until("it works", lambda: works(house), within=120)
     assert asked(house, "SELECT text, version() ~ 'SQL 18' FROM since") == "the revert|t\n"
     assert asked(house, "SHOW timezone") == "Asia/Tokyo\n", "pg_dumpall has no setting of `postgres`"
@@ -237,7 +237,7 @@ def test_a_backup_from_before_the_upgrade_is_brought_over_after_the_purge_too(ho
     house.sh(f"gitmesh purge {orphan} --done && {deploy}\ntest ! -e {OLD}")
     house.sh(f"systemctl stop {SERVER} && rm -r /var/lib/gitmesh {NEW} && tar -C / -xf ~/backup.tar")
     said = house.sh("gitmesh pull", check=False)
-    assert "which the new image does not read" in said and "mv -T" not in said
+    assert "the new image cannot read it" in said and "mv -T" not in said
     house.sh(UPGRADE)
     house.until("it works", lambda: works(house), within=120)
     assert asked(house, "SELECT text, version() ~ 'SQL 18' FROM since") == "the revert|t\n"

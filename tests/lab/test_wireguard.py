@@ -93,4 +93,4 @@ def test_a_consumer_signs_in_through_the_tunnel_and_nobody_beside_it(tmp_path: P
         sparta.shell("gitmesh leave --yes")
         assert "gitmesh" not in sparta.shell("ip -brief link; ls /etc/wireguard /etc/systemd/system/*.wants")
         delphi.shell(f"systemctl restart {SERVICE}")
-        assert f"UDP port 51830 in at {WORLD}.12" in delphi.shell("gitmesh doctor", check=False)
+        assert f"UDP port 51830 in the firewall of {WORLD}.12" in delphi.shell("gitmesh doctor", check=False)

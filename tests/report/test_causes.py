@@ -69,9 +69,9 @@ def sentences(overview: Overview) -> list[str]:
 
 def test_all_is_well_in_three_lines() -> None:
     assert render(told()) == (
-        "hellas: all is well\n\n"
-        "deploy 1 of commit cccccccccccc: approved 12:30 UTC, taken by all nodes, running on all nodes\n"
-        "well: caddy@delphi, gitea@athens, gitmesh-vault@delphi, miniflux@athens, postgres@sparta "
+        "hellas: all services are healthy\n\n"
+        "deploy 1 of commit cccccccccccc: approved 12:30 UTC, accepted by all nodes, running on all nodes\n"
+        "healthy: caddy@delphi, gitea@athens, gitmesh-vault@delphi, miniflux@athens, postgres@sparta "
         "and umami@athens\n"
     )
 
@@ -84,12 +84,12 @@ def test_a_dead_machine_is_blamed_and_not_those_that_use_it() -> None:
     )
     assert render(found) == (
         "hellas: something is wrong with sparta\n\n"
-        f"failed   sparta has been silent since 12:38 UTC, and athens can't reach it: {NO_DATABASE}\n"
+        f"failed   sparta has not reported since 12:38 UTC, and athens cannot reach it: {NO_DATABASE}\n"
         "         since 12:38 UTC; gitmesh explain node-silent\n"
         "         try: gitmesh doctor  # as root on sparta\n"
         "         try: gitmesh what-if sparta\n\n"
-        "deploy 1 of commit cccccccccccc: approved 12:30 UTC, taken by all nodes, running on delphi\n"
-        "well: caddy@delphi and gitmesh-vault@delphi\n"
+        "deploy 1 of commit cccccccccccc: approved 12:30 UTC, accepted by all nodes, running on delphi\n"
+        "healthy: caddy@delphi and gitmesh-vault@delphi\n"
     )
     assert list(problems_in(found).causes) == ["sparta silent"]
     assert sentences(found.about(["umami"])) == sentences(found), "it is umami's cause too"
@@ -99,7 +99,7 @@ def test_a_dead_machine_is_blamed_and_not_those_that_use_it() -> None:
 def test_a_machine_that_reports_is_not_called_silent() -> None:
     (said,) = sentences(told(athens=cut_off(Reason.NODE_UNREACHABLE), sparta=[], ages={"sparta": 30}))
     assert (
-        said == f"failed sparta can't be reached from athens: no answer at 10.7.0.12:5432; so {NO_DATABASE}"
+        said == f"failed sparta cannot be reached from athens: no answer at 10.7.0.12:5432; so {NO_DATABASE}"
     )
 
 
@@ -111,7 +111,7 @@ def test_two_that_are_cut_off_from_each_other_are_both_alive() -> None:
         sparta=cut_off(Reason.NODE_UNREACHABLE, ["caddy@sparta"], APPS[0]),
         ages={"sparta": 100},
     )
-    assert found.wrong and "silent" not in render(found)
+    assert found.wrong and all(each.condition.reason is not Reason.NODE_SILENT for each in found.causes)
 
 
 def test_one_witness_of_a_dead_machine_speaks_for_all_who_need_it() -> None:
@@ -120,7 +120,7 @@ def test_one_witness_of_a_dead_machine_speaks_for_all_who_need_it() -> None:
 
 
 def test_a_silent_machine_that_nobody_misses_is_said_to_take_nothing_away() -> None:
-    assert sentences(told(ages={"sparta": 7200})) == ["failed sparta has been silent since 10:40 UTC"]
+    assert sentences(told(ages={"sparta": 7200})) == ["failed sparta has not reported since 10:40 UTC"]
 
 
 def test_a_machine_that_is_paused_for_repair_is_no_alarm() -> None:
@@ -187,13 +187,17 @@ def test_those_who_have_not_looked_again_do_not_keep_a_database_wrong() -> None:
 def test_a_wait_is_no_failure_until_it_is_overdue_and_then_says_what_is_missing() -> None:
     wait = waiting_condition(APPS[0], "mesh-vault", f"{APPS[0]}.key")
     soon, late = (told(athens=[replace(wait, since=NOW - each)]) for each in (300, 900))
-    assert sentences(soon) == ["waiting gitea@athens waits on the vault for key"] and "try:" not in render(
-        soon
+    assert sentences(soon) == [
+        "waiting gitea@athens is waiting for key from the vault"
+    ] and "try:" not in render(soon)
+    assert late.wrong and sentences(late)[0].endswith(
+        "usual: the vault has not sealed the secret for this node"
     )
-    assert late.wrong and sentences(late)[0].endswith("usual: the vault has not sealed it to this node")
     assert "try: gitmesh vault status  # as root on delphi" in render(late)
     dead = told(athens=[replace(wait, since=NOW - 900)], ages={"delphi": 7200})
-    assert sentences(dead) == ["failed delphi has been silent since 10:40 UTC: gitea@athens waits for it"]
+    assert sentences(dead) == [
+        "failed delphi has not reported since 10:40 UTC: gitea@athens is waiting for it"
+    ]
 
 
 def test_the_controller_is_blamed_for_its_own_failures_alone() -> None:
@@ -220,7 +224,7 @@ def test_the_same_on_forty_nodes_is_said_once() -> None:
     }
     text = render(told(nodes, **ended))
     assert "the same on 39 more nodes: n01, n02, n03, n04, n05 and 34 more" in text
-    assert text.endswith("well: agent on 40 nodes\n") and len(text.splitlines()) <= 10
+    assert text.endswith("healthy: agent on 40 nodes\n") and len(text.splitlines()) <= 10
 
 
 def test_each_node_gets_the_commands_that_are_its_own() -> None:

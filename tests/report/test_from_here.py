@@ -107,7 +107,7 @@ def test_a_copy_of_nothing_says_so_and_puts_no_good_one_aside(tmp_path: Path, co
     if empty:
         (tmp_path / "old's/lost+found").mkdir(parents=True)
     done = pasted(copy)
-    assert done.returncode and "nothing lies at the source" in done.stderr
+    assert done.returncode and "the source has no files" in done.stderr
     assert list(new.parent.iterdir()) == [new] and (new / "file").exists()
 
 
@@ -130,4 +130,4 @@ def test_a_hint_names_the_way_unless_this_is_the_node() -> None:
     assert hint_with_ssh(hint, by_address) == there
     assert hint_with_ssh(hint, lambda _: "sh -c") == f"{hint.command}  # as root on sparta, {hint.remark}"
     recover = Hint("gitmesh vault recover --key RECOVERY.age", "delphi", needs_key_file=True)
-    assert hint_with_ssh(recover, by_address).endswith("to get there: ssh root@delphi.example.org")
+    assert hint_with_ssh(recover, by_address).endswith("to connect: ssh root@delphi.example.org")

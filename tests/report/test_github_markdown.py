@@ -63,7 +63,7 @@ def test_a_comment_has_everything_and_a_heading() -> None:
     found = [refusal(At("a.yaml", ("two",))), refusal(At("a.yaml", ("one",)))]
     text = markdown.render(found, FILES)
     assert text.startswith(
-        "**gitmesh:** 2 refusals in 1 file; nothing is deployed until they are answered\n\n```text\nrefused["
+        "**gitmesh:** 2 refusals in 1 file; nothing is deployed until they are fixed\n\n```text\nrefused["
     )
     assert render(found, FILES, colour=False).rpartition("\n\n")[0] in text
     assert text.endswith("\n```\n\nMore: `gitmesh explain schema`\n")
@@ -99,14 +99,14 @@ def test_the_tenth_annotation_counts_what_the_runner_would_drop(count: int, line
 
 def test_a_comment_is_no_longer_than_a_forge_takes() -> None:
     whole = markdown.render(many(400), {})
-    assert "more, which" not in whole
+    assert "more; run" not in whole
     found = many(2000)
     text = markdown.render(found, {})
     shown = text.count("\nrefused[")
     assert 300 < shown < 2000 and len(text) < 65_536
-    assert f"\n```\n\n{2000 - shown} more, which `gitmesh check` shows\n\nMore: " in text
+    assert f"\n```\n\n{2000 - shown} more; run `gitmesh check` to see them\n\nMore: " in text
     one = markdown.render(many(2, "x" * 70_000), {})
-    assert len(one) < 65_536 and "\n1 more, which" in one
+    assert len(one) < 65_536 and "\n1 more; run" in one
 
 
 @pytest.mark.rule("F6")

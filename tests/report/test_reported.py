@@ -58,7 +58,7 @@ def read(report: Report = REPORT, now: int = NOW, record: Record = EMPTY, **appr
             "on delphi",
         ),
         ({"stale": "deploy: expired"}, "stale", "deploy: expired"),
-        ({"issued": NOW - SILENT - 1}, "stale", "has said nothing since 20"),
+        ({"issued": NOW - SILENT - 1}, "stale", "has not reported since 20"),
         ({"paused": ReportedPause("new disk", NOW + 1, here=True), "failed": (FAILED,)}, "paused", ""),
         ({"paused": ReportedPause("new disk", NOW)}, "applied", ""),
     ],
@@ -105,10 +105,10 @@ def test_drift_and_orphans_are_told() -> None:
     found = read(report, record=record)
     assert found.assignments == {APP: "applied"}
     (first,), rest = found.remarks[APP], found.notes
-    assert first.startswith("drifted, and repaired at 20") and first.endswith("/etc/a, container web")
+    assert first.startswith("drift repaired at 20") and first.endswith("/etc/a, container web")
     assert rest == [
         "orphaned: o3, /srv/old on athens, was old@athens's data",
-        "kept, and nobody's: /srv/older",
+        "kept, but not used by any assignment: /srv/older",
     ]
 
 
@@ -119,7 +119,7 @@ def test_what_was_left_by_one_that_lacks_its_data_is_not_called_orphaned() -> No
     )
     lacks = replace(REPORT, conditions=(Condition(APP, Reason.DATA_MISSING, "lacks its data"),))
     assert read(REPORT, record=record).notes[0].startswith("orphaned: o1")
-    assert read(lacks, record=record).notes[0].endswith(f"may be the only copy: {APP} lacks its data")
+    assert read(lacks, record=record).notes[0].endswith(f"may be the only copy: {APP} is missing its data")
 
 
 @pytest.mark.rule("G10", "E5")
@@ -131,8 +131,8 @@ def test_what_an_assignment_has_is_not_nobodys() -> None:
     record = Record({APP: has, "app@sparta": away})
     report = replace(REPORT, orphans=("/srv/app", "/srv/media", "/srv/old", "/srv/app2", "/srv/moving"))
     assert read(report, record=record).notes == [
-        "kept, and nobody's: /srv/old",
-        "kept, and nobody's: /srv/app2",
+        "kept, but not used by any assignment: /srv/old",
+        "kept, but not used by any assignment: /srv/app2",
     ]
 
 
@@ -140,7 +140,7 @@ def test_what_an_assignment_has_is_not_nobodys() -> None:
 def test_a_report_of_a_day_to_come_names_the_clocks() -> None:
     assert read(replace(REPORT, issued=NOW + 60)).notes == []
     (said,) = read(replace(REPORT, issued=NOW + 400 * 86_400)).notes
-    assert said.startswith("it reported at 20") and said.endswith("which is wrong, or the one here is")
+    assert said.startswith("the report is dated 20") and said.endswith("or the local clock is wrong")
 
 
 @pytest.mark.rule("G10")

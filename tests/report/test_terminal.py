@@ -57,11 +57,11 @@ def test_the_sample_of_the_design() -> None:
         "  ::: modules/gitea/module.yaml:3:3\n"
         "3 |   database: {module: postgres-database}\n"
         "  |   -------- required here\n"
-        "  = answer: pin `postgres@sparta` (holds `mesh-store`): "
+        "  = fix: pin `postgres@sparta` (holds `mesh-store`): "
         "gitmesh pin gitea@athens database postgres@sparta\n"
-        "  = answer: write it by hand\n"
+        "  = fix: write it by hand\n"
         "\n"
-        "1 refusal in 1 file; nothing is deployed until it is answered\n"
+        "1 refusal in 1 file; nothing is deployed until it is fixed\n"
     )
 
 
@@ -73,7 +73,7 @@ def test_every_refusal_is_shown_and_counted() -> None:
     text = render([AMBIGUOUS, other, other], FILES, colour=False)
     assert text.count("refused[") == 3
     assert "  --> mesh.yaml (the mesh's own file)\n" in text
-    assert text.endswith("\n\n3 refusals in 2 files; nothing is deployed until they are answered\n")
+    assert text.endswith("\n\n3 refusals in 2 files; nothing is deployed until they are fixed\n")
 
 
 def test_nothing_refused_says_nothing() -> None:
@@ -83,7 +83,7 @@ def test_nothing_refused_says_nothing() -> None:
 def test_a_refusal_of_no_file_has_no_place() -> None:
     refusal = Refusal(Code.SCHEMA, "x", "wrong", NOWHERE, related=(RelatedPlace(NOWHERE, "built in"),))
     assert shown(refusal) == (
-        "refused[schema]: x: wrong\n\n1 refusal; nothing is deployed until it is answered\n"
+        "refused[schema]: x: wrong\n\n1 refusal; nothing is deployed until it is fixed\n"
     )
 
 
