@@ -58,8 +58,8 @@ def test_a_folder_of_the_system_keeps_its_mode_until_a_person_changes_it(node):
     spec = AssignmentSpec("", {"data": DirectorySpec("/home", f"{os.getuid()}:{os.getgid()}", "0700")})
     declared = replace(DECLARATION, assignments={"own@athens": spec})
     (why,) = node.apply(declared)["own@athens"].failed.values()
-    assert "is a folder of the system" in why and stat.S_IMODE(home.stat().st_mode) == 0o755
-    subprocess.run(why.partition("is meant: ")[2], shell=True, check=True)
+    assert "is a system directory" in why and stat.S_IMODE(home.stat().st_mode) == 0o755
+    subprocess.run(why.partition("whole directory: ")[2], shell=True, check=True)
     assert node.apply(declared)["own@athens"].result == "applied"
 
 
@@ -250,14 +250,14 @@ def test_a_file_that_fails_withholds_nothing_else_and_is_retried_alone(node: Nod
     outcomes = node.apply()
     fsops.fault = fsops._no_fault
     assert outcomes["app@athens"].result == "failed"
-    assert outcomes["app@athens"].failed == {failing: "can't be written: No space left on device"}
+    assert outcomes["app@athens"].failed == {failing: "cannot be written: No space left on device"}
     assert failing not in outcomes["app@athens"].changed
     assert outcomes["store@athens"].result == outcomes["site@athens"].result == "applied"
     assert node.runtime.take() == ["start site", "start db"]
     record = StateStore(node.root).applied().assignments["app@athens"]
     assert (record.result, record.failed) == (
         "failed",
-        {failing: "can't be written: No space left on device"},
+        {failing: "cannot be written: No space left on device"},
     )
     outcomes = node.apply()
     assert outcomes["app@athens"].changed == (failing,) and outcomes["app@athens"].result == "applied"
@@ -282,8 +282,8 @@ def test_a_directory_that_fails_stops_those_that_mount_it(node: Node) -> None:
     (node.path / "var/lib/mesh/app/data").symlink_to("/etc")
     outcomes = node.apply()
     assert outcomes["app@athens"].failed == {
-        node.shown("var/lib/mesh/app/data"): "a link stands in the path, and none is followed: mount the "
-        "folder there, or name it by its real path: gitmesh place app@athens data PATH"
+        node.shown("var/lib/mesh/app/data"): "the path contains a symbolic link, which gitmesh does not "
+        "follow; mount the directory there, or specify its real path: gitmesh place app@athens data PATH"
     }
     assert node.runtime.take() == ["start site", "start db"]
 
@@ -297,7 +297,7 @@ def test_a_directory_that_fails_says_what_was_tried(node: Node, monkeypatch: pyt
         return make(root, path, *more, **named)
 
     monkeypatch.setattr(fsops.RootDir, "make_directory", refuses)
-    assert node.apply()["app@athens"].failed == {node.shown(data): "can't be made: Read-only file system"}
+    assert node.apply()["app@athens"].failed == {node.shown(data): "cannot be created: Read-only file system"}
 
 
 def test_a_removal_that_fails_says_what_was_tried(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -307,7 +307,7 @@ def test_a_removal_that_fails_says_what_was_tried(node: Node, monkeypatch: pytes
     monkeypatch.setattr(fsops.RootDir, "remove", refuses)
     placement = Placement()
     prune(node.root, {PASSWORD_FILE: "mark"}, placement)
-    assert placement.failed == {node.shown(PASSWORD_FILE): "can't be removed: Read-only file system"}
+    assert placement.failed == {node.shown(PASSWORD_FILE): "cannot be removed: Read-only file system"}
 
 
 @pytest.mark.rule("G9")

@@ -68,7 +68,7 @@ def test_a_data_directory_that_is_gone_is_not_replaced_by_an_empty_one(node: Nod
     (node.path / "var/lib/mesh/app/data").rename(node.path / "aside")
     for _ in range(2):
         outcome = node.apply()["app@athens"]
-        assert "is gone" in outcome.failed[node.shown("var/lib/mesh/app/data")]
+        assert "has disappeared" in outcome.failed[node.shown("var/lib/mesh/app/data")]
         assert not (node.path / "var/lib/mesh/app/data").exists()
     (node.path / "aside").rename(node.path / "var/lib/mesh/app/data")
     assert node.apply()["app@athens"].result == "applied"

@@ -62,7 +62,7 @@ def test_a_pull_that_is_at_work_does_the_same(world: World) -> None:
         with pytest.raises(BusyError):
             boot(world.installed("athens"), world.now)
         done = CliRunner().invoke(cli, ["boot", "--root", str(root)])
-        assert (done.exit_code, done.output) == (0, "a pull is at work, and does the same\n")
+        assert (done.exit_code, done.output) == (0, "a pull is running and will restore the secrets\n")
 
 
 def test_the_command_says_how_many_files(world: World) -> None:
@@ -70,4 +70,4 @@ def test_the_command_says_how_many_files(world: World) -> None:
     count = len(secrets(root))
     reboot(root)
     done = CliRunner().invoke(cli, ["boot", "--root", str(root)])
-    assert (done.exit_code, done.output) == (0, f"put {count} files with secrets into memory\n")
+    assert (done.exit_code, done.output) == (0, f"secret files restored to memory: {count}\n")

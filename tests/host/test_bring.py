@@ -67,11 +67,11 @@ def test_a_consumer_is_stopped_while_its_data_is_on_the_way(tmp_path: Path) -> N
         done = node.settle(2, MOVING, now)
         (app,) = (each for each in done.outcomes if each.assignment == APP)
         assert app.failed == {
-            "database": "since 1970-01-01 00:02 UTC it is stopped, and its data is at store@sparta: "
-            f"bring it over: {COMMAND}; then, in the mesh's repository: gitmesh assign app athens "
-            "--moved database; skip the copy if this takes back a move of which nothing was copied; "
-            "if that server is gone, restore a backup in place of the copy; "
-            "or, to begin with nothing: gitmesh assign app athens --fresh database"
+            "database": "since 1970-01-01 00:02 UTC the service is stopped, and its data is at store@sparta; "
+            f"copy the data: {COMMAND}; then run in the mesh repository: gitmesh assign app athens "
+            "--moved database; skip the copy if you are reverting a move that copied nothing; "
+            "if that server is gone, restore a backup instead of copying; "
+            "or, to start with no data: gitmesh assign app athens --fresh database"
         }
         assert not app.kept and APP not in done.running and not node.runtime.running[APP]
     assert not list(tmp_path.glob("**/app@athens")), "no boot starts it"
@@ -100,7 +100,7 @@ def test_it_does_not_write_on_to_the_provider_that_a_commit_says_it_left(
     done = node.settle(2, said, 120, replace(VALUES, secrets={**VALUES.secrets, DATABASE: old}))
     (app,) = (each for each in done.outcomes if each.assignment == APP)
     assert not node.runtime.running[APP]
-    assert "not copied yet" in app.failed["database"] and command in app.failed["database"]
+    assert "marks as moved" in app.failed["database"] and command in app.failed["database"]
     assert "store@sparta" not in app.failed["database"], "the data may never have been where its login is"
     assert APP in node.settle(2, said, 180).works
 
@@ -118,15 +118,15 @@ def test_who_finds_no_database_after_moved_is_told_how_to_copy_it(monkeypatch: p
     )
     sign_in.sign_in_all(said, [APP], VALUES, {}, provided)
     ((_, why),) = provided.failed
-    assert f"bring it over: {COMMAND}" in why
+    assert f"copy the data: {COMMAND}" in why
 
 
 @pytest.mark.rule("G8")
 def test_of_a_move_that_was_taken_back_both_places_are_named() -> None:
     own = str(DECLARATION.secrets[DATABASE].by)
     says = fill(with_assignment(MOVING, APP, moving={"database": own}), VALUES).resting[APP]["database"]
-    assert f"its data is still at {own}: say so: gitmesh assign app athens --moved database" in says
-    assert f"if it did, first bring it over: {COMMAND}" in says
+    assert f"its data is still at {own}, so confirm that: gitmesh assign app athens --moved database" in says
+    assert f"if it did, first copy the data: {COMMAND}" in says
 
 
 # --- the commands --------------------------------------------------------------------------------------
@@ -512,7 +512,7 @@ def test_back_at_a_server_that_keeps_no_stamp_it_waits_for_a_word_on_its_node(
     with RootDir(tmp_path) as root:
         for word in (earlier, stamp):
             held = sign_in.hold_until_copied(root, bundle, fill(said, VALUES), lambda _: None)
-            assert "earlier stay" in held.resting[APP]["database"]
+            assert "earlier use" in held.resting[APP]["database"]
             assert stamp.command in held.resting[APP]["database"]
             there = word.command.removeprefix("ssh root@athens").replace("/var/", f"{tmp_path}/var/")
             subprocess.run(f"sh -c {there}", shell=True, check=True)

@@ -75,7 +75,7 @@ def test_a_machine_that_is_well(machine: Machine) -> None:
     [
         (
             NO_TIMER,
-            "there is no gitmesh.timer, so that nothing pulls by itself",
+            "gitmesh.timer is not installed, so pulls do not run automatically",
             "sudo gitmesh enrol --timer",
         ),
         (
@@ -113,7 +113,7 @@ def test_selinux_that_is_enforced(machine: Machine, tmp_path: Path, monkeypatch:
     monkeypatch.setattr(machine_checks, "SELINUX", tmp_path / "enforce")
     assert machine.found("SELinux") == {}
     (tmp_path / "enforce").write_text("1")
-    assert "made for Debian" in machine.found("SELinux")["SELinux"][1]
+    assert "designed for Debian" in machine.found("SELinux")["SELinux"][1]
 
 
 def test_without_openssl_a_boot_has_no_copy_of_the_secrets(
@@ -149,7 +149,7 @@ def test_a_podman_that_is_too_old_broken_or_missing(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     machine.says("podman", "3.0.1")
-    assert machine.found("podman")["podman"][1] == "3.0.1 is too old: 4.3 is the least"
+    assert machine.found("podman")["podman"][1] == "3.0.1 is too old; 4.3 or later is required"
     machine.says("podman", code=125)
     assert machine.found("podman")["podman"][2] == "podman version"
     (machine.programs / "podman").unlink()
@@ -180,7 +180,5 @@ def test_names_and_addresses_that_mean_other_machines(
     other = replace(mine, address="192.0.2.1", hosts={"localhost": "192.0.2.9"})
     monkeypatch.setattr(DoctorContext, "declaration", lambda _: other)
     found = machine.found("address")
-    assert found["address"][0] == "wrong" and found["address"][1].startswith(
-        "192.0.2.1 is no address of this"
-    )
+    assert found["address"][0] == "wrong" and found["address"][1].startswith("192.0.2.1 is not an address")
     assert found["names"][0] == "doubtful" and found["names"][2] == "getent hosts localhost"

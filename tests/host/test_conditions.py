@@ -139,9 +139,9 @@ def test_the_reason_is_of_the_last_run_that_ended() -> None:
     assert ended(TAKEN, "a.service").reason is Reason.PORT_TAKEN
     later = [STARTS, writes("Error: address already in use"), writes(list(b"\x1b[1mno\xff")), exits(139)]
     found = ended([*TAKEN, *later, STARTS, writes("a run that is not over")], "a.service")
-    assert (found.reason, found.why) == (Reason.CONTAINER_ENDED, "ended with status 139 (SIGSEGV)")
+    assert (found.reason, found.why) == (Reason.CONTAINER_ENDED, "exited with status 139 (SIGSEGV)")
     assert found.lines == ("Error: address already in use", "\x1b[1mno\ufffd")
-    assert "does not run" in ended([], "a.service").why
+    assert "is not running" in ended([], "a.service").why
 
 
 @pytest.mark.parametrize(
@@ -153,7 +153,7 @@ def test_the_reason_is_of_the_last_run_that_ended() -> None:
 )
 def test_a_limit_that_the_kernel_can_not_hold_is_named(said: str) -> None:
     refused = [STARTS, {"_TRANSPORT": "stdout", "MESSAGE": f"Error: {said}"}, exits(126)]
-    assert ended(refused, "a.service").why.startswith("the kernel can't hold its `limits`")
+    assert ended(refused, "a.service").why.startswith("the kernel cannot enforce")
 
 
 @pytest.mark.parametrize(
@@ -242,6 +242,6 @@ def test_a_node_that_is_a_folder_connects_to_no_other_machine(tmp_path, monkeypa
     mesh.pull("delphi")
     assert "waiting: postgres@sparta on postgres at 10.7.0.12" in mesh.pull("sparta").output
     fields = {"host": "sparta", "port": "5432", "database": "a"}
-    with confine_network(tmp_path), pytest.raises(BackendDownError, match="is a folder"):
+    with confine_network(tmp_path), pytest.raises(BackendDownError, match="in a folder"):
         authenticate("postgres", fields, Secret("a"), "a", hosts={"sparta": "10.7.0.12"})
     assert not [each for each in tried if not each[0].startswith("127.")]

@@ -97,12 +97,12 @@ def test_an_empty_mount_point_is_left_alone_until_its_disk_is_back(machine: Mach
     says = machine.pull()
     assert says == machine.pull(), "since when, and not until when"
     assert says == (
-        "empty since 2027-01-15 08:03 UTC, and `data` of app_athens is expected: mount or restore it; "
-        "to begin with nothing, in the mesh's repository: gitmesh assign app athens --fresh data"
+        "empty since 2027-01-15 08:03 UTC, but `data` of app_athens is expected; mount or restore it; "
+        "to start with no data, run in the mesh repository: gitmesh assign app athens --fresh data"
     )
     assert "start web" not in machine.runtime.take() and as_found(machine.data) == before
     machine.data.rmdir()
-    assert machine.pull().startswith("not there since 2027-01-15 08:03 UTC") and not machine.data.exists()
+    assert machine.pull().startswith("missing since 2027-01-15 08:03 UTC") and not machine.data.exists()
     disk.rename(machine.data)
     assert machine.pull() == "" and machine.runtime.take() == ["start web"]
     assert not (machine.path / KEPT / "since").exists()
@@ -119,7 +119,7 @@ def test_whoever_reads_it_from_beside_waits_with_it_and_is_not_put_back(machine:
         machine.now += 600
         done = machine.settle(1, reads, machine.now)
         (site,) = (each for each in done.outcomes if each.assignment == "site@athens")
-        assert f"is in {machine.data}: not there since " in site.failed[f"{machine.data}/books"]
+        assert f"is in {machine.data}: missing since " in site.failed[f"{machine.data}/books"]
         assert done.failing == () and site.started == ()
 
 
@@ -144,7 +144,7 @@ def test_who_knows_better_says_so_with_the_command_that_is_shown(
     (machine.data / MARKER).unlink()
     if marker is not None:
         (machine.data / MARKER).write_bytes(marker)
-    command = machine.pull().partition("if this is it: ")[2]
+    command = machine.pull().partition("the correct data: ")[2]
     subprocess.run(["sh", "-ec", command], check=True)
     assert machine.pull() == "" and marker_in(machine.root, DATA) == MINE
 
@@ -154,7 +154,7 @@ def test_a_new_place_that_is_anothers_is_taken_once_a_person_says_so(tmp_path: P
     machine.data.mkdir(parents=True)
     (machine.data / MARKER).write_bytes(marker_blob(OTHERS))
     (machine.data / "precious").write_text("data")
-    command = machine.pull().partition("if this is to become it: ")[2]
+    command = machine.pull().partition("to use this data instead: ")[2]
     subprocess.run(["sh", "-ec", command], check=True)
     assert machine.pull() == "" and marker_in(machine.root, DATA) == MINE
     machine.root.close()
@@ -199,16 +199,16 @@ def test_the_disk_of_before_it_began_anew_is_not_its_own(machine: Machine) -> No
     machine.data.rename(machine.path / "newer")
     disk.rename(machine.data)
     assert machine.pull(machine.fresh(1)).startswith(
-        "holds what `data` of app_athens was before it began anew"
+        "holds the data of `data` of app_athens from before its fresh start"
     )
 
 
 @pytest.mark.rule("G8")
 def test_a_mesh_in_older_formats_begins_anew_by_a_command_on_the_machine(machine: Machine) -> None:
     shutil.rmtree(machine.data)
-    command = machine.pull(DECLARATION).partition("to begin with nothing: ")[2]
+    command = machine.pull(DECLARATION).partition("to start with no data: ")[2]
     subprocess.run(["sh", "-ec", command], check=True)
-    assert "it was there and is gone" in machine.pull(DECLARATION)
+    assert "has disappeared" in machine.pull(DECLARATION)
     machine.data.mkdir()
     assert machine.pull(DECLARATION) == ""
 
@@ -232,13 +232,13 @@ def test_what_was_said_to_be_here_and_is_not_is_waited_for(machine: Machine) -> 
     moving = with_assignment(NEWER, APP, directories={"data": place})
     assert "rsync" in machine.pull(moving)
     lost = machine.pull(with_assignment(NEWER, APP, directories={"data": replace(place, lost=True)}))
-    assert "on delphi, which is revoked: restore a backup of it to " in lost and "--moved data" in lost
+    assert "on delphi, which is revoked; restore a backup to " in lost and "--moved data" in lost
     assert "rsync" not in lost, "nobody copies from a machine that was stolen"
     moved = with_assignment(NEWER, APP, directories={"data": replace(place, moving=None)})
     (machine.data / "precious").unlink()
     assert machine.pull(moved).startswith("empty since ")
     (machine.path / "srv/app/copied").write_text("data")
-    subprocess.run(["sh", "-ec", machine.pull(moved).partition("if this is it: ")[2]], check=True)
+    subprocess.run(["sh", "-ec", machine.pull(moved).partition("the correct data: ")[2]], check=True)
     assert machine.pull(moved) == "" and marker_in(machine.root, "srv/app") == MINE
 
 
@@ -257,7 +257,7 @@ def test_data_that_comes_back_takes_the_place_of_the_copy_that_stayed(machine: M
     newer.mkdir(parents=True)
     (newer / "newer").write_text("data")
     (newer / MARKER).write_bytes(marker_blob(replace(MINE, arrived=1)))
-    how = back("athens").partition(", then ")[2]
+    how = back("athens").partition(", then run: ")[2]
     subprocess.run(["sh", "-ec", how], check=True)
     assert back("athens") == "" and {each.name for each in machine.data.iterdir()} == {MARKER, "newer"}
     (before,) = machine.data.parent.glob("data.until-*")
@@ -279,7 +279,7 @@ def test_the_copy_that_is_shown_mixes_nothing_and_loses_nothing(machine: Machine
         (machine.data / MARKER).unlink()
     for second, has in enumerate(({"newer"}, set[str]())):
         says = machine.pull(with_assignment(NEWER, APP, directories={"data": moving}))
-        command = says.partition("copy it, ")[2].partition(", then say so")[0]
+        command = says.partition("copy the data: ")[2].partition(", then confirm the move")[0]
         command = command.replace("delphi:/srv/app", str(there)).replace("$(date +%s)", str(second))
         subprocess.run(["sh", "-ec", command], check=True)
         assert {each.name for each in machine.data.iterdir()} - {MARKER} == has
@@ -337,7 +337,7 @@ def test_a_module_that_is_renamed_twice_does_not_begin_with_nothing(machine: Mac
     there = machine.data
     (machine.path / "srv").mkdir()
     if settled != "never":
-        assert called("shop").startswith(f"its data still is in {there}")
+        assert called("shop").startswith(f"its data is still in {there}")
     if settled == "with its data":
         there = there.rename(machine.path / "srv/shop")
         assert called("shop") == ""
@@ -383,7 +383,7 @@ def test_nothing_starts_while_a_backup_is_copied_in(
     backup.rename(machine.data)
     assert may_start_says(machine) == "", "a disk that is back is whole"
     machine.data.rename(backup)
-    assert "not there" in machine.pull()
+    assert "missing" in machine.pull()
     time.sleep(0.02)  # the times of files are coarse
     shutil.copytree(backup, machine.data)
     machine.now = int(time.time()) - 60
@@ -412,7 +412,7 @@ def test_nothing_starts_on_a_restore_that_broke_off(machine: Machine) -> None:
     (machine.data / "later").touch()
     (machine.data / "later").unlink()
     says = machine.pull()
-    assert f"broken off at '{machine.data}/precious'" in says and "start web" not in machine.runtime.take()
+    assert f"interrupted at '{machine.data}/precious'" in says and "start web" not in machine.runtime.take()
 
     def is_whole() -> bool:
         return interrupted_restore_path(machine.root, DATA, KEPT) is None
@@ -423,7 +423,7 @@ def test_nothing_starts_on_a_restore_that_broke_off(machine: Machine) -> None:
     assert is_whole()
     (machine.data / "by-hand").write_text("")
     assert not is_whole()
-    subprocess.run(["sh", "-ec", says.split("if everything is there: ")[1]], check=True)
+    subprocess.run(["sh", "-ec", says.split("if the data is complete: ")[1]], check=True)
     assert is_whole() and may_start_says(machine, quiet="1 second") == "" == machine.pull()
 
 
@@ -443,8 +443,8 @@ def test_nothing_starts_on_a_restore_that_lacks_times_and_modes(machine: Machine
         time.sleep(0.02)
         shutil.copystat(backup / MARKER, machine.data / MARKER)
     says, refuses = machine.pull(), may_start_says(machine, quiet="1 second")
-    assert "broken off" in says and "start web" not in machine.runtime.take()
+    assert "interrupted" in says and "start web" not in machine.runtime.take()
     assert refuses.strip().endswith(says.rpartition("; ")[2])
-    subprocess.run(["sh", "-ec", says.split("if everything is there: ")[1]], check=True)
+    subprocess.run(["sh", "-ec", says.split("if the data is complete: ")[1]], check=True)
     assert interrupted_restore_path(machine.root, DATA, KEPT) is None
     assert may_start_says(machine, quiet="1 second") == "" == machine.pull()

@@ -52,7 +52,7 @@ def test_nobody_is_told_to_move_files_that_the_new_version_does_not_read(machine
     (machine.data / "precious").write_text("data")
     place = DirectorySpec("/srv/app", "1000:1000", "0750", moving=DataOrigin(node, f"/{DATA}"), earlier="17")
     says = machine.pull(with_assignment(NEWER, APP, directories={"data": place}))
-    assert "of version 17" in says and says.endswith("gitmesh assign app athens --moved data")
+    assert "by version 17" in says and says.endswith("gitmesh assign app athens --moved data")
     assert "mv " not in says and "rsync" not in says
 
 
@@ -77,7 +77,7 @@ def test_any_software_starts_again_until_its_data_is_brought_over(
     assert machine.pull() == ""
     machine.runtime.take()
     says = machine.pull(upgrading())
-    assert old_one_starts(machine) and "runs on" in says
+    assert old_one_starts(machine) and "still running" in says
     assert not [each for each in machine.runtime.take() if each.startswith(("stop", "start"))]
     shutil.copytree(machine.data, machine.path / "srv/app")
     assert not old_one_starts(machine), "what it wrote would stay behind; no pull has seen the copy"
@@ -85,7 +85,7 @@ def test_any_software_starts_again_until_its_data_is_brought_over(
     assert old_one_starts(machine)
     assert "older copy" in machine.pull(upgrading()) and old_one_starts(machine)
     shutil.copy(machine.data / MARKER, machine.path / "srv/app")
-    assert "does not start again" in machine.pull(upgrading()) and not old_one_starts(machine)
+    assert "will not start again" in machine.pull(upgrading()) and not old_one_starts(machine)
 
 
 def test_the_command_takes_postgresql_alone_and_only_with_its_data_in_the_new_directory(
@@ -100,7 +100,7 @@ def test_the_command_takes_postgresql_alone_and_only_with_its_data_in_the_new_di
     server = ContainerSpec("postgres:18", mounts={"/var/lib/postgresql/data": MountSpec("/srv/app")})
     declared = replace(NEWER, assignments={APP: AssignmentSpec("app_athens", containers={"db": server})})
     filled = fill(declared, Values()).assignments[APP]
-    assert "by hand (docs/how-to/upgrade-database.md" in refusal()
+    assert "manually (docs/how-to/upgrade-database.md" in refusal()
     assert "set PGDATA" in refusal(PG_MAJOR="18", PGDATA="/var/lib/postgresql/18/docker")
 
 
@@ -124,12 +124,12 @@ def test_the_command_reads_no_copy_from_before_an_earlier_upgrade(
 
     assert machine.pull() == ""
     (machine.data / "PG_VERSION").write_text("15")
-    assert machine.pull() == "" and "runs on" in machine.pull(upgrading())
+    assert machine.pull() == "" and "still running" in machine.pull(upgrading())
     monkeypatch.setattr(upgrade, "variables_of", lambda image: {"PG_MAJOR": "18"})
     lasted = [version(DirectorySpec(f"/{DATA}", "0:0", "0750")).filled]
     new = DirectorySpec("/srv/app", "0:0", "0750", earlier="17", left=f"/{DATA}")
     assert upgrade._old_version(machine.root, lasted, version(new), "data").location == f"/{DATA}"
-    with pytest.raises(upgrade.UpgradeError, match="does not know how the old version ran"):
+    with pytest.raises(upgrade.UpgradeError, match="old version's configuration"):
         upgrade._old_version(machine.root, lasted, version(replace(new, left="/srv/app-17")), "data")
 
 
@@ -153,9 +153,9 @@ def test_data_that_goes_while_its_upgrade_is_awaited_is_missed(machine: Machine)
     assert "stop it before" in machine.pull(upgrading()), "or what it writes after the dump stays behind"
     machine.data.rename(machine.path / "aside")
     says = machine.pull(upgrading())
-    assert "runs on" not in says and f"{DATA}: not there" in says and "mount or restore it" in says
+    assert "still running" not in says and f"{DATA}: missing" in says and "mount or restore it" in says
     (machine.path / "aside").rename(machine.data)
-    assert "runs on" in machine.pull(upgrading()) and old_one_starts(machine)
+    assert "still running" in machine.pull(upgrading()) and old_one_starts(machine)
 
 
 def test_its_other_directories_are_missed_too_while_an_upgrade_is_awaited(machine: Machine) -> None:
@@ -168,24 +168,24 @@ def test_its_other_directories_are_missed_too_while_an_upgrade_is_awaited(machin
     assert pull(NEWER) == ""
     for folder in (machine.data, more):
         (folder / "precious").write_text("data")
-    assert pull(NEWER) == "" and "runs on" in pull(upgrading())
+    assert pull(NEWER) == "" and "still running" in pull(upgrading())
     more.rename(machine.path / "aside")
     says = pull(upgrading())
-    assert "`more` of app_athens is expected: mount or restore it" in says and "runs on" not in says
+    assert "`more` of app_athens is expected; mount or restore it" in says and "still running" not in says
     (machine.path / "aside").rename(more)
     says = pull(upgrading())
-    assert "runs on" in says and "`more`" not in says
+    assert "still running" in says and "`more`" not in says
 
 
 def test_what_was_stopped_while_its_upgrade_is_awaited_is_not_said_to_run_on(machine: Machine) -> None:
     assert machine.pull() == ""
     (machine.data / "precious").write_text("data")
-    assert machine.pull() == "" and "runs on" in machine.pull(upgrading())
+    assert machine.pull() == "" and "still running" in machine.pull(upgrading())
     others = {id_: each for id_, each in NEWER.assignments.items() if id_ != APP}
     machine.settle(1, replace(NEWER, assignments=others), machine.now)
     for _ in ("it is assigned again", "a pull later"):
         says = machine.pull(upgrading())
-        assert "runs on" not in says and "nothing is started before that or a revert" in says
+        assert "still running" not in says and "does not start until you do that or revert" in says
     assert machine.pull() == "" and (machine.data / "precious").exists()
 
 
@@ -196,7 +196,7 @@ def test_an_upgrade_that_was_said_too_early_waits_until_the_dump_is_loaded(machi
     place = DirectorySpec("/srv/app", "1000:1000", "0750", earlier="17")
     said = with_assignment(NEWER, APP, directories={"data": place})
     says = machine.pull(said)
-    assert "of version 17" in says and "mv " not in says
+    assert "by version 17" in says and "mv " not in says
     (machine.path / "srv/app/half-loaded").mkdir(parents=True)
     assert machine.pull(said) == says
     (machine.path / "srv/app" / MARKER).write_bytes(marker_blob(MINE))
@@ -215,7 +215,7 @@ def test_what_begins_anew_at_another_place_waits_for_nothing(machine: Machine, e
 
 
 def follow(says: str) -> None:
-    subprocess.run(["sh", "-ec", says.split(", then ")[1]], check=True)
+    subprocess.run(["sh", "-ec", says.split(", then run: ")[1].partition(", then confirm")[0]], check=True)
 
 
 @pytest.mark.parametrize("below", ["data", DATA], ids=["rsync without a slash", "tar of the whole path"])
@@ -267,7 +267,7 @@ def test_the_copy_that_stayed_behind_does_not_pass_for_the_one_that_comes_back(
     machine: Machine, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     comes_back(machine)
-    assert "holds the older copy" in machine.pull(moved()) and "start web" not in machine.runtime.take()
+    assert "older copy, taken before" in machine.pull(moved()) and "start web" not in machine.runtime.take()
     delphi = Machine(tmp_path_factory.mktemp("delphi"))
     shutil.copytree(machine.data, delphi.data)
     assert delphi.pull(moved()) == ""
@@ -278,7 +278,7 @@ def test_the_copy_that_stayed_behind_does_not_pass_for_the_one_that_comes_back(
 
 def test_the_copy_that_stayed_behind_is_taken_where_a_person_says_so(machine: Machine) -> None:
     comes_back(machine)
-    subprocess.run(["sh", "-ec", machine.pull(moved()).split("if it never ran there: ")[1]], check=True)
+    subprocess.run(["sh", "-ec", machine.pull(moved()).split("never ran there: ")[1]], check=True)
     assert machine.pull(moved()) == "" and (machine.data / "precious").exists()
 
 
@@ -302,11 +302,11 @@ def test_a_node_that_saw_it_neither_go_nor_come_back_stops_it_on_the_older_copy(
     (machine.data / "precious").write_text("old")
     assert machine.pull() == ""
     says = machine.pull(came(2))
-    assert "holds the older copy" in says and "--delete" in says and not machine.runtime.running[APP]
+    assert "older copy, taken before" in says and "--delete" in says and not machine.runtime.running[APP]
     (machine.data / MARKER).unlink()
     (machine.data / MARKER).write_bytes(marker_blob(replace(MINE, arrived=1, moves=1)))
     assert machine.pull(came(2)) == "" == machine.pull(came(2))
-    assert "holds the older copy" in machine.pull(came(4))
+    assert "older copy, taken before" in machine.pull(came(4))
 
 
 def test_in_older_formats_a_copy_that_comes_back_is_told_from_the_one_that_stayed(
@@ -326,7 +326,7 @@ def test_in_older_formats_a_copy_that_comes_back_is_told_from_the_one_that_staye
 def test_the_word_that_this_is_it_counts_for_one_wait(machine: Machine) -> None:
     machine.data.mkdir(parents=True)
     (machine.data / "half").write_text("data")
-    say = ["sh", "-c", machine.pull(came(1)).partition("if this is it: ")[2]]
+    say = ["sh", "-c", machine.pull(came(1)).partition("the correct data: ")[2]]
     subprocess.run(say, check=True)
     assert machine.pull(came(1)) == ""
     late = subprocess.run(say, capture_output=True, text=True)
@@ -344,7 +344,7 @@ def test_a_copy_that_broke_off_can_be_run_again(machine: Machine) -> None:
     time.sleep(0.02)
     (machine.data / "half").touch()
     says = machine.pull(came(1))
-    assert "broken off" in says and copy in says
+    assert "interrupted" in says and copy in says
 
 
 # --- from one disk of the machine to another -----------------------------------------------------------
@@ -416,7 +416,7 @@ def test_data_leaves_a_disk_of_its_own(machine: Machine, mount: Mount, to: str) 
     mount("mnt", "1m")
     files = with_files(machine)
     says = machine.pull(placed(f"/{to}"))
-    assert ends_well(says) and says.endswith("then say so: gitmesh assign app athens --moved data")
+    assert ends_well(says) and says.endswith("then confirm the move: gitmesh assign app athens --moved data")
     assert machine.pull(placed(f"/{to}", said=True)) == "" and files_in(machine.path / to) == files
 
 
@@ -425,13 +425,13 @@ def test_half_a_copy_is_not_started_on_where_moved_was_said_before_it(machine: M
     files = with_files(machine)
     mount("mnt", "1m")
     said = placed("/mnt", said=True)
-    assert "its data still is in" in machine.pull(said)
+    assert "its data is still in" in machine.pull(said)
     time.sleep(0.02)  # the times of files are coarse
     shutil.copy2(machine.data / MARKER, machine.path / "mnt")
     time.sleep(0.02)
     (machine.path / "mnt/a").write_text("half")
     says = machine.pull(said)
-    assert "broken off" in says and ends_well(says)
+    assert "interrupted" in says and ends_well(says)
     assert machine.pull(said) == "" and files_in(machine.path / "mnt") == files
 
 
@@ -451,7 +451,7 @@ def test_a_copy_that_filled_the_disk_is_not_started_on_where_moved_is_said_after
     time.sleep(0.02)  # the times of files are coarse
     copy = ["rsync", "-a", "--bwlimit=8m", f"{machine.data}/", f"{machine.path}/mnt/"]
     assert subprocess.run(copy, capture_output=True).returncode
-    assert "broken off" in machine.pull(placed("/mnt", said=True))
+    assert "interrupted" in machine.pull(placed("/mnt", said=True))
     mount("mnt", "8m")
     subprocess.run(copy, check=True)
     assert machine.pull(placed("/mnt", said=True)) == ""
@@ -471,7 +471,7 @@ def test_a_directory_behind_a_link_starts_once_it_has_its_real_path(machine: Mac
     files = with_files(machine)
     real = machine.data.rename(machine.path / "real")
     machine.data.symlink_to(real)
-    assert "name it by its real path" in machine.pull()
+    assert "specify its real path" in machine.pull()
     assert machine.pull(placed("/real")) == "" == machine.pull(placed("/real", said=True))
     assert files_in(real) == files
 
@@ -493,7 +493,7 @@ def test_nothing_writes_to_what_a_person_is_told_to_move(
         shutil.copytree(machine.data, machine.path / "srv/app")
         assert machine.pull(at(new, None)) == ""
         old, new = new, old
-    assert "its data still is in" in machine.pull(at(new, None if said else old))
+    assert "its data is still in" in machine.pull(at(new, None if said else old))
     assert not machine.runtime.running.get(APP)
     assert machine.pull(at(old, None)) == "" and machine.runtime.running[APP], "a revert starts it again"
     assert files_in(machine.path / old[1:]) == files
@@ -526,12 +526,12 @@ def test_a_copy_from_before_the_stop_is_not_started_on(
             with_assignment(declared, APP, directories=placed("/srv/app").assignments[APP].directories)
         )
     says = machine.pull(declared)
-    assert "its data still is in" in says and not machine.runtime.running.get(APP)
+    assert "its data is still in" in says and not machine.runtime.running.get(APP)
     if then == "reverted":
         assert machine.pull() == "" and machine.runtime.running[APP]
         return
     if then == "meant":
-        subprocess.run(["sh", "-ec", says.partition("if this is it: ")[2]], check=True)
+        subprocess.run(["sh", "-ec", says.partition("the correct data: ")[2]], check=True)
     else:
         assert ends_well(says)
         files["later"] = b"data"

@@ -30,10 +30,12 @@ def test_a_move_from_a_disk_that_is_missing_names_that_disk(
     back = NEWER if said else with_assignment(NEWER, APP, directories={"data": place})
     for _ in range(2):
         says = machine.pull(back)
-        assert f"its data was last in {new}, where nothing lies now: mount" in says and "mv " not in says
+        assert (
+            f"its data was last in {new}, which is now empty or missing; mount" in says and "mv " not in says
+        )
     disk.rename(new)
     says = machine.pull(back)
-    assert ends_well(says[says.index("its data still is in") :])
+    assert ends_well(says[says.index("its data is still in") :])
     assert machine.pull(NEWER) == "" and files_in(machine.data) == files
 
 
@@ -71,4 +73,4 @@ def test_a_copy_at_its_last_place_is_not_offered_once_it_has_worked_at_the_new(m
     said = with_assignment(NEWER, APP, directories={"data": place})
     assert machine.pull(said) == ""
     (machine.path / "srv/app").rename(machine.path / "unmounted")
-    assert "still is in" not in (says := machine.pull(said)) and "mount or restore it" in says
+    assert "is still in" not in (says := machine.pull(said)) and "mount or restore it" in says

@@ -33,9 +33,9 @@ def test_after_a_move_into_its_own_folder_only_the_word_is_left(tmp_path: Path) 
     with RootDir(tmp_path) as root:
         root.write(f"/data/new/{MARKER}", marker_blob(OWN))
         root.write("/data/rest", b"")
-        assert "still is in" in move_hint(root, "/data", "/data/new", True, "WORD")
+        assert "is still in" in move_hint(root, "/data", "/data/new", True, "WORD")
         root.remove("/data/rest")
-        assert move_hint(root, "/data", "/data/new", True, "WORD").endswith("/data: say so: WORD")
+        assert move_hint(root, "/data", "/data/new", True, "WORD").endswith("/data; confirm the move: WORD")
 
 
 def test_a_move_that_may_never_have_happened_offers_the_word_once_and_doubts_the_copy(tmp_path: Path) -> None:
@@ -44,7 +44,7 @@ def test_a_move_that_may_never_have_happened_offers_the_word_once_and_doubts_the
     with RootDir(tmp_path) as root:
         why = copy_hint(root, "app@athens", "data", origin, "/data", True, each)
         said = with_earlier_places(root, "app@athens", "data", each, "/data", why)
-    assert said.count("--moved data") == 1 and "there is not empty" in said
+    assert said.count("--moved data") == 1 and "is not empty there" in said
 
 
 def test_an_empty_directory_names_what_a_copy_put_aside(tmp_path: Path) -> None:
@@ -61,7 +61,7 @@ def test_no_command_moves_a_directory_into_a_part_of_its_own_data(tmp_path):
         root.write(f"/data/{MARKER}", marker_blob(OWN))
         root.write("/data/pgdata/PG_VERSION", b"17")
         said = move_hint(root, "/data", "/data/pgdata", True, "WORD")
-    assert "is a part of it" in said and "mv " not in said and "WORD" not in said
+    assert "is part of that data" in said and "mv " not in said and "WORD" not in said
 
 
 def test_no_command_puts_aside_a_folder_of_the_system_or_another_directory(tmp_path):
@@ -69,10 +69,10 @@ def test_no_command_puts_aside_a_folder_of_the_system_or_another_directory(tmp_p
         root.write(f"/a/{MARKER}", marker_blob(OWN))
         root.write(f"/b/{MARKER}", marker_blob(Marker(OWN.mesh, OWN.as_, "config")))
         root.write("/srv/photos", b"")
-        for taken, why in (("/srv", "a folder of the system"), ("/b", "`config` of app_athens lies here")):
+        for taken, why in (("/srv", "a system directory"), ("/b", "holds `config` of app_athens")):
             said = move_hint(root, "/a", taken, True)
             assert why in said and "mv " not in said
-        assert "the command puts that aside" in move_hint(root, "/a", "/photos", True)
+        assert "moves that content aside" in move_hint(root, "/a", "/photos", True)
 
 
 def test_what_lies_at_an_earlier_place_may_be_anothers(tmp_path):

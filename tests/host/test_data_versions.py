@@ -68,7 +68,7 @@ def test_postgresql_starts_on_data_of_its_own_major_version_alone(tmp_path: Path
     put(tmp_path, f"{DATA}/pgdata/PG_VERSION", "17\n")
     said = refused(tmp_path, server, POSTGRES_18)
     assert (
-        f"the data in {tmp_path}{DATA}/pgdata is of PostgreSQL 17, which 18 can't read: let its module"
+        f"the data in {tmp_path}{DATA}/pgdata is from PostgreSQL 17, which version 18 cannot read; set the module"
         in said
     )
     assert not refused(tmp_path, server, {**POSTGRES_18, "PG_MAJOR": "17"})
@@ -80,7 +80,7 @@ def test_of_a_directory_that_moves_the_old_place_counts_while_its_data_is_there(
     server = ContainerSpec("postgres:18.1", env={"PGDATA": "/data"}, mounts={"/data": MountSpec(DATA)})
     put(tmp_path, "/srv/old/PG_VERSION", "17\n")
     put(tmp_path, f"{DATA}/PG_VERSION", "18\n")
-    assert "/srv/old is of PostgreSQL 17" in refused(
+    assert "/srv/old is from PostgreSQL 17" in refused(
         tmp_path, server, POSTGRES_18, DataOrigin("athens", "/srv/old")
     )
     assert not refused(tmp_path, server, POSTGRES_18)
@@ -95,9 +95,11 @@ def test_mariadb_goes_on_with_older_data_and_not_with_newer(tmp_path: Path) -> N
     put(tmp_path, f"{DATA}/mysql_upgrade_info", "10.11.6-MariaDB")
     assert not refused(tmp_path, server, MARIADB)
     older = {**MARIADB, "MARIADB_VERSION": "1:10.6.22+maria~ubu2204"}
-    assert "is of MariaDB 10.11, which 10.6 can't read" in refused(tmp_path, server, older)
+    assert "is from MariaDB 10.11, which version 10.6 cannot read" in refused(tmp_path, server, older)
     put(tmp_path, f"{DATA}/mariadb_upgrade_info", "11.8.2-MariaDB")
-    assert "is of MariaDB 11.8, which 11.4 can't read: let its module" in refused(tmp_path, server, MARIADB)
+    assert "is from MariaDB 11.8, which version 11.4 cannot read; set the module" in refused(
+        tmp_path, server, MARIADB
+    )
 
 
 @pytest.mark.rule("E6")
@@ -106,7 +108,7 @@ def test_redis_does_not_start_beside_a_snapshot_that_it_would_write_over(tmp_pat
     server = ContainerSpec("redis:8.2.1", command=command, mounts={"/data": MountSpec(DATA)})
     assert not refused(tmp_path, server, {})
     put(tmp_path, f"{DATA}/dump.rdb", "REDIS0012")
-    assert f"would ignore the snapshot {tmp_path}{DATA}/dump.rdb, and write over it" in refused(
+    assert f"would ignore the snapshot {tmp_path}{DATA}/dump.rdb and overwrite it" in refused(
         tmp_path, server, {}
     )
     loads = JobSpec("init", "like", "db", ContainerSpec("redis:8.2.1", command=("load", "/data/dump.rdb")))
@@ -141,7 +143,7 @@ def test_rabbitmq_does_not_begin_empty_beside_the_data_of_its_earlier_name(
         put(tmp_path, f"{DATA}/mnesia/{each}-feature_flags", "")
     server = ContainerSpec("example.org/mq:1", mounts={"/var/lib/rabbitmq": MountSpec(DATA)}, **said)
     why = refused(tmp_path, server, {"RABBITMQ_DATA_DIR": "/var/lib/rabbitmq"})
-    assert f"empty as {begins_as}, beside the data of {lies[0]} in" in why if begins_as else not why
+    assert f"empty as {begins_as}, ignoring the data of {lies[0]} in" in why if begins_as else not why
 
 
 @pytest.mark.rule("G8")
@@ -171,7 +173,7 @@ def test_postgresql_does_not_begin_empty_beside_its_data(
     why = refused(
         tmp_path, ContainerSpec("postgres:18.1", mounts={"/data": MountSpec(DATA)}, **said), POSTGRES_18
     )
-    assert f"{begins} beside the data in {tmp_path / DATA[1:] / lies}:" in why if begins else not why
+    assert f"{begins} ignoring the data in {tmp_path / DATA[1:] / lies};" in why if begins else not why
 
 
 @pytest.mark.rule("G8")
@@ -186,7 +188,7 @@ def test_a_server_starts_in_another_folder_once_its_data_is_there_or_it_is_to_be
     (top / "old/.gitmesh").write_bytes(marker_blob(Marker("5" * 32, "store_athens", "data")))
     assert not refused(tmp_path, server, MARIADB), "a copy that lies too deep is told its command elsewhere"
     (top / "old/.gitmesh").rename(top / ".gitmesh")
-    assert "it would begin empty" in refused(tmp_path, server, MARIADB)
+    assert "would start empty" in refused(tmp_path, server, MARIADB)
     assert not refused(tmp_path, server, MARIADB, begun=1)
     (top / "old").rename(top / "new")
     assert not refused(tmp_path, server, MARIADB)

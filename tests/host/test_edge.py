@@ -108,9 +108,9 @@ def test_a_route_is_told_as_caddy_has_it() -> None:
         ({"upstream": "127.0.0.1:2019"}, "own machine"),
         ({"upstream": "athens.hellas.internal"}, "upstream"),
         ({"upstream": None}, "upstream"),
-        ({"name": "*"}, "public name"),
-        ({"name": ""}, "public name"),
-        ({"name": "{env.HOME}"}, "public name"),
+        ({"name": "*"}, "public host name"),
+        ({"name": ""}, "public host name"),
+        ({"name": "{env.HOME}"}, "public host name"),
         ({"scheme": "ftp"}, "scheme"),
         ({"scheme": ["http"]}, "scheme"),
     ],
@@ -122,7 +122,7 @@ def test_what_is_no_route_is_rejected_before_caddy_is_asked(asks: dict[str, obje
 
 
 def test_there_is_no_administrator_to_change() -> None:
-    with pytest.raises(RejectedError, match="leave `admin` out"):
+    with pytest.raises(RejectedError, match="remove `admin`"):
         CaddyEdge().apply(THERE, Secret("GMCANARY"))
 
 
@@ -393,7 +393,7 @@ def test_what_is_no_caddy_says_so(request: pytest.FixtureRequest) -> None:
     app = bench.consumer()
     bench.put(app, None, "a page")
     port = int(str(app.asks["upstream"]).rpartition(":")[2])
-    with pytest.raises(RejectedError, match="no API of Caddy"):
+    with pytest.raises(RejectedError, match="not from the Caddy API"):
         bench.adapter.ensure(replace(bench.backend, port=port), app, None)
 
 

@@ -99,7 +99,7 @@ def listening(tmp_path: Path) -> Iterator[socket.socket]:
 def test_no_link_is_followed(tmp_path: Path, listening: socket.socket, link: str) -> None:
     (tmp_path / link).parent.mkdir(exist_ok=True)
     (tmp_path / link).symlink_to(tmp_path / link.replace("config", "other"))
-    with pytest.raises(RejectedError, match="none is followed"):
+    with pytest.raises(RejectedError, match="symbolic link"):
         CaddyEdge(limit=0.2).inventory(Backend(location="/config", root=tmp_path))
     with pytest.raises(BlockingIOError):
         listening.accept()

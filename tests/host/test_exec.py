@@ -71,7 +71,7 @@ def test_its_program_gets_a_file_for_each_value(bench: ExecBench) -> None:
 @pytest.mark.rule("C10")
 def test_what_is_secret_is_its_readers_alone_and_gone_afterwards(bench: ExecBench) -> None:
     modes = 'stat -c "%a %u" "$2" "$2/secret" "$2/admin/value" | sort -u > "$2/answer/modes"; exit 3'
-    with pytest.raises(RejectedError, match="ensure ended with 3"):
+    with pytest.raises(RejectedError, match="ensure exited with status 3"):
         Exec().ensure(
             shell(bench, modes.replace("; exit 3", '; cat "$2/answer/modes" >&2; exit 3')), APP, None
         )
@@ -196,14 +196,14 @@ def test_what_may_be_the_only_credential_is_not_retired_again(
 def test_who_has_left_and_can_not_be_removed_again_is_no_failure(tmp_path: Path) -> None:
     (tmp_path / "old.refused").touch()
     done, _ = Forge(tmp_path).pull(secret(1))
-    why = "forge@sparta: has not removed the login of old@athens.api again: retire ended with 1"
+    why = "forge@sparta: has not removed the login of old@athens.api again: retire exited with status 1"
     assert (done.remarks, done.failed) == ([why], [])
 
 
 def test_who_works_does_not_fail_for_what_can_not_be_retired_again(tmp_path: Path) -> None:
     (tmp_path / "app.retire").touch()
     done, _ = Forge(tmp_path, rotation="two").pull(secret(1, 2, "b"))
-    why = f"forge@sparta: an old login of {TO} may be back: retire ended with 1"
+    why = f"forge@sparta: an old login of {TO} may have reappeared: retire exited with status 1"
     assert (done.remarks, done.failed) == ([why], [])
 
 
@@ -211,7 +211,7 @@ def test_what_a_program_makes_anew_unasked_is_told_as_put_right(tmp_path: Path) 
     forge = Forge(tmp_path)
     forge.pull(secret(1))
     (tmp_path / "app").unlink()
-    assert forge.pull(secret(1))[0].did == [f"forge@sparta: put {TO} right: confirm ended with 1"]
+    assert forge.pull(secret(1))[0].did == [f"forge@sparta: repaired {TO}: confirm exited with status 1"]
 
 
 def test_an_administrator_whom_the_program_can_not_sign_in_as_is_said_once(tmp_path: Path) -> None:
@@ -231,8 +231,10 @@ def test_an_administrator_whom_the_program_can_not_sign_in_as_is_said_once(tmp_p
     for before in (served, PreviousProvision()):
         done = pull(before)
         ((who, why),) = done.failed
-        assert who == id_ and why.startswith("exec in app refuses its administrator: ")
-        assert why.endswith(f"another password; what `gitmesh reveal {ADMIN}` shows has to be its password")
+        assert who == id_ and why.startswith("exec in app rejected the administrator login: ")
+        assert why.endswith(
+            f"another password; the value that `gitmesh reveal {ADMIN}` shows has to be its password"
+        )
         assert {each.requirement for each in done.waiting} == {each.to for each in consumers}
         assert done.confirms == before.confirms
 
@@ -251,7 +253,7 @@ def test_a_secret_that_it_prints_is_not_told(bench: ExecBench) -> None:
     said = 'printf "first\\n\\033[1mnot with %s or %s" "$(cat $2/secret)" "$(cat $2/admin/value)" >&2; false'
     with pytest.raises(RejectedError) as rejected:
         Exec().ensure(shell(bench, said), APP, credential(APP))
-    assert str(rejected.value) == "ensure ended with 1: [1mnot with <secret> or <secret>"
+    assert str(rejected.value) == "ensure exited with status 1: [1mnot with <secret> or <secret>"
 
 
 @pytest.mark.parametrize(

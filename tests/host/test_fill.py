@@ -72,8 +72,8 @@ def test_what_waits_holds_back_its_assignment_alone() -> None:
     [
         ({"id": "7"}, "id: expected"),
         ({"id": 0}, "id: "),
-        ({}, "other fields than the contract's id"),
-        ({"id": 7, "more": "x"}, "other fields than the contract's id"),
+        ({}, "differ from the contract's fields: id"),
+        ({"id": 7, "more": "x"}, "differ from the contract's fields: id"),
     ],
 )
 def test_an_answer_outside_its_contract_is_withheld(answer: dict[str, object], says: str) -> None:
@@ -89,7 +89,10 @@ def test_a_secret_outside_its_contract_is_withheld_and_not_quoted() -> None:
     filled = fill(DECLARATION, rotated(DATABASE, "GMCANAR"))
     assert filled.withheld == (
         WithheldValue(
-            "app@athens", "store@athens", DATABASE, "its value does not fit the contract's password"
+            "app@athens",
+            "store@athens",
+            DATABASE,
+            "the value does not match the contract's schema for password",
         ),
     )
 
@@ -147,7 +150,7 @@ def test_a_secret_that_is_no_text_is_a_whole_file_or_withheld(raw: bytes) -> Non
     for name, file in places.items():
         beside = with_container(declaration, "store@athens", "db", files={"/x": file})
         (found,) = fill(beside, given).withheld
-        assert f"{ADMIN} is no text" in found.why and "GMCANARY" not in found.why, name
+        assert f"{ADMIN} is not valid text" in found.why and "GMCANARY" not in found.why, name
 
 
 @pytest.mark.rule("A5")
@@ -156,7 +159,7 @@ def test_a_secret_outside_files_is_withheld(place: str) -> None:
     text = TextWithHoles((SecretHole(DATABASE),))
     value = {"env": {"X": text}, "command": (text,), "hostname": text}[place]
     (found,) = fill(with_container(DECLARATION, "app@athens", "web", **{place: value}), VALUES).withheld
-    assert "as a file only" in found.why
+    assert "only be passed to a container as a file" in found.why
 
 
 def test_a_login_follows_the_slot() -> None:
@@ -222,10 +225,10 @@ def test_only_the_frame_stays_where_a_file_changed() -> None:
 @pytest.mark.parametrize(
     ("file", "says"),
     [
-        (FileSpec("from", "0:0", "0444", content="!"), "no base64"),
-        (FileSpec("from", "root", "0444", content=""), "two numbers"),
+        (FileSpec("from", "0:0", "0444", content="!"), "not valid base64"),
+        (FileSpec("from", "root", "0444", content=""), "must be numeric"),
         (FileSpec("from", "0:0", "rwx", content=""), "octal"),
-        (FileSpec("json", "0:0", "0444", tree=[], holes={"/0": "x"}), "no place"),
+        (FileSpec("json", "0:0", "0444", tree=[], holes={"/0": "x"}), "path that does not exist"),
     ],
 )
 def test_a_declaration_that_makes_no_sense_is_named(file: FileSpec, says: str) -> None:
@@ -236,8 +239,8 @@ def test_a_declaration_that_makes_no_sense_is_named(file: FileSpec, says: str) -
 @pytest.mark.parametrize(
     ("wrong", "says"),
     [
-        ({"mode": "rw"}, "a mode is an octal number, such as 0750"),
-        ({"owner": "git"}, "an owner is two numbers, such as 1000:1000"),
+        ({"mode": "rw"}, "the mode must be an octal number, such as 0750"),
+        ({"owner": "git"}, "the owner must be numeric, such as 1000:1000"),
     ],
 )
 def test_a_bad_mode_or_owner_names_its_file_and_the_assignment_once(wrong: dict[str, str], says: str) -> None:

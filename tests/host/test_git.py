@@ -211,13 +211,13 @@ def test_nothing_from_git_becomes_a_command(root: RootDir, node: str, key: str) 
 @pytest.mark.rule("F7", "F6")
 @pytest.mark.parametrize("repo", ["/srv/git/x';id;'", "/srv/a b", "/srv/../etc", "srv", "/srv/$HOME", "/-x"])
 def test_a_path_that_a_shell_could_read_otherwise_is_no_place(root: RootDir, repo: str) -> None:
-    with pytest.raises(RejectedError, match="can't stand in a command"):
+    with pytest.raises(RejectedError, match="not safe in a shell command"):
         grant(root, repo, accounts(**KEYS), HOOK)
 
 
 @pytest.mark.rule("F7")
 def test_one_key_for_two_nodes_is_refused(root: RootDir) -> None:
-    with pytest.raises(RejectedError, match="athens and sparta have one git key"):
+    with pytest.raises(RejectedError, match="athens and sparta have the same git key"):
         grant(root, REPO, accounts(athens=KEYS["athens"], sparta=f"{KEYS['athens']} again"), HOOK)
 
 
@@ -246,7 +246,7 @@ def test_row_36_what_is_no_place_for_accounts_is_named_and_nothing_written(root:
     granted = grant_accounts(root, declaration, {"g@delphi"})
     assert granted.did == []
     ((whose, why),) = granted.failed
-    assert whose == "g@delphi" and why.startswith("the accounts of nodes stay as they were: ")
+    assert whose == "g@delphi" and why.startswith("could not update the nodes' git accounts: ")
     assert other.read_text() == "keep"
     assert trick != "no end" or file.read_text() == f"{ACCOUNTS_BEGIN}\n{OPERATOR}"
     assert grant_accounts(root, declaration, set()).failed == []

@@ -49,8 +49,8 @@ def test_a_changed_answer_is_held_back_and_never_shown() -> None:
     taken, remarks, site = goes_by(CANARY, FIRST)
     assert (taken, site) == (FIRST, 7)
     assert remarks == (
-        "site@athens: held back: stats@sparta answers another id for stats; "
-        "accept it with rotations.yaml: {site@athens.stats: 1}",
+        "site@athens: held back: stats@sparta returned a different id for stats; "
+        "to accept the change, set in rotations.yaml: {site@athens.stats: 1}",
     )
     assert goes_by(7, taken) == (FIRST, (), 7), "the old answer again is nothing to accept"
 
@@ -93,6 +93,6 @@ def test_it_is_kept_on_disk_and_lost_state_takes_the_answer(tmp_path: Path) -> N
         file.write_text("{")
         with pytest.raises(DamagedStateError) as raised:
             state.answers()
-        assert "answer now is then taken" in raised.value.way_out
+        assert "accepts the providers' current answers" in raised.value.way_out
         file.unlink()
         assert goes_by(CANARY, state.answers())[2] == CANARY

@@ -120,7 +120,7 @@ def test_an_account_that_is_gone_is_missed_and_not_issued_anew(its: FakeIssuer) 
         its.server.resources.clear()
         provided = provide(ISSUES, RUNNING, came, said(before), to_vault)
         (failed,) = provided.failed
-        assert failed[0] == TO and "had the resource gitea_athens for it, which is gone since" in failed[1]
+        assert failed[0] == TO and "has lost the resource gitea_athens (missing since" in failed[1]
         assert its.server.resources == {}
 
 
@@ -128,7 +128,7 @@ def test_an_account_that_is_gone_is_missed_and_not_issued_anew(its: FakeIssuer) 
 def test_a_backend_that_issues_nothing_is_named(its: FakeIssuer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backends, "adapter", lambda _: FakeAdapter(its.server))
     provided = provide(ISSUES, RUNNING, GIVEN, PreviousProvision(), to_vault)
-    assert provided.confirms == {} and "issues no secrets" in provided.failed[0][1]
+    assert provided.confirms == {} and "cannot issue secrets" in provided.failed[0][1]
     its.server.state = "down"
     monkeypatch.setattr(backends, "adapter", lambda _: its)
     waiting = provide(ISSUES, RUNNING, GIVEN, PreviousProvision(), to_vault)

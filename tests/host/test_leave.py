@@ -70,7 +70,7 @@ def test_a_login_goes_once_its_consumer_has_stopped_and_the_data_stays(its: Fake
     served, done = pull(without(TO), served, 3, {"gitea@athens"})
     assert set(its.server.logins) == {"umami_athens_a"}
     assert its.server.resources["gitea_athens"] == ["a row"]
-    assert done.did == [f"postgres@sparta: removed the login of {TO}, whose data stays"]
+    assert done.did == [f"postgres@sparta: removed the login of {TO} (the data is kept)"]
     its.said.clear()
     assert pull(without(TO), served, 4)[0] == served
     assert not [each for each in its.said if "gitea" in each], "once is enough"
@@ -147,7 +147,7 @@ def test_a_restored_backup_brings_back_nobody_who_left(its: FakeAdapter) -> None
     restore()
     served, provided = pull(without(TO), served, 3, {"gitea@athens"})
     assert set(its.server.logins) == {"umami_athens_a"}
-    assert provided.did == [f"postgres@sparta: removed the login of {TO} again, which had come back"]
+    assert provided.did == [f"postgres@sparta: removed the login of {TO} again after it reappeared"]
     assert "gitea_athens" in its.server.resources and provided.remarks == []
 
     purging = without(TO, purging={"o1": ORPHAN})
@@ -176,7 +176,7 @@ def test_a_backup_on_another_machine_brings_back_nobody_who_left_before_it_was_t
     served, waits = pull(declared, ServedConsumers(), 7)
     assert "gitea_athens_a" in its.server.logins, "its node has not reported yet that it stopped"
     served, done = pull(declared, served, 7, {"gitea@athens"})
-    assert done.did == [f"postgres@sparta: removed the login of {TO}, whose data stays"]
+    assert done.did == [f"postgres@sparta: removed the login of {TO} (the data is kept)"]
     assert set(its.server.logins) == {"umami_athens_a", "shop_a"}, "who is nobody's of the mesh stays"
     assert its.server.resources["gitea_athens"] == ["a row"]
     assert [each for each in (*waits.remarks, *done.remarks) if "shop" not in each] == []
@@ -210,7 +210,9 @@ def test_a_provider_that_left_itself_removes_logins_if_it_comes_back(its: FakeAd
     stopped = {"gitea@athens", "umami@athens"}
     served, provided = pull(gone, served, 2, stopped)
     assert provided.did == [
-        f"postgres@sparta: left with the login of {each}, which goes if it comes back" for each in (TO, OTHER)
+        f"postgres@sparta: was unassigned but still has the login of {each}, "
+        "which will be removed if the provider returns"
+        for each in (TO, OTHER)
     ]
     served, provided = pull(gone, served, 3, stopped)
     assert (provided.did, provided.failed, provided.kept, its.said) == ([], [], [], [])

@@ -63,7 +63,7 @@ def test_row_42_a_damaged_outbox_is_not_guessed(root: RootDir, tmp_path: Path, b
     path.write_bytes(blob)
     with pytest.raises(DamagedStateError) as raised:
         load_outbox(root)
-    assert str(path) in str(raised.value) and "must not go back" in raised.value.way_out
+    assert str(path) in str(raised.value) and "must not decrease" in raised.value.way_out
 
 
 @pytest.mark.rule("F7")

@@ -117,7 +117,7 @@ def test_rights_that_somebody_took_away_are_given_again(real: MariaDBBench) -> N
     app = served(real)
     with as_admin(real) as session:
         session.run(f"REVOKE CREATE ON `{app.as_.replace('_', chr(92) + '_')}`.* FROM {login_of(app, 'a')}")
-    with pytest.raises(RejectedError, match="has not all rights"):
+    with pytest.raises(RejectedError, match="lacks some privileges"):
         real.adapter.confirm(real.backend, app, credential(app))
     real.adapter.ensure(real.backend, app, credential(app))
     real.adapter.confirm(real.backend, app, credential(app))
@@ -167,7 +167,7 @@ def test_a_user_of_somebody_else_stays(real: MariaDBBench) -> None:
         lambda: real.adapter.remove(real.backend, app),
         lambda: real.adapter.purge(real.backend, app),
     ):
-        with pytest.raises(RejectedError, match=f"is there already.*DROP USER {login_of(app, 'a')}"):
+        with pytest.raises(RejectedError, match=f"already exists.*DROP USER {login_of(app, 'a')}"):
             verb()
 
 
@@ -325,7 +325,7 @@ def test_no_login_of_the_mesh_ends_by_a_servers_rule_for_passwords(
             f"SET GLOBAL default_password_lifetime = 365, disconnect_on_expired_password = {shuts_out}"
         )
         try:
-            with pytest.raises(BrokenResourceError, match="would expire"):
+            with pytest.raises(BrokenResourceError, match="set to expire"):
                 real.adapter.confirm(real.backend, app, credential(app))
             real.adapter.ensure(real.backend, app, credential(app))
             real.adapter.confirm(real.backend, app, credential(app))
@@ -391,10 +391,10 @@ def test_what_a_person_set_to_keep_a_login_out_is_named(real: MariaDBBench, bar:
     app = served(real)
     with as_admin(real) as session:
         session.run(f"ALTER USER {login_of(app, 'a')} {bar}")
-        with pytest.raises(RejectedError, match="lift that") as named:
+        with pytest.raises(RejectedError, match="remove the restriction with") as named:
             real.adapter.confirm(real.backend, app, credential(app))
         assert not isinstance(named.value, SessionLimitError)
-        session.run(str(named.value).partition("lift that: ")[2])
+        session.run(str(named.value).partition("remove the restriction with: ")[2])
     real.adapter.confirm(real.backend, app, credential(app))
 
 
@@ -433,13 +433,13 @@ FINE = bytes((0, 0, 0, 2, 0, 0, 0))
 @pytest.mark.parametrize(
     ("answer", "why"),
     [
-        (HELLO + packet(2, b"\xfemysql_clear_password\0"), "nobody is told"),
-        (HELLO + packet(2, b"\xfedialog\0\x02Password: "), "nobody is told"),
+        (HELLO + packet(2, b"\xfemysql_clear_password\0"), "clear text"),
+        (HELLO + packet(2, b"\xfedialog\0\x02Password: "), "clear text"),
         (
             HELLO + packet(2, FINE) + packet(1, FINE) + packet(1, b"\xfb/etc/passwd"),
-            "does not speak as MariaDB",
+            "MariaDB protocol",
         ),
-        (b"SSH-2.0-OpenSSH_9.2\r\n" * 9, "does not speak as MariaDB"),
+        (b"SSH-2.0-OpenSSH_9.2\r\n" * 9, "MariaDB protocol"),
     ],
     ids=["clear", "dialog", "a-file", "ssh"],
 )
@@ -471,7 +471,7 @@ def test_a_strangers_server_is_told_nothing(answer: bytes, why: str) -> None:
     [
         ({"as_": "mysql"}, "mysql_a", "GMCANARY", "identity"),
         ({"as_": "a`b"}, "a`b_a", "GMCANARY", "identity"),
-        ({}, "app_athens_a@example.org", "GMCANARY", "no text around it"),
+        ({}, "app_athens_a@example.org", "GMCANARY", "without a prefix or suffix"),
     ],
 )
 def test_what_it_can_not_serve_is_rejected(
@@ -501,7 +501,7 @@ def test_a_server_that_takes_no_writes_says_so(real: MariaDBBench, setting: str)
             (said,) = real.adapter.inventory(real.backend).failures
         finally:
             admin.run(f"SET GLOBAL {setting} = OFF")
-    assert "takes no writes" in said and "read_only" in said
+    assert "rejects writes" in said and "read_only" in said
 
 
 @pytest.mark.real

@@ -108,7 +108,7 @@ def test_row_59_a_pull_says_that_secrets_lie_on_a_disk(
     monkeypatch.setattr(memory, "is_in_memory", lambda path: False)
     assert not any("disk" in each for each in world.pull("athens").remarks), "below another root"
     monkeypatch.setattr(memory, "_MACHINE", world.root("athens"))
-    (said,) = [each for each in world.pull("athens").remarks if "lies on a disk" in each]
+    (said,) = [each for each in world.pull("athens").remarks if "is on a disk" in each]
     assert "run/gitmesh/secrets" in said and "mount a tmpfs" in said
     monkeypatch.setattr(memory, "is_in_memory", lambda path: True)
     assert not any("disk" in each for each in world.pull("athens").remarks)

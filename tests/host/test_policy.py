@@ -165,7 +165,7 @@ def test_row_64_what_is_no_policy_is_not_taken_for_an_open_one(tmp_path: Path, t
     path = write(tmp_path, text)
     with pytest.raises(DamagedStateError) as raised:
         read_policy(tmp_path)
-    assert str(raised.value).startswith(f"{path}: is no policy")
+    assert str(raised.value).startswith(f"{path}: is not a valid policy")
 
 
 # --- in a pull -----------------------------------------------------------------------------------------
@@ -206,5 +206,5 @@ def test_row_64_a_broken_policy_stops_the_pull_and_leaves_what_runs(world: World
     before = running(athens)
     write(athens, "roots: /srv\n")
     done = command(world, "athens")
-    assert done.exit_code == 1 and "until then nothing is applied" in done.output
+    assert done.exit_code == 1 and "nothing is applied until then" in done.output
     assert running(athens) == before

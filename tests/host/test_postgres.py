@@ -158,18 +158,18 @@ def test_no_consumer_is_given_a_role_that_is_not_its_own(real: PostgresBench) ->
         session.run(f"CREATE DATABASE {foreign.as_}")
     for other, why in (
         (consumer(login_of(app, "a")), "is a login of"),
-        (powerful, "rights over the whole server"),
-        (foreign, "is no login of"),
+        (powerful, "server-wide privileges"),
+        (foreign, "is not a login of"),
     ):
         with pytest.raises(RejectedError, match=why):
             real.adapter.ensure(real.backend, other, credential(other))
-    with pytest.raises(RejectedError, match="it stays"):
+    with pytest.raises(RejectedError, match="is not a login of"):
         real.adapter.retire(real.backend, foreign, "a")
     with as_admin(real) as session:
         session.run(f"DROP ROLE {foreign.as_}_a")
-    with pytest.raises(RejectedError, match="was there before, and belongs to postgres"):
+    with pytest.raises(RejectedError, match="already exists and belongs to postgres"):
         real.adapter.ensure(real.backend, foreign, credential(foreign))
-    with pytest.raises(RejectedError, match="it stays"):
+    with pytest.raises(RejectedError, match="was not dropped"):
         real.adapter.purge(real.backend, foreign)
 
 
@@ -177,7 +177,7 @@ def test_no_consumer_is_given_a_role_that_is_not_its_own(real: PostgresBench) ->
 def test_a_login_with_text_around_it_is_rejected(real: PostgresBench) -> None:
     app = consumer()
     affixed = Credential("a", f"{app.as_}_a@example.org", Secret("GMCANARY"))
-    with pytest.raises(RejectedError, match="no text around it"):
+    with pytest.raises(RejectedError, match="without a prefix or suffix"):
         real.adapter.ensure(real.backend, app, affixed)
 
 
@@ -345,7 +345,7 @@ def test_a_login_changed_beyond_recognition_is_closed_after_the_statement_shown(
     real.adapter.ensure(real.backend, app, credential(app))
     with as_admin(real) as session:
         session.run(f"ALTER ROLE {app.as_}_a RESET ALL; ALTER ROLE {app.as_}_a CREATEDB")
-        with pytest.raises(RejectedError, match="if it is one: ") as rejected:
+        with pytest.raises(RejectedError, match="belong to this consumer, run: ") as rejected:
             real.adapter.retire(real.backend, app, "a")
         session.run(str(rejected.value).rpartition(": ")[2])
         real.adapter.retire(real.backend, app, "a")

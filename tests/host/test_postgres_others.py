@@ -127,7 +127,7 @@ def test_what_a_superuser_made_is_given_also_where_it_is_no_table(real: Postgres
         session.run("CREATE TEMPORARY TABLE passing (n int)")
         real.adapter.confirm(real.backend, app, given)
         session.run(f"CREATE {made}")
-    with pytest.raises(BrokenResourceError, match="not everything in the database"):
+    with pytest.raises(BrokenResourceError, match="some objects in the database"):
         real.adapter.confirm(real.backend, app, given)
     real.adapter.ensure(real.backend, app, given)
     real.adapter.confirm(real.backend, app, given)
@@ -158,7 +158,7 @@ def test_indexes_of_another_base_system_are_named_with_what_mends_them(
     (remark,) = _remarks_of(real, app)
     assert ("REFRESH COLLATION VERSION" in remark) is knows_its_version
     with as_admin(real, app.as_) as session:
-        for statement in remark.partition("In it: ")[2].partition(" (docs/")[0].split("; "):
+        for statement in remark.partition("in that database, run: ")[2].partition(" (docs/")[0].split("; "):
             session.run(statement)
     assert _remarks_of(real, app) == []
 
@@ -212,7 +212,7 @@ def test_a_database_that_was_there_before_is_given_whole_by_the_printed_answer(r
     restored(real, app, before)
     with as_admin(real, app.as_) as session:
         session.run(f"ALTER TABLE members OWNER TO {before}")
-    with pytest.raises(RejectedError, match=f"was there before, and belongs to {before}") as rejected:
+    with pytest.raises(RejectedError, match=f"already exists and belongs to {before}") as rejected:
         real.adapter.ensure(real.backend, app, credential(app))
     with as_admin(real) as session:
         session.run(str(rejected.value).rpartition(": ")[2])
@@ -262,7 +262,7 @@ def test_one_consumer_that_can_not_write_is_named_with_what_ends_that(real: Post
     with as_admin(real) as session:
         session.run(f"ALTER {of.format(app.as_)} SET default_transaction_read_only = on")
         real.adapter.ensure(real.backend, replace(app, begins=False), credential(app))
-        with pytest.raises(BrokenResourceError, match="takes no writes") as amiss:
+        with pytest.raises(BrokenResourceError, match="read-only") as amiss:
             real.adapter.confirm(real.backend, app, credential(app))
         session.run(str(amiss.value).rpartition(": ")[2])
     real.adapter.confirm(real.backend, app, credential(app))
@@ -318,7 +318,7 @@ def test_a_limit_that_lets_nobody_in_is_lifted_or_named(real: PostgresBench) -> 
         with pytest.raises(RejectedError, match="ALTER ROLE") as named:
             real.adapter.confirm(real.backend, app, credential(app))
         assert named.type is RejectedError, "no rotation may move to it"
-        session.run(str(named.value).partition("lift it: ")[2])
+        session.run(str(named.value).partition("remove it with: ")[2])
     real.adapter.confirm(real.backend, app, credential(app))
 
 
@@ -407,7 +407,7 @@ def test_a_rotation_loses_nothing_where_the_server_ignores_whom_a_login_is_to_ac
         session.run("CREATE TABLE meanwhile AS SELECT 1 AS n")
     with signed_in(real, newer.login, newer.secret, app.as_) as session:
         session.run("ALTER TABLE meanwhile ADD m int")
-    with pytest.raises(BrokenResourceError, match="not everything"):
+    with pytest.raises(BrokenResourceError, match="some objects"):
         real.adapter.confirm(real.backend, app, newer)
     real.adapter.ensure(real.backend, app, newer)
     real.adapter.confirm(real.backend, app, newer)
@@ -453,13 +453,13 @@ def test_a_server_that_asks_no_password_or_takes_no_writes_says_so(real: Postgre
     (rules.parent / "standby.signal").touch()
     real.server.start()
     found = real.adapter.inventory(real.backend)
-    assert f"line 1 of {rules}" in found.remarks[0] and "takes no writes" in found.failures[0]
+    assert f"line 1 of {rules}" in found.remarks[0] and "rejects writes" in found.failures[0]
     with as_admin(real) as admin:
         admin.run(found.failures[0].rpartition(": ")[2])
     assert not real.adapter.inventory(real.backend).failures
     assert "superuser" in found.remarks[0], "trust may have hidden that it has no password"
     rules.write_text("host all all all scram-sha256\n")
-    assert f"line 1 of {rules} in its container is wrong" in real.adapter.inventory(real.backend).remarks[0]
+    assert f"line 1 of {rules} in the container is invalid" in real.adapter.inventory(real.backend).remarks[0]
     time.sleep(1)  # the server tells a file's time in whole seconds
     rules.write_text("host all all all scram-sha-256\n")
     (unread,) = real.adapter.inventory(real.backend).remarks

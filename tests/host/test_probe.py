@@ -62,9 +62,9 @@ def says(text: bytes) -> Callable[[socket.socket], object]:
         (b"HTTP/1.1 204\r\n\r\n", ""),
         (b"HTTP/1.1 404 Not Found\r\n\r\n", "HTTP 404 at /up"),
         (b"HTTP/1.1 503 GMCANARYsecret\r\n\r\n", "HTTP 503 at /up"),
-        (b"SSH-2.0-OpenSSH_9.2\r\n", "does not speak HTTP"),
-        (b"x" * 100_000, "does not speak HTTP"),
-        (b"", "does not speak HTTP"),
+        (b"SSH-2.0-OpenSSH_9.2\r\n", "did not return an HTTP response"),
+        (b"x" * 100_000, "did not return an HTTP response"),
+        (b"", "did not return an HTTP response"),
     ],
 )
 def test_http(answer: bytes, why: str) -> None:
@@ -94,7 +94,7 @@ def test_a_drip_ends_with_the_try() -> None:
 
     with server(drip) as port:
         health = probe(HttpCheck(port, "/up"), HOST, limit=0.5)
-    assert "did not answer" in health.why
+    assert "did not respond" in health.why
 
 
 def test_https_without_a_certificate_for_the_address(tmp_path: Path) -> None:

@@ -163,12 +163,12 @@ def test_the_password_is_blamed_only_where_a_server_was_asked(
     declaration = replace(DECLARATION, assignments=assignments)
     ((_, why),) = provide(declaration, RUNNING, APPLYING, PreviousProvision(), to_vault).failed
     if lacks:
-        assert why.startswith("postgres was not asked: the adapter postgres needs `")
+        assert why.startswith("postgres was not contacted: the adapter postgres needs `")
         assert "password" not in why
     else:
         assert why == (
-            "postgres at 127.0.0.12:5432 refuses its administrator: wrong password; "
-            f"what `gitmesh reveal {ADMIN}` shows has to be its password"
+            "postgres at 127.0.0.12:5432 rejected the administrator login: wrong password; "
+            f"the value that `gitmesh reveal {ADMIN}` shows has to be its password"
         )
 
 
@@ -180,7 +180,7 @@ def test_the_password_is_not_blamed_for_what_else_a_server_refuses(
 
     monkeypatch.setattr(its, "inventory", inventory)
     ((_, why),) = provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault).failed
-    assert why == "postgres at 127.0.0.12:5432 refuses gitmesh: the disk is full"
+    assert why == "postgres at 127.0.0.12:5432 rejected the request: the disk is full"
 
 
 @pytest.mark.parametrize("answers", [0, 1], ids=["at once", "after its inventory"])
@@ -234,7 +234,7 @@ def test_what_was_lost_is_missed_until_it_is_back_or_begins_anew(its: FakeAdapte
         provided = provide(DECLARATION, RUNNING, APPLYING, before, to_vault, now=now)
         (failed,) = provided.failed
         assert failed[0] == TO
-        assert "the resource gitea_athens for it, which is gone since 2023-11-14 22:13 UTC" in failed[1]
+        assert "the resource gitea_athens (missing since 2023-11-14 22:13 UTC" in failed[1]
         assert failed[1].endswith(": gitmesh assign gitea athens --fresh database")
         assert "gitea_athens" not in its.server.resources
         assert provided.confirms.keys() == {OTHER}
@@ -260,7 +260,7 @@ def test_nothing_empty_is_there_that_could_be_taken_for_what_is_to_come(its: Fak
         before = said(waits)
     forgotten = provide(declared(moved=True), RUNNING, APPLYING, before, to_vault)
     ((to, why),) = forgotten.failed
-    assert to == TO and "lacks the resource gitea_athens, which a commit says moved there" in why
+    assert to == TO and "lacks the resource gitea_athens, although a commit marks the data as moved" in why
     its.server.resources["gitea_athens"] = ["copied"]
     for word in ("awaits", "moved"):
         there = provide(declared(**{word: True}), RUNNING, APPLYING, before, to_vault)
@@ -273,7 +273,9 @@ def test_what_a_commit_says_is_there_is_not_made_where_it_is_not(its: FakeAdapte
     for _ in range(2):
         provided = provide(declared(moved=True), RUNNING, APPLYING, before, to_vault)
         ((to, why),) = provided.failed
-        assert to == TO and "lacks the resource gitea_athens, which a commit says moved there" in why
+        assert (
+            to == TO and "lacks the resource gitea_athens, although a commit marks the data as moved" in why
+        )
         assert "gitea_athens" not in its.server.resources and provided.confirms.keys() == {OTHER}
         before = said(provided)
     its.server.resources["gitea_athens"] = ["copied"]
@@ -306,11 +308,11 @@ def test_one_credential_that_fails_withholds_no_other(its: FakeAdapter) -> None:
     provided = provide(DECLARATION, RUNNING, APPLYING, PreviousProvision(), to_vault)
     assert provided.confirms.keys() == {OTHER}
     assert [each for each, _ in provided.failed] == [TO]
-    assert "postgres@sparta refused its login" in provided.failed[0][1]
+    assert "postgres@sparta refused the login" in provided.failed[0][1]
     assert "GMCANARY" not in provided.failed[0][1]
     its.server.state = "slow"
     slow = provide(DECLARATION, RUNNING, APPLYING, said(provided), to_vault)
-    assert slow.failed == [("postgres@sparta", "postgres at 127.0.0.12:5432 did not answer in time")]
+    assert slow.failed == [("postgres@sparta", "postgres at 127.0.0.12:5432 did not respond in time")]
     assert slow.confirms == provided.confirms
 
 
@@ -386,7 +388,7 @@ def test_a_restored_backup_brings_no_retired_login_back(its: FakeAdapter) -> Non
     assert "gitea_athens_a" not in its.server.logins and provided.failed == []
     its.server.logins["gitea_athens_a"] = ("gitea_athens", secret(1).value)
     again = provide(DECLARATION, RUNNING, current, said(provided), to_vault)
-    assert again.did == [f"postgres@sparta: closed an old login of {TO}, which was back"]
+    assert again.did == [f"postgres@sparta: disabled an old login of {TO} that had reappeared"]
     moving = current | {TO: replace(secret(1, 3, "a"), phase=Phase.MOVE, beside=secret(1, 2, "b"))}
     provide(DECLARATION, RUNNING, moving, said(provided), to_vault)
     assert {"gitea_athens_a", "gitea_athens_b"} <= its.server.logins.keys(), "both work while readers move"
@@ -461,7 +463,9 @@ def test_an_adapter_of_a_later_version_is_named_once(its: FakeAdapter) -> None:
     spec_ = AssignmentSpec("x", provides={"route": ProvisionSpec("edge"), "secret": ProvisionSpec("vault")})
     declared = Declaration("0" * 32, "hellas", "sparta", "::1", "/", assignments={"caddy@sparta": spec_})
     provided = provide(declared, {"caddy@sparta"}, {}, PreviousProvision(), to_vault)
-    assert provided.not_run == ["caddy@sparta: skipped, since this node can't run it: adapter edge of route"]
+    assert provided.not_run == [
+        "caddy@sparta: skipped because this node cannot run it: adapter edge of route"
+    ]
 
 
 # --- the reader's side ---------------------------------------------------------------------------------
@@ -534,11 +538,11 @@ def test_a_reader_that_can_not_sign_in_confirms_nothing(monkeypatch: pytest.Monk
         provided, _ = sign_in(monkeypatch, fails(wrong), {})
         assert provided.confirms == {} and TO in provided.failed[0][1]
     gone, _ = sign_in(monkeypatch, fails(ResourceGoneError("there is no such database")), {})
-    assert "there is no such database; `gitmesh status` has since when" in gone.failed[0][1]
+    assert "there is no such database; `gitmesh status` shows when" in gone.failed[0][1]
     full, _ = sign_in(monkeypatch, fails(SessionLimitError("too many connections")), {})
     assert full.confirms[TO].authenticated and not full.failed, "it was let in, and had no room"
     later, _ = sign_in(monkeypatch, fails(NoCheckError("no check")), {})
-    assert later.not_run == ["gitea@athens: skipped, since this node can't run it: check postgres"]
+    assert later.not_run == ["gitea@athens: skipped because this node cannot run it: check postgres"]
 
 
 @pytest.mark.rule("G12")

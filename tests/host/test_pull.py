@@ -80,7 +80,7 @@ def test_the_report_is_said_again_after_an_hour(world: World) -> None:
 @pytest.mark.rule("E1")
 def test_the_command_says_that_nothing_is_new(world: World) -> None:
     done = command(world, "athens", "--format", "json")
-    assert done.exit_code == 0 and '"changed": false' in done.output and '"nothing new' in done.output
+    assert done.exit_code == 0 and '"changed": false' in done.output and '"no changes' in done.output
 
 
 # --- what another node answers -------------------------------------------------------------------------
@@ -94,8 +94,8 @@ def test_a_changed_answer_is_held_back_shown_and_taken_once_a_commit_accepts_it(
     answer(world, {"site": other}, 2)
     for _ in range(2):
         done = command(world, "athens")
-        assert "gitea@athens: held back: umami@sparta answers another site for stats; " in done.output
-        assert f"accept it with rotations.yaml: {{{STATS}: 1}}" in done.output
+        assert "gitea@athens: held back: umami@sparta returned a different site for stats; " in done.output
+        assert f"set in rotations.yaml: {{{STATS}: 1}}" in done.output
         assert done.exit_code == 0 and other not in done.output and running(athens) == before
     assert b"held back: umami@sparta" in b64decode(
         json.loads(world.files(report_of("athens"))["report.json"])["payload"]
@@ -159,13 +159,13 @@ def test_a_new_node_without_network_says_that_nothing_runs(tmp_path: Path) -> No
     with gone(world):
         done = command(world, "athens")
     assert done.exit_code == 75
-    assert "nothing was accepted before, so nothing runs" in done.output
+    assert "has never accepted a deployment" in done.output
 
 
 def test_before_the_first_deploy_a_node_says_what_is_missing(tmp_path: Path) -> None:
     done = command(World.begin(tmp_path), "athens")
     assert done.exit_code == 75
-    assert "nothing was deployed yet: gitmesh deploy" in done.output
+    assert "nothing has been deployed yet; run gitmesh deploy" in done.output
 
 
 # --- time ----------------------------------------------------------------------------------------------
@@ -345,7 +345,7 @@ def test_the_month_of_a_removed_node_outlasts_a_timeout_and_a_boot(
     world.commit_push()
     world.deploy()
     world.pull("athens")
-    assert "the mesh no longer has this machine" in answered(5, "Connection timed out")
+    assert "no longer in the mesh" in answered(5, "Connection timed out")
     shutil.rmtree(athens / "run")
     assert "asks no more" in answered(30, "Permission denied (publickey)")
 
@@ -357,7 +357,7 @@ def test_a_node_approved_with_other_keys_keeps_what_runs(world: World, athens: P
     world.commit_push()
     world.deploy()
     done = command(world, "athens")
-    assert done.exit_code == 75 and "other keys" in done.output
+    assert done.exit_code == 75 and "keys or epoch do not match" in done.output
     assert running(athens) == before
 
 
@@ -420,7 +420,7 @@ def test_row_40_a_damaged_bundle_is_fetched_again(world: World, athens: Path, na
     kept = bundle.read_bytes()
     bundle.write_bytes(kept[:-1])
     pulled = world.pull("athens")
-    assert pulled.stale == "" and any("is not what was accepted" in each for each in pulled.remarks)
+    assert pulled.stale == "" and any("differs from the accepted" in each for each in pulled.remarks)
     assert bundle.read_bytes() == kept
     assert running(athens) == before
     bundle.write_bytes(b"")

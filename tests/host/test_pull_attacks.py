@@ -111,7 +111,7 @@ def test_row_32_half_of_it_is_refused_whole(world: World, athens: Path) -> None:
     for name, ref in CHAIN.items():
         good = world.files(ref)[name]
         put(world, ref, name, None)
-        assert "missing, since the fetch was incomplete" in world.pull("athens").stale
+        assert "missing because the fetch was incomplete" in world.pull("athens").stale
         put(world, ref, name, good)
     for ref in (FRESH, SHARD, MINE):
         files = world.files(ref)
@@ -208,7 +208,7 @@ def test_row_10_one_number_with_two_contents_is_an_alarm(world: World, athens: P
 def test_row_11_another_nodes_documents_are_refused(world: World, athens: Path) -> None:
     before = running(athens)
     world.send(MINE, world.files("refs/gitmesh/node/sparta"))
-    assert "not the bytes that were approved" in world.pull("athens").stale
+    assert "does not match the approved digest" in world.pull("athens").stale
     assert running(athens) == before
 
 
@@ -371,7 +371,7 @@ def _sealed(world: World, value: str, key: SigningKey | None = None, **other: An
 def test_a_value_that_another_key_signed_names_the_vaults_key(world: World, athens: Path) -> None:
     put(world, SEALED, sealed_name(KEY, "a"), _sealed(world, "GMCANARY" + "x" * 35, SigningKey.generate()))
     (failed,) = world.pull("athens").failed
-    assert (failed.subject, failed.message) == (KEY, "its sealed value has no signature of the vault's key")
+    assert (failed.subject, failed.message) == (KEY, "the sealed value is not signed by the vault's key")
 
 
 ELSEWHERE: dict[str, Any] = {
@@ -394,7 +394,7 @@ def test_row_16_a_value_sealed_for_another_place_is_refused(world: World, athens
         put(world, SEALED, sealed_name(KEY, "a"), _sealed(world, "GMCANARY" + "x" * 35, **{name: other}))
         pulled = world.pull("athens")
         assert (pulled.stale, subjects(pulled)) == ("", {KEY})
-        assert f"sealed with another {name}" in pulled.failed[0].message
+        assert f"sealed with a different {name}" in pulled.failed[0].message
         assert running(athens) == before
     withheld_alone(world, athens, before, KEY)
 
@@ -487,10 +487,10 @@ def test_row_19_answers_of_anyone_else_are_refused(world: World, athens: Path) -
 def test_row_20_an_answer_outside_its_contract_is_refused_alone(world: World, athens: Path) -> None:
     before = running(athens)
     bad: list[tuple[dict[str, Json], str]] = [
-        ({"site": SITE, "admin": "x"}, "a field that its contract does not have"),
+        ({"site": SITE, "admin": "x"}, "a field that the contract does not define"),
         ({}, "no site"),
-        ({"site": 7}, "a site that its contract does not allow"),
-        ({"site": SITE + "\n"}, "a site that its contract does not allow"),
+        ({"site": 7}, "a value for site that the contract does not allow"),
+        ({"site": SITE + "\n"}, "a value for site that the contract does not allow"),
     ]
     for seq, (fields, said) in enumerate(bad, 2):
         answer(world, fields, seq)

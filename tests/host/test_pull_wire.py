@@ -140,7 +140,7 @@ def test_row_31_a_server_that_stalls_ends_by_the_clock(
     limited(monkeypatch, seconds=2)
     refs = "" if where == "at once" else f"printf '003d{'1' * 40} refs/heads/x\\0\\n'; "
     answers(program, f"#!/bin/sh\n{refs}exec sleep 600\n")
-    keeps_running(world, "no answer within 2 seconds")
+    keeps_running(world, "no response within 2 seconds")
     monkeypatch.undo()
     answers(program, f"#!/bin/sh\nexec git-upload-pack {world.bare}\n")
     assert world.pull("athens").stale == ""

@@ -67,7 +67,7 @@ def test_exactly_what_is_named_is_removed_and_once(root: RootDir) -> None:
     [
         ("/var/lib/mesh/app/data", "app@athens uses"),
         ("/var/lib/mesh", "uses"),
-        ("/var/lib/mesh/app/data/sub", "data: revert the commit of this purge"),
+        ("/var/lib/mesh/app/data/sub", "data; revert the purge commit"),
         ("/var/lib", "uses"),
         ("/", "uses"),
         ("/var/lib/gitmesh/accepted", "gitmesh uses"),
@@ -136,9 +136,9 @@ def purged_as_old(root: RootDir) -> PurgeResult:
 
 
 def test_a_place_that_was_declared_and_never_had_the_data_keeps_what_lies_there(root: RootDir) -> None:
-    assert "no marker says" in purged_as_old(root).failed["o3"]
+    assert "no marker shows" in purged_as_old(root).failed["o3"]
     root.write(f"{OLD}/{MARKER}", marker_blob(Marker(DECLARATION.mesh, "another", "data")))
-    assert "no marker says" in purged_as_old(root).failed["o3"]
+    assert "no marker shows" in purged_as_old(root).failed["o3"]
     assert root.read(f"{OLD}/precious") == b"data"
     root.remove_tree(OLD)
     assert purged_as_old(root).ids == ["o3"]
@@ -164,7 +164,7 @@ def test_a_purge_that_breaks_off_leaves_the_marker_for_the_next(root: RootDir) -
 
 def test_the_marker_of_another_mesh_is_not_its_own(root: RootDir) -> None:
     root.write(f"{OLD}/{MARKER}", marker_blob(Marker("e" * 32, "old_athens", "data")))
-    assert "no marker says" in purged_as_old(root).failed["o3"]
+    assert "no marker shows" in purged_as_old(root).failed["o3"]
 
 
 def test_a_beginning_at_another_place_says_nothing_of_this_one(root: RootDir) -> None:
@@ -173,7 +173,7 @@ def test_a_beginning_at_another_place_says_nothing_of_this_one(root: RootDir) ->
     expect(root, folder_of(spec.as_, name), FreshStart())
     orphan = Orphan("directory", id_, name, "athens", OLD, as_=spec.as_)
     purged = purge(root, replace(DECLARATION, purging={"o3": orphan}), AppliedState(), ())
-    assert "no marker says" in purged.failed["o3"] and root.read(f"{OLD}/precious") == b"data"
+    assert "no marker shows" in purged.failed["o3"] and root.read(f"{OLD}/precious") == b"data"
 
 
 @pytest.mark.rule("G12")

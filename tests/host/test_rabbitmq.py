@@ -140,7 +140,7 @@ def test_rights_that_somebody_took_away_are_given_again(real: RabbitMQBench) -> 
     app = served(real)
     less = {"configure": "", "write": ".*", "read": ".*"}
     real.asked("PUT", f"permissions/{app.as_}/{login_of(app, 'a')}", less)
-    with pytest.raises(RejectedError, match="may not do everything"):
+    with pytest.raises(RejectedError, match="lacks full permissions"):
         real.adapter.confirm(real.backend, app, credential(app))
     real.adapter.ensure(real.backend, app, credential(app))
     real.adapter.confirm(real.backend, app, credential(app))
@@ -233,7 +233,7 @@ def test_a_server_that_tells_no_hashes_tells_who_has_a_password(monkeypatch: pyt
     RabbitMQ().retire(backend, app, "b", at_once=False)
     assert changes == ["PUT", "DELETE"]
     answers.clear()  # as its port for metrics does
-    with pytest.raises(RejectedError, match="no management API"):
+    with pytest.raises(RejectedError, match="does not serve the RabbitMQ management API"):
         RabbitMQ().inventory(backend)
 
 
@@ -245,7 +245,7 @@ def test_a_user_of_somebody_else_stays(real: RabbitMQBench) -> None:
         real.asked("PUT", f"users/{login}", {"password": "GMCANARY", "tags": tags})
         if vhost is not None:
             real.asked("PUT", f"permissions/{vhost}/{login}", {"configure": "", "write": "", "read": "x"})
-        with pytest.raises(RejectedError, match="is there already"):
+        with pytest.raises(RejectedError, match="already exists"):
             real.adapter.ensure(real.backend, app, credential(app))
         with pytest.raises(RejectedError, match=f"it stays.*delete_user {login}"):
             real.adapter.remove(real.backend, app)
@@ -293,7 +293,7 @@ def test_a_broker_that_is_down_is_waited_for() -> None:
     ("changes", "login", "secret", "why"),
     [
         ({"as_": "a/b"}, "a/b_a", "GMCANARY", "identity"),
-        ({}, "app_athens_a@example.org", "GMCANARY", "no text around it"),
+        ({}, "app_athens_a@example.org", "GMCANARY", "without a prefix or suffix"),
     ],
 )
 def test_what_it_can_not_serve_is_rejected(
@@ -309,7 +309,7 @@ def test_what_it_can_not_serve_is_rejected(
 @pytest.mark.real
 def test_it_has_to_be_served_where_amqp_is(real: RabbitMQBench) -> None:
     app = replace(served(real), serves={"host": "127.0.0.6"})
-    with pytest.raises(RejectedError, match="serve `host` and `port`"):
+    with pytest.raises(RejectedError, match="serve the `host` and `port`"):
         real.adapter.confirm(real.backend, app, credential(app))
 
 
@@ -345,4 +345,4 @@ def test_a_broker_that_blocks_who_publishes_says_so(real: RabbitMQBench) -> None
         (said,) = real.adapter.inventory(real.backend).failures
     finally:
         limit_disk("50MB")
-    assert "takes no messages" in said and "disk" in said
+    assert "blocks messages" in said and "disk" in said

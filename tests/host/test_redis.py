@@ -145,7 +145,7 @@ def test_a_server_that_takes_no_writes_has_its_logins_changed(real: RedisBench, 
                 assert time.monotonic() < until
             found = real.adapter.inventory(real.backend)
             assert Login(app.as_, "a") in found.logins
-            assert re.search(f"takes no writes: .*{refused}", found.failures[0])
+            assert re.search(f"rejects writes: .*{refused}", found.failures[0])
             real.adapter.ensure(real.backend, app, credential(app, "b"))
             real.adapter.confirm(real.backend, app, credential(app, "b"))
             real.adapter.retire(real.backend, app, "a")
@@ -199,7 +199,7 @@ def test_keys_that_went_while_their_users_stayed_are_named(real: RedisBench) -> 
             real.adapter.ensure(real.backend, replace(app, begins=False), credential(app, "b"))
             (said,) = real.adapter.inventory(real.backend).failures
             assert "has lost the keys of" in said and app.as_ in said, "a rotation says nothing of that"
-            session.run(*said.rpartition("run there: ")[2].split())
+            session.run(*said.rpartition("run in database 0: ")[2].split())
             assert not real.adapter.inventory(real.backend).failures
         finally:
             session.run("CONFIG", "SET", "save", before, "stop-writes-on-bgsave-error", "yes")
@@ -272,9 +272,9 @@ def test_a_user_of_somebody_else_stays(real: RedisBench) -> None:
     app = real.consumer()
     with real.session("default", real.backend.admin) as session:
         session.run("ACL", "SETUSER", login_of(app, "a"), "on", "nopass", "~*", "+@all")
-    with pytest.raises(RejectedError, match="is there already"):
+    with pytest.raises(RejectedError, match="already exists"):
         real.adapter.ensure(real.backend, app, credential(app))
-    with pytest.raises(RejectedError, match="it stays"):
+    with pytest.raises(RejectedError, match="is not a login of"):
         real.adapter.remove(real.backend, app)
 
 
@@ -283,7 +283,7 @@ def test_a_user_of_somebody_else_stays(real: RedisBench) -> None:
     [
         ({"as_": "*"}, "*_a", "identity"),
         ({"serves": {"prefix": "app_athens"}}, "app_athens_a", "serve"),
-        ({}, "app_athens_a@example.org", "no text around it"),
+        ({}, "app_athens_a@example.org", "without a prefix or suffix"),
     ],
 )
 def test_what_it_can_not_serve_is_rejected(changes: dict[str, Any], login: str, why: str) -> None:
@@ -316,7 +316,7 @@ def test_keys_given_by_hand_are_named_and_keep_no_login_alive(real: RedisBench, 
     with real.session("default", real.backend.admin) as session:
         session.run("ACL", "SETUSER", login_of(app, "a"), rule)
         for verb in (real.adapter.confirm, real.adapter.ensure):
-            with pytest.raises(BrokenResourceError, match="take that back") as amiss:
+            with pytest.raises(BrokenResourceError, match="revoke it") as amiss:
                 verb(real.backend, app, credential(app))
         session.run(*str(amiss.value).rpartition(": ")[2].split())
         real.adapter.confirm(real.backend, app, credential(app))
@@ -408,7 +408,7 @@ def test_consumers_are_served_and_lost_keys_named_where_config_is_disabled(real:
     with real.session("default", real.backend.admin) as admin:
         admin.run("FLUSHALL")
     (said,) = real.adapter.inventory(real.backend).failures
-    assert "it has lost the keys of" in said
+    assert "has lost the keys of" in said
 
 
 @pytest.mark.rule("D4")

@@ -99,10 +99,10 @@ def test_a_node_takes_the_declared_release_and_its_pull_ends_first(world: World,
     (folder / LATER / "bin").mkdir(parents=True)  # what a killed install left
     (folder / "8.0.0").mkdir()
     done = pull(world)
-    assert (done.returncode, done.stdout.splitlines()[1]) == (0, "  new: took deploy 2"), done.stderr
+    assert (done.returncode, done.stdout.splitlines()[1]) == (0, "  new: accepted deploy 2"), done.stderr
     assert done.stderr.splitlines() == [
         f"<5>installed gitmesh {LATER} in {folder / LATER}",
-        f"<5>gitmesh {LATER} pulls from now on, and {__version__} no more",
+        f"<5>switched to gitmesh {LATER} from {__version__}",
     ]
     assert started(world) == str(folder / LATER / "bin/gitmesh")
     assert reported(world).client == LATER, "its first pull reported"
@@ -114,14 +114,14 @@ def test_a_node_takes_the_declared_release_and_its_pull_ends_first(world: World,
 
 NAMED = f"test $1 = --version && echo gitmesh {LATER} && exit"
 UNFIT = {
-    "another one": ("echo gitmesh 8.0.0", "it calls itself 'gitmesh 8.0.0'"),
+    "another one": ("echo gitmesh 8.0.0", "the installed program reports its version as 'gitmesh 8.0.0'"),
     "one that breaks": (
         f"{NAMED}; echo ImportError: x >&2; exit 1",
-        "its first pull ended with: ImportError: x",
+        "its first pull failed: ImportError: x",
     ),
     "one that refuses what runs": (
         f"""{NAMED}; echo '{{"deploy": 0, "summary": "refused: too old"}}'; exit 75""",
-        "its first pull did not accept what runs: refused: too old",
+        "its first pull did not accept the current deploy: refused: too old",
     ),
     "one that writes no timer": (
         f"""{NAMED}; test $1 = pull && echo '{{"deploy": 2, "summary": ""}}' && exit; echo no >&2; exit 2""",
@@ -139,11 +139,11 @@ def test_one_that_does_not_work_leaves_everything_as_it_was(world: World, tmp_pa
     before = started(world)
     done = pull(world)
     assert (done.returncode, done.stderr) == (1, f"<3>gitmesh {LATER}: {why}\n")
-    assert "  new: took deploy 2" in done.stdout and started(world) == before
+    assert "  new: accepted deploy 2" in done.stdout and started(world) == before
     # It is said from now on, and not tried again each minute, but after an hour.
     asked = (folder / "asked").read_text()
     again = pull(world)
-    said = f"failed: gitmesh: {LATER} is declared, and {__version__} runs on: {why}"
+    said = f"failed: gitmesh: {LATER} is declared, but {__version__} is still running: {why}"
     assert (again.returncode, again.stderr) == (1, "") and said in again.stdout
     assert [each.subject for each in reported(world).failed] == ["gitmesh"]
     assert (folder / "asked").read_text() == asked
@@ -166,5 +166,5 @@ def test_without_the_machine_s_word_nothing_is_installed(world: World) -> None:
     declare(world, LATER, None)
     done = pull(world)
     assert (done.returncode, done.stderr) == (0, "")
-    assert f"note: gitmesh {LATER} is declared, and {__version__} runs: " in done.stdout
+    assert f"note: gitmesh {LATER} is declared, but {__version__} is running: " in done.stdout
     assert not (world.root("athens") / RELEASES).exists()

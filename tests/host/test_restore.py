@@ -140,15 +140,15 @@ def test_postgres_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
             Postgres().confirm(it.two.new, it.who, it.given)
         it.ask("CREATE EXTENSION citext", "CREATE TABLE later AS SELECT 7 AS n, citext 'A' AS a")
         some = f"pg_dump --clean --schema=public {it.name}"
-        (way_out,) = re.findall(r"made with --schema.*(sed '.*')", it.restore(some).stderr)
+        (way_out,) = re.findall(r"created with --schema.*(sed '.*')", it.restore(some).stderr)
         assert "--schema" not in ended_well(it.restore(f"{some} | {way_out.replace('NAME', 'citext')}"))
-        assert "made with --schema" in ended_well(it.restore(f"{some} --exclude-table=later"))
+        assert "created with --schema" in ended_well(it.restore(f"{some} --exclude-table=later"))
         it.ask("CREATE EXTENSION citext", "CREATE TABLE later AS SELECT 7 AS n")
         address, port = str(it.two.new.address), int(it.two.new.port or 0)
         with PostgresSession(address, port, it.given.login, it.given.secret, it.name):
             said = ended_well(it.two.run("gitmesh restore app@athens - <backup"))
-        assert "lacks 1 of the tables that were there: public.later" in said
-        assert "lacks 1 of the extensions that were there: citext" in said
+        assert "lacks 1 of the previous tables: public.later" in said
+        assert "lacks 1 of the previous extensions: citext" in said
         back = json.loads(ended_well(it.two.run(f"podman exec -i {way_back(said)} --format=json")))
         assert it.ask("TABLE later") == [[7]] and back["restored"]["kept"] in it.beside()
         Postgres().purge(it.two.new, it.who)
@@ -164,12 +164,12 @@ def test_postgres_takes_no_database_that_it_can_not_read_for_one_that_is_gone() 
         closed = it.two.run("gitmesh restore app backup")
         assert closed.returncode and not it.beside()
         it.inside(re.findall(r"podman exec \S+ (psql .*)", closed.stderr)[0])
-        assert "can't be read" not in ended_well(it.two.run("gitmesh restore app backup"))
+        assert "cannot be read" not in ended_well(it.two.run("gitmesh restore app backup"))
 
         as_administrator(it.two.new, f"ALTER DATABASE {it.name} SET session_preload_libraries = gone")
-        assert "no table at all" in it.two.run("gitmesh restore app empty").stderr
+        assert "contains no tables" in it.two.run("gitmesh restore app empty").stderr
         said = ended_well(it.two.run("gitmesh restore app backup"))
-        assert "what was there can't be read" in said and "locale and settings" in said
+        assert "previous database cannot be read" in said and "locale and settings" in said
 
 
 def test_postgres_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() -> None:
@@ -178,18 +178,18 @@ def test_postgres_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() 
         it.inside("psql other -c 'SET ROLE other; CREATE TABLE t AS SELECT 1 AS n'")
         its = f"pg_dump --create {it.name}"
         for dump, why in (
-            (f"{its} | sed '/^7$/Q'", "cut short"),
-            (f"{its} | gzip | head -c -20", "cut short"),
+            (f"{its} | sed '/^7$/Q'", "truncated"),
+            (f"{its} | gzip | head -c -20", "truncated"),
             (f"{its} --format=custom | head -c -20", "could not read from input file"),
-            (f"{its} --schema-only", "without its data"),
+            (f"{its} --schema-only", "without data"),
             (f"{its} | sed 's/n integer/n nothing/'", 'type "nothing" does not exist'),
-            (f"{its} | sed -n 'H;${{g;p;p}}'", "several dumps"),
-            ("pg_dump --create --clean other", "of other, and not of .* --database other "),
-            ("pg_dump other", "of other, and not of"),
-            (f"pg_dumpall --clean --exclude-database={it.name}", "of other, postgres, and not of"),
-            ("pg_dump postgres", "no table at all"),
-            ("echo SQLite format 3", "nothing that pg_dump"),
-            ("true", "it is empty"),
+            (f"{its} | sed -n 'H;${{g;p;p}}'", "several concatenated dumps"),
+            ("pg_dump --create --clean other", "of other, not of .* --database other "),
+            ("pg_dump other", "of other, not of"),
+            (f"pg_dumpall --clean --exclude-database={it.name}", "of other, postgres, not of"),
+            ("pg_dump postgres", "contains no tables"),
+            ("echo SQLite format 3", "not recognised as pg_dump"),
+            ("true", "file is empty"),
             (f"{its} | iconv -t UTF-16", "iconv -f UTF-16"),
             ("tar cz declaration", "tar -xOf"),
         ):
@@ -209,7 +209,7 @@ def test_postgres_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() 
         psql.unlink()
         it.inside("psql other -c 'CREATE ROLE gone; GRANT SELECT ON t TO gone'")
         said = ended_well(it.restore("pg_dumpall | sed s/gone/unknown/", "--database other"))
-        assert "not here: unknown" in said and it.ask("UPDATE t SET n = n + 1 RETURNING n") == [[2]]
+        assert "on this server: unknown" in said and it.ask("UPDATE t SET n = n + 1 RETURNING n") == [[2]]
         assert it.inside("psql other -Atc 'TABLE t'") == "1\n"
         it.ask(
             "CREATE SCHEMA s; CREATE FUNCTION s.one() RETURNS int LANGUAGE sql AS 'SELECT 1'",
@@ -266,7 +266,7 @@ def test_mariadb_takes_each_form_of_a_dump_and_keeps_what_was_there() -> None:
         ended_well(it.two.run(f"podman exec -i {way_back(said)}"))
         assert it.ask("SELECT m FROM t") == [[8]]
         it.ask("DROP VIEW v")
-        assert "routines and events that were there: f\n" in ended_well(it.restore(f"mariadb-dump {it.name}"))
+        assert "previous routines and events: f\n" in ended_well(it.restore(f"mariadb-dump {it.name}"))
         MariaDB().purge(it.two.new, it.who)
         assert not it.beside()
 
@@ -283,16 +283,16 @@ def test_mariadb_changes_nothing_for_a_dump_that_is_not_the_one_or_not_whole() -
         it.inside(f"mariadb other -e '{made}'")
         its = f"mariadb-dump --databases {it.name}"
         for dump, why in (
-            (f"{its} | sed /^INSERT/Q", "it is cut short"),
-            (f"{its} --compact", "may be cut short.*echo '-- Dump completed'"),
-            (f"{its} --compact | sed '1i-- Server version: of another program'", "may be cut short"),
-            (f"{its} | sed 's/^INSERT INTO /&{it.name}./'", "names its tables with their database"),
-            (f"{its} --skip-comments | sed -n 'H;${{g;p;s/UNLOCK.*//p}}'", "may be cut short"),
-            (f"{its} --no-data", "without its data"),
+            (f"{its} | sed /^INSERT/Q", "file is truncated"),
+            (f"{its} --compact", "may be truncated.*echo '-- Dump completed'"),
+            (f"{its} --compact | sed '1i-- Server version: of another program'", "may be truncated"),
+            (f"{its} | sed 's/^INSERT INTO /&{it.name}./'", "qualifies table names with their database"),
+            (f"{its} --skip-comments | sed -n 'H;${{g;p;s/UNLOCK.*//p}}'", "may be truncated"),
+            (f"{its} --no-data", "without data"),
             (f"{its} | sed 's/^UNLOCK/NO/'", "ERROR 1064 .* at line [3-9][0-9]:"),
-            ("mariadb-dump other", "of other, and not of .* --database other "),
-            ("mariadb-dump --add-drop-database --skip-comments --databases other", "of other, and not of"),
-            ("mariadb-dump --compatible=ansi --skip-comments --databases other", "of other, and not of"),
+            ("mariadb-dump other", "of other, not of .* --database other "),
+            ("mariadb-dump --add-drop-database --skip-comments --databases other", "of other, not of"),
+            ("mariadb-dump --compatible=ansi --skip-comments --databases other", "of other, not of"),
         ):
             done = it.restore(dump)
             assert done.returncode == 1 and re.search(f"(?s){why}", done.stderr), (dump, done.stderr)
@@ -316,7 +316,7 @@ def test_no_setting_of_mariadb_for_its_applications_costs_a_row() -> None:
         as_administrator(it.two.new, "SET GLOBAL sql_select_limit = 2")
         it.ask("INSERT INTO t VALUES (9, now())")
         it.inside(f"mariadb-dump {WHOLE_MARIADB} --skip-disable-keys {it.name} >backup")
-        lift = it.two.run("gitmesh restore app backup").stderr.partition("End that: ")[2].partition("\n")[0]
+        lift = it.two.run("gitmesh restore app backup").stderr.partition("limit with: ")[2].partition("\n")[0]
         assert lift and lift in MariaDB().inventory(it.two.new).remarks[-1]
         as_administrator(
             it.two.new, f"{lift}, GLOBAL autocommit = 0, GLOBAL explicit_defaults_for_timestamp = 0"
@@ -355,7 +355,7 @@ def test_nobody_works_with_a_database_of_mariadb_while_it_is_replaced() -> None:
             asked = f'mariadb -Ne "{open_}; SHOW CREATE USER {it.given.login}; DO 0" >seen'
             said = breaks(it.name, f"{asked}; kill -INT $PPID; sleep 1")
         assert re.match("0\n.* ACCOUNT LOCK", (it.two.folder / "seen").read_text())
-        assert "interrupted" in said and "is gone until" in said
+        assert "interrupted" in said and "is missing until" in said
         breaks(it.name, "kill -9 $PPID")
         assert it.name not in MariaDB().inventory(it.two.new).resources
         with pytest.raises(ResourceGoneError):
@@ -378,7 +378,7 @@ def test_the_last_load_of_mariadb_does_not_fill_the_disk() -> None:
         assert "errno 27 on write" in said and it.ask("SELECT n FROM t") == [[8]] and not it.beside()
         begun = f"{INSIDE} mariadb {it.name} -e 'DESCRIBE {HALF}'"
         said = it.with_a_full_disk("gitmesh restore app slow", begun)
-        assert "would fill the disk" in said and "is gone until" in said
+        assert "would fill the disk" in said and "is missing until" in said
         ended_well(it.two.run(f"podman exec -i {way_back(said)}"))
         assert it.ask("SELECT n FROM t") == [[8]]
 

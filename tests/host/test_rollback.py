@@ -223,7 +223,7 @@ def test_what_works_for_a_moment_is_nothing_to_go_back_to(node: Settling) -> Non
     ill(node, SECOND, THIRD)
     for now in (400, 460):
         done = node.settle(3, THIRD, now)
-    assert "nothing else has worked" in done.failing[0].stays, "it had worked for its time"
+    assert "no earlier working version" in done.failing[0].stays, "it had worked for its time"
 
 
 @pytest.mark.rule("E4")
@@ -253,7 +253,7 @@ def test_a_boot_tries_again_what_was_left_alone(node: Settling) -> None:
 @pytest.mark.parametrize(
     ("changes", "why"),
     [
-        ({"image": "docker.io/app:2@sha256:9"}, "another image and data"),
+        ({"image": "docker.io/app:2@sha256:9"}, "may have migrated its data"),
         ({"plain": {"rollback": "never"}}, "rollback: never"),
     ],
 )
@@ -273,7 +273,7 @@ def test_where_the_old_one_does_not_work_either_nothing_goes_round(node: Settlin
     ill(node, FIRST, SECOND)
     for now in range(100, 3600, 60):
         done = node.settle(2, SECOND, now)
-    assert "does not work either" in done.failing[0].stays
+    assert "also fails" in done.failing[0].stays
     assert node.runtime.take().count("start web") == 3
 
 

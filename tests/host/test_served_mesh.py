@@ -62,7 +62,7 @@ def test_a_login_is_said_to_be_set_once_the_server_takes_it(store: Store, tmp_pa
     world.commit_push()
     world.deploy()
     refused, is_set = world.round()["sparta"], f"set the login of {DATABASE}"
-    assert "refused its login" in refused.failed[0].message and is_set not in refused.new
+    assert "refused the login" in refused.failed[0].message and is_set not in refused.new
     store.server.refuse.clear()
     assert is_set in world.pull("sparta").new
     later = [line for _ in range(5) for line in world.round()["sparta"].new if "login of" in line]
@@ -86,7 +86,7 @@ def test_a_consumer_that_leaves_loses_its_login_then_by_a_purge_its_data(
     assert kept in world.pull("sparta").remarks
     assert "gitea_athens_a" in store.server.logins
     world.pull("athens")
-    assert f"postgres@sparta: removed the login of {DATABASE}, whose data stays" in world.pull("sparta").new
+    assert f"postgres@sparta: removed the login of {DATABASE} (the data is kept)" in world.pull("sparta").new
     assert store.server.logins == {}
     assert store.server.resources == {"gitea_athens": ["a row"]}
     world.edit("mesh.yaml", ["allow"], {})
@@ -115,7 +115,7 @@ def test_the_only_copy_is_not_purged_while_its_new_place_waits_for_it(store: Sto
     assert world.deploy().refusals == ()
     rounds(world, 1)
     (held,) = world.pull("sparta").failed
-    assert held.subject == "o1" and "goes once postgres@athens works at its new place" in held.message
+    assert held.subject == "o1" and "kept until postgres@athens is healthy" in held.message
     shutil.copytree(old, new, dirs_exist_ok=True)
     rounds(world, 2)
     assert not old.exists() and (new / "precious").exists()
@@ -163,7 +163,7 @@ def test_a_server_that_begins_anew_elsewhere_gives_nobody_an_empty_database_for_
     rounds(world, 2)
     for _ in range(3):
         (missed,) = [each for each in world.pull(node).failed if each.subject == DATABASE]
-        assert "had the resource gitea_athens for it, which is gone since" in missed.message
+        assert "has lost the resource gitea_athens (missing since" in missed.message
         assert missed.message.endswith(": gitmesh assign gitea athens --fresh database")
         rounds(world, 1)
     assert store.server.resources == {}

@@ -88,7 +88,7 @@ def test_a_damaged_bundle_is_named(node: Node) -> None:
     name = state.accept(4, {"a.json": b"1"})
     path = node.path / "var/lib/gitmesh/accepted" / name / "a.json"
     path.write_bytes(b"x")
-    with pytest.raises(DamagedStateError, match="not what was accepted") as raised:
+    with pytest.raises(DamagedStateError, match="differs from the accepted") as raised:
         state.accepted()
     assert raised.value.path == str(path)
     state.accept(4, {"a.json": b"1"})

@@ -139,7 +139,9 @@ def test_a_second_writer_is_killed_only_beside_the_first_and_its_project_ends_to
     assert not list(foreign_containers.second_writers([filled], "/other", lambda *_: ""))
     (said,) = foreign_containers.second_writers([filled], "/other", lambda *_: "hellas.store.db")
     stand_ins = f'systemctl() {{ {is_active}; }}; docker() {{ echo "$@"; }}; gitmesh() {{ echo "$@"; }}; '
-    did = subprocess.check_output(["sh", "-c", stand_ins + said.message.partition("machine: ")[2]], text=True)
+    did = subprocess.check_output(
+        ["sh", "-c", stand_ins + said.message.partition("on the node: ")[2]], text=True
+    )
     assert [each for each in did.splitlines() if "update" not in each] == [
         f"{ends} old",
         "stop client",
