@@ -138,7 +138,7 @@ def test_it_ends_with_address_user_and_password_once(mesh: World, monkeypatch: p
         "assignments/delphi/notes.yaml",
         "modules/notes/module.yaml",
     ]
-    assert git(mesh.mesh, "status", "--short") == "M  mesh.yaml" and "not committed: mesh.yaml" in said
+    assert git(mesh.mesh, "status", "--short") == "M  mesh.yaml" and "not be committed: mesh.yaml" in said
     assert "waiting: main is" in said
     assert (mesh.folder / "bin/ssh.log").read_text().count("systemctl start gitmesh.service") == 1
     assert (
@@ -161,7 +161,7 @@ def test_interrupted_it_goes_on_and_without_ssh_names_the_way(mesh: World) -> No
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(arrival, "sleep", interrupt)
-        assert "to go on waiting: gitmesh add notes" in add(mesh, *HERE, code=1).stderr
+        assert "to resume waiting: gitmesh add notes" in add(mesh, *HERE, code=1).stderr
     commit = git(mesh.bare, "rev-parse", "main")
     said = added(mesh, "notes", "--on", "nowhere")
     assert said["password"] is None and "--on root@ADDRESS" in said["next"][0]
@@ -173,11 +173,11 @@ def test_interrupted_it_goes_on_and_without_ssh_names_the_way(mesh: World) -> No
 def test_a_failure_ends_the_wait_with_its_cause_and_the_way_back(
     mesh: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert "is not there after 0 min" in add(mesh, *HERE, "--wait", "0", code=1).stderr
+    assert "is not ready after 0 min" in add(mesh, *HERE, "--wait", "0", code=1).stderr
     files = iter(["assignments/sparta/nothing.yaml"])
     monkeypatch.setattr(arrival, "sleep", lambda _: (mesh.write(next(files), "{}\n"), mesh.commit_push()))
     said = add(mesh, "notes", code=1).stderr
-    assert "by itself" in said and "does not resolve" in said and "gitmesh unassign notes delphi" in said
+    assert "cannot become ready" in said and "does not resolve" in said and "gitmesh unassign notes delphi" in said
 
 
 def test_where_operators_approve_it_stops_after_the_push(mesh: World) -> None:
@@ -202,7 +202,7 @@ def test_what_it_lacks_is_said_before_anything_is_written(mesh: World) -> None:
     mesh.write("modules/notes/module.yaml", NOTES.replace("listens: 80", "number: 80, reach: public"))
     said = add(mesh, "notes", code=2).stderr
     assert "athens  could" in said and "delphi  can't: " in said and "--node athens" in said
-    assert "say --yes" in add(mesh, "notes", "--node", "athens", code=2).stderr
+    assert "pass --yes" in add(mesh, "notes", "--node", "athens", code=2).stderr
     assert "--set acme=VALUE" in add(mesh, "caddy", "--node", "sparta", "--yes", code=3).stderr
     assert "there are: caddy, gitea" in add(mesh, "gitae", code=2).stderr
     assert git(mesh.mesh, "status", "--short") == "?? modules/notes/"
@@ -212,13 +212,13 @@ def test_a_shipped_module_is_brought_into_a_clone_that_is_behind(mesh: World) ->
     git(mesh.mesh, "rm", "-qr", "modules/redis", "contracts/redis.yaml")
     mesh.commit_push()
     git(mesh.mesh, "reset", "-q", "--hard", "HEAD^")
-    assert "caught up" in add(mesh, "redis", "--node", "sparta", "--yes", "--wait", "0", code=1).stdout
+    assert "fast-forwarded" in add(mesh, "redis", "--node", "sparta", "--yes", "--wait", "0", code=1).stdout
     assert {"contracts/redis.yaml", "modules/redis/module.yaml"} < set(pushed(mesh))
 
 
 def test_other_commits_are_not_pushed_and_a_branch_waits_for_its_merge(mesh: World) -> None:
     git(mesh.mesh, "commit", "-q", "--allow-empty", "-m", "Mine")
-    assert "pushed along; push them first:\n  Mine" in add(mesh, *HERE, code=1).stderr
+    assert "not pushed yet:\n  Mine" in add(mesh, *HERE, code=1).stderr
     git(mesh.mesh, "switch", "-qc", "mine")
     assert added(mesh, *HERE)["next"][0] == "git push -u origin mine"
     assert pushed(mesh)[0] == "Follow"
@@ -246,10 +246,10 @@ def test_only_a_local_name_may_have_an_untrusted_certificate(
     assert "no valid certificate" in public.visit().lacks
     found = local.visit()
     assert (found.lacks, found.untrusted, found.unnamed) == ("", True, True)
-    assert "not in the DNS" in Site("other.example.org", "caddy@delphi", "10.7.0.13").visit().lacks
+    assert "does not resolve" in Site("other.example.org", "caddy@delphi", "10.7.0.13").visit().lacks
     monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
     monkeypatch.setattr(Page, "code", 502)
-    assert public.visit().lacks.endswith("answers with 502")
+    assert public.visit().lacks.endswith("HTTP 502")
 
 
 @pytest.mark.parametrize(

@@ -86,11 +86,11 @@ def source(tmp_path):
 
 
 def test_the_options_that_it_prints_draft_what_runs_with_its_data_where_it_lies(mesh, source):
-    (options,) = re.findall("to draft a module of it: (.*)", adopt(mesh, source=source).output)
+    (options,) = re.findall("to draft a new module: (.*)", adopt(mesh, source=source).output)
     done = adopt(mesh, *options.split(), source=source)
     assert done.exit_code == 0, done.output
     assert "left out: app.dns" in done.output
-    assert "in clear: before you commit, read module.yaml in modules/wiki" in done.output
+    assert "before you commit, review module.yaml in modules/wiki" in done.output
     assert re.search(r"inspect .*POSTGRES_PASSWORD=.* wiki-db-1' \| gitmesh hand wiki@athens", done.output)
     places = {"wiki-ini": "/srv/wiki/wiki.ini", "pages": "/srv/wiki/pages", "data": VOLUME}
     assert written(mesh) == {"wiki": {"place": places}}
@@ -114,7 +114,7 @@ def test_a_password_that_the_vault_would_make_for_a_database_that_is_there_is_na
     adopt(mesh, *MATCH, source=source)
     file = mesh / "modules/wiki/module.yaml"
     file.write_bytes(drop(file.read_bytes(), ["requires", "database-url", "source"]))
-    assert "first: its data may depend on its `database-url`" in adopt(mesh, source=source).output
+    assert "first: existing data may depend on the secret `database-url`" in adopt(mesh, source=source).output
 
 
 def test_so_is_one_that_a_server_of_no_known_kind_took_at_its_first_start(mesh, source):
@@ -122,7 +122,7 @@ def test_so_is_one_that_a_server_of_no_known_kind_took_at_its_first_start(mesh, 
     source.write_text(source.read_text().replace("PG_MAJOR", "MAJOR"))
     file, secret = mesh / "modules/wiki/module.yaml", {"module": "secret", "takes": "first-start"}
     file.write_bytes(put(file.read_bytes(), ["requires", "database-url"], secret))
-    assert "first: its data may depend on its `database-url`" in adopt(mesh, source=source).output
+    assert "first: existing data may depend on the secret `database-url`" in adopt(mesh, source=source).output
 
 
 def test_a_container_keeps_its_host_name_and_a_name_that_is_lost_is_said_first(mesh, source):
@@ -130,7 +130,7 @@ def test_a_container_keeps_its_host_name_and_a_name_that_is_lost_is_said_first(m
     app["Config"]["Hostname"], db["Config"]["Hostname"], db["Name"] = "rabbit", "0123456789ab", "/WikiSql"
     source.write_text(json.dumps([app, db]))
     done = adopt(mesh, "--match", "wiki-app-1=wiki", "--match", "WikiSql=wiki", source=source)
-    assert re.findall("first: .* may still say (.*?):", done.output) == ["`WikiSql`"]
+    assert re.findall("first: .* may still use (.*?);", done.output) == ["`WikiSql`"]
     containers = read("", (mesh / "modules/wiki/module.yaml").read_bytes())[0]["containers"]
     assert {name: each.get("hostname") for name, each in containers.items()} == {"app": "rabbit", "db": None}
 
@@ -149,19 +149,19 @@ def test_a_container_answers_to_an_alias_that_it_had(mesh, source, aliases, link
     db["NetworkSettings"]["Networks"] = {"wiki": {"Aliases": ["wiki-db-1", "db", "0123456789ab", *aliases]}}
     app["NetworkSettings"]["Networks"], app["HostConfig"]["Links"] = {"wiki": {"Links": links}}, old_links
     source.write_text(json.dumps([app, db]))
-    assert "may still say" not in adopt(mesh, *MATCH, source=source).output
+    assert "may still use" not in adopt(mesh, *MATCH, source=source).output
     module = read("", (mesh / "modules/wiki/module.yaml").read_bytes())[0]
     assert module["containers"]["db"]["hostname"] == "sql"
 
 
 def test_a_name_like_no_modules_is_drafted_though_one_runs_that_image(mesh, source):
-    assert "`gps` is drafted" in adopt(mesh, "--match", "wiki-db-1=gps", source=source).output
+    assert "drafted module `gps`" in adopt(mesh, "--match", "wiki-db-1=gps", source=source).output
 
 
 def test_nothing_is_drafted_of_a_misspelt_name_or_of_an_image_that_is_in_no_registry(mesh, source):
     before = contents(mesh)
     assert "did you mean `postgres`" in adopt(mesh, "--match", "wiki-db-1=postgers", source=source).output
-    assert "no name of a module" in adopt(mesh, "--match", "wiki-app-1=../wiki", source=source).output
+    assert "not a valid module name" in adopt(mesh, "--match", "wiki-app-1=../wiki", source=source).output
     source.write_text(source.read_text().replace("example/wiki", "built/here"))
     assert "built/here:2 is not there" in adopt(mesh, *MATCH, source=source).output
     assert contents(mesh) == before
@@ -171,7 +171,7 @@ def test_a_shell_that_the_draft_needs_is_asked_about_before_the_take_over(mesh, 
     app = container("app", "example/wiki:2", [], [], command=["serve", "--password", PASSWORD])
     source.write_text(json.dumps([app]))
     assert re.search(
-        "first: app.command: .*has the image `sh`", adopt(mesh, *MATCH[:2], source=source).output
+        "first: app.command: .*image include `sh`", adopt(mesh, *MATCH[:2], source=source).output
     )
 
 
@@ -187,13 +187,13 @@ def test_a_database_in_a_volume_that_the_module_lacks_is_not_taken_over(mesh, so
     source.write_text(json.dumps([RUNNING[0], {**RUNNING[1], "Mounts": [outer]}]))
     adopt(mesh, *MATCH, source=source)
     source.write_text(json.dumps([RUNNING[0], {**RUNNING[1], "Mounts": [outer, *RUNNING[1]["Mounts"]]}]))
-    assert f"has its database in {VOLUME}" in adopt(mesh, *MATCH, source=source).output
+    assert f"stores its database in {VOLUME}" in adopt(mesh, *MATCH, source=source).output
 
 
 def test_a_directory_of_which_nothing_is_mounted_is_said_to_begin_empty(mesh, source):
     adopt(mesh, *MATCH, source=source)
     source.write_text(json.dumps([{**RUNNING[0], "Mounts": []}, RUNNING[1]]))
-    assert "`pages` begins empty" in adopt(mesh, *MATCH, source=source).output
+    assert "`pages` starts empty" in adopt(mesh, *MATCH, source=source).output
 
 
 def test_data_that_a_variable_puts_in_no_mount_is_named(mesh, source):
@@ -206,6 +206,6 @@ def test_data_that_a_variable_puts_in_no_mount_is_named(mesh, source):
 def test_a_directory_of_a_container_that_is_stopped_is_said_to_begin_empty(mesh, source):
     adopt(mesh, *MATCH, source=source)
     source.write_text(json.dumps(RUNNING[:1]))
-    assert "is only stopped" not in adopt(mesh, *MATCH[:2], source=source).output
+    assert "if that container is stopped" not in adopt(mesh, *MATCH[:2], source=source).output
     (mesh / "assignments/athens/wiki.yaml").unlink()
-    assert "is only stopped" in adopt(mesh, *MATCH[:2], source=source).output
+    assert "if that container is stopped" in adopt(mesh, *MATCH[:2], source=source).output

@@ -37,7 +37,7 @@ def world(tmp_path, mesh):
 def test_another_project_of_a_deployed_image_is_left_alone(world):
     other = container("web", "a/b:1", [], [volume("data")])
     other["Config"]["Labels"]["com.docker.compose.project"] = "staging"
-    assert "left alone: wiki-web-1 (docker): wiki@athens has its image" in adopted(world.mesh, other)
+    assert "left alone: wiki-web-1 (docker): wiki@athens uses the same image" in adopted(world.mesh, other)
     assert not git(world.mesh, "status", "--short")
 
 
@@ -48,21 +48,21 @@ def test_a_person_says_that_deployed_data_is_left_behind(world):
     deploy(world)
     kept = open_mesh(world.mesh).record.of("wiki@athens")
     assert kept.places == {"data": "/v/data"} and not kept.moving
-    assert "data of its own" not in adopted(world.mesh, web)
+    assert "has its own data" not in adopted(world.mesh, web)
 
 
 def test_a_server_is_not_taken_from_under_its_application(mesh):
     said = adopted(mesh, RUNNING[0], SERVER)
-    assert "wiki-app-1 is not taken up, and would no longer reach wiki-db-1" in said and not written(mesh)
+    assert "wiki-app-1 is not adopted and would no longer reach wiki-db-1" in said and not written(mesh)
     said = adopted(mesh, RUNNING[0], SERVER, options=("--match", "wiki-db-1=postgres"))
-    assert "first: wiki-app-1 is not taken up" in said and "postgres" in written(mesh)
+    assert "first: wiki-app-1 is not adopted" in said and "postgres" in written(mesh)
 
 
 def test_the_edge_keeps_its_port(mesh):
     gitmesh("move", "caddy@delphi", "athens", "--repo", mesh)
     imported(mesh, "web: {image: a/b:1, ports: ['80:80']}")
     web = container("web", "a/b:1", [], [], {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "80"}]})
-    assert "port 80 is that of caddy@athens" in adopted(mesh, web) and "place" not in written(mesh)["wiki"]
+    assert "port 80 is reserved by caddy@athens" in adopted(mesh, web) and "place" not in written(mesh)["wiki"]
 
 
 def test_the_name_that_is_proposed_for_a_draft_is_no_slip(mesh, monkeypatch):
@@ -70,7 +70,7 @@ def test_the_name_that_is_proposed_for_a_draft_is_no_slip(mesh, monkeypatch):
     image = {"docker.io/a/b:1": RemoteImage(f"sha256:{'0' * 64}")}
     monkeypatch.setattr("gitmesh.cli.commands.node_adopt_draft._images", lambda *_: image)
     said = adopted(mesh, container("web", "a/b:1", [], []), options=("--match", "wiki-web-1=our-wiki"))
-    assert "`our-wiki` is drafted" in said
+    assert "drafted module `our-wiki`" in said
 
 
 @pytest.mark.parametrize(
@@ -92,9 +92,9 @@ def test_half_of_an_imported_project_is_not_taken_up(mesh):
     imported(mesh, test_import_asks.APP, test_import_asks.SERVER)
     web = container("web", "a/b:1", ["DATABASE_URL=postgres://wiki:tulip@db:5432/wiki"], [])
     said = adopted(mesh, web)
-    assert "is not among what runs" in said and "--take-over" not in said
-    assert "nothing runs that uses it" in adopted(mesh, SERVER) and "postgres" not in written(mesh)
-    assert "is a copy of `wiki` of wiki-db-1" in adopted(mesh, web, SERVER)
+    assert "is not among the running containers" in said and "--take-over" not in said
+    assert "no running container uses it" in adopted(mesh, SERVER) and "postgres" not in written(mesh)
+    assert "a copy of the database `wiki` in wiki-db-1" in adopted(mesh, web, SERVER)
 
 
 def test_a_user_of_the_database_that_is_stopped_would_be_missed_by_the_copy(mesh):
@@ -103,8 +103,8 @@ def test_a_user_of_the_database_that_is_stopped_would_be_missed_by_the_copy(mesh
     login = ["DATABASE_URL=postgres://wiki:tulip@db:5432/wiki"]
     web, worker = container("web", "a/b:1", login, []), container("worker", "a/w:1", login, [])
     said = adopted(mesh, worker, SERVER)
-    assert "nothing runs as `web`, which uses its `database`" in said and "is a copy of" not in said
-    assert "is a copy of" in adopted(mesh, worker, SERVER, options=("--match", "wiki-worker-1=wiki"))
+    assert "no container is running for `web`, which uses `database`" in said and "will be a copy of" not in said
+    assert "will be a copy of" in adopted(mesh, worker, SERVER, options=("--match", "wiki-worker-1=wiki"))
     adopted(mesh, web, worker, SERVER)
     assert "wiki-web-1" in (mesh / "assignments/athens/wiki.yaml").read_text()
 
@@ -112,12 +112,12 @@ def test_a_user_of_the_database_that_is_stopped_would_be_missed_by_the_copy(mesh
 def test_the_server_of_a_stopped_application_is_not_taken_up_beside_its_cache(mesh):
     imported(mesh, test_import_asks.APP, "cache: {image: a/c:1}", test_import_asks.SERVER)
     said = adopted(mesh, container("cache", "a/c:1", [], []), SERVER)
-    assert "nothing runs as `web`" in said and "--match wiki-cache-1=wiki" not in said
+    assert "no container is running for `web`" in said and "--match wiki-cache-1=wiki" not in said
     assert "postgres" not in written(mesh)
 
 
 def test_a_slip_in_what_adopt_is_given_is_named(mesh):
-    assert "it names no container" in adopted(mesh)
+    assert "lists no containers" in adopted(mesh)
     assert "did you mean `wiki-db-1`" in adopted(mesh, SERVER, options=("--match", "db=wiki"))
 
 
@@ -149,7 +149,7 @@ def test_an_import_takes_its_own_project_alone_whatever_the_module_is_called(mes
     other["Config"]["Labels"]["com.docker.compose.project"] = "staging"
     assert "was imported from another project, `wiki`" in adopted(mesh, other)
     said = adopted(mesh, container("web", "a/b:1", [], []))
-    assert "pages@athens takes over" in said and "people will reach it as pages.example.org" in said
+    assert "pages@athens takes over" in said and "reachable at pages.example.org" in said
 
 
 def test_an_import_under_another_name_comes_before_the_module_of_that_name(mesh):
@@ -175,7 +175,7 @@ def test_a_project_is_not_cut_in_two_where_no_variable_names_its_server(mesh, mo
     assert "would no longer reach wiki-db-1" in adopted(mesh, web, SERVER)
     assert "add `--match wiki-db-1=wiki`" in adopted(mesh, web, SERVER, options=alone) and not written(mesh)
     said = adopted(mesh, web, SERVER, options=(*alone, "--match", "wiki-db-1=postgres"))
-    assert "first: it will not reach wiki-db-1" in said
+    assert "first: the service will not reach wiki-db-1" in said
 
     for each in ("modules/wiki", "assignments/athens"):
         shutil.rmtree(mesh / each)
@@ -184,7 +184,7 @@ def test_a_project_is_not_cut_in_two_where_no_variable_names_its_server(mesh, mo
     )
     web["Config"]["Labels"]["com.docker.compose.depends_on"] = "db:service_started:false"
     job = {**container("db", "a/job:1", [], []), "State": {"Running": False}}
-    assert "it depends on `db`, which the draft lacks" in adopted(mesh, web, job, options=alone)
+    assert "depends on `db`, which the draft lacks" in adopted(mesh, web, job, options=alone)
 
 
 @pytest.mark.parametrize(("network", "stays"), [("wiki", True), ("bridge", False)])
@@ -198,16 +198,16 @@ def test_a_network_of_their_own_joins_what_was_started_by_hand(mesh, network, st
 
 def test_a_move_before_the_first_deploy_promises_no_wait(world, mesh):
     imported(mesh, WEB)
-    assert "would begin empty" in gitmesh("move", "wiki@athens", "sparta", "--repo", mesh).output
-    assert "it waits there" in gitmesh("move", "wiki@athens", "sparta", "--repo", world.mesh).output
+    assert "starts without waiting for data" in gitmesh("move", "wiki@athens", "sparta", "--repo", mesh).output
+    assert "waits on the new node" in gitmesh("move", "wiki@athens", "sparta", "--repo", world.mesh).output
 
 
 def test_what_compose_run_started_is_no_service(mesh):
     shell = container("web", "a/b:1", [], [], command=["bash"]) | {"Name": "/wiki-web-run-1"}
     shell["Config"]["Labels"]["com.docker.compose.oneoff"] = "True"
     said = adopted(mesh, shell, container("web", "a/b:1", [], []))
-    assert "to draft a module of it: --match wiki-web-1=wiki\n" in said
-    assert "wiki-web-run-1 (docker): `compose run` started it" in said
+    assert "to draft a new module: --match wiki-web-1=wiki\n" in said
+    assert "wiki-web-run-1 (docker): the container was started by `compose run`" in said
 
 
 def test_of_replicas_the_first_is_the_service():
@@ -219,7 +219,7 @@ def test_of_replicas_the_first_is_the_service():
 def test_a_refused_import_does_not_count_as_absent(mesh):
     imported(mesh, WEB)
     (mesh / "modules/wiki/module.yaml").write_text("module: wiki\ncontainers: 3\n")
-    assert "module `wiki` is refused itself" in adopted(mesh, container("web", "a/b:1", [], []))
+    assert "module `wiki` is invalid" in adopted(mesh, container("web", "a/b:1", [], []))
 
 
 def test_a_key_that_was_handed_over_is_used_or_said_not_to_be(tmp_path, mesh):
@@ -233,10 +233,10 @@ def test_a_key_that_was_handed_over_is_used_or_said_not_to_be(tmp_path, mesh):
     plain = file.read_text()
     adopted(world.mesh, container("web", "a/b:1", ["SECRET_KEY=tulip4242"], []))
     CliRunner().invoke(cli, ["hand", "wiki@athens.secret-key", "--repo", str(world.mesh)], input="tulip4242")
-    assert "is not read" not in gitmesh("check", "--repo", world.mesh).output
+    assert "supplied secret is not used" not in gitmesh("check", "--repo", world.mesh).output
     file.write_text(plain)
-    assert "handed over is not read" in gitmesh("check", "--repo", world.mesh).output
-    assert "handed over is not read" in imported(world.mesh, web).output
+    assert "supplied secret is not used" in gitmesh("check", "--repo", world.mesh).output
+    assert "supplied secret is not used" in imported(world.mesh, web).output
     shutil.rmtree(file.parent)
     imported(world.mesh, web)
     assert "source: operator" in file.read_text()
@@ -245,5 +245,5 @@ def test_a_key_that_was_handed_over_is_used_or_said_not_to_be(tmp_path, mesh):
 def test_a_stopped_container_is_named(mesh):
     imported(mesh, WEB)
     web = container("web", "a/b:1", [], []) | {"State": {"Running": False}}
-    assert "left alone: wiki-web-1 (docker): it is stopped" in adopted(mesh, web)
-    assert "wiki-web-1: it is stopped" in adopted(mesh, web, options=["--match", "wiki-web-1=wiki"])
+    assert "left alone: wiki-web-1 (docker): the container is stopped" in adopted(mesh, web)
+    assert "wiki-web-1: the container is stopped" in adopted(mesh, web, options=["--match", "wiki-web-1=wiki"])

@@ -93,14 +93,14 @@ def test_a_container_of_another_project_fills_no_gap(mesh):
 def test_a_pairing_that_no_name_tells_is_said(mesh):
     imported(mesh, WEB, "side: {image: a/b:1}")
     said = adopted(mesh, container("a", "a/b:1", [], []), container("web", "a/b:1", [], [volume("data")]))
-    assert "wiki-a-1 is taken for `side`" in said
+    assert "wiki-a-1 is matched to `side`" in said
 
 
 def test_a_volume_that_would_stay_behind_takes_a_word(mesh):
     imported(mesh, WEB)
     web = container("web", "a/b:1", [], [volume("data"), volume("more")])
     said = adopted(mesh, web)
-    assert "not taken up" in said and "/v/more" in said and "--take-over" not in said
+    assert "not adopted as" in said and "/v/more" in said and "--take-over" not in said
     assert "--take-over" in adopted(mesh, web, options=("--match", "wiki-web-1=wiki"))
 
 
@@ -146,7 +146,7 @@ def test_a_draft_of_rabbitmq_keeps_the_name_that_its_engine_gave_it():
 def test_every_mount_is_named_before_the_mesh_resolves(mesh):
     imported(mesh, "web: {image: a/b:1, volumes: ['data:/cache'], environment: {SMTP_PASSWORD: GMCANARY1}}")
     said = adopted(mesh, container("web", "a/b:1", [], [volume("cache"), bind("more")]))
-    assert "once the mesh resolves" in said and "/v/more" in said and "/v/cache" in said
+    assert "until the mesh resolves" in said and "/v/more" in said and "/v/cache" in said
 
 
 @pytest.mark.parametrize(
@@ -182,7 +182,7 @@ def test_adopting_other_containers_says_how_they_come_to_count(mesh):
     assert keys == ["place.data", "from.database"]
     for key in keys:
         file.write_bytes(drop(file.read_bytes(), key.split(".")))
-    assert "its assignment says" not in adopted(mesh, *right) and "test" not in file.read_text()
+    assert "the assignment sets" not in adopted(mesh, *right) and "test" not in file.read_text()
 
 
 def test_a_secret_is_asked_for_again_with_other_data(mesh, monkeypatch):
@@ -193,7 +193,7 @@ def test_a_secret_is_asked_for_again_with_other_data(mesh, monkeypatch):
 
     monkeypatch.setattr("gitmesh.cli.commands.node_adopt.adopt", with_handed)
     web = container("web", "a/b:1", [], [volume("data")])
-    assert "first: its `smtp-password` was handed over before" in adopted(mesh, web)
+    assert "first: the secret `smtp-password` was supplied earlier" in adopted(mesh, web)
     assert "first:" not in adopted(mesh, web)
 
 
@@ -201,15 +201,15 @@ def test_a_match_that_finds_no_free_container_is_not_offered_again(mesh):
     imported(mesh, WEB)
     running = container("web", "a/b:1", [], [volume("data")]), container("more", "a/c:1", [], [])
     said = adopted(mesh, *running, options=("--match", "wiki-web-1=wiki", "--match", "wiki-more-1=wiki"))
-    assert "a container for this one too" in said and "if it is one: --match wiki-more-1=wiki" not in said
+    assert "add this container to" in said and "to use an existing module: --match wiki-more-1=wiki" not in said
 
 
 def test_a_second_import_that_gets_none_of_the_data_is_named(mesh):
     imported(mesh, WEB)
     web = container("web", "a/b:1", [], [volume("data")])
-    assert "would begin empty" not in adopted(mesh, web)
+    assert "would start without data" not in adopted(mesh, web)
     gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki", "--node", "athens", "--name", "two")
-    assert "first: two@athens runs the same images, and would begin empty" in adopted(mesh, web)
+    assert "first: two@athens uses the same images and would start without data" in adopted(mesh, web)
 
 
 def test_an_assignment_to_the_wrong_node_is_named(mesh):
@@ -279,12 +279,12 @@ def test_a_folder_has_the_files_that_its_env_names(mesh, said):
 def test_a_folder_without_a_usual_file_names_those_that_it_has(mesh):
     (mesh.parent / "wiki/docker-compose.postgres.yml").write_text("")
     said = gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki").output
-    assert "name the files" in said and "it has docker-compose.postgres.yml" in said
+    assert "pass the files" in said and "found: docker-compose.postgres.yml" in said
 
 
 def test_one_of_them_that_is_not_there_is_named(mesh):
     (mesh.parent / "wiki/.env").write_text("COMPOSE_FILE=compose.yaml:prod.yaml\n")
-    assert "prod.yaml is not there" in imported(mesh, WEB).output
+    assert "prod.yaml does not exist" in imported(mesh, WEB).output
     assert not (mesh / "modules/wiki").exists()
 
 
@@ -292,7 +292,7 @@ def test_one_of_them_that_is_not_there_is_named(mesh):
 def test_a_file_that_compose_would_read_besides_is_asked_about(mesh, name):
     (mesh.parent / "wiki" / name).write_text(OVER)
     (mesh.parent / "wiki/.env").write_text("COMPOSE_FILE=compose.yaml:prod.yaml" * (name == "prod.yaml"))
-    assert f"{name}:1  it is not read" in imported(mesh, WEB, file="compose.yaml").output
+    assert f"{name}:1  this file was not read" in imported(mesh, WEB, file="compose.yaml").output
 
 
 def test_a_mirror_without_its_key_is_shown_the_form(mesh):
@@ -313,9 +313,9 @@ def test_a_mesh_yaml_that_is_refused_is_not_taken_for_its_defaults(mesh, line):
         file.write(f"{line}\n")
     assert gitmesh("check", "--repo", mesh).output.count("refused[") == 1
     before = open_mesh(mesh).files
-    assert "mesh.yaml is refused" in imported(mesh, WEB).output
-    assert "mesh.yaml is refused" in adopted(mesh, container("web", "a/b:1", [], [volume("data")]))
-    assert "mesh.yaml is refused" in gitmesh("image", "pin", "--repo", mesh).output
+    assert "mesh.yaml is invalid" in imported(mesh, WEB).output
+    assert "mesh.yaml is invalid" in adopted(mesh, container("web", "a/b:1", [], [volume("data")]))
+    assert "mesh.yaml is invalid" in gitmesh("image", "pin", "--repo", mesh).output
     assert open_mesh(mesh).files == before
 
 
@@ -331,7 +331,7 @@ def test_what_was_placed_elsewhere_is_not_said_to_stay(mesh):
     gitmesh("assign", "--repo", mesh, "wiki", "athens", "--place", "http=8088", "--place", "data=/srv/new")
     ports = {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "80"}]}
     said = adopted(mesh, container("web", "a/b:1", [], [volume("data")], ports))
-    assert "what runs has 80" in said and "what runs has /v/data" in said and " stays " not in said
+    assert "running service uses 80" in said and "running service uses /v/data" in said and " stays " not in said
 
 
 def test_what_the_assignment_and_the_module_have_is_not_said_to_be_otherwise(mesh):
@@ -345,22 +345,22 @@ def test_what_the_assignment_and_the_module_have_is_not_said_to_be_otherwise(mes
     )
     running = container("web", "a/b:1", ["URL=http://localhost"], [bind("a.conf"), bind("conf")])
     said = adopted(mesh, running)
-    assert "stays localhost" not in said and "does not mount" not in said and "not taken along" not in said
+    assert "stays localhost" not in said and "does not mount" not in said and ", is not adopted" not in said
     (mesh / "assignments/athens/other.yaml").write_text("")
-    assert "not taken along" not in adopted(mesh, running)
+    assert ", is not adopted" not in adopted(mesh, running)
 
 
 def test_a_secret_of_a_mounted_file_is_asked_for_with_that_file(mesh):
     (mesh.parent / "wiki/a.conf").write_text("password = GMCANARY1\n")
     imported(mesh, "web: {image: a/b:1, volumes: ['./a.conf:/a.conf:ro']}")
     said = adopted(mesh, container("web", "a/b:1", [], [bind("a.conf")]))
-    assert "hand over its `password`, which stands in /a.conf: gitmesh hand" in said
+    assert "`password`, which is stored in /a.conf: gitmesh hand" in said
 
 
 def test_localhost_is_not_offered_as_the_public_name(mesh):
     imported(mesh, "web: {image: a/b:1, ports: ['80:80'], environment: {SITE_URL: 'http://localhost'}}")
     said = adopted(mesh, container("web", "a/b:1", ["SITE_URL=http://localhost"], []))
-    assert "what runs has localhost" not in said and "people will reach it as wiki." in said
+    assert "running service uses localhost" not in said and "reachable at wiki." in said
 
 
 def test_a_volume_and_a_folder_of_one_name_stay_apart_at_the_next_import(mesh):

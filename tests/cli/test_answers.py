@@ -95,7 +95,7 @@ def test_a_deleted_module_is_not_taken_for_a_misspelt_one(mesh: Path, command: s
     commit(mesh)
     (mesh / MODULE).unlink()
     said = gitmesh(*command.split()).output
-    assert "bring back what was removed: git restore" in said and "did you mean" not in said
+    assert "restore the removed files: git restore" in said and "did you mean" not in said
 
 
 @pytest.mark.rule("B10")
@@ -118,7 +118,7 @@ def test_a_misnamed_file_is_not_missed_besides(mesh: Path, right: str, wrong: st
 def test_no_folder_is_moved_into_the_one_that_has_its_name(mesh: Path) -> None:
     make(mesh, {"modules/Gitea/module.yaml": FILES[MODULE]})
     (answer,) = refusal()["answers"]
-    assert answer["command"] is None and "modules/gitea is there too" in answer["text"]
+    assert answer["command"] is None and "modules/gitea already exists" in answer["text"]
 
 
 JOB = "{at: init, like: gitea, command: [migrate], retries: 3}"
@@ -176,5 +176,5 @@ def test_check_warns_of_a_host_that_is_no_container(mesh: Path) -> None:
 def test_an_edit_that_leaves_no_public_name_offers_the_usual_one(mesh: Path) -> None:
     make(mesh, {"mesh.yaml": f"{FILES['mesh.yaml']}domain: example.org\n"})
     said = gitmesh("set", "gitea@athens", "web.name", "--unset").output
-    assert "take the usual name: " in said
-    follow(said.partition("take the usual name: ")[2].splitlines()[0])
+    assert "use the default name: " in said
+    follow(said.partition("use the default name: ")[2].splitlines()[0])

@@ -64,29 +64,29 @@ def approve(mesh: Begun, name: str, *options: str) -> Result:
 @pytest.mark.rule("F1", "F3")
 def test_two_operators_approve_and_the_controller_publishes(mesh: Begun) -> None:
     done = mesh.deploy()
-    assert done.exit_code == 0 and "waits for operators to approve it" in done.output
+    assert done.exit_code == 0 and "waiting for operator approval" in done.output
     done = approve(mesh, "ada", "--yes")
     assert done.exit_code == 0, done.output
-    assert "root 2 takes the place of root 1\n  root\n    was      1 of 1: ed25519:" in done.output
+    assert "root 2 replaces trust root 1\n  root\n    was      1 of 1: ed25519:" in done.output
     assert "\n  approver\n    was      1 of 1: ed25519:" in done.output
     assert (
-        "no user, command, file, port, mount, grant, image, recipient, key or setting changes" in done.output
+        "no changes to users, commands, files" in done.output
     )
     ada, bob = fingerprint(mesh.folder / "ada"), fingerprint(mesh.folder / "bob")
-    assert f"approval 2 is signed by 1 of 2: {ada} (ada)\n1 more of these have to sign it" in done.output
+    assert f"approval 2 is signed by 1 of 2: {ada} (ada)\n1 more of these operators" in done.output
     assert done.output.endswith(f"\n  {bob} (bob)\n")
     shown = gitmesh("approve", "--repo", mesh.mesh)
-    assert f"signed by {ada} (ada), and waits for 1 more of {bob} (bob)\n" in shown.output
+    assert f"signed by {ada} (ada), waiting for 1 more of {bob} (bob)\n" in shown.output
     waits = json.loads(gitmesh("approve", "--repo", mesh.mesh, "--format", "json").output)["waits"]
     assert [(each["approval"], each["wanting"], each["may-sign"]) for each in waits] == [(2, 1, [bob])]
-    assert "waits for 1 more to sign it" in mesh.deploy().output
+    assert "needs 1 more signature" in mesh.deploy().output
     done = approve(mesh, "bob", "--yes", "--format", "json")
     assert done.exit_code == 0, done.output
     said = json.loads(done.output)
     assert (said["approval"], said["wanting"], said["may-sign"]) == (2, 0, [])
     assert set(said["signed"]) == {ada, bob}
     done = mesh.deploy()
-    assert (done.exit_code, done.output) == (0, "deploy 2: the same for every node\n")
+    assert (done.exit_code, done.output) == (0, "deploy 2: published with no changes for any node\n")
     for node in NODES:
         done = mesh.pull(node)
         assert done.exit_code == 0, done.output
@@ -95,10 +95,10 @@ def test_two_operators_approve_and_the_controller_publishes(mesh: Begun) -> None
 def test_the_first_approval_of_a_mesh_shows_the_whole_plan(tmp_path: Path) -> None:
     mesh = Begun.enrolled(tmp_path)
     hand_over(mesh)
-    assert mesh.deploy().output.startswith("nothing was deployed yet\ncommit ")
+    assert mesh.deploy().output.startswith("nothing has been deployed yet\ncommit ")
     done = approve(mesh, "ada", "--yes")
     assert done.exit_code == 0, done.output
-    assert "upon nothing: it is the first deploy" in done.output
+    assert "an empty mesh (first deploy)" in done.output
     assert "\n  gitea@athens: new\n" in done.output
 
 
@@ -132,7 +132,7 @@ def test_what_gives_power_stands_before_the_plan_and_a_no_signs_nothing(mesh: Be
 def test_row_05_nodes_that_do_not_report_what_was_approved_are_an_alarm(mesh: Begun) -> None:
     approve(mesh, "ada", "--yes")
     done = approve(mesh, "bob", "--yes", "--wait", "0")
-    assert done.exit_code == 1 and done.output.endswith("alarm: it is not published\n")
+    assert done.exit_code == 1 and done.output.endswith("alarm: the approval has not been published\n")
     mesh.deploy()
     for node in ("delphi", "sparta"):
         mesh.pull(node)
@@ -146,7 +146,7 @@ def test_row_05_nodes_that_do_not_report_what_was_approved_are_an_alarm(mesh: Be
     assert (done.exit_code, done.output.splitlines()[1:]) == (
         0,
         [
-            "it stands, so that there is nothing to sign: merge a branch first, or --renew its term",
+            "this approval is already deployed, so there is nothing to sign", "merge a change first, or extend the approval with --renew",
             "every node has reported deploy 2",
         ],
     )
@@ -189,28 +189,28 @@ def test_a_main_that_does_not_resolve_is_refused_with_its_refusals(mesh: Begun) 
 @pytest.mark.rule("S35")
 def test_the_second_signs_what_the_first_did_and_what_main_says_since(mesh: Begun) -> None:
     approve(mesh, "ada", "--yes")
-    assert "is not approved: approval 2 waits for 1 more to sign it\n" in mesh.status().output
+    assert "is not approved: approval 2 needs 1 more signature\n" in mesh.status().output
     said = mesh.mesh / "assignments/athens/gitea.yaml"
     said.write_text(said.read_text().replace("git.example.org", "code.example.org"))
     mesh.push()
     done = approve(mesh, "bob", "--yes")
     assert done.exit_code == 0, done.output
     assert (
-        "upon approval 2, which waits" in done.output and "\nall of it: git fetch && git diff " in done.output
+        "pending approval 2" in done.output and "\nfull diff: git fetch && git diff " in done.output
     )
     assert "approval 2 is signed by 2 of 2" in done.output and "approval 3 is signed by 1 of 2" in done.output
 
 
 def test_what_can_go_wrong_is_said(mesh: Begun) -> None:
     done = approve(mesh, "carol", "--yes")
-    assert (done.exit_code, "carol is not there" in done.output) == (2, True)
+    assert (done.exit_code, "carol does not exist" in done.output) == (2, True)
     key(mesh.folder, "carol")
     done = gitmesh("approve", "--repo", mesh.mesh, "--key", mesh.folder / "carol", "--yes")
     assert done.exit_code == 3 and "as an approver" in done.output
     done = approve(mesh, "ada", "--format", "json")
-    assert done.exit_code == 2 and "can't be asked" in done.output
+    assert done.exit_code == 2 and "requires --yes" in done.output
     done = gitmesh("approve", "--repo", mesh.folder, "--key", mesh.folder / "ada", "--yes")
-    assert done.exit_code == 1 and "is no clone of the mesh repo" in done.output
+    assert done.exit_code == 1 and "is not a clone of the mesh repo" in done.output
     nowhere = (mesh.folder / "nowhere.git").as_uri()
     done = approve(mesh, "ada", "--yes", "--origin", nowhere)
     assert done.exit_code == 1 and done.output.endswith(f"  try: git ls-remote {nowhere}\n")
@@ -219,7 +219,7 @@ def test_what_can_go_wrong_is_said(mesh: Begun) -> None:
 def test_where_a_merge_approves_there_is_nothing_to_sign(tmp_path: Path) -> None:
     mesh = Begun.enrolled(tmp_path)
     done = gitmesh("approve", "--repo", mesh.mesh, "--key", key(tmp_path, "ada"), "--yes")
-    assert done.exit_code == 3 and "a merge approves in this mesh" in done.output
+    assert done.exit_code == 3 and "approves changes by merging" in done.output
 
 
 def test_help_has_an_example_that_parses() -> None:

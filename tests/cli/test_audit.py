@@ -26,8 +26,8 @@ def test_a_deploy_is_made_again(mesh: Begun) -> None:
     assert done.exit_code == 0, done.output
     first, by, last = done.output.splitlines()
     assert first == f"deploy 1: approval 1 of commit {commit}"
-    assert by.startswith("signed by ed25519:") and by.endswith(" (the controller) (root 1)")
-    assert last == "every file is what its commit resolves to"
+    assert by.startswith("signed by ed25519:") and by.endswith(" (the controller) (trust root 1)")
+    assert last == "every file matches the source commit"
     said = json.loads(gitmesh("audit", "1", "--repo", mesh.mesh, "--format", "json").output)
     assert (said["matches"], said["deploy"], said["differs"], said["record"]) == (True, 1, [], "before")
 
@@ -41,12 +41,12 @@ def test_row_11_what_is_not_what_its_commit_resolves_to_is_named(mesh: Begun) ->
     git(changed, "push", "-q", "-f", "origin", "HEAD:refs/gitmesh/whole")
     done = gitmesh("audit", "--repo", mesh.mesh)
     assert done.exit_code == 3
-    assert done.output.endswith("not what its commit resolves to:\n  nodes/athens/declaration.json\n")
+    assert done.output.endswith("not match the source commit:\n  nodes/athens/declaration.json\n")
     (changed / "record.json").write_text("{}")
     git(changed, "commit", "-qam", "another change")
     git(changed, "push", "-q", "-f", "origin", "HEAD:refs/gitmesh/whole")
     done = gitmesh("audit", "--repo", mesh.mesh)
-    assert done.exit_code == 3 and done.output.startswith("refused: it does not count: record.json")
+    assert done.exit_code == 3 and done.output.startswith("refused: the deploy fails verification: record.json")
     said = json.loads(gitmesh("audit", "--repo", mesh.mesh, "--format", "json").output)
     assert (said["matches"], "digest" in said["why"]) == (False, True)
 
@@ -54,10 +54,10 @@ def test_row_11_what_is_not_what_its_commit_resolves_to_is_named(mesh: Begun) ->
 def test_what_can_go_wrong_is_said(mesh: Begun) -> None:
     done = gitmesh("audit", "7", "--repo", mesh.mesh)
     assert (
-        done.exit_code == 1 and "deploy 7 is not on the deploy branch: the oldest there is 1" in done.output
+        done.exit_code == 1 and "deploy 7 is not on the deploy branch, whose oldest deploy is 1" in done.output
     )
     done = gitmesh("audit", "last", "--repo", mesh.mesh)
-    assert (done.exit_code, "is no deploy's number" in done.output) == (2, True)
+    assert (done.exit_code, "is not a deploy number" in done.output) == (2, True)
     failed = json.loads(gitmesh("audit", "7", "--repo", mesh.mesh, "--format", "json").output)
     assert "deploy 7" in failed["error"]["message"]
 

@@ -305,7 +305,7 @@ def test_a_revision_that_could_name_none(
     """Git is not even asked."""
     commit(make(tmp_path))
     done = gitmesh(capsys, "check", "--repo", tmp_path, f"--revision={revision}")
-    error(done, "names no commit", f"git -C {tmp_path} branch --all")
+    error(done, "is not a valid revision", f"git -C {tmp_path} branch --all")
     harmless(done)
     told = gitmesh(capsys, "check", "--repo", tmp_path, f"--revision={revision}", "--format", "json")
     assert (told.code, json.loads(told.output)["result"]) == (1, "failed")
@@ -357,7 +357,7 @@ def test_a_broken_repo(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> No
     broken.chmod(0o644)
     broken.write_bytes(b"nothing")
     done = gitmesh(capsys, "check", "--repo", tmp_path, "--revision", "HEAD")
-    error(done, "git can't read", f"git -C {tmp_path} fsck --full")
+    error(done, "git cannot read", f"git -C {tmp_path} fsck --full")
 
 
 def test_a_fifo_is_not_waited_for(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -424,5 +424,5 @@ def test_what_is_not_found_in_a_refused_mesh_may_hang_on_that(
     assert (done.code, done.output) == (2, "")
     assert done.errors.startswith("refused[yaml-syntax]")
     first, *rest = done.errors.splitlines()[-2:]
-    assert first.endswith("; the mesh is refused now, and that may be why")
+    assert first.startswith("the mesh does not resolve")
     assert rest == ["  try: gitmesh check"]

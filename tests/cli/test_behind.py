@@ -49,7 +49,7 @@ def said(world, command, *options):
 def test_check_and_plan_say_what_the_merge_would_do(world):
     run(world, "assign", "redis", "delphi")
     plan = gitmesh("plan", "--repo", world.mesh).output
-    assert "redis@delphi" in plan and "gitea" not in plan and "is judged as merged" in plan
+    assert "redis@delphi" in plan and "gitea" not in plan and "is checked as if merged" in plan
     world.write("assignments/athens/miniflux.yaml", "values: {web.name: code.example.org}\n")
     git(world.mesh, "add", "-A")
     for options in ((), ("--staged",)):
@@ -61,7 +61,7 @@ def test_a_line_that_both_changed_is_left_to_git_and_its_merge_can_be_committed(
     world.edit(CADDY, ["values", "acme"], "mine@example.org")
     done = gitmesh("plan", "--repo", world.mesh)
     assert (
-        done.exit_code == 1 and "behind main, which has changed assignments/delphi/caddy.yaml" in done.output
+        done.exit_code == 1 and "behind main, which has conflicting changes to assignments/delphi/caddy.yaml" in done.output
     )
     git(world.mesh, "commit", "-qam", "mine")
     git(world.mesh, "merge", "-q", "--no-commit", "-Xours", "origin/main")
@@ -70,7 +70,7 @@ def test_a_line_that_both_changed_is_left_to_git_and_its_merge_can_be_committed(
 
 def test_beside_a_conflict_check_warns_and_an_edit_waits(world):
     world.edit(CADDY, ["values", "acme"], "mine@example.org")
-    assert "behind main, which has changed" in gitmesh("check", "--repo", world.mesh).stderr
+    assert "behind main, which has conflicting changes to" in gitmesh("check", "--repo", world.mesh).stderr
     assert said(world, "assign", "redis", "delphi")["error"]["command"] == REBASE
 
 
@@ -95,7 +95,7 @@ def test_other_lines_of_a_file_that_main_has_changed_are_edited_and_judged_with_
     run(world, "set", "gitea@athens", "web.name", "code.example.org")
     assert (world.mesh / path).read_text() == "# mine\n\n\nvalues:\n  web.name: code.example.org\n"
     planned = said(world, "plan")
-    assert planned["nodes"] and "judged as merged" in planned["record"]
+    assert planned["nodes"] and "checked as if merged" in planned["record"]
     subprocess.run(REBASE, shell=True, cwd=world.mesh, capture_output=True, check=True)
     assert (world.mesh / path).read_text() == "# theirs\n\n\nvalues:\n  web.name: code.example.org\n"
 

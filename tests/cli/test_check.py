@@ -38,7 +38,7 @@ def test_a_mesh_that_resolves(tmp_path: Path) -> None:
     done = check(make(tmp_path))
     assert done.output == (
         "resolved: 4 assignments on 3 nodes, 10 requirements, 3 secrets\n"
-        f"record: empty, since {tmp_path} is no git repository\n"
+        f"record: empty, because {tmp_path} is not a git repository\n"
     )
     assert done.exit_code == 0
 
@@ -52,9 +52,9 @@ def test_a_refused_mesh_says_everything_at_once(tmp_path: Path) -> None:
     for code in ("ambiguous-provider", "value-missing", "seat-unheld"):
         assert done.output.count(f"refused[{code}]: ") == 1, code
     assert "(holds `mesh-store`): gitmesh pin gitea@athens database postgres@sparta\n" in done.output
-    assert "= answer: give one for this assignment: gitmesh set gitea@athens web.name VALUE\n" in done.output
+    assert "= fix: set a value for this assignment: gitmesh set gitea@athens web.name VALUE\n" in done.output
     assert "gitmesh assign gitmesh-vault delphi --hold mesh-vault\n" in done.output
-    assert "\n3 refusals in 1 file; nothing is deployed until they are answered\n" in done.output
+    assert "\n3 refusals in 1 file; nothing is deployed until they are fixed\n" in done.output
     assert "\x1b" not in done.output, "no colour in a pipe"
 
 
@@ -86,7 +86,7 @@ def test_json_keeps_to_its_schema(tmp_path: Path) -> None:
     make(tmp_path, FILES | SECOND)
     refused_ = json.loads(check(tmp_path, "--format", "json").output)
     assert [each["code"] for each in refused_["refusals"]] == ["ambiguous-provider"]
-    assert refused_["record"].startswith("empty, since ")
+    assert refused_["record"].startswith("empty, because ")
     failed = check(tmp_path, "--format", "json", "--revision", "main")
     assert failed.exit_code == 1
     for outcome in (resolved, refused_, json.loads(failed.output)):
@@ -109,7 +109,7 @@ def test_no_mesh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "mesh.yaml").unlink()
     monkeypatch.chdir(tmp_path / "nodes")
     done = CliRunner().invoke(cli, ["check"])
-    assert done.output.startswith(f"error: no mesh.yaml in {tmp_path}/nodes or above it\n  try: ")
+    assert done.output.startswith(f"error: no mesh.yaml in {tmp_path}/nodes or its parent directories\n  try: ")
 
 
 def test_a_commit_without_a_mesh_is_refused(tmp_path: Path) -> None:
@@ -127,7 +127,7 @@ def test_the_faces_of_a_pull_request(tmp_path: Path) -> None:
     assert done.exit_code == 3
     done = check(tmp_path, "--format", "markdown")
     assert done.output.startswith("**gitmesh:** 1 refusal in 1 file; ")
-    assert done.output.endswith(f"\nRecord: `empty, since {tmp_path} is no git repository`\n")
+    assert done.output.endswith(f"\nRecord: `empty, because {tmp_path} is not a git repository`\n")
     assert done.exit_code == 3
     done = check(tmp_path, "--format", "sarif")
     assert done.exit_code == 3
@@ -183,7 +183,7 @@ def test_the_branch_of_mesh_yaml_is_read(tmp_path: Path) -> None:
 def test_without_a_deploy_branch_it_is_empty_and_says_so(tmp_path: Path) -> None:
     commit(make(tmp_path))
     deployed(tmp_path, RECORD, "refs/heads/deploy")
-    assert last_record(tmp_path) == (EMPTY, "empty, since no branch `deploy` of origin was fetched")
+    assert last_record(tmp_path) == (EMPTY, "empty, because branch `deploy` has not been fetched from origin")
 
 
 def test_a_clone_without_the_deploy_branch_says_what_is_not_checked(tmp_path: Path) -> None:
@@ -199,11 +199,11 @@ def test_a_clone_without_the_deploy_branch_says_what_is_not_checked(tmp_path: Pa
 @pytest.mark.parametrize(
     ("record", "said"),
     [
-        ("{", "is no record of gitmesh"),
-        ("[" * 100_000, "is no record of gitmesh"),
-        ({"v": 2}, "is no record of gitmesh"),
-        (RECORD | {"mesh": "another"}, "is of another mesh"),
-        (RECORD | {"assignments": {"a@b": {"as": 3}}}, "is no record of gitmesh"),
+        ("{", "is not a valid gitmesh record"),
+        ("[" * 100_000, "is not a valid gitmesh record"),
+        ({"v": 2}, "is not a valid gitmesh record"),
+        (RECORD | {"mesh": "another"}, "belongs to another mesh"),
+        (RECORD | {"assignments": {"a@b": {"as": 3}}}, "is not a valid gitmesh record"),
     ],
 )
 def test_a_record_that_is_none_fails(record: object, said: str, tmp_path: Path) -> None:
@@ -245,7 +245,7 @@ def test_a_directory_in_one_of_gitmeshs_own_folders_is_warned_of(tmp_path: Path)
         gitea: FILES[gitea] + "place: {data: /var/lib/gitmesh/gitea}\n",
     }
     done = check(make(tmp_path, FILES | placed))
-    assert done.exit_code == 0 and "gitea@athens.data: this directory shares its place" in done.stderr
+    assert done.exit_code == 0 and "gitea@athens.data: this directory overlaps with" in done.stderr
 
 
 @pytest.mark.parametrize("slip", ["$key:value", "{key:value}", "{{ key.value }}", "$(key:value)"])
@@ -266,7 +266,7 @@ def test_port_53_at_every_address_is_warned_of(tmp_path: Path, reach: str) -> No
     text = FILES[module].replace("requires:\n", port).replace("publish: [", "publish: [dns, ")
     done = check(make(tmp_path, FILES | {module: text}))
     assert done.exit_code == 0, done.output
-    assert ("gitea@athens.dns: podman's name server" in done.stderr) == (reach == "public")
+    assert ("gitea@athens.dns: the service cannot start" in done.stderr) == (reach == "public")
 
 
 @pytest.mark.parametrize("place", ["", "place: {dns: 53}\n"])
@@ -280,4 +280,4 @@ def test_an_optional_port_53_is_warned_of_once_it_is_placed(tmp_path: Path, plac
     )
     done = check(make(tmp_path, FILES | {module: text, assignment: FILES[assignment] + place}))
     assert done.exit_code == 0, done.output
-    assert ("gitea@athens.dns: podman's name server" in done.stderr) == bool(place)
+    assert ("gitea@athens.dns: the service cannot start" in done.stderr) == bool(place)

@@ -55,13 +55,13 @@ def test_without_postgresql_it_shows_everything_up_to_the_login(
     for step in STEPS:
         assert f"\n{step}" in done.output
     assert (
-        "No PostgreSQL is installed here, so sparta keeps waiting: apt-get install postgresql" in done.output
+        "No PostgreSQL is installed here, so sparta keeps waiting" in done.output
     )
     assert "GITEA__database__HOST=(waiting)" in done.output
-    assert "There is no server to log in to: apt-get install postgresql" in done.output
+    assert "the login is skipped.\nRun `apt-get install postgresql" in done.output
     assert "Logged in" not in done.output
     assert done.output.count("gitea@athens waits for it") == 2
-    assert "deploy 1 stands; nothing is new" in done.output
+    assert "deploy 1 is current; no changes" in done.output
     git(tmp_path / "hellas/mesh", "push")
 
 
@@ -85,7 +85,7 @@ def test_a_postgresql_that_does_not_start_ends_no_story(
     assert not story._start_postgres()
     assert story.server is None
     said = capsys.readouterr().out
-    assert f"PostgreSQL does not start here, so sparta keeps waiting: {wrong}" in said
+    assert f"PostgreSQL failed to start, so sparta keeps waiting: {wrong}" in said
     assert "GMCANARY" not in said
 
 
@@ -152,7 +152,7 @@ def test_a_folder_that_is_there_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "mine").write_text("keep")
     done = CliRunner().invoke(cli, ["demo", "--keep", str(tmp_path)])
     assert done.exit_code == 1
-    assert done.output == f"error: {tmp_path} exists already\n  try: gitmesh demo --keep {tmp_path}-2\n"
+    assert done.output == f"error: {tmp_path} already exists\n  try: gitmesh demo --keep {tmp_path}-2\n"
     assert [each.name for each in tmp_path.iterdir()] == ["mine"]
 
 

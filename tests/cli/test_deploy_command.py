@@ -27,15 +27,15 @@ def mesh(tmp_path: Path) -> Begun:
 
 def test_a_first_deploy_and_one_with_nothing_new(mesh: Begun) -> None:
     done = mesh.deploy("--origin", mesh.url)
-    assert (done.exit_code, done.output) == (0, "deploy 1: for athens, delphi, sparta\n")
+    assert (done.exit_code, done.output) == (0, "deploy 1: published for athens, delphi, sparta\n")
     held = refs(mesh)
     done = mesh.deploy("--origin", mesh.url)
-    assert (done.exit_code, done.output) == (0, "deploy 1 stands; nothing is new\n")
+    assert (done.exit_code, done.output) == (0, "deploy 1 is current; no changes\n")
     assert refs(mesh) == held
 
 
 def test_an_enrolled_node_knows_its_origin(mesh: Begun) -> None:
-    assert mesh.deploy().output == "deploy 1: for athens, delphi, sparta\n"
+    assert mesh.deploy().output == "deploy 1: published for athens, delphi, sparta\n"
 
 
 def test_for_programs(mesh: Begun) -> None:
@@ -53,7 +53,7 @@ def test_a_node_that_has_not_enrolled_is_named(tmp_path: Path) -> None:
     done = mesh.deploy()
     assert done.exit_code == 0
     assert done.output == (
-        "deploy 1: for delphi, sparta\n"
+        "deploy 1: published for delphi, sparta\n"
         "  athens has not enrolled: gitmesh enrol athens --origin URL --root-sha256 HEX\n"
     )
 
@@ -67,7 +67,7 @@ def test_a_main_that_does_not_resolve_is_said_and_what_stands_stays(mesh: Begun)
     done = mesh.deploy()
     assert done.exit_code == 3
     assert "refused[value-missing]: gitea@athens.web.name: " in done.output
-    assert done.output.endswith("\nmain does not resolve; deploy 1 stands; nothing is new\n")
+    assert done.output.endswith("\nmain does not resolve; deploy 1 is current; no changes\n")
     assert refs(mesh).replace(git(mesh.mesh, "rev-parse", "HEAD"), "") == held
     said = json.loads(mesh.deploy("--format", "json").output)
     assert (said["deploy"], said["refused"], said["pushed"]) == (1, ["value-missing"], [])
@@ -78,7 +78,7 @@ def test_a_first_main_that_does_not_resolve_deploys_nothing(mesh: Begun) -> None
     mesh.push()
     done = mesh.deploy()
     assert done.exit_code == 3
-    assert done.output.endswith("\nnothing was deployed yet, and main does not resolve\n")
+    assert done.output.endswith("\nnothing has been deployed yet, and main does not resolve\n")
     assert "deploy" not in refs(mesh)
 
 
@@ -90,7 +90,7 @@ def test_without_an_origin(tmp_path: Path) -> None:
     mesh.genesis()
     done = mesh.deploy()
     assert done.exit_code == 1
-    assert done.output.startswith("error: no --origin, and ")
+    assert done.output.startswith("error: no --origin was given, and ")
     assert done.output.endswith("  try: gitmesh deploy --origin URL --key FILE\n")
     assert mesh.deploy("--origin", "").exit_code == 2
 
@@ -129,7 +129,7 @@ def test_a_first_root_that_still_waits_for_signatures(mesh: Begun) -> None:
     done = mesh.deploy()
     assert (done.exit_code, done.output) == (
         1,
-        "error: main's first root is not signed by enough yet\n  try: gitmesh trust sign --key FILE\n",
+        "error: the first trust root on main does not have enough signatures yet\n" "  try: gitmesh trust sign --key FILE\n",
     )
 
 
@@ -148,7 +148,7 @@ def test_without_the_key(mesh: Begun) -> None:
     (mesh.root("delphi") / "etc/gitmesh/controller/deploy.key").unlink()
     done = mesh.deploy()
     assert done.exit_code == 1
-    assert "deploy.key is not there: genesis made the controller's key on the node that holds" in done.output
+    assert "deploy.key does not exist\ngenesis created the key on the node that holds" in done.output
     assert done.output.endswith("  try: gitmesh deploy --key FILE\n")
     assert mesh.deploy("--key", mesh.folder / "no/such/folder/key").exit_code == 1
 
@@ -167,7 +167,7 @@ def test_a_key_that_the_root_does_not_name_publishes_nothing(mesh: Begun) -> Non
     held = refs(mesh)
     done = mesh.deploy("--key", mesh.folder / "other.key")
     assert done.exit_code == 1
-    assert f"root 1 does not name {key.public_text} as the controller's key" in done.output
+    assert f"root 1 does not list {key.public_text} as the controller key" in done.output
     assert refs(mesh) == held
     assert mesh.deploy().exit_code == 0
 
@@ -181,7 +181,7 @@ def test_a_deploy_branch_of_another_mesh_is_named_and_left(mesh: Begun) -> None:
     held = refs(mesh)
     done = mesh.deploy()
     assert done.exit_code == 1, done.output
-    assert done.output.startswith(f"error: what stands on {mesh.url} is not this mesh's: ")
+    assert done.output.startswith(f"error: the deploy on {mesh.url} failed verification for this mesh: ")
     assert refs(mesh) == held
 
 
@@ -200,15 +200,15 @@ def test_row_01_an_older_origin_is_named_with_the_way_out_after_a_restore(mesh: 
     done = mesh.deploy()
     assert done.exit_code == 1
     assert done.output.startswith(
-        f"error: {mesh.url} shows another state than was seen here before: deploy: "
+        f"error: the state of {mesh.url} conflicts with the state seen earlier: deploy: "
     )
     assert done.output.endswith("\n  try: gitmesh deploy --restored\n")
     done = mesh.deploy("--restored")
-    assert done.exit_code == 1 and "main lacks commit " in done.output
+    assert done.exit_code == 1 and "main is missing commit " in done.output
     git(mesh.mesh, "push", "-q", "origin", "main")
     done = mesh.deploy("--restored")
-    assert (done.exit_code, done.output) == (0, "deploy 2: for athens, delphi\n")
-    assert mesh.deploy().output == "deploy 2 stands; nothing is new\n"
+    assert (done.exit_code, done.output) == (0, "deploy 2: published for athens, delphi\n")
+    assert mesh.deploy().output == "deploy 2 is current; no changes\n"
 
 
 @pytest.mark.rule("S53")

@@ -25,8 +25,8 @@ containers:
   web: {{image: 'docker.io/library/web:1@sha256:{digest}', env: {{GREETING: {greeting}}}}}
 """
 HELD = """\
-  first on athens, until it has worked there: web
-  the first deploy after that lets the others have it
+  rolling out to athens first: web
+  once the change has proved healthy there, the next deploy releases it to the other nodes
 """
 
 
@@ -60,7 +60,7 @@ def world(tmp_path: Path) -> World:
     world.edit("nodes/athens.yaml", ["labels"], ["early"])
     world.edit("mesh.yaml", ["rollout"], {"first": "early", "healthy": "1s"})
     greet(world, "hello")
-    assert deploy(world) == (0, "deploy 1: for athens, delphi, sparta\n")
+    assert deploy(world) == (0, "deploy 1: published for athens, delphi, sparta\n")
     world.round()
     greet(world, "welcome")
     return world
@@ -71,8 +71,8 @@ def test_without_wait_it_deploys_once_and_says_who_comes_first(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with_clock(monkeypatch, never)
-    assert deploy(world) == (0, f"deploy 2: for athens, sparta\n{HELD}")
-    assert deploy(world) == (0, f"deploy 2 stands; nothing is new\n{HELD}")
+    assert deploy(world) == (0, f"deploy 2: published for athens, sparta\n{HELD}")
+    assert deploy(world) == (0, f"deploy 2 is current; no changes\n{HELD}")
 
 
 @pytest.mark.rule("G16")
@@ -100,8 +100,8 @@ def test_a_rollout_that_nobody_can_follow_is_said_and_not_waited_for(
     with_clock(monkeypatch, waits.append)
     code, said = deploy(world, "--wait", "20")
     assert (code, len(waits)) == (1, 1), "it had to look once"
-    assert said.startswith(f"deploy 2: for athens, sparta\n{HELD}")
-    why = f"error: what nodes report can't be read, and the next step waits for it: file://{world.folder}"
+    assert said.startswith(f"deploy 2: published for athens, sparta\n{HELD}")
+    why = f"error: the next step needs the node reports, which cannot be read: file://{world.folder}"
     assert why in said and "\n  try: git ls-remote file://" in said
 
 
@@ -116,7 +116,7 @@ def test_two_at_once_on_one_controller_wait_for_each_other(world: World) -> None
     said = [each.communicate(timeout=200) for each in two]
     assert [each.returncode for each in two] == [0, 0], said
     assert sorted(out.split(b"\n")[0] for out, _ in said) == [
-        b"deploy 2 stands; nothing is new", b"deploy 2: for athens, sparta",
+        b"deploy 2 is current; no changes", b"deploy 2: published for athens, sparta",
     ]  # fmt: skip
 
 
@@ -129,7 +129,7 @@ def test_a_machine_that_has_just_booted_waits_until_its_clock_is_set(
     with_clock(monkeypatch, lambda _: times.pop(0), lambda: times[0])
     monkeypatch.setattr("gitmesh.cli.commands.deploy.may_be_set_yet", lambda: answers.pop(0))
     code, said = deploy(world)
-    assert code == 0 and "waits, since this machine has just booted, and nobody has set its clock" in said
+    assert code == 0 and "waiting: this machine has just booted" in said
     world.now = int(right)
     assert {each.stale for each in world.round().values()} == {""}
     assert answers == [False], "a clock that fits what stands is not doubted"

@@ -27,7 +27,7 @@ def doctor(world: World, node: str = "athens", *options: str, now: int = 0) -> R
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("time.time", lambda: float(now or world.now))
         done = CliRunner().invoke(cli, ["doctor", "--root", str(world.root(node)), *options])
-    assert done.exit_code in (0, 1) and "could not be looked at" not in done.output, done.output
+    assert done.exit_code in (0, 1) and "could not be checked" not in done.output, done.output
     return done
 
 
@@ -43,8 +43,8 @@ def wrongs(done: Result) -> dict[str, str]:
 def test_a_node_that_pulls_has_nothing_wrong(world: World, node: str) -> None:
     done = doctor(world, node)
     assert wrongs(done) == {}
-    assert f"ok        enrolled: this is {node}, of file://" in done.output
-    assert ("ok        vault: its store in" in done.output) is (node == "delphi")
+    assert f"ok        enrolled: this is node {node} of file://" in done.output
+    assert ("ok        vault: the store in" in done.output) is (node == "delphi")
 
 
 def test_for_programs(world: World) -> None:
@@ -60,7 +60,7 @@ def test_for_programs(world: World) -> None:
 def test_a_machine_that_is_no_node_is_told_once_how_to_become_one(tmp_path: Path) -> None:
     done = CliRunner().invoke(cli, ["doctor", "--root", str(tmp_path)])
     assert wrongs(done) == {
-        "enrolled": f"{tmp_path}/etc/gitmesh/node.yaml is not there: this node has not enrolled"
+        "enrolled": f"this node is not enrolled: {tmp_path}/etc/gitmesh/node.yaml does not exist"
         " => gitmesh enrol NODE --origin URL --root-sha256 HEX"
     }
 
@@ -70,7 +70,7 @@ def test_a_gitmesh_that_is_broken_itself(tmp_path: Path) -> None:
     command = [sys.executable, "-c", program, "doctor", "--root", str(tmp_path)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (1, "")
-    assert done.stderr.startswith("error: gitmesh itself is broken here: ") and "Traceback" not in done.stderr
+    assert done.stderr.startswith("error: the gitmesh installation is broken: ") and "Traceback" not in done.stderr
 
 
 def _key(root: Path) -> None:
@@ -111,14 +111,14 @@ def test_a_clock_that_is_behind(world: World) -> None:
     found = wrongs(doctor(world, now=world.now - 30 * DAY))
     assert list(found) == ["clock"]
     assert found["clock"].endswith(
-        "before what it took last was signed: if that is wrong, set it => sudo timedatectl set-ntp true"
+        "deploy was signed; correct the clock if it is wrong => sudo timedatectl set-ntp true"
     )
 
 
 def test_a_deploy_that_has_expired(world: World) -> None:
     found = wrongs(doctor(world, now=world.now + 30 * DAY))
     assert list(found) == ["declaration"]
-    assert found["declaration"].startswith("deploy 1 has expired, and runs on; this machine's clock says 20")
+    assert found["declaration"].startswith("deploy 1 has expired, but its services keep running; this machine's clock shows 20")
 
 
 @pytest.mark.rule("E2")

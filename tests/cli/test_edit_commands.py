@@ -96,7 +96,7 @@ def test_what_is_so_already_is_not_written(mesh: Path) -> None:
     gitmesh("pin", "gitea@athens", "database", "postgres@sparta")
     before = (mesh / GITEA).stat()
     done = gitmesh("pin", "gitea@athens", "database", "postgres@sparta")
-    assert done.output == f"{GITEA} says so already; nothing was written\n"
+    assert done.output == f"{GITEA} is already up to date; nothing was written\n"
     assert (mesh / GITEA).stat().st_ino == before.st_ino
 
 
@@ -145,10 +145,10 @@ def test_a_value_set_and_unset_leaves_the_file_as_it_was(key: str, value: str, m
 def test_a_value_that_is_not_there_is_not_unset(mesh: Path) -> None:
     before = files(mesh)
     done = gitmesh("set", "gitea@athens", "workers", "--unset")
-    assert done.output == f"{GITEA} says so already; nothing was written\n"
+    assert done.output == f"{GITEA} is already up to date; nothing was written\n"
     for wrong in (["workers"], ["workers", "4", "--unset"]):
         done = gitmesh("set", "gitea@athens", *wrong)
-        assert done.exit_code == 2 and "give a VALUE or --unset, one of them" in done.output
+        assert done.exit_code == 2 and "exactly one of VALUE and --unset" in done.output
     done = gitmesh("set", "gitea@athens", "wokers", "--unset")
     assert done.exit_code == 2 and "did you mean `workers`?" in done.output
     assert files(mesh) == before
@@ -157,7 +157,7 @@ def test_a_value_that_is_not_there_is_not_unset(mesh: Path) -> None:
 def test_set_takes_a_value_that_looks_like_an_option(mesh: Path) -> None:
     done = gitmesh("set", "gitea@athens", "workers", "-1")
     assert done.exit_code == 2
-    assert "does not fit" in done.output, "it is a value, and one below the minimum"
+    assert "invalid value for" in done.output, "it is a value, and one below the minimum"
 
 
 @pytest.mark.rule("B4")
@@ -167,10 +167,10 @@ def test_assign_asks_and_writes_the_choice_as_a_pin(mesh: Path, terminal: None) 
     )
     assert done.exit_code == 0, done.output
     # On sparta its own node's PostgreSQL answers, so that nobody has to be asked.
-    assert "Who answers" not in done.output
+    assert "Which provider should satisfy" not in done.output
     done = gitmesh("assign", "gitea", "athens", given="1\n")
     assert done.exit_code == 0, done.output
-    first, second = done.output.split("Who answers `database`?\n")[1].splitlines()[:2]
+    first, second = done.output.split("Which provider should satisfy `database`?\n")[1].splitlines()[:2]
     assert first == "  1  `postgres@sparta` (holds `mesh-store`)"
     assert second == "  2  `postgres@delphi`"
     assert "database: postgres@sparta" in (mesh / GITEA).read_text()
@@ -184,7 +184,7 @@ def test_assign_in_a_pipe_is_refused_with_the_options_that_choose(mesh: Path) ->
     done = gitmesh("assign", "gitea", "athens", "--use", "spare", "--set", "web.name=git.example.org")
     assert done.exit_code == 3
     assert done.output.splitlines()[:3] == [
-        "refused: gitea@athens.database: 2 providers and no choice made; choose with one of",
+        "refused: gitea@athens.database: 2 providers are available; choose one with",
         "  --pin database=postgres@sparta    `postgres@sparta` (holds `mesh-store`)",
         "  --pin database=postgres@delphi    `postgres@delphi`",
     ]
@@ -226,7 +226,7 @@ def test_assign_grants_what_the_module_needs_and_nothing_else(mesh: Path) -> Non
     before = files(mesh)
     done = gitmesh("assign", "caddy", "delphi", "--grant", "cap:NET_ADMN")
     assert done.exit_code == 2
-    assert "`caddy` needs no grant `cap:NET_ADMN`; did you mean `cap:NET_ADMIN`?" in done.output
+    assert "`caddy` does not need the grant `cap:NET_ADMN`; did you mean `cap:NET_ADMIN`?" in done.output
     assert files(mesh) == before
     done = gitmesh("assign", "caddy", "delphi", "--grant", "cap:NET_ADMIN")
     assert done.exit_code == 0, done.output
@@ -269,7 +269,7 @@ def test_an_assignment_of_a_spread_takes_along_what_the_spread_said(mesh: Path) 
     (mesh / "spreads/forges.yaml").write_text("module: gitea\nlabel: linux\nvalues: {workers: 7}\n")
     done = gitmesh("set", "gitea@delphi", "title", "Delphi")
     assert done.exit_code == 0, done.output
-    assert "takes the place of spreads/forges.yaml for gitea@delphi" in done.output
+    assert "overrides spreads/forges.yaml for gitea@delphi" in done.output
     text = (mesh / "assignments/delphi/gitea.yaml").read_text()
     assert "workers: 7" in text and "title: Delphi" in text
 
@@ -278,7 +278,7 @@ def test_place_says_that_it_takes_an_assignment_out_of_its_spread(mesh: Path) ->
     (mesh / "spreads").mkdir()
     (mesh / "spreads/forges.yaml").write_text("module: gitea\nlabel: linux\n")
     done = gitmesh("place", "gitea@delphi", "http", "31099")
-    assert "takes the place of spreads/forges.yaml for gitea@delphi" in done.output
+    assert "overrides spreads/forges.yaml for gitea@delphi" in done.output
 
 
 @pytest.mark.parametrize("words", ["node accept athens", "assign postgres athens", "move gitea forge"])
@@ -290,7 +290,7 @@ def test_what_needs_a_node_whose_file_is_refused_says_so(tmp_path: Path, words: 
     (mesh / "modules/forge/module.yaml").write_text(renamed)
     before = files(mesh)
     done = gitmesh(*words.split(), "--repo", str(mesh))
-    assert "nodes/athens.yaml is refused itself" in done.output and files(mesh) == before
+    assert "nodes/athens.yaml is invalid" in done.output and files(mesh) == before
 
 
 @pytest.mark.rule("D5")
@@ -323,7 +323,7 @@ def test_unassigning_what_others_use_is_refused_naming_them(mesh: Path) -> None:
 
 def test_no_pin_is_offered_for_what_takes_none(mesh: Path) -> None:
     done = gitmesh("unassign", "gitmesh-vault", "delphi")
-    assert done.exit_code == 3 and "which can only move" in done.output and "gitmesh pin" not in done.output
+    assert done.exit_code == 3 and "can be moved but not removed" in done.output and "gitmesh pin" not in done.output
 
 
 def test_unassigning_from_a_spread_names_the_spread(mesh: Path) -> None:
@@ -340,36 +340,36 @@ def test_unassigning_from_a_spread_names_the_spread(mesh: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        ("assign gitae athens", "no module is called `gitae`; did you mean `gitea`?"),
-        ("assign gitea atens", "no node is called `atens`; did you mean `athens`?"),
+        ("assign gitae athens", "unknown module `gitae`; did you mean `gitea`?"),
+        ("assign gitea atens", "unknown node `atens`; did you mean `athens`?"),
         ("assign gitea athens --pin database", "--pin takes REQUIREMENT=PROVIDER"),
         (
             "assign gitea athens --pin databse=postgres@sparta",
             "no requirement `databse`; did you mean `database`?",
         ),
         ("assign gitea athens --set workers", "--set takes KEY=VALUE"),
-        ("assign gitea athens --hold mesh-store", "does not declare the seat `mesh-store`; it can hold none"),
-        ("assign postgres athens --hold mesh-stor", "no seat of this mesh; did you mean `mesh-store`?"),
+        ("assign gitea athens --hold mesh-store", "does not declare the seat `mesh-store`; it declares no seats"),
+        ("assign postgres athens --hold mesh-stor", "`mesh-stor`; did you mean `mesh-store`?"),
         ("assign postgres athens --hold mesh-edge", "it can hold `mesh-store`"),
         ("assign gitea athens --use database", "`database` is not optional"),
         ("assign gitea athens --use nothing", "`gitea` has no requirement `nothing`; it has `database`, "),
         ("unassign gitea delphi", "`gitea` is not assigned to `delphi`; did you mean"),
-        ("pin gitea database postgres@sparta", "one is called MODULE@NODE, as `gitea@athens`"),
-        ("assign athens gitea", "`athens` is a node, and a module is wanted in its place"),
+        ("pin gitea database postgres@sparta", "MODULE@NODE, such as `gitea@athens`"),
+        ("assign athens gitea", "`athens` is a node, not a module"),
         ("pin gitea@delphi database postgres@sparta", "`gitea` is not assigned to `delphi`"),
-        ("pin gitea@athens database postgres@sparty", "`postgres@sparty` is no assignment that provides"),
+        ("pin gitea@athens database postgres@sparty", "`postgres@sparty` is not an assignment that provides"),
         ("pin gitea@athens database caddy@delphi", "`caddy@delphi` does not provide `postgres-database`; "),
-        ("pin gitea@athens key gitmesh-vault@delphi", "the holder of `mesh-vault` answers it"),
-        ("pin gitea@athens http postgres@sparta", "answered by the host and has no provider to pin"),
+        ("pin gitea@athens key gitmesh-vault@delphi", "come from the holder of `mesh-vault`"),
+        ("pin gitea@athens http postgres@sparta", "satisfied by the host and has no provider to pin"),
         ("choose postgres-databse postgres@sparta", "did you mean `postgres-database`?"),
         ("choose postgres-database caddy@delphi", "`caddy@delphi` does not provide"),
-        ("set gitea@athens worker 4", "takes no value `worker`; did you mean `workers`?"),
-        ("set gitea@athens web 4", "takes no value `web`; there is `web.name`, "),
-        ("set gitea@athens key GMCANARY", "takes no value `key`"),
-        ("set gitea@athens workers many", "the value of `workers` does not fit: "),
-        ("set gitea@athens workers 007", "the value of `workers` can't be read: if it is text, quote it"),
-        ("set gitea@athens workers [", "the value of `workers` can't be read"),
-        ("set gitea@athens web.name not_a_host", "the value of `web.name` does not fit: "),
+        ("set gitea@athens worker 4", "has no setting `worker`; did you mean `workers`?"),
+        ("set gitea@athens web 4", "has no setting `web`; available: `web.name`, "),
+        ("set gitea@athens key GMCANARY", "cannot set `key`"),
+        ("set gitea@athens workers many", "invalid value for `workers`: "),
+        ("set gitea@athens workers 007", "the value of `workers`\nif the value is text, quote it"),
+        ("set gitea@athens workers [", "cannot parse the value of `workers`"),
+        ("set gitea@athens web.name not_a_host", "invalid value for `web.name`: "),
     ],
 )
 def test_what_is_not_there_is_named_and_nothing_is_written(arguments: str, said: str, mesh: Path) -> None:
@@ -470,7 +470,7 @@ def test_what_others_change_again_and_again_is_left(
     assert ended.value.code == 1
     assert (
         capsys.readouterr().err
-        == f"error: {GITEA} is changed by others again and again; nothing was written\n"
+        == f"error: another process keeps changing {GITEA}; nothing was written\n"
     )
     assert "postgres@sparta" not in (mesh / GITEA).read_text()
 
@@ -491,11 +491,11 @@ def test_an_edit_that_the_disk_takes_half_of_is_put_back(mesh: Path) -> None:
 
 def test_a_place_that_is_no_whole_path_is_answered(mesh: Path) -> None:
     make(mesh, {GITEA: "place: {data: x}\n"})
-    assert "answer: write the whole path, such as `/srv/gitea`" in gitmesh("check").output
+    assert "fix: write an absolute path, such as `/srv/gitea`" in gitmesh("check").output
 
 
 def test_a_place_that_the_machine_clears_is_warned_of(mesh: Path) -> None:
     path = "modules/gitea/module.yaml"
     module = (mesh / path).read_text().replace("requires:\n", "requires:\n  data: {host: directory}\n")
     make(mesh, {GITEA: "{}\n", path: module})
-    assert "a machine clears /tmp/gitea" in gitmesh("place", "gitea@athens", "data", "/tmp/gitea").output
+    assert "the system clears /tmp/gitea" in gitmesh("place", "gitea@athens", "data", "/tmp/gitea").output

@@ -73,7 +73,7 @@ def test_a_sha256_that_is_none_is_refused_before_a_key_is_made(mesh: Begun, sha2
         "enrol", "athens", "--root", mesh.root("athens"), "--origin", mesh.url, "--root-sha256", sha256
     )
     assert done.exit_code == 2
-    assert done.output == "error: --root-sha256 is 64 hex digits\n  try: gitmesh genesis --show\n"
+    assert done.output == "error: --root-sha256 must be 64 hex digits\n  try: gitmesh genesis --show\n"
     assert not mesh.root("athens").exists()
 
 
@@ -116,7 +116,7 @@ def test_another_origin_or_root_is_not_written_over(mesh: Begun) -> None:
         "enrol", "athens", "--root", mesh.root("athens"), "--origin", mesh.url, "--root-sha256", "0" * 64
     )
     assert done.exit_code == 1
-    assert f"is there already and says `root_sha256: {mesh.sha256()}`" in done.output
+    assert f"already exists and contains `root_sha256: {mesh.sha256()}`" in done.output
     assert contents(mesh.root("athens")) == held
 
 
@@ -141,7 +141,7 @@ def test_another_machine_does_not_take_a_node_over_silently(mesh: Begun) -> None
         "--repo", mesh.mesh,
     )  # fmt: skip
     assert done.exit_code == 1
-    assert "has another machine's `keys:`" in done.output
+    assert "contains another machine's keys" in done.output
     assert (mesh.mesh / "nodes/athens.yaml").read_text() == line
     assert not other.exists()
 
@@ -168,7 +168,7 @@ def test_a_machine_that_has_not_enrolled_is_told_how(tmp_path: Path) -> None:
     done = gitmesh("pull", "--root", tmp_path)
     assert done.exit_code == 1
     assert done.output == (
-        f"error: {tmp_path}/etc/gitmesh/node.yaml is not there: this node has not enrolled\n"
+        f"error: this node is not enrolled: {tmp_path}/etc/gitmesh/node.yaml does not exist\n"
         "  try: gitmesh enrol NODE --origin URL --root-sha256 HEX\n"
     )
 
@@ -181,7 +181,7 @@ def test_a_node_file_that_says_something_else_is_named(tmp_path: Path, text: str
     (tmp_path / "etc/gitmesh/node.yaml").write_text(text)
     done = gitmesh("pull", "--root", tmp_path)
     assert done.exit_code == 1
-    assert "does not say node, origin, mailbox, root_sha256, and nothing else" in done.output
+    assert "exactly the keys node, origin, mailbox, root_sha256" in done.output
 
 
 def test_a_pull_says_once_what_it_did_and_what_waits(tmp_path: Path) -> None:
@@ -191,7 +191,7 @@ def test_a_pull_says_once_what_it_did_and_what_waits(tmp_path: Path) -> None:
     assert len(first) == len(set(first)) > 5
     new = [line for line in first if line.startswith("  new: ")]
     assert first[0] == f"delphi: deploy 1: {len(new)} new"
-    assert "  new: the vault made gitea@athens.database" in new
+    assert "  new: the vault generated gitea@athens.database" in new
     assert mesh.pull("athens").output == (
         "athens: deploy 1: 1 new, 1 waiting\n"
         "  new: took deploy 1\n"
@@ -209,5 +209,5 @@ def test_a_node_s_timer_is_written_anew(tmp_path: Path) -> None:
     new = {path for path, blob in contents(root).items() if before.get(path) != blob}
     assert new == {f"{UNITS}/{SERVICE}", f"{UNITS}/{TIMER}", "usr/local/share/man/man8/gitmesh.8"}
     stranger = gitmesh("enrol", "--timer", "--root", tmp_path / "new")
-    assert stranger.exit_code == 1 and "this node has not enrolled" in stranger.output
+    assert stranger.exit_code == 1 and "this node is not enrolled" in stranger.output
     assert not (tmp_path / "new").exists()

@@ -35,7 +35,7 @@ def test_who_answers_and_who_else_could_have(example_mesh: Path) -> None:
     database = row(example_mesh, "gitea@athens.database")
     assert (database["by"], database["rule"]) == ("postgres@sparta", "chosen for the mesh")
     assert database["others"] == [
-        {"assignment": "postgres-vector@sparta", "reason": "is not the one chosen for the mesh"}
+        {"assignment": "postgres-vector@sparta", "reason": "is not the provider chosen for the mesh"}
     ]
 
 
@@ -50,7 +50,7 @@ def test_a_secret_is_a_hole(example_mesh: Path) -> None:
 
 def test_an_answer_waits_on_its_provider(example_mesh: Path) -> None:
     done = explain(example_mesh, "gitea@athens.stats.site")
-    assert "  site = <answer: filled on the node; waits on umami@athens until it is there>\n" in done.output
+    assert "  site = <answer: filled in on the node once umami@athens provides it>\n" in done.output
     assert "script" not in done.output, "only the field that was asked for"
 
 
@@ -61,7 +61,7 @@ def test_what_is_not_answered_says_who_could(tmp_path: Path) -> None:
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_bytes(blob)
     text = explain(tmp_path, "app@athens.database").output
-    assert "  not answered\n" in text and ": it could answer\n" in text
+    assert "  not satisfied\n" in text and "could provide it\n" in text
     assert "refused[ambiguous-provider]: app@athens.database: " in text
     found = row(tmp_path, "app@athens.database")
     assert found["by"] is None and len(found["others"]) == 2 and found["fields"] == []

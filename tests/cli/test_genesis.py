@@ -90,7 +90,7 @@ def test_the_sha256_is_printed_and_shown_again(before: Begun) -> None:
     done = before.genesis()
     assert before.sha256() == open_root((before.mesh / ROOT).read_bytes()).digest
     assert f"\n  {before.sha256()}\n" in done.output
-    assert "a merge approves what runs" in done.output
+    assert "approved by merging" in done.output
 
 
 @pytest.mark.rule("C3")
@@ -99,7 +99,7 @@ def test_a_second_genesis_is_refused_and_changes_nothing(before: Begun) -> None:
     held = contents(before.folder)
     done = before.genesis()
     assert done.exit_code == 1
-    assert "is there already: this mesh has begun\n  try: gitmesh genesis --show" in done.output
+    assert "1.root.json exists\n  try: gitmesh genesis --show" in done.output
     assert contents(before.folder) == held
 
 
@@ -112,14 +112,14 @@ def test_a_genesis_that_was_interrupted_is_run_again_and_writes_over_no_key(befo
     assert done.exit_code == 0
     after = contents(before.root("delphi"))
     assert {path for path in held if held[path] != after[path]} == {"etc/gitmesh/recovery.age"}
-    assert done.output.count("(it was there already)") == len(PRIVATE), "all but one, and the token"
+    assert done.output.count("(already existed)") == len(PRIVATE), "all but one, and the token"
 
 
 def test_without_a_holder_of_the_vault_it_says_the_command(tmp_path: Path) -> None:
     before = Begun.make(tmp_path, FILES | {"assignments/delphi/gitmesh-vault.yaml": ""})
     done = before.genesis()
     assert done.exit_code == 1
-    assert "nobody holds the seat `mesh-vault`" in done.output
+    assert "no assignment holds the seat `mesh-vault`" in done.output
     assert done.output.endswith("  try: gitmesh assign gitmesh-vault delphi --hold mesh-vault\n")
     assert not before.root("delphi").exists()
 
@@ -131,8 +131,8 @@ def test_a_root_key_that_is_there_is_taken_and_none_is_made(before: Begun) -> No
     assert done.exit_code == 0
     assert not (before.root("delphi") / "etc/gitmesh/root.key").exists()
     assert open_root((before.mesh / ROOT).read_bytes()).root.roles.root.keys == (key.public_text,)
-    assert "Take the recovery key off this machine now." in done.output
-    assert "while no copy is elsewhere, every secret is lost.\n" in done.output
+    assert "Move the recovery key off this machine now." in done.output
+    assert "no copy elsewhere, every secret is lost.\n" in done.output
 
 
 @pytest.mark.rule("S56")
@@ -154,7 +154,7 @@ def test_a_root_key_that_is_not_there_or_is_none(before: Begun) -> None:
     path.chmod(0o600)
     done = before.genesis("--root-key", path)
     assert done.exit_code == 1
-    assert "noise: holds no key that signs" in done.output and "ssh-keygen" not in done.output
+    assert "noise: not a signing key" in done.output and "ssh-keygen" not in done.output
     assert "GMCANARY" not in done.output
 
 
@@ -183,7 +183,7 @@ def test_without_the_right_to_write_it_says_who_has_it(
     monkeypatch.setattr("gitmesh.fsops.make_directory", locked)
     done = before.genesis()
     assert done.exit_code == 1
-    assert "Permission denied; it is root's, or choose --root" in done.output
+    assert "Permission denied\nrun the command as the root user" in done.output
     assert done.output.endswith("  try: sudo gitmesh genesis\n")
 
 
@@ -215,10 +215,10 @@ def test_where_operators_approve_the_root_is_theirs_and_no_key_is_made_for_it(
 ) -> None:
     done = before.genesis(*by(operators, "--threshold", "2", "--root-key", operators[0]))
     assert done.exit_code == 0, done.output
-    assert "The root lacks 1 signatures: gitmesh trust sign --key" in done.output
+    assert "Signatures missing from the trust root: 1\nnext: gitmesh trust sign --key" in done.output
     assert contents(before.root("delphi")).keys() == {*PRIVATE, TOKEN} - {"etc/gitmesh/root.key"}
     assert not (before.mesh / ROOT).exists(), "no node could take a root that is not signed by enough"
-    assert "a merge approves" not in done.output
+    assert "approved by merging" not in done.output
     commands = ("genesis", "--show"), ("hand", "--new", "relay")
     said = (gitmesh(*each, "--repo", before.mesh) for each in commands)
     for again in (before.genesis(*by(operators)), *said):
@@ -238,7 +238,7 @@ def test_where_operators_approve_the_root_is_theirs_and_no_key_is_made_for_it(
 @pytest.mark.real
 def test_one_operator_alone_begins_a_mesh_in_one_step(before: Begun, operators: list[Path]) -> None:
     done = before.genesis(*by(operators[:1], "--root-key", operators[0]))
-    assert (done.exit_code, "lacks" in done.output) == (0, False)
+    assert (done.exit_code, "Signatures missing" in done.output) == (0, False)
     assert open_root((before.mesh / ROOT).read_bytes()).root.roles.root.threshold == 1
 
 
@@ -267,7 +267,7 @@ def test_operators_that_could_never_approve_are_refused_before_a_key_is_made(
         assert done.exit_code == code, done.output
     assert not before.root("delphi").exists()
     done = before.genesis(*by(operators[:2], *stranger))
-    assert (done.exit_code, "is no root key of it" in done.output) == (1, True)
+    assert (done.exit_code, "is not a root key" in done.output) == (1, True)
     assert not (before.mesh / ROOT).exists()
     done = before.genesis(*by([operators[0], operators[0]]))
-    assert (done.exit_code, "was named already" in done.output) == (2, True)
+    assert (done.exit_code, "duplicate key" in done.output) == (2, True)

@@ -88,7 +88,7 @@ def approved(world: World) -> str:
 def test_a_value_is_not_handed_to_a_recovery_key_that_is_leaving(handing: World) -> None:
     world, before = handing, handed(handing)
     run(world, "trust", "recovery", "--remove", CAROL)
-    assert "left out" in hand(world).output
+    assert "not encrypted to" in hand(world).output
     assert CAROL.encode() not in handed(world)
     world.commit_push()
     assert world.deploy().held is not None, "the vault would keep it in a store that she opens"
@@ -116,7 +116,7 @@ def test_status_says_where_the_same_value_was_handed_over_again(handing: World) 
         deploy(world)
         for _ in range(2):
             world.pull("delphi")
-        return "has a value that it had before" in status(world)
+        return "reuses an earlier value" in status(world)
 
     run(world, "trust", "leave", "carol", *signed(world))
     assert not says_so()
@@ -167,7 +167,7 @@ def test_nothing_is_revealed_to_who_is_leaving(world: World) -> None:
     done = gitmesh("reveal", DATABASE, "--to", carol, "--repo", world.mesh)
     assert done.exit_code == 3 and "carol" in done.output
     world.write("reveals.yaml", f"{DATABASE}: {carol.read_text()}\n")
-    assert "(carol, whom the root that waits takes out)" in approved(world)
+    assert "(carol, removed by the pending trust root)" in approved(world)
     assert f"gitmesh reveal {DATABASE} --done" in (said := run(world, "trust", "sign", *signed(world)))
     assert f"gitmesh rotate {DATABASE}" in said
     assert f"gitmesh reveal {DATABASE} --done" in gitmesh("check", "--repo", world.mesh).output
@@ -243,4 +243,4 @@ def test_a_secret_key_in_the_place_of_its_file_is_not_echoed(world: World) -> No
             ("check", secret),
         ):
             done = gitmesh(*words)
-            assert done.exit_code and body not in done.output and "a private key" in done.output, words
+            assert done.exit_code and body not in done.output and "private key" in done.output, words

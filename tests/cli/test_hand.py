@@ -68,7 +68,7 @@ def test_a_handed_value_reaches_its_node_from_commit_to_pull(world: World) -> No
     assert done.exit_code == 0, done.output
     assert f"wrote handed/{TOKEN}.yaml" in done.output and f"for {TOKEN};" in done.output
     assert f"git add handed/{TOKEN}.yaml" in done.output
-    assert "still to answer" not in done.output and "GMCANARY" not in done.output
+    assert "still to fix" not in done.output and "GMCANARY" not in done.output
     world.commit_push("handed over")
     assert world.deploy(world.pass_time(DAY)).refusals == ()
     world.pull("delphi")
@@ -89,7 +89,7 @@ def test_rotate_says_of_a_handed_key_that_its_software_goes_by_it(world):
     world.edit("modules/gitea/module.yaml", ["requires", "internal"], key)
     hand(world, TOKEN, said=VALUE)
     done = CliRunner().invoke(cli, ["rotate", TOKEN, "--repo", str(world.mesh)])
-    assert done.exit_code == 1 and "its data may need the value (`takes: never`)" in done.output
+    assert done.exit_code == 1 and "existing data may depend on the value (`takes: never`)" in done.output
 
 
 def test_a_whole_line_of_env_is_warned_of(world):
@@ -118,7 +118,7 @@ def test_bytes_that_would_stand_in_a_text_are_refused_when_they_are_handed_over(
     place = ["containers", "gitea", "files", "/etc/keys"]
     world.edit("modules/gitea/module.yaml", place, "key = ${internal:value}\n")
     done = hand(world, TOKEN, "--stdin", said=BYTES)
-    assert done.exit_code == 3 and "no text" in done.output and "base64" in done.output
+    assert done.exit_code == 3 and "not text" in done.output and "base64" in done.output
     assert not (world.mesh / "handed").exists()
     assert hand(world, TOKEN, "--stdin", said=PEM).exit_code == 0
 
@@ -165,10 +165,10 @@ def test_a_newline_at_the_end_of_one_line_is_refused_until_it_is_said_what_becom
 
 
 WRONG: dict[str, tuple[str | bytes, str]] = {
-    "a NUL": (f"{VALUE}\0", "holds a control character"),
+    "a NUL": (f"{VALUE}\0", "contains a control character"),
     "two lines": (f"{VALUE}\n{VALUE}", "more than one line"),
-    "no text": (b"GMCANARY\xff", "it is no text"),
-    "nothing": ("", "it is empty"),
+    "no text": (b"GMCANARY\xff", "the value is binary"),
+    "nothing": ("", "the value is empty"),
     "too much": ("GMCANARY" * 20_000, "longer than 128 KiB"),
 }
 
@@ -189,18 +189,18 @@ def test_a_name_that_nothing_asks_for_is_a_mistake_unless_it_is_said_to_be_new(w
     asked = {
         "rely": "did you mean `relay`?",
         TOKEN: "gitmesh hand relay",
-        "gitea@athens.jwt": "say `source: operator` for `jwt` in modules/gitea/module.yaml",
-        "../escape": "nothing asks for",
+        "gitea@athens.jwt": "set `source: operator` for `jwt` in modules/gitea/module.yaml",
+        "../escape": "nothing requires",
     }
     for name, told in asked.items():
         done = hand(world, name, said=VALUE)
         assert done.exit_code == 2 and told in done.output, done.output
     done = hand(world, "Bad Name", "--new", said=VALUE)
-    assert done.exit_code == 2 and "is no name of a handed value" in done.output
+    assert done.exit_code == 2 and "is not a valid secret name" in done.output
     assert hand(world, "../escape", "--new", said=VALUE).exit_code == 2
     assert not (world.mesh / "handed").exists()
     assert f"for {TOKEN};" in hand(world, "relay", said=VALUE).output
-    assert "for nobody yet" in hand(world, "another", "--new", said=VALUE).output
+    assert "used by no service yet" in hand(world, "another", "--new", said=VALUE).output
 
 
 @pytest.mark.rule("C4", "C10")
@@ -216,14 +216,14 @@ def test_a_secret_is_no_value_that_is_set_and_only_its_name_is(world: World) -> 
     assert not any(VALUE.encode() in each.read_bytes() for each in world.mesh.rglob("*.yaml"))
     assert hand(world, "relay", "--new", said=VALUE).exit_code == 0
     assert set_to("relay", "gitea@athens").exit_code == 0
-    assert "reads the value `relay`" in hand(world, TOKEN, said=VALUE).output
+    assert "uses the shared secret `relay`" in hand(world, TOKEN, said=VALUE).output
 
 
 def test_as_json_it_says_what_was_written_and_what_was_not(world: World) -> None:
     done = json.loads(hand(world, TOKEN, "--format", "json", said=VALUE).output)
     assert done["changes"] == [{"file": f"handed/{TOKEN}.yaml", "action": "added"}]
     done = json.loads(hand(world, "rely", "--format", "json", said=VALUE).output)
-    assert "nothing asks for" in json.dumps(done)
+    assert "nothing requires" in json.dumps(done)
 
 
 @pytest.mark.rule("F3")
@@ -260,7 +260,7 @@ def test_plain_sops_edits_what_was_handed_over_and_makes_what_the_vault_opens(wo
         file.write_text(f"id: relay\nvalue: {plain}\n")
         assert sops(world, "encrypt", "-i", "handed/relay.yaml").returncode == 0
         (refusal,) = load(open_tree(world.mesh, None).files)[1]
-        assert "it wants quotes" in refusal.message
+        assert "was not quoted" in refusal.message
 
 
 @pytest.mark.rule("C4", "C9")
@@ -397,7 +397,7 @@ def test_ctrl_c_leaves_nothing(world: World) -> None:
 
 def test_standard_input_of_a_terminal_would_show_it(world: World) -> None:
     code, shown = at_a_terminal(world, TOKEN, "--stdin", typed=[])
-    assert code == 2 and "would show what you type" in shown
+    assert code == 2 and "would show the secret" in shown
 
 
 RELAY = """\

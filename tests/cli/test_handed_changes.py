@@ -40,7 +40,7 @@ def test_a_revert_is_not_said_to_bring_a_value_back(world):
     deploy(world)
     git(world.mesh, "revert", "--no-edit", "HEAD")
     assert "take-secret" not in said(world, "plan")
-    assert all("takes none twice" in said(world, each) for each in ("check", "plan"))
+    assert all("never imported twice" in said(world, each) for each in ("check", "plan"))
 
 
 def test_a_renamed_key_is_asked_for_its_earlier_name(world):
@@ -48,21 +48,21 @@ def test_a_renamed_key_is_asked_for_its_earlier_name(world):
     file.write_text(file.read_text().replace("smtp-password", "key"))
     assert "say `was: smtp-password` for it" in said(world, "check")
     file.write_text(file.read_text().replace(", source: operator", ""))
-    assert "its data may need it" in said(world, "plan")
-    assert all("its module has no `smtp-password`" in said(world, each) for each in ("check", "plan"))
+    assert "existing data may need this secret" in said(world, "plan")
+    assert all("the module has no requirement `smtp-password`" in said(world, each) for each in ("check", "plan"))
     deploy(world)
-    assert "its module has no" not in said(world, "plan"), "it is not new any more"
+    assert "the module has no requirement" not in said(world, "plan"), "it is not new any more"
 
 
 def test_a_file_that_a_commit_left_out_is_named(world):
     gitmesh("move", "wiki@athens", "sparta", "--repo", world.mesh)
     git(world.mesh, "commit", "-qam", "Move")
     for each in ("check", "plan"):
-        assert "assignments/sparta/wiki.yaml: this counts here and is not added" in said(world, each)
+        assert "assignments/sparta/wiki.yaml: this file is part of the mesh but is untracked" in said(world, each)
     (world.mesh / "modules/wiki/copy.env").write_text("")
     assert "git add assignments/sparta/wiki.yaml\n" in said(world, "check")
     git(world.mesh, "add", "assignments")
-    assert "not added" not in said(world, "check")
+    assert "is untracked" not in said(world, "check")
 
 
 def test_a_moved_assignment_is_offered_its_key(world):
@@ -98,4 +98,4 @@ def test_the_containers_of_a_deployed_import_are_not_adopted_elsewhere_unremarke
     running = world.folder / "running.json"
     running.write_text(json.dumps([container("web", "a/b:1", [], [])]))
     done = gitmesh("node", "adopt", "sparta", "--from", running, "--repo", world.mesh).output
-    assert "wiki@athens is deployed too; if these are the containers of athens" in done
+    assert "wiki@athens is already deployed; if these containers run on athens" in done

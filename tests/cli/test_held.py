@@ -40,7 +40,7 @@ def test_who_gets_the_place_of_what_is_unassigned_is_told_whose_data_that_is(wor
     run(world, "unassign", "vaultwarden", "athens")
     run(world, "assign", "redis", "athens", "--place", "data=/srv/a/b")
     plan = gitmesh("plan", "--repo", world.mesh).output
-    assert "was vaultwarden@athens.data" in plan and "only if nothing is there" not in plan
+    assert "was vaultwarden@athens.data" in plan and "any existing data there stays in use" not in plan
 
 
 def test_unassigning_frees_no_place_that_data_was_to_leave(world):

@@ -177,7 +177,7 @@ def _command_errors(url: str, form: str) -> Iterator[None]:
     try:
         yield
     except UnresolvedMainError as wrong:
-        end_refused(wrong.refusals, wrong.files, form, "nothing was signed", record="origin's")
+        end_refused(wrong.refusals, wrong.files, form, "nothing is signed", record="origin's")
     except UnsignableError as wrong:
         raise RefusedError(wrong.message, wrong.command) from None
     except PushRaceError:

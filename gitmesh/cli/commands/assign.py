@@ -182,7 +182,7 @@ def assignable_module(checkout: Checkout, module: str) -> Module:
     """The module of that name. Raises CommandError, with what its own files are refused for."""
     own = [each for each in checkout.refused if is_of_module(each, module)]
     if own and module not in checkout.mesh.modules:
-        report = render(sort_refusals(own), checkout.files, colour=False, effect="nothing was assigned")
+        report = render(sort_refusals(own), checkout.files, colour=False, effect="nothing is assigned")
         raise CommandError(f"module `{module}` is invalid:\n\n{report.rstrip()}", "gitmesh check")
     return known_module(checkout.mesh, module)
 

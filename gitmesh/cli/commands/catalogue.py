@@ -275,7 +275,7 @@ def _take(
         raise UsageError(f"{wrong.message}\n{wrong.answers[0].text}")
     fetched = fetch_catalogue(remote, commit)
     if fetched.refusals:  # files that no mesh repo may hold
-        end_refused(fetched.refusals, fetched.files, form, "nothing was vendored", commit=fetched.commit)
+        end_refused(fetched.refusals, fetched.files, form, "nothing is vendored", commit=fetched.commit)
     changed, moved = _moved(checkout, name, was, remote, fetched)
     after = checkout.with_files(changed)
     refusals, planned = _outcome(checkout, after, (f"catalogue/{name}/", FILE))
