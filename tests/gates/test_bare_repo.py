@@ -100,10 +100,10 @@ def test_main_is_neither_deleted_nor_rewritten(world: World) -> None:
     before = world.refs()
     git(world.bare, "config", "receive.denyDeleteCurrent", "ignore")
     done = push(world, ":main")
-    assert done.returncode != 0 and "main is not deleted" in done.stderr
+    assert done.returncode != 0 and "main cannot be deleted" in done.stderr
     git(world.mesh, "commit", "-q", "--amend", "-m", "another history")
     done = push(world, "--force", "main")
-    assert done.returncode != 0 and "main is not rewritten" in done.stderr and "git revert" in done.stderr
+    assert done.returncode != 0 and "cannot be rewritten" in done.stderr and "git revert" in done.stderr
     assert world.refs() == before
 
 
@@ -117,11 +117,11 @@ def test_c68_leave_to_rewrite_main_is_for_one_push_and_kept(world: World) -> Non
     assert world.refs()["refs/heads/main"] == old, "what does not resolve uses no leave up"
     git(world.mesh, "reset", "-q", "--hard", f"{bad}^")
     done = push(world, "--force", "main")
-    assert done.returncode == 0 and f"this once; it was {old}" in done.stderr
+    assert done.returncode == 0 and f"previous commit was {old}" in done.stderr
     new = world.refs()["refs/heads/main"]
     assert git(world.bare, "config", "--get-all", "gitmesh.rewritten").stdout == f"{old} {new}\n"
     git(world.mesh, "commit", "-q", "--amend", "-m", "yet another")
-    assert "main is not rewritten" in push(world, "--force", "main").stderr
+    assert "cannot be rewritten" in push(world, "--force", "main").stderr
     assert world.refs()["refs/heads/main"] == new
 
 

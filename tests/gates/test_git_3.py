@@ -75,12 +75,12 @@ def test_other_names_of_objects_are_refused_with_what_makes_it_anew(tmp_path: Pa
     git(clone, "add", "-A")
     git(clone, "commit", "-qm", "a mesh")
     done = gitmesh("check", "--repo", clone)
-    assert done.exit_code == 1 and "names its objects there by SHA-256" in done.output
+    assert done.exit_code == 1 and "uses SHA-256 object names" in done.output
     subprocess.run(["bash", "-euc", done.output.partition("try: ")[2]], check=True, capture_output=True)
     again = tmp_path / "a mesh-sha1"
     git(again, "checkout", "-q", "main")
     assert gitmesh("check", "--repo", again).exit_code == 0
     init_bare(own)
-    with pytest.raises(RemoteError, match="by SHA-256, which gitmesh does not read"):
+    with pytest.raises(RemoteError, match="uses SHA-256 object names"):
         fetch(own, str(clone), ["refs/heads/main"])
     assert fetch(own, str(again), ["refs/heads/main"])

@@ -26,10 +26,10 @@ def world(tmp_path: Path) -> World:
 @pytest.mark.rule("F1", "F5")
 def test_a_push_of_main_waits_and_the_last_signature_deploys(world: World) -> None:
     commit = world.commit_push("merged")
-    until(lambda: "waits for operators to approve it" in log(world))
+    until(lambda: "waiting for operator approval" in log(world))
     assert not world.deployed()
     approve(world, ADA)
-    until(lambda: "waits for 1 more to sign it" in log(world))
+    until(lambda: "needs 1 more" in log(world))
     assert not world.deployed()
     approve(world, BOB)
     until(lambda: world.deployed())

@@ -144,7 +144,7 @@ def test_a_merge_that_is_not_finished_is_named(mesh: Path) -> None:
     git(mesh, "merge", "theirs")
     done = run(mesh, "gitmesh", "check", "--staged")
     assert done.returncode == 1
-    assert f"{GITEA} is in a merge that is not finished" in done.stderr and "git status" in done.stderr
+    assert f"{GITEA} has an unresolved merge conflict" in done.stderr and "git status" in done.stderr
 
 
 def test_the_hooks_are_read_by_the_oldest_pre_commit_that_debian_has() -> None:

@@ -195,7 +195,7 @@ def test_a_pull_request_that_does_not_resolve_fails_with_annotations_and_a_comme
     done = pull_request(runner)
     assert done.returncode != 0
     assert "::error file=assignments/athens/gitea.yaml,line=1" in done.stdout, done.stdout
-    assert "Failure - Main Does it resolve?" in done.stdout
+    assert "Failure - Main Check the configuration" in done.stdout
     assert "refused[pin-bad]" in runner.kept()
 
 
@@ -241,11 +241,11 @@ def test_main_is_deployed(runner: Runner, monkeypatch: pytest.MonkeyPatch) -> No
     secrets.write_text(f"GITMESH_DEPLOY_KEY={key}\n")
     done = runner.run("push", "deploy.yml", "--secret-file", str(secrets))
     assert done.returncode == 0, done.stdout
-    assert "deploy 1: for athens, delphi, sparta" in done.stdout
+    assert "deploy 1: published for athens, delphi, sparta" in done.stdout
     assert key not in done.stdout and key.partition(":")[2] not in done.stdout
     assert "refs/heads/deploy" in runner.world.refs()
     again = runner.run("schedule", "deploy.yml", "--secret-file", str(secrets))
-    assert "deploy 1 stands; nothing is new" in again.stdout, again.stdout
+    assert "deploy 1 is current; no changes" in again.stdout, again.stdout
     assert (runner.folder / "enabled").read_text() == "workflow enable deploy.yml\n"
     restored = ("--input", "restored=true", "--secret-file", str(secrets))
     done = runner.run("workflow_dispatch", "deploy.yml", *restored)

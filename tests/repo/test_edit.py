@@ -147,11 +147,11 @@ def test_drop(before: bytes, keys: list[str], after: bytes) -> None:
 @pytest.mark.parametrize(
     ("before", "keys", "why"),
     [
-        (b"a: 1\n", ["a", "b"], "`a` is no map"),
-        (b"- a\n", ["b"], "no map"),
+        (b"a: 1\n", ["a", "b"], "`a` because it is not a map"),
+        (b"- a\n", ["b"], "not a map"),
         (b"a: &x 1\n", ["b"], "an anchor"),
-        (b"a: 1\na: 2\n", ["b"], "`a` stands on line 1"),
-        (b"a: |+\n  x\n\n", ["b"], "edit it by hand"),
+        (b"a: 1\na: 2\n", ["b"], "`a` is defined on line 1"),
+        (b"a: |+\n  x\n\n", ["b"], "edit the file by hand"),
     ],
 )
 def test_what_cannot_be_edited_says_why(before: bytes, keys: list[str], why: str) -> None:
@@ -160,7 +160,7 @@ def test_what_cannot_be_edited_says_why(before: bytes, keys: list[str], why: str
 
 
 def test_a_drop_names_something() -> None:
-    with pytest.raises(UneditableError, match="nothing is named"):
+    with pytest.raises(UneditableError, match="no key to remove"):
         drop(b"a: 1\n", [])
 
 

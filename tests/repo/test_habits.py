@@ -32,7 +32,7 @@ def test_a_compose_file() -> None:
 @pytest.mark.parametrize(
     ("said", "place", "answer"),
     [
-        ("requires: {db: postgres-database}", "requires.db", "say who answers it"),
+        ("requires: {db: postgres-database}", "requires.db", "kind of provider"),
         (f"containers: {{app: {{image: '{IMAGE}', env: [A=b]}}}}", "containers.app.env", "as `NAME: value`"),
         ("containers: {app: {image: example/app}}", "containers.app.image", "its registry"),
         (

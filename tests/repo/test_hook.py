@@ -129,9 +129,9 @@ def test_row_60_a_machines_ref_is_one_commit_without_history(clone: Path, served
     git(clone, "tag", "-a", "-m", "x", "labelled", alone(clone))
     for new, said in (
         ("HEAD", "without history"),
-        ("HEAD:mesh.yaml", "a commit and nothing else"),
-        ("HEAD^{tree}", "a commit and nothing else"),
-        ("labelled", "a commit and nothing else"),
+        ("HEAD:mesh.yaml", "must point to a commit"),
+        ("HEAD^{tree}", "must point to a commit"),
+        ("labelled", "must point to a commit"),
     ):
         named = git(clone, "rev-parse", new).stdout.strip()
         done = push(clone, served, f"{named}:refs/gitmesh/report/delphi", **who)
@@ -149,7 +149,7 @@ def test_row_60_answers_go_to_nodes_of_the_mesh_and_have_a_limit(clone: Path, se
     git(served, "config", "gitmesh.answers", "4")
     done = push(clone, served, *many, GITMESH_NODE="athens")
     assert done.returncode != 0
-    assert "more than 4 refs of answers" in done.stderr
+    assert "more than 4 answer refs" in done.stderr
     assert push(clone, served, *many[:4], GITMESH_NODE="athens").returncode == 0
     assert push(clone, served, *many[:4], GITMESH_NODE="athens").returncode == 0
     assert push(clone, served, many[4], GITMESH_NODE="athens").returncode != 0
@@ -157,7 +157,7 @@ def test_row_60_answers_go_to_nodes_of_the_mesh_and_have_a_limit(clone: Path, se
     push(clone, served, "refs/gitmesh/node/athens", "refs/gitmesh/node/sparta")
     done = push(clone, served, f"{below}/sparta", f"{below}/n9", GITMESH_NODE="athens")
     assert done.returncode != 0
-    assert "n9 is no node of this mesh" in done.stderr
+    assert "n9, which is not a node" in done.stderr
     assert push(clone, served, f"{below}/sparta", GITMESH_NODE="athens").returncode == 0
     assert push(clone, served, f":{many[0]}", GITMESH_NODE="athens").returncode == 0
 
@@ -179,7 +179,7 @@ def test_what_is_no_node_updates_nothing(clone: Path, served: Path, name: str) -
     for ref in ("refs/gitmesh/report/athens", "refs/heads/main"):
         done = push(clone, served, ref, GITMESH_NODE=name)
         assert done.returncode != 0
-        assert "not the name of a node" in done.stderr
+        assert "not a valid node name" in done.stderr
 
 
 @pytest.mark.rule("F7")

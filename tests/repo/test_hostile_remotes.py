@@ -73,7 +73,7 @@ def test_row_31_a_file_that_grows_without_end_stops_at_its_limit(served: Path, o
 def test_row_31_a_server_that_says_nothing_ends_by_the_clock(own: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{silent.getsockname()[1]}/mesh.git"
-        with pytest.raises(RemoteError, match=r"no answer within 0\.5 seconds"):
+        with pytest.raises(RemoteError, match=r"no response within 0\.5 seconds"):
             fetch(own, url, [ATHENS], ResourceLimits(seconds=0.5), Access(plain_http=True))
 
 

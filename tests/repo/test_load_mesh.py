@@ -151,7 +151,7 @@ def test_a_port_is_from_1_to_65535(ports: str) -> None:
 def test_c83_names_that_one_file_system_holds_once_are_one(one: str, other: str) -> None:
     for first, second in ((one, other), (other, one)):
         _, refusals = _load_files({first: "address: 10.7.0.19\n", second: "address: 10.7.0.19\n"})
-        same = [each for each in refusals if "count as one" in each.message]
+        same = [each for each in refusals if "case or spelling" in each.message]
         assert len(same) == 1
         assert {same[0].at.file, same[0].related[0].at.file} == {one, other}
 

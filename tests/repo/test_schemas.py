@@ -273,8 +273,8 @@ def test_a_name_is_a_name_for_both_validators(name: str) -> None:
     [
         ("module", "modul: x\n", ["`modul`: unknown key; did you mean `module`?"]),
         ("module", "", ["`module` is missing"]),
-        ("module", "- a\n", ["expected a map, and this is a list"]),
-        ("purges", "a: b\n", ["expected a list, and this is a map"]),
+        ("module", "- a\n", ["expected a map, but the value is a list"]),
+        ("purges", "a: b\n", ["expected a list, but the value is a map"]),
         ("node", "address: 10.0.0.1\nports: {from: 1}\n", ["`ports`: `to` is missing"]),
         ("values", "label: {}\n", ["`label`: unknown key; did you mean `labels`?"]),
         (
@@ -282,12 +282,12 @@ def test_a_name_is_a_name_for_both_validators(name: str) -> None:
             "pin: {}\nuse: [a]\n",
             ["`pin`: unknown key; did you mean `pins`?", "`use`: unknown key; did you mean `uses`?"],
         ),
-        ("assignment", "uses: smtp\n", ["`uses`: expected a list, and this is text"]),
-        ("assignment", "uses: [a, a]\n", ["`uses`: something is listed twice"]),
+        ("assignment", "uses: smtp\n", ["`uses`: expected a list, but the value is text"]),
+        ("assignment", "uses: [a, a]\n", ["`uses`: an item is listed twice"]),
         ("assignment", "uses:\n", []),
-        ("node", "address: 10.7.0.1\nlabels:\n", ["`labels`: expected a list, and this is empty"]),
+        ("node", "address: 10.7.0.1\nlabels:\n", ["`labels`: expected a list, but the value is empty"]),
         ("assignment", "place: {a: x}\n", ["`place.a`: expected an absolute path"]),
-        ("assignment", "place: {a: 70000}\n", ["`place.a`: expected a number up to 65535"]),
+        ("assignment", "place: {a: 70000}\n", ["`place.a`: expected a number of at most 65535"]),
         ("assignment", "moved: {data: false}\n", ["`moved.data`: expected `true`"]),
         (
             "assignment",
@@ -314,7 +314,7 @@ def test_a_name_is_a_name_for_both_validators(name: str) -> None:
         (
             "contract",
             "contract: x\nfields: {a: {enum: 5}}\n",
-            ["`fields.a.enum`: expected a list, and this is a whole number"],
+            ["`fields.a.enum`: expected a list, but the value is a whole number"],
         ),
         (
             "module",
@@ -328,7 +328,7 @@ def test_a_name_is_a_name_for_both_validators(name: str) -> None:
             "module",
             "module: x\nrequires: {consumer: {host: volume}}\n",
             [
-                "`requires.consumer`: not a key that can stand here: the requirement name `consumer` is reserved"
+                "`requires.consumer`: invalid key: the requirement name `consumer` is reserved"
             ],
         ),
         (
@@ -357,7 +357,7 @@ def test_a_name_is_a_name_for_both_validators(name: str) -> None:
         (
             "module",
             "module: x\njobs: {a: {at: daily, in: b}}\n",
-            ["`jobs.a`: `command` is missing beside `in`"],
+            ["`jobs.a`: `command` is missing, but `in` requires it"],
         ),
         (
             "module",
@@ -390,7 +390,7 @@ EXACTLY = "a requirement needs exactly one of `module`, `host`, `mesh` and `oper
         ("{module: x, host: port}", [f"`requires.a`: {EXACTLY}"]),
         ("{mesh: facts, operator: {type: string}}", [f"`requires.a`: {EXACTLY}"]),
         ("{modul: x}", ["`requires.a.modul`: unknown key; did you mean `module`?"]),
-        ("postgres", ["`requires.a`: expected a map, and this is text"]),
+        ("postgres", ["`requires.a`: expected a map, but the value is text"]),
         (
             "{host: node}",
             [
@@ -450,7 +450,7 @@ def test_an_empty_file_counts_as_an_empty_map_or_list(kind: str) -> None:
 
 
 def test_an_unknown_kind_is_a_mistake_of_the_caller() -> None:
-    with pytest.raises(ValueError, match="no kind"):
+    with pytest.raises(ValueError, match="unknown file kind"):
         check("modules", "f", {})
 
 
@@ -504,14 +504,14 @@ def test_the_validators_agree_and_every_violation_has_words(kind: str, value: An
         assert valid == (not list(validate._thorough(kind).iter_errors(value)))
     for refusal in check(kind, "f", value):
         assert refusal.message
-        assert "form that is expected" not in refusal.message
+        assert "the expected format" not in refusal.message
 
 
 def test_the_assets_are_found() -> None:
     assert (assets.asset("schemas") / "module.json").is_file()
     for name in ("mesh-repo-template", "hooks"):
         assert assets.asset(name).is_dir()
-    with pytest.raises(ValueError, match="no asset"):
+    with pytest.raises(ValueError, match="unknown asset"):
         assets.asset("docs")
 
 

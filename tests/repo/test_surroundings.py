@@ -174,7 +174,7 @@ def test_c85_an_unsafe_revision_is_refused_before_git_is_asked(
     mesh: Path, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(subprocess, "run", never)
-    with pytest.raises(RepoError, match="names no commit"):
+    with pytest.raises(RepoError, match="not a valid revision"):
         open_tree(mesh, name)
 
 
@@ -194,7 +194,7 @@ def test_c85_an_unsafe_ref_is_refused_before_git_is_asked(
         lambda: push(own, str(mesh), [Update(f"refs/heads/{name}", None)]),
         lambda: remote_refs(str(mesh), [name]),
     ):
-        with pytest.raises(RepoError, match="is not the name of a ref"):
+        with pytest.raises(RepoError, match="not a valid ref name"):
             attempt()
 
 
@@ -231,7 +231,7 @@ def test_c82_a_submodule_among_the_modules_is_refused_and_ignored_elsewhere(
     git(mesh, "commit", "-q", "-m", "submodules without a .gitmodules")
     (refusal,) = read(mesh).refusals
     assert (refusal.code, refusal.at.file) == (Code.FILE_KIND, "modules/other")
-    assert "a submodule where a folder must be" in refusal.message
+    assert "found a submodule" in refusal.message
 
 
 @pytest.mark.rule("F6")

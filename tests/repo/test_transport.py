@@ -287,7 +287,7 @@ def test_an_empty_ref_at_the_server_is_named_with_what_mends_it(served: Path, ow
     updates = [Update("refs/heads/x", commit(own, b"x"), expect="")]
     with pytest.raises(RemoteError, match="a power cut"):
         fetch(own, str(served), [ATHENS])
-    with pytest.raises(RemoteError, match=f"{ATHENS} is broken there") as raised:
+    with pytest.raises(RemoteError, match=f"{ATHENS} is broken on the git server") as raised:
         push(own, str(served), updates)
     subprocess.run(["sh", "-c", raised.value.command], cwd=served, check=True)
     push(own, str(served), updates)
@@ -448,7 +448,7 @@ def test_row_32_every_file_of_the_repository_may_break(served: Path, tmp_path: P
 
 def test_a_repository_of_someone_is_never_rebuilt(tmp_path: Path) -> None:
     subprocess.run(["git", "init", "-q", "--bare", tmp_path / "theirs.git"], check=True)
-    with pytest.raises(RepoError, match="not made by gitmesh"):
+    with pytest.raises(RepoError, match="not created by gitmesh"):
         rebuild(tmp_path / "theirs.git")
     assert (tmp_path / "theirs.git" / "HEAD").exists()
 

@@ -98,7 +98,7 @@ def test_a_stranger_is_taken_over_once_a_person_says_so(
     assert not [each for each in bench.obstacles if DATA in each], "so it is no second one"
     assert data.stat() == before, "nothing changes under a container that runs"
     why = held.failed["container forge"]
-    assert f"forge of {engine}, which is not gitmesh's, has {DATA}" in why
+    assert f"unmanaged {engine} container forge uses {DATA}" in why
     assert why.endswith("gitmesh pull --take-over forge")
 
     taken = bench.apply(declared, Values(), ending=["forge", "worker"])[FORGE]
@@ -119,11 +119,11 @@ def test_a_stranger_is_taken_over_once_a_person_says_so(
     bench.machine(*run, "--name=forge", options[0], IMAGE, "sleep", "inf")  # as `compose up` does
     assert bench.apply(declared, Values(), looks=True)[FORGE].result == "applied"
     (said,) = (each for each in bench.obstacles if DATA in each)
-    assert said.startswith(f"shares {DATA} with forge of {engine}")
+    assert said.startswith(f"shares {DATA} with the {engine} container forge")
     bench.machine("systemctl", "stop", "hellas.forge.forge")
-    assert bench.apply(declared, Values(), looks=True)[FORGE].failed == {"container forge": f"it {said}"}
+    assert bench.apply(declared, Values(), looks=True)[FORGE].failed == {"container forge": f"the service {said}"}
     assert said in bench.obstacles, "its own is not started beside the other, which is still named"
-    bench.machine("sh", "-c", said.partition("machine: ")[2].removesuffix(f" && gitmesh restart {FORGE}"))
+    bench.machine("sh", "-c", said.partition("node: ")[2].removesuffix(f" && gitmesh restart {FORGE}"))
     assert bench.apply(declared, Values(), looks=True)[FORGE].started == ("forge",)
     assert not [each for each in bench.obstacles if DATA in each]
 

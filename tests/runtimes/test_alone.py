@@ -170,7 +170,7 @@ def test_first_jobs_run_side_by_side_and_one_that_hangs_is_ended_by_its_limit(ma
     assert "a@athens" not in machine.settle(beside_web(machine, others))["failed"]
     until(lambda: machine.settle()["failed"].keys() == {"b@athens"})
     found = machine.until("jobs", who="b@athens")
-    assert found["jobs"]["b@athens"]["first"].startswith("it was ended after 2s, its `within`")
+    assert found["jobs"]["b@athens"]["first"].startswith("the job was stopped at its `within` limit of 2s")
     running = sh(machine, "podman ps --format={{.Names}}")
     assert "hellas.b.b" not in running and "hellas.d.app" in running
 

@@ -117,8 +117,8 @@ def test_a_drop_in_and_a_stopped_timer_stand_and_are_named(machine: Machine) -> 
     sh(machine, f"systemctl daemon-reload && systemctl stop {timer}")
     found = machine.until("works", declared(machine, jobs, env={"NEW": "2"}))
     assert found["remarks"] == [
-        f"{WEB}: somebody has stopped {timer}; to let it run: systemctl start {timer}",
-        f"{WEB}: somebody's /etc/systemd/system/{UNIT}.d/my.conf adds to {UNIT}",
+        f"{WEB}: {timer} was stopped manually; to resume, run: systemctl start {timer}",
+        f"{WEB}: the drop-in /etc/systemd/system/{UNIT}.d/my.conf extends {UNIT}",
     ]
     assert sh(machine, f"systemctl is-active {timer}", check=False) == "inactive" and not found["jobs"]
     sh(machine, f"systemctl revert {UNIT} && systemctl start {timer}")
@@ -180,7 +180,7 @@ def test_a_first_job_that_takes_long_holds_up_no_pull_and_runs_once(machine: Mac
         "other_athens", containers={"other": box(machine.bench.image, command=SERVE, health={"tcp": 8080})}
     )
     found = machine.settle(replace(migrating, assignments={**migrating.assignments, "other@athens": other}))
-    assert found["conditions"]["awaits-job"] == "waits for a job: migrate comes first, and still runs"
+    assert "migrate is still running" in found["conditions"]["awaits-job"]
     assert sh(machine, "podman ps --format={{.Names}}") == "hellas.other.other"
     machine.now += 3000
     found = machine.settle()
@@ -249,7 +249,7 @@ def test_a_job_that_hangs_is_ended_and_told_until_it_has_run_well(machine: Machi
     assert sh(machine, "pgrep -xf 'sleep 4242'", check=False) == ""
     # systemd forgets a failure as soon as the job starts again.
     sh(machine, "systemctl reset-failed")
-    assert machine.settle()["jobs"][WEB]["backup"].startswith("it was ended after 2s, its `within`; see ")
+    assert "`within` limit of 2s; see " in machine.settle()["jobs"][WEB]["backup"]
     mended = replace(job, spec=replace(hangs, command=("true",), plain={}))
     assert machine.settle(declared(machine, {"backup": mended}))["jobs"]
     sh(machine, f"systemctl start {name}")
@@ -313,7 +313,7 @@ def test_a_modules_program_that_hangs_is_ended_and_costs_no_second_pull_its_time
 def test_a_timer_whose_zone_the_machine_lacks_fails_its_job_alone(machine: Machine) -> None:
     job = JobSpec("daily Mars/Olympus", "in", "web", box(machine.bench.image, command=("true",)))
     found = machine.until("works", declared(machine, {"far": job}))
-    assert "may lack the zone Mars/Olympus" in found["jobs"][WEB]["far"] and not found["failed"]
+    assert "may lack the time zone Mars/Olympus" in found["jobs"][WEB]["far"] and not found["failed"]
 
 
 # --- health --------------------------------------------------------------------------------------------
@@ -323,7 +323,7 @@ def test_a_check_of_one_word_needs_no_shell_and_a_missing_one_is_named(machine: 
     machine.settle(declared(machine, health={"command": ["/bin/true"]}))
     sh(machine, "podman exec hellas.web.web rm /bin/sh && podman healthcheck run hellas.web.web")
     (remark,) = machine.settle(declared(machine, health="image"))["remarks"]
-    assert remark.startswith(f"{WEB}: nothing checks web: ")
+    assert remark.startswith(f"{WEB}: web has no health check")
 
 
 # --- the network ---------------------------------------------------------------------------------------
@@ -384,7 +384,7 @@ def test_a_name_server_that_has_ended_is_started_and_a_stranger_at_its_port_is_n
     sh(machine, "pkill -KILL -x aardvark-dns; systemd-run --quiet --unit=theirs python3 /theirs.py")
     until(lambda: ":53 " in sh(machine, "ss -Hlun"))
     assert machine.settle()["conditions"]["names-unresolved"].endswith(":53 does not know them")
-    assert "another program answers" in doctor(machine, "name server")["message"] and from_outside(machine)
+    assert "another program listens" in doctor(machine, "name server")["message"] and from_outside(machine)
     sh(machine, "systemctl stop theirs")
     assert not machine.settle()["conditions"]
 
@@ -441,7 +441,7 @@ def test_a_firewall_in_the_way_is_named_and_doctors_rule_lets_through(machine: M
         if program == "dockerd":
             # As the podman of Debian 13 has it, which this one can't.
             sh(machine, "iptables -F NETAVARK_FORWARD && nft add table inet netavark")
-            assert "lets no container reach" in machine.settle()["conditions"]["firewall-drops"]
+            assert "blocks connections from containers" in machine.settle()["conditions"]["firewall-drops"]
             follow(machine, "firewall")
             assert not machine.settle()["conditions"] and from_outside(machine)
     finally:

@@ -141,7 +141,7 @@ def test_a_real_job_that_fails_is_said_until_it_has_run_well(machine: Machine) -
     found = machine.until(
         "jobs", replace(calm, assignments={**calm.assignments, "other@athens": other}), "backup"
     )
-    why = "it failed; see `journalctl --unit=hellas.other.backup.job.service`"
+    why = "the job failed; see `journalctl --unit=hellas.other.backup.job.service`"
     assert found["jobs"] == {"other@athens": {"backup": why}}
     assert not found["failing"], "the containers are none the worse for it"
     machine.bench.inside("other@athens", "other", "touch", "/tmp/backup")

@@ -31,13 +31,13 @@ def signed(version: int, signer: SigningKey = CONTROLLER, mesh: str = MESH) -> b
         ({}, None, ""),
         ({NEXT: THIRD}, None, ""),
         ({NEXT: signed(3, STRANGER)}, None, ""),  # it waits for those who may sign it
-        ({"trust/4.root.json": signed(4)}, "trust/4.root.json", "root 3 is not there"),
-        ({"trust/2.root.json": signed(2, STRANGER)}, "trust/2.root.json", "no signature"),
+        ({"trust/4.root.json": signed(4)}, "trust/4.root.json", "root 3 is missing"),
+        ({"trust/2.root.json": signed(2, STRANGER)}, "trust/2.root.json", "not signed by"),
         ({"trust/2.root.json": THIRD}, "trust/2.root.json", "version 3"),
-        ({"trust/1.root.json": SECOND}, "trust/1.root.json", "holds root 2"),
+        ({"trust/1.root.json": SECOND}, "trust/1.root.json", "contains trust root 2"),
         ({"trust/2.root.json": signed(2, mesh="0" * 32)}, "trust/2.root.json", "another mesh"),
         ({"trust/2.root.json": FIRST[:-9]}, "trust/2.root.json", ""),
-        ({NEXT: SECOND}, NEXT, "3 comes next"),
+        ({NEXT: SECOND}, NEXT, "expected version 3"),
         ({NEXT: signed(3, mesh="0" * 32)}, NEXT, "another mesh"),
         ({NEXT: b"{}"}, NEXT, ""),
     ],
@@ -52,7 +52,7 @@ def test_row_14_the_first_root_that_does_not_follow(
 
 def test_the_roots_of_another_mesh_altogether() -> None:
     (found,) = check_chain(GOOD, "0" * 32)
-    assert found == ("trust/1.root.json", "made for another mesh than mesh.yaml's `id`")
+    assert found[0] == "trust/1.root.json" and "another mesh" in found[1]
 
 
 @pytest.mark.parametrize(

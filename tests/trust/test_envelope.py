@@ -127,7 +127,7 @@ def test_an_envelope_holds_so_many_signatures_and_no_more() -> None:
     public = [key.public for key in keys]
     assert open_envelope(full, DocumentKind.APPROVAL, public, envelope.SIGNATURES).payload == PAYLOAD
     assert add_signature(full, DocumentKind.APPROVAL, keys[0]) == full
-    with pytest.raises(VerificationError, match="signatures already"):
+    with pytest.raises(VerificationError, match="already has the maximum"):
         add_signature(full, DocumentKind.APPROVAL, STRANGER)
     with pytest.raises(VerificationError) as caught:
         open_envelope(sign(DocumentKind.APPROVAL, PAYLOAD, [*keys, STRANGER]), DocumentKind.APPROVAL, public)

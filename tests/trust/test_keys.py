@@ -86,7 +86,7 @@ def test_a_key_file_is_private_and_comes_back(
         try:
             read[each] = attempt(path)
         except InvalidKeyError as refused:
-            assert "holds no" in refused.message
+            assert "contains no" in refused.message
     assert read == {kind: key.public_text}
 
 
@@ -110,7 +110,7 @@ def _fixed_by(fix: str | None, path: Path) -> None:
 @pytest.mark.parametrize("mode", [0o644, 0o640, 0o604, 0o660, 0o610])
 def test_row_56_a_key_that_others_may_read(key_file: Path, mode: int) -> None:
     key_file.chmod(mode)
-    with pytest.raises(InvalidKeyError, match="others may read") as caught:
+    with pytest.raises(InvalidKeyError, match="accessible to other users") as caught:
         read_key(key_file, SigningKey)
     assert caught.value.fix == f"chmod 600 {key_file}"
     _fixed_by(caught.value.fix, key_file)
@@ -120,7 +120,7 @@ def test_row_56_a_key_that_others_may_read(key_file: Path, mode: int) -> None:
 @pytest.mark.parametrize("mode", [0o777, 0o770, 0o1777, 0o702])
 def test_row_56_a_key_in_a_directory_that_others_may_write(key_file: Path, mode: int) -> None:
     key_file.parent.chmod(mode)
-    with pytest.raises(InvalidKeyError, match="others may write") as caught:
+    with pytest.raises(InvalidKeyError, match="writable by other users") as caught:
         read_key(key_file, SigningKey)
     assert caught.value.fix == f"chmod go-w {key_file.parent}"
     _fixed_by(caught.value.fix, key_file)
@@ -130,7 +130,7 @@ def test_row_56_a_key_in_a_directory_that_others_may_write(key_file: Path, mode:
 def test_row_56_a_key_that_is_a_link(key_file: Path) -> None:
     link = key_file.with_name("link")
     link.symlink_to(key_file)
-    with pytest.raises(InvalidKeyError, match="a link") as caught:
+    with pytest.raises(InvalidKeyError, match="symbolic link") as caught:
         read_key(link, SigningKey)
     assert caught.value.fix == f"ls -l {link}"
 
@@ -140,11 +140,11 @@ def test_row_56_a_key_that_is_a_link(key_file: Path) -> None:
 def test_row_56_another_users_key(key_file: Path) -> None:
     require(os.geteuid() == 0, "giving a file to another user needs root")
     os.chown(key_file, 65534, -1)
-    with pytest.raises(InvalidKeyError, match="another user's file") as caught:
+    with pytest.raises(InvalidKeyError, match="file belongs to another user") as caught:
         read_key(key_file, SigningKey)
     _fixed_by(caught.value.fix, key_file)
     os.chown(key_file.parent, 65534, -1)
-    with pytest.raises(InvalidKeyError, match="directory is another user's") as caught:
+    with pytest.raises(InvalidKeyError, match="directory belongs to another user") as caught:
         read_key(key_file, SigningKey)
     _fixed_by(caught.value.fix, key_file)
 
@@ -183,6 +183,6 @@ def test_row_53_a_secret_shows_nothing_of_itself() -> None:
         hash(secret)
     with pytest.raises(TypeError):
         pickle.dumps(secret)
-    with pytest.raises(ValueError, match="no UTF-8") as caught:
+    with pytest.raises(ValueError, match="not UTF-8") as caught:
         Secret(b"GMCANARY\xff").text()
     assert caught.value.__context__ is None or caught.value.__suppress_context__

@@ -62,5 +62,5 @@ def test_row_17_a_content_under_another_header(key: tuple[AgeKey, Path], changes
 
 
 def test_it_opens_with_no_other_key(key: tuple[AgeKey, Path]) -> None:
-    with pytest.raises(VerificationError, match="does not open"):
+    with pytest.raises(VerificationError, match="cannot be decrypted"):
         open_revealed(forged(AgeKey.generate(), "GMCANARY"), key[1])

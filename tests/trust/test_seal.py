@@ -63,7 +63,7 @@ def test_a_value_too_long_is_not_sealed() -> None:
 
 
 def test_nothing_is_sealed_to_a_key_of_low_order() -> None:
-    with pytest.raises(ValueError, match="nothing can be sealed"):
+    with pytest.raises(ValueError, match="cannot seal"):
         seal.seal(header(), Secret("GMCANARY"), bytes(32), VAULT)
 
 
@@ -105,7 +105,7 @@ def test_row_16_the_refusal_names_what_differs() -> None:
     told = refused(
         VerificationReason.SEALED_HEADER, lambda: opened(world.sealed(header(slot="b", version=2)))
     )
-    assert told.message == f"{PASSWORD} for athens: sealed with another slot, version"
+    assert told.message == f"{PASSWORD} for athens: sealed with a different slot, version"
 
 
 @pytest.mark.rule("S17")

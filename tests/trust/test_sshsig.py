@@ -55,7 +55,7 @@ def test_row_66_the_signatures_of_openssh_itself(name: str) -> None:
 @pytest.mark.parametrize("name", ["rsa", "ecdsa", "ecdsa_sk", "ecdsa_sk_webauthn", "mldsa44-ed25519"])
 def test_row_66_a_key_of_another_type_is_none(name: str) -> None:
     folder = shared(TESTDATA)
-    with pytest.raises(InvalidKeyError, match="not an Ed25519 key"):
+    with pytest.raises(InvalidKeyError, match="not an OpenSSH Ed25519 key"):
         SshKey.parse((folder / f"{name}.pub").read_text())
     made = parse_armoured((folder / f"{name}.sig").read_bytes())
     assert not KEY.verifies((folder / "signed-data").read_bytes(), made, "unittest")
@@ -145,7 +145,7 @@ def test_a_line_that_is_no_such_key(line: str) -> None:
 
 
 def test_a_private_key_in_its_place_is_named_as_that() -> None:
-    with pytest.raises(InvalidKeyError, match="a private key, which stays where it is"):
+    with pytest.raises(InvalidKeyError, match="is a private key"):
         SshKey.parse("-----BEGIN OPENSSH PRIVATE KEY-----\nGMCANARY")
 
 
@@ -216,7 +216,7 @@ def test_a_key_that_only_an_agent_holds_signs(tmp_path: Path) -> None:
 def test_a_key_that_does_not_sign_is_named_and_no_traceback(tmp_path: Path) -> None:
     operator(tmp_path, "alice").file.unlink()
     bob = operator(tmp_path, "bob")
-    with pytest.raises(InvalidKeyError, match="does not sign"):
+    with pytest.raises(InvalidKeyError, match="could not sign"):
         sign(DocumentKind.ROOT, PAYLOAD, [ssh_signer(tmp_path / "alice.pub")])
     shutil.copy(tmp_path / "alice.pub", tmp_path / "bob.pub")
     with pytest.raises(InvalidKeyError):

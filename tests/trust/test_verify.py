@@ -146,7 +146,7 @@ def test_a_file_too_large_is_refused_by_its_size(part: str) -> None:
     most = {"slice.json": 16 << 20, "declaration.json": 4 << 20}.get(part, 64 << 10)
     files = {**files_of(World().bundle()), part: b" " * (most + 1)}
     told = refused(VerificationReason.MALFORMED, lambda: pull(Bundle.from_files(files)))
-    assert f"{most} is the limit" in told.message
+    assert f"the limit of {most}" in told.message
 
 
 @pytest.mark.rule("F1")

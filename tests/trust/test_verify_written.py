@@ -97,11 +97,11 @@ def test_row_19_answers_of_a_node_that_the_approval_no_longer_asks() -> None:
 @pytest.mark.parametrize(
     ("fields", "told"),
     [
-        ({"site": "abc", "GMCANARYextra": "x"}, "a field that its contract does not have"),
+        ({"site": "abc", "GMCANARYextra": "x"}, "a field that the contract does not define"),
         ({}, "no site"),
-        ({"site": 5}, "a site that its contract does not allow"),
-        ({"site": "ABC"}, "a site that its contract does not allow"),
-        ({"site": "abc\n"}, "a site that its contract does not allow"),
+        ({"site": 5}, "a value for site that the contract does not allow"),
+        ({"site": "ABC"}, "a value for site that the contract does not allow"),
+        ({"site": "abc\n"}, "a value for site that the contract does not allow"),
     ],
 )
 def test_row_20_an_answer_outside_its_contract_withholds_that_one_alone(fields: object, told: str) -> None:

@@ -100,4 +100,4 @@ def test_no_error_of_the_vault_ends_the_pull(
 
     monkeypatch.setattr(StoreUpdate, "update_all", fails)
     said = pulled(world)
-    assert raised and "did not run" in said and "took deploy" in said and "GMCANARY" not in said
+    assert raised and "did not run" in said and "accepted deploy" in said and "GMCANARY" not in said

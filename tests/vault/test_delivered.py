@@ -50,7 +50,7 @@ def test_row_51_a_commit_taken_back_brings_back_no_old_value(world: World) -> No
     hand(world, TOKEN, "", first)
     deploy_handed(world, {TOKEN: first})
     (remark,) = [each for each in world.pull("delphi").remarks if each.startswith(f"{TOKEN}: ")]
-    assert "older than the one that was taken last" in remark and f"gitmesh hand {TOKEN}" in remark
+    assert "older than the last accepted one" in remark and f"gitmesh hand {TOKEN}" in remark
     assert sealed(world) == before and opened(world, "athens", TOKEN) == NEWER
     # Handed over anew, on purpose, it is a value like any other.
     deploy_handed(world, {TOKEN: hand(world, TOKEN, VALUE)})
@@ -72,14 +72,14 @@ def two_lines(world: World) -> bytes:
 
 WRONG = {
     "is not on the deploy branch": None,
-    "is encrypted to other keys": strangers,
-    "was handed over under another name": another_name,
+    "not encrypted to this key": strangers,
+    "under a different name": another_name,
     "more than one line": two_lines,
 }
 
 
 @pytest.mark.rule("C4", "S51", "G9")
-@pytest.mark.parametrize("said", [*WRONG, "is not the file that was approved"])
+@pytest.mark.parametrize("said", [*WRONG, "does not match the approval"])
 def test_row_51_a_handed_file_that_is_wrong_waits_and_holds_up_nothing_else(world: World, said: str) -> None:
     approved = handing(world)
     make = WRONG.get(said)

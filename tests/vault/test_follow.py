@@ -104,7 +104,7 @@ def test_what_comes_back_to_its_data_has_its_keys_and_no_login_of_before(world: 
     world.pull("delphi")
     assert login not in stored(world).values(), "a login that was retired is not kept"
     told = CliRunner().invoke(cli, ["vault", "status", "--root", str(world.root("delphi"))]).output
-    assert "kept for data that no assignment has: gitea_athens.admin, gitea_athens.internal," in told
+    assert "kept for orphaned data: gitea_athens.admin, gitea_athens.internal," in told
     shutil.rmtree(world.store())
     bring_back(world, world.files(BACKUP))
     (world.mesh / "mesh.yaml").write_bytes(drop((world.mesh / "mesh.yaml").read_bytes(), ["allow"]))

@@ -117,7 +117,7 @@ def test_row_49_a_node_that_claims_numbers_nobody_gave_it_stops_no_other(world: 
     )
     world.send(THEIRS, {"confirms.json": said})
     pulled = world.pull("delphi")
-    assert len([each for each in pulled.remarks if "which was never given out" in each]) == 2
+    assert len([each for each in pulled.remarks if "never issued" in each]) == 2
     assert given(world, "athens") == {*OWN, DATABASE}
     assert set(versions(world, "athens").values()) == {1}
 

@@ -96,7 +96,7 @@ def deliver(world: World, node: str, value: str, seq: int, **of: str) -> None:
 @pytest.mark.rule("C5", "C2", "C10")
 def test_an_issued_secret_goes_to_the_vault_and_then_to_its_reader(mesh: World, its: FakeIssuer) -> None:
     pulled = mesh.pull("delphi")
-    assert f"{TOKEN}: its backend has not issued it yet: sparta delivers it" in pulled.remarks
+    assert f"{TOKEN}: the provider has not issued this secret yet; sparta will deliver it" in pulled.remarks
     assert f"delivered the login of {TOKEN}" in mesh.pull("sparta").new
     mesh.pull("delphi")
     value = stored(mesh)[TOKEN]
@@ -106,7 +106,7 @@ def test_an_issued_secret_goes_to_the_vault_and_then_to_its_reader(mesh: World, 
     mesh.pull("delphi")
     assert opened(mesh, "athens", TOKEN) == value
     assert its.server.logins == {"robot_athens": ("robot_athens", Secret(value))}
-    assert f"passed on the login of {TOKEN}" in mesh.pull("athens").new, "nothing can sign in with it"
+    assert f"forwarded the login of {TOKEN}" in mesh.pull("athens").new, "nothing can sign in with it"
     (file,) = [each for each in mesh.root("athens").rglob("*") if each.is_file() and _holds(each, value)]
     assert file.stat().st_mode & 0o077 == 0
     mesh.pull("delphi")
@@ -167,11 +167,11 @@ def test_what_a_rebuilt_backend_issues_is_the_next_version(mesh: World, its: Fak
 
 
 WRONG = {
-    "athens delivered a value of robot@athens.api, which is not its to issue": ("athens", "GMCANARYff", {}),
-    "it is empty": ("sparta", "", {}),
-    "its value is outside its contract": ("sparta", "GMCANARY-another", {}),
+    "athens delivered a value for robot@athens.api, which it is not allowed": ("athens", "GMCANARYff", {}),
+    "is empty": ("sparta", "", {}),
+    "does not match its contract": ("sparta", "GMCANARY-another", {}),
     "more than one line": ("sparta", "GMCANARYff\n", {}),
-    "was sealed under another header": ("sparta", "GMCANARYff", {"secret": "robot@athens.other"}),
+    "was sealed under a different header": ("sparta", "GMCANARYff", {"secret": "robot@athens.other"}),
 }
 
 

@@ -85,11 +85,11 @@ def test_a_pattern_is_met_whole() -> None:
 @pytest.mark.parametrize(
     ("form", "length", "schema", "why"),
     [
-        ("text", None, {}, "no value of form `text`; it makes alnum, hex"),
+        ("text", None, {}, "form `text`; the vault can generate alnum, hex"),
         ("alnum", 0, {}, "at least one character"),
         ("mixed", 3, {}, "at least 4 characters"),
-        ("hex", 8, {"type": "string", "pattern": "[g-z]+"}, "no value of form `hex` fits"),
-        ("alnum", 8, {"type": "integer"}, "no value of form `alnum` fits"),
+        ("hex", 8, {"type": "string", "pattern": "[g-z]+"}, "form `hex` matches the schema"),
+        ("alnum", 8, {"type": "integer"}, "form `alnum` matches the schema"),
     ],
 )
 def test_what_can_not_be_made_says_why(

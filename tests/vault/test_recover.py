@@ -113,7 +113,7 @@ def test_a_vault_whose_node_is_lost_comes_back_on_another(world: World, first: s
         assert json.loads(done.output)["in-root"] is True, done.output
 
     pulled = world.pull("athens")
-    assert "the vault took up the store that was recovered" in pulled.new
+    assert "the vault switched to the recovered store" in pulled.new
     assert not [each for each in pulled.failed if each.subject == "vault"]
     for node in ("sparta", "athens", "sparta", "athens"):
         assert world.pull(node).stale == ""
@@ -151,7 +151,7 @@ def test_a_vault_moves_to_another_machine_and_its_old_one_stays_a_node(world: Wo
     (world.folder / "safe").mkdir(mode=0o700)
     shutil.copy2(delphi / ROOT_KEY, world.folder / "safe/root.key")
     break_glass(world, world.folder / "safe", keys, state="active")
-    assert "the vault took up the store that was recovered" in world.pull("athens").new
+    assert "the vault switched to the recovered store" in world.pull("athens").new
     for node in ("delphi", "sparta", "athens"):
         pulled = world.pull(node)
         assert (pulled.stale, [each for each in pulled.failed if each.subject == "vault"]) == ("", [])
@@ -173,7 +173,7 @@ def test_row_49_a_new_vault_gives_the_values_of_an_old_backup_out_under_numbers_
     assert done.exit_code == 0, done.output
     break_glass(world, safe, keys)
     # sparta saw version 2, the backup has the value of version 1: it comes as version 3.
-    assert "the vault took up the store that was recovered" in world.pull("athens").new
+    assert "the vault switched to the recovered store" in world.pull("athens").new
     assert versions(world, "sparta") == {DATABASE: 3, SUPERUSER: 1}
     assert opened(world, "sparta", DATABASE) == value
     pulled = world.pull("sparta")
@@ -222,7 +222,7 @@ def test_the_recovery_key_of_the_root_before_opens_what_was_saved_under_that(wor
     done = CliRunner().invoke(cli, words)
     assert done.exit_code == 0, done.output
     arguments = ["--repo", str(world.mesh), "--root", str(root)]
-    assert "encrypted to other keys" in said("recover", "--key", str(safe / "new.age"), *arguments).output
+    assert "not encrypted to this key" in said("recover", "--key", str(safe / "new.age"), *arguments).output
     done = said("recover", "--key", str(safe / "recovery.age"), *arguments)
     assert done.exit_code == 0, done.output
     for key, reads in ((safe / "new.age", True), (safe / "recovery.age", False)):
@@ -236,11 +236,11 @@ def test_the_recovery_key_of_the_root_before_opens_what_was_saved_under_that(wor
 
 
 WRONG = {
-    "which no recovery key of root 1 is": "another key",
-    "no --repo to read the mesh's roots from": "no clone",
+    "not a recovery key of trust root 1": "another key",
+    "--repo is required": "no clone",
     "has no refs/gitmesh/backup": "no backup",
     "is not the file that the vault saved": "another store",
-    "is not there": "no key",
+    "does not exist": "no key",
 }
 
 
@@ -278,20 +278,20 @@ def test_a_newer_store_stays_and_one_that_is_replaced_is_set_aside(world: World)
 
     world.send(BACKUP, old)  # the git host was restored
     done = said(*arguments)
-    assert done.exit_code == 1 and f"the store in {world.store()} stays: it is newer" in done.output
+    assert done.exit_code == 1 and f"the store in {world.store()} was kept because it is newer" in done.output
     world.pull("delphi")
     assert stored(world) == values and world.files(BACKUP) != old, "and it is saved again"
 
     # What was recovered before, and is older by the time it is taken up.
     bring_back(world, old)
-    assert any("keeps its store, which is newer" in each for each in world.pull("delphi").new)
+    assert any("kept its store, which is newer" in each for each in world.pull("delphi").new)
     assert stored(world) == values
 
     world.send(BACKUP, newest)
     restore(world, before)
     lost = kept(world)
     assert said(*arguments).exit_code == 0
-    (told,) = [each for each in world.pull("delphi").new if "took up" in each]
+    (told,) = [each for each in world.pull("delphi").new if "switched to" in each]
     aside = Path(told.rpartition(" is in ")[2])
     assert stored(world) == values
     found = {each.name: each.read_bytes() for each in aside.iterdir()}
@@ -306,7 +306,8 @@ def test_a_store_on_a_node_that_is_no_vault_is_spoken_of_until_it_is_gone(world:
     done = said("recover", "--key", key, "--root", str(root))
     where = root / "var/lib/gitmesh/recovered"
     first, *_, last = done.output.splitlines()
-    assert first.startswith("sparta is no vault: root 1 names delphi") and where.is_dir()
+    assert first.startswith("warning:") and "to sparta, although trust root 1 names delphi" in first
+    assert where.is_dir()
     assert first.endswith(f"sudo rm -r {where}") and last.endswith(f"sudo rm -r {where}")
     assert any(str(where) in each for each in world.pull("sparta").remarks)
     shutil.rmtree(where)

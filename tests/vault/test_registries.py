@@ -23,6 +23,6 @@ def test_a_registrys_credential_is_approved_and_withholds_nothing_else(tmp_path:
     assert approved.secrets["mesh@athens.hub"].kind == "handed"
     pulled = world.pull("delphi")
     assert [each for each in pulled.remarks if each.startswith("mesh@athens.hub: ")]
-    assert [each for each in pulled.new if each.startswith("the vault made ")], "the others are made"
+    assert [each for each in pulled.new if each.startswith("the vault generated ")], "the others are made"
     world.pull("sparta")
     assert world.pull("athens").stale == ""

@@ -20,7 +20,7 @@ def newest(world: World, secret: str) -> StoredValue:
 def noted(world: World) -> list[str]:
     """The secrets that got another value, by what two pulls of the vault's node end with."""
     world.pull("delphi")
-    return [each.split()[0] for each in world.pull("delphi").remarks if "got another value" in each]
+    return [each.split()[0] for each in world.pull("delphi").remarks if "has a new value" in each]
 
 
 @pytest.mark.rule("G8")

@@ -99,7 +99,7 @@ def test_row_49_an_old_store_gives_out_no_number_that_nodes_have_seen(world: Wor
     assert given(world, "athens") == {*OWN, DATABASE, "gitea@athens.late"}
     assert opened(world, "athens", DATABASE) == NEWER, "what was sealed when the store had it stays"
     assert sealed(world)["sparta"] == before["sparta"]
-    assert [each for each in pulled.failed if "newer backup" in each.message] and world.refs(BACKUP) == backup
+    assert [each for each in pulled.failed if "newer than this store" in each.message] and world.refs(BACKUP) == backup
     # The newest backup brings it back as it was.
     bring_back(world, world.files(BACKUP))
     pulled = world.pull("delphi")
@@ -136,7 +136,7 @@ def test_row_49_a_mailbox_that_lost_it_too_does_not_hide_what_a_node_has_seen(wo
     for ref in (BACKUP, "refs/gitmesh/sealed/athens", "refs/gitmesh/sealed/sparta"):
         world.send(ref, None)
     pulled = world.pull("delphi")
-    assert [each for each in pulled.remarks if each.startswith("nothing is sealed for sparta")]
+    assert [each for each in pulled.remarks if each.startswith("no secrets were sealed for sparta")]
     assert "sparta" not in sealed(world)
     assert given(world, "athens") >= OWN, "who has seen nothing newer goes on"
 

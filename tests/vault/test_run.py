@@ -71,7 +71,7 @@ def test_row_56_a_vault_whose_age_key_is_not_right_does_not_run_and_says_why(
             told = "gitmesh vault recover"
         case _:
             write_key(key, AgeKey.generate())
-            told = "are not the root's"
+            told = "do not match the trust root"
     (failed,) = [each for each in world.pull("delphi").failed if each.subject == "vault"]
     assert told in failed.message and "SECRET-KEY" not in failed.message
     assert sealed(world) == {} and not [*world.root("delphi").rglob("_state.json")]
@@ -320,4 +320,4 @@ def test_a_deploy_that_lands_during_the_pull_is_no_failure(
         assert not failed
         assert not world.pull("delphi").failed and versions(world, "athens") != before
     else:
-        assert any("not the bytes that were approved" in each for each in failed)
+        assert any("does not match the approved digest" in each for each in failed)

@@ -147,7 +147,7 @@ def test_other_recovery_keys_rewrite_it(store: Store, tmp_path: Path, keys: dict
     assert fewer.write("athens", ENTRIES)
     assert fewer.read("athens") == ENTRIES
     recovering = Store(tmp_path / "store", keys["recovery"].file, [])
-    with pytest.raises(SopsReadError, match="athens: it is encrypted to other keys"):
+    with pytest.raises(SopsReadError, match="athens: the file is not encrypted to this key"):
         recovering.read("athens")
 
 
@@ -159,7 +159,7 @@ def test_a_file_that_nothing_is_added_to_is_not_left_to_those_who_left(
     fewer = Store(tmp_path / "store", keys["vault"].file, [keys["vault"].recipient])
     assert fewer.readdress("athens")
     assert fewer.read("athens") == ENTRIES
-    with pytest.raises(SopsReadError, match="other keys"):
+    with pytest.raises(SopsReadError, match="not encrypted to this key"):
         Store(tmp_path / "store", keys["recovery"].file, []).read("athens")
 
 
@@ -183,7 +183,7 @@ def test_a_strangers_key_reads_nothing(store: Store, keys: dict[str, Key], tmp_p
     store.write("athens", ENTRIES)
     blob = store.ciphertext("athens")
     assert blob is not None
-    with pytest.raises(SopsReadError, match="other keys than this one"):
+    with pytest.raises(SopsReadError, match="not encrypted to this key"):
         Store(tmp_path, keys["stranger"].file, []).open("athens", blob)
 
 
@@ -192,7 +192,7 @@ def test_row_52_a_file_of_another_node_is_refused(store: Store) -> None:
     store.write("athens", ENTRIES)
     blob = store.ciphertext("athens")
     assert blob is not None
-    with pytest.raises(SopsReadError, match="sparta: it is another node's"):
+    with pytest.raises(SopsReadError, match="sparta: the file belongs to another node"):
         store.open("sparta", blob)
 
 
@@ -210,7 +210,7 @@ def test_a_file_of_another_shape_is_refused_without_its_values(
     store: Store, keys: dict[str, Key], content: object
 ) -> None:
     blob = sops.encrypt(Secret(json.dumps(content)), [keys["vault"].recipient])
-    with pytest.raises(SopsReadError, match="the vault's file of athens") as refused:
+    with pytest.raises(SopsReadError, match="the vault's file for athens") as refused:
         store.open("athens", blob)
     assert "GMCANARY" not in with_locals(refused.value)
 
@@ -282,21 +282,21 @@ ATTACKS: dict[str, tuple[Callable[[bytes], bytes], str]] = {
     "an empty value added": (_edit(lambda d: d.update(c="")), "not encrypted"),
     "a null added": (_edit(lambda d: d.update(c=None)), "not encrypted"),
     "a number added": (_edit(lambda d: d.update(c=1)), "not encrypted"),
-    "an encrypted name renamed": (_edit(lambda d: d.update(c=d.pop("a"))), "changed after"),
-    "two values exchanged": (_edit(_swap), "changed after"),
-    "a value taken out": (_edit(lambda d: d.pop("a")), "changed after"),
+    "an encrypted name renamed": (_edit(lambda d: d.update(c=d.pop("a"))), "modified after"),
+    "two values exchanged": (_edit(_swap), "modified after"),
+    "a value taken out": (_edit(lambda d: d.pop("a")), "modified after"),
     "a colon made a level": (_edit(lambda d: d.update({"x": {"y:z": d["a"]}})), "colon"),
     "no checksum": (_edit(lambda d: d["sops"].pop("mac")), "checksum"),
     "a checksum of less": (
         _edit(lambda d: d["sops"].update(mac_only_encrypted=True)),
         "checksum",
     ),
-    "a name twice": (lambda blob: blob.replace(b"{", b'{"a": "",', 1), "twice"),
-    "no SOPS file": (lambda blob: b'{"a": "x"}', "no SOPS file"),
-    "no map": (lambda blob: b"[]", "no map"),
-    "no JSON": (lambda blob: blob[:-3], "no JSON"),
-    "a float": (lambda blob: b'{"sops": 1.5}', "no JSON"),
-    "a depth without end": (lambda blob: b"[" * 100_000, "no JSON"),
+    "a name twice": (lambda blob: blob.replace(b"{", b'{"a": "",', 1), "duplicate key"),
+    "no SOPS file": (lambda blob: b'{"a": "x"}', "not a SOPS file"),
+    "no map": (lambda blob: b"[]", "not contain a mapping"),
+    "no JSON": (lambda blob: blob[:-3], "not valid JSON"),
+    "a float": (lambda blob: b'{"sops": 1.5}', "not valid JSON"),
+    "a depth without end": (lambda blob: b"[" * 100_000, "not valid JSON"),
 }
 
 
@@ -326,7 +326,7 @@ def test_row_52_names_do_not_decide_what_is_encrypted(keys: dict[str, Key]) -> N
 
 @pytest.mark.parametrize("empty", ['""', "null", '[""]'])
 def test_what_sops_would_leave_in_the_clear_is_not_written(keys: dict[str, Key], empty: str) -> None:
-    with pytest.raises(SopsEncryptError, match="in the clear"):
+    with pytest.raises(SopsEncryptError, match="unencrypted value"):
         sops.encrypt(Secret(f'{{"a": {empty}}}'), [keys["vault"].recipient])
 
 
@@ -337,7 +337,7 @@ def test_a_handed_value_is_read_under_its_own_name(keys: dict[str, Key]) -> None
     blob = seal_handed("relay", Secret(VALUE), [keys["vault"].recipient])
     assert b"GMCANARY" not in blob
     assert open_handed("relay", blob, keys["vault"].file) == Secret(VALUE)
-    with pytest.raises(SopsReadError, match="another name") as refused:
+    with pytest.raises(SopsReadError, match="different name") as refused:
         open_handed("other", blob, keys["vault"].file)
     assert "GMCANARY" not in str(refused.value)
 
@@ -362,9 +362,9 @@ def test_row_52_a_comment_in_a_list_is_no_value_and_no_value_becomes_one(keys: d
     blob = plain_sops(*arguments, key=key.file, said=plain).stdout
     assert re.search(rb"- ENC\S+type:comment", blob)
     assert sops.decrypt(blob, key.file, "yaml") == {"id": "relay", "value": ["GMCANARY one", "two", [3]]}
-    with pytest.raises(SopsReadError, match="both text"):
+    with pytest.raises(SopsReadError, match="both strings"):
         open_handed("relay", blob, key.file)
-    for kind, why in ((b"type:int", "changed after"), (b"type:str", "not encrypted")):
+    for kind, why in ((b"type:int", "modified after"), (b"type:str", "not encrypted")):
         with pytest.raises(SopsReadError, match=why):
             sops.decrypt(blob.replace(kind, b"type:comment", 1), key.file, "yaml")
 
@@ -374,9 +374,9 @@ def test_row_52_a_comment_in_a_list_is_no_value_and_no_value_becomes_one(keys: d
     ("old", "new", "why"),
     [
         (b"id: ENC", b"id: relay\nwas: ENC", "not encrypted"),
-        (b"id: ENC", b"value: ''\nid: ENC", "no YAML"),
-        (b"id: ENC", b"more: &x ENC", "no YAML"),
-        (b"id: ENC", b"name: ENC", "changed after"),
+        (b"id: ENC", b"value: ''\nid: ENC", "unsupported YAML"),
+        (b"id: ENC", b"more: &x ENC", "unsupported YAML"),
+        (b"id: ENC", b"name: ENC", "modified after"),
     ],
 )
 def test_row_52_a_handed_file_that_was_tampered_with_is_refused(

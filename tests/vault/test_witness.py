@@ -121,7 +121,7 @@ def test_old_confirms_in_a_restored_mailbox_are_said_to_end_by_themselves(world:
     for seq in (4, 2):
         world.confirm("sparta", {}, seq=seq)
         remarks = world.pull("delphi").remarks
-    assert [each for each in remarks if "4 was seen before; that ends when sparta says them again" in each]
+    assert [each for each in remarks if "4, which was seen before; this clears when sparta resends" in each]
 
 
 def test_a_key_that_a_recovery_displaces_is_kept(world: World) -> None:
