@@ -78,7 +78,7 @@ def test_on_a_terminal_it_asks_for_what_no_flag_says(tmp_path: Path, monkeypatch
     given = [GITHUB[each] for each in order]
     done = CliRunner().invoke(cli, ["init", str(tmp_path / "hellas")], input="\n".join(given) + "\n")
     assert done.exit_code == 0, done.output
-    assert "who approves what runs (merge, operators)" in done.output
+    assert "approval mode (merge, operators)" in done.output
     flags = tmp_path / "by-flags"
     init(flags, GITHUB)
     without = {path: blob for path, blob in contents(flags).items() if path != "mesh.yaml"}
@@ -107,7 +107,7 @@ def test_on_a_terminal_it_asks_which_operators_approve_and_again_for_what_does_n
     given = "\n".join([*mesh, *keys, "delphi", "10.7.0.13", ""])
     done = CliRunner().invoke(cli, ["init", str(tmp_path / "hellas")], input=given)
     assert done.exit_code == 0, done.output
-    for told in ("expected a name", "a private key", "nobody.pub: No such file", "was named already"):
+    for told in ("expected a name", "a private key", "nobody.pub: No such file", "duplicate key"):
         assert told in done.output
     assert "GMCANARY" not in done.output
     assert f"--approve operators --operator {ada} --operator {bob} --threshold 2" in done.output
@@ -120,7 +120,7 @@ def test_one_operator_does_not_count_twice(tmp_path: Path) -> None:
     (ada,) = public_keys(tmp_path, "ada")
     more = ["--operator", ada, "--operator", ada, "--threshold", "2"]
     done = init(tmp_path / "hellas", BARE | {"--approve": "operators"}, *more)
-    assert (done.exit_code, "was named already" in done.output) == (2, True), done.output
+    assert (done.exit_code, "duplicate key" in done.output) == (2, True), done.output
 
 
 @pytest.mark.parametrize("missing", BARE)
@@ -155,7 +155,7 @@ def test_what_would_not_work_is_refused_and_nothing_is_written(
 def test_a_folder_that_has_something_in_it_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "notes.txt").write_text("mine")
     done = init(tmp_path, BARE)
-    assert (done.exit_code, "has something in it already" in done.output) == (2, True)
+    assert (done.exit_code, "is not empty" in done.output) == (2, True)
     assert contents(tmp_path) == {"notes.txt": b"mine"}
 
 

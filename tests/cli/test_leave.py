@@ -28,13 +28,13 @@ def test_it_asks_first_and_keeps_data_and_the_meshs_keys(settled: World, tmp_pat
     before = files(root)
     asked = leave(root)
     assert asked.exit_code == 2 and files(root) == before
-    assert "this machine held the vault" in asked.output and "gitmesh leave --yes" in asked.output
+    assert "this node managed the vault" in asked.output and "gitmesh leave --yes" in asked.output
     stays = json.loads(leave(root, "--yes", "--format", "json").stdout)["stays"]
     assert "/etc/gitmesh/vault" in stays and "/var/lib/mesh/gitmesh-vault/store" in stays
     assert files(root) == {each for each in before if any(f"/{each}/".startswith(f"{one}/") for one in stays)}
     assert files(root) >= {each for each in before if each.startswith("var/lib/mesh/")}
     again = leave(root)
-    assert again.exit_code == 0 and again.output.startswith("gitmesh has nothing on this machine\n")
+    assert again.exit_code == 0 and again.output.startswith("gitmesh is not installed on this machine\n")
 
 
 @pytest.mark.parametrize("gone", ["etc/gitmesh", "var/lib/gitmesh"])
@@ -42,6 +42,6 @@ def test_it_ends_what_somebody_began_by_hand(settled: World, tmp_path: Path, gon
     root = copy_of(settled, tmp_path / "world").root("athens")
     (root / "var/lib/mesh/gitea/data/repository").write_text("kept")
     shutil.rmtree(root / gone)
-    assert "stays: /var/lib/mesh/gitea/data" in leave(root, "--yes").output
+    assert "will keep: /var/lib/mesh/gitea/data" in leave(root, "--yes").output
     assert "var/lib/mesh/gitea/data/repository" in files(root)
     assert all(each.startswith("var/lib/mesh/") for each in files(root))

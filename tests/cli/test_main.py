@@ -57,7 +57,7 @@ def test_the_version() -> None:
 def test_an_unknown_command_names_the_nearest() -> None:
     done = run("chekc")
     assert done.returncode == 2
-    assert done.stderr == ("error: no command is called `chekc`; did you mean `check`?\n  try: gitmesh -h\n")
+    assert done.stderr == ("error: unknown command `chekc`; did you mean `check`?\n  try: gitmesh -h\n")
     assert "did you mean `unassign`?" in run("remove").stderr
 
 
@@ -230,4 +230,6 @@ def test_a_program_is_told_in_json_that_an_argument_is_missing():
 
 def test_a_program_is_told_in_json_that_options_exclude_each_other():
     done = run("trust", "approvers", "--merge", "--threshold", "2", "--format", "json")
-    assert done.returncode == 2 and "--merge stands alone" in json.loads(done.stdout)["error"]["message"]
+    assert (
+        done.returncode == 2 and "--merge cannot be combined" in json.loads(done.stdout)["error"]["message"]
+    )

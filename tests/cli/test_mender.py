@@ -172,7 +172,9 @@ def test_a_new_directory_gives_way_to_one_that_runs(mesh):
 
 def test_a_pin_to_another_server_says_that_the_data_stays(mesh):
     gitmesh("assign", "postgres", "delphi")
-    assert "does not come along" in gitmesh("pin", "gitea@athens", "database", "postgres@delphi").output
+    assert (
+        "is not moved automatically" in gitmesh("pin", "gitea@athens", "database", "postgres@delphi").output
+    )
 
 
 @pytest.mark.parametrize("name", ["gitea@athens", "gitea/gitea:1.24"])

@@ -98,8 +98,8 @@ def test_acts_and_handed_values_follow(mesh: Path) -> None:
     ("arguments", "code", "said"),
     [
         (("gitea@athens", "athens"), 2, "gitea@athens is on `athens` already"),
-        (("gitea@athens", "spartaa"), 2, "no node is called `spartaa`; did you mean `sparta`?"),
-        (("gitae@athens", "sparta"), 2, "no module is called `gitae`; did you mean `gitea`?"),
+        (("gitea@athens", "spartaa"), 2, "unknown node `spartaa`; did you mean `sparta`?"),
+        (("gitae@athens", "sparta"), 2, "unknown module `gitae`; did you mean `gitea`?"),
         (("postgres@sparta", "delphi"), 2, "`postgres` is assigned to `delphi` already"),
     ],
 )
@@ -143,7 +143,7 @@ def test_assign_says_places_too(mesh: Path) -> None:
     assert done.exit_code == 0, done.output
     assert read(GITEA, (mesh / GITEA).read_bytes())[0]["place"] == {"http": 8080}
     done = gitmesh("assign", "gitea", "athens", "--place", "http=/srv")
-    assert done.exit_code == 2 and "placed at a number from 1 to 65535" in done.output
+    assert done.exit_code == 2 and "a port number from 1 to 65535" in done.output
 
 
 @pytest.mark.rule("B15")
@@ -168,15 +168,15 @@ def test_a_place_is_written_and_taken_back_to_the_byte(mesh: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (("gitea@athens", "http", "/srv"), "placed at a number from 1 to 65535"),
-        (("gitea@athens", "http", "70000"), "placed at a number from 1 to 65535"),
-        (("gitmesh-vault@delphi", "store", "mnt"), "placed at an absolute path"),
-        (("gitmesh-vault@delphi", "store", "/mnt/../etc"), "placed at an absolute path"),
-        (("gitmesh-vault@delphi", "store", "/mnt/disk\u201d"), "as from a chat"),
+        (("gitea@athens", "http", "/srv"), "a port number from 1 to 65535"),
+        (("gitea@athens", "http", "70000"), "a port number from 1 to 65535"),
+        (("gitmesh-vault@delphi", "store", "mnt"), "must be an absolute path"),
+        (("gitmesh-vault@delphi", "store", "/mnt/../etc"), "must be an absolute path"),
+        (("gitmesh-vault@delphi", "store", "/mnt/disk\u201d"), "pasted by mistake"),
         (("gitea@athens", "database", "/mnt"), "`gitea` can place `http`"),
         (("gitea@athens", "htp", "80"), "did you mean `http`?"),
-        (("gitea@athens", "http"), "give a PATH, a NUMBER or --unset"),
-        (("gitea@athens", "http", "80", "--unset"), "give a PATH, a NUMBER or --unset"),
+        (("gitea@athens", "http"), "one of PATH, NUMBER and --unset"),
+        (("gitea@athens", "http", "80", "--unset"), "one of PATH, NUMBER and --unset"),
     ],
 )
 def test_a_place_that_can_not_be(mesh: Path, arguments: tuple[str, ...], said: str) -> None:
@@ -206,11 +206,11 @@ def test_a_value_is_written_once_for_many_and_taken_back(mesh: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (("gitea", "workers", "none", "--mesh"), "does not fit"),
+        (("gitea", "workers", "none", "--mesh"), "invalid value"),
         (("gitea", "wrokers", "4", "--mesh"), "did you mean `workers`?"),
         (("gitea", "workers", "4", "--label", "linus"), "did you mean `linux`?"),
-        (("gitea", "workers", "4", "--label", "linux", "--mesh"), "--mesh or --label, one of them"),
-        (("gitea", "web.name", "a.example.org", "--mesh"), "each assignment's own to say"),
+        (("gitea", "workers", "4", "--label", "linux", "--mesh"), "cannot be combined"),
+        (("gitea", "web.name", "a.example.org", "--mesh"), "only be set per assignment"),
     ],
 )
 def test_a_value_for_many_that_is_refused(mesh: Path, arguments: tuple[str, ...], said: str) -> None:

@@ -82,7 +82,7 @@ def test_a_machine_becomes_a_node_by_the_lines_that_are_printed(mesh: Begun) -> 
     mesh.push()
     enrolled = enrol(mesh, added)
     assert enrolled.exit_code == 0, enrolled.output
-    assert "waiting for approval: thebes: the approval does not name it" in enrolled.output
+    assert "waiting for approval: thebes: the approval does not include this node" in enrolled.output
     accepted = accept(mesh, "--fingerprint", shown(enrolled))
     assert accepted.exit_code == 0, accepted.output
     assert shown(accepted) == shown(enrolled)
@@ -117,10 +117,10 @@ def test_a_mistyped_sha256_is_found_by_the_first_pull_that_can(mesh: Begun) -> N
     assert enrolled.exit_code == 0, enrolled.output
     (mesh.folder / "away").rename(origin)
     wrong = mesh.pull("thebes")
-    assert wrong.exit_code == 75 and "`gitmesh genesis --show` in a clone says which is right" in wrong.output
+    assert wrong.exit_code == 75 and "`gitmesh genesis --show` in a clone" in wrong.output
     command = wrong.output.rpartition("  try: sudo ")[2].replace("HEX", mesh.sha256())
     subprocess.run(command, shell=True, check=True)
-    assert "the first one on origin" not in mesh.pull("thebes").output
+    assert "the first trust root on origin" not in mesh.pull("thebes").output
 
 
 @pytest.mark.rule("C7")
@@ -129,7 +129,7 @@ def test_a_machine_that_enrols_before_the_first_deploy_is_told_what_it_waits_for
     mesh.genesis()
     enrolled = enrol(mesh, add(mesh))
     assert enrolled.exit_code == 0, enrolled.output
-    assert "waiting for approval: origin shows no root, so nothing was deployed yet" in enrolled.output
+    assert "waiting for approval: origin has no trust root" in enrolled.output
 
 
 @pytest.mark.rule("C7", "C10")
@@ -166,7 +166,7 @@ def test_a_token_in_a_file_is_its_owners_alone(mesh: Begun) -> None:
 def test_nobody_is_told_to_remove_a_device_for_a_token(mesh: Begun) -> None:
     (mesh.folder / "null").symlink_to("/dev/null")
     done = add(mesh, "--address", "10.7.0.14", "--token-file", mesh.folder / "null")
-    assert done.exit_code == 1 and "try: rm " not in done.output and "leave --token-file out" in done.output
+    assert done.exit_code == 1 and "try: rm " not in done.output and "omit --token-file" in done.output
 
 
 def line_of_file(added: Result) -> list[str]:
@@ -185,12 +185,12 @@ def test_a_token_that_others_may_read_or_that_is_none_is_refused(mesh: Begun) ->
     file.chmod(0o600)
     for given, what in (
         ("no token", "not an enrolment token"),
-        (added.stdout.replace("thebes", "athens"), "this token is the node `athens`'s"),
+        (added.stdout.replace("thebes", "athens"), "this token is for node `athens`"),
     ):
         done = gives(given, *words, "--token", "-", "--root", mesh.root("thebes"))
         assert (done.exit_code, what in done.output) == (2, True), done.output
     done = gitmesh(*words, "--token", added.stdout.strip(), "--root", mesh.root("thebes"))
-    assert (done.exit_code, "a token is no argument" in done.output) == (2, True)
+    assert (done.exit_code, "a token on the command line" in done.output) == (2, True)
     assert added.stdout.strip() not in done.output
     assert not mesh.root("thebes").exists(), "no key was made"
 
@@ -202,7 +202,7 @@ def test_a_second_token_takes_the_place_of_the_first(mesh: Begun) -> None:
     assert said_of(mesh).count("enrol:") == 1 and "edge" in said_of(mesh)
     enrolled = enrol(mesh, first)
     done = accept(mesh, "--fingerprint", shown(enrolled))
-    assert (done.exit_code, "does not count: enrol: signed by 1 of the 2" in done.output) == (3, True)
+    assert (done.exit_code, "failed verification: enrol: signed by 1 of the 2" in done.output) == (3, True)
     enrolled = enrol(mesh, second)
     assert accept(mesh, "--fingerprint", shown(enrolled)).exit_code == 0
 
@@ -230,7 +230,7 @@ def test_nothing_that_the_controller_or_git_holds_makes_a_valid_enrolment(mesh: 
     for signers in ([theirs], [theirs, *keys], keys):
         send(mesh, "thebes", sign_document(document, signers))
         done = accept(mesh, "--fingerprint", "whatever")
-        assert (done.exit_code, "does not count" in done.output) == (3, True), done.output
+        assert (done.exit_code, "failed verification" in done.output) == (3, True), done.output
     assert said_of(mesh) == before
 
 
@@ -254,7 +254,7 @@ def test_a_hostile_enrolment_is_refused_and_not_shown(mesh: Begun, blob: bytes) 
     add(mesh)
     send(mesh, "thebes", blob)
     done = accept(mesh, "--fingerprint", "whatever")
-    assert (done.exit_code, "does not count" in done.output) == (3, True), done.output
+    assert (done.exit_code, "failed verification" in done.output) == (3, True), done.output
     assert "\x1b" not in done.output
 
 
@@ -267,7 +267,7 @@ def test_keys_whose_fingerprint_differs_are_not_taken(mesh: Begun) -> None:
     assert shown(theirs) != shown(ours)
     before = said_of(mesh)
     done = accept(mesh, "--fingerprint", shown(theirs))
-    assert (done.exit_code, "is another one" in done.output) == (3, True)
+    assert (done.exit_code, "does not match" in done.output) == (3, True)
     assert said_of(mesh) == before
 
 
@@ -282,7 +282,7 @@ def test_without_a_terminal_the_fingerprint_has_to_be_said(mesh: Begun) -> None:
 def test_a_node_that_nobody_enrolled_and_one_without_a_token(mesh: Begun) -> None:
     add(mesh)
     done = accept(mesh)
-    assert (done.exit_code, "the mailbox has no enrolment of `thebes`" in done.output) == (1, True)
+    assert (done.exit_code, "the mailbox has no enrolment for `thebes`" in done.output) == (1, True)
     (mesh.mesh / "nodes/corinth.yaml").write_text("address: 10.7.0.15\n")
     done = accept(mesh, node="corinth")
     assert (done.exit_code, done.output.endswith("  try: gitmesh node add corinth\n")) == (1, True)
@@ -372,7 +372,7 @@ def test_over_ssh_the_node_gets_a_key_of_its_own_for_git(mesh: Begun) -> None:
     added = add(mesh)
     enrolled = enrol(mesh, added)
     assert enrolled.exit_code == 0, enrolled.output
-    assert "the mailbox can't be reached yet" in enrolled.output
+    assert "the mailbox cannot be reached yet" in enrolled.output
     assert "waiting for approval" in enrolled.output
     root = mesh.root("thebes")
     assert modes(root)["etc/gitmesh/keys/git"] == 0o600
@@ -419,7 +419,7 @@ def test_a_machine_that_ssh_does_not_reach_changes_nothing(mesh: Begun) -> None:
     before = contents(mesh.mesh)
     done = add(mesh, "--address", "10.7.0.14", "--on", "root@nowhere.invalid")
     assert done.exit_code == 1
-    assert "root@nowhere.invalid did not enrol (exit 255); nothing was written" in done.output
+    assert "failed on root@nowhere.invalid (exit 255); nothing was written" in done.output
     done = add(mesh, "--address", "10.7.0.14", "--on", ".", "--token-file", mesh.folder / "token")
-    assert done.exit_code == 2 and "leave --token-file out" in done.output
+    assert done.exit_code == 2 and "--token-file cannot be used" in done.output
     assert contents(mesh.mesh) == before

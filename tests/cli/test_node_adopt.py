@@ -93,14 +93,14 @@ def test_it_says_what_it_did_what_it_could_not_and_what_comes_next(mesh: Path) -
 def test_passwords_that_the_next_step_would_commit_are_named(mesh):
     subprocess.run(["git", "init", "-q", mesh], check=True)
     inside = changed(mesh, lambda _: None).rename(mesh / "athens.json")
-    assert f"secrets may stand in clear in {inside}: " in adopt(mesh, source=inside).output
+    assert f"{inside} may contain plaintext secrets: " in adopt(mesh, source=inside).output
 
 
 def test_adopting_again_writes_nothing(mesh: Path) -> None:
     adopt(mesh)
     before = written(mesh)
     done = adopt(mesh)
-    assert done.output.count("says so already; nothing was written") == 2
+    assert done.output.count("already up to date; nothing was written") == 2
     assert written(mesh) == before
 
 
@@ -109,7 +109,7 @@ def test_what_a_person_said_stays(mesh: Path) -> None:
     (mesh / "assignments/athens").mkdir()
     (mesh / "assignments/athens/gitea.yaml").write_text("place: {data: /mnt/gitea}  # the new disk\n")
     done = adopt(mesh)
-    assert "its assignment says `place.data: /mnt/gitea`, and what runs has /srv/forge/gitea" in done.output
+    assert "`place.data: /mnt/gitea`, but the running service uses /srv/forge/gitea" in done.output
     assert "/mnt/gitea" in (mesh / "assignments/athens/gitea.yaml").read_text()
 
 
@@ -126,9 +126,9 @@ def test_what_would_leave_data_behind_is_not_taken_up(mesh: Path) -> None:
 
     done = adopt(mesh, source=changed(mesh, change))
     assert done.exit_code == 1
-    assert "what runs has /srv/forge/gitea at /data" in done.output
-    assert "is a volume that goes with forge-db-1" in done.output
-    assert "forge-mail-1 is of a user's own docker" in done.output
+    assert "running container mounts /srv/forge/gitea at /data" in done.output
+    assert "is a volume that is deleted with forge-db-1" in done.output
+    assert "forge-mail-1 runs under rootless docker" in done.output
     assert written(mesh) == {}
 
 
@@ -137,11 +137,9 @@ def test_a_module_that_looks_elsewhere_for_the_data_is_not_taken_up(mesh: Path) 
     module = mesh / "modules/postgres/module.yaml"
     module.write_text(module.read_text().replace("${cluster:value}", "/var/lib/postgresql/data/pgdata"))
     done = adopt(mesh)
-    assert (
-        "its data is in another folder of the container than /var/lib/postgresql/data/pgdata" in done.output
-    )
+    assert "does not store its data in /var/lib/postgresql/data/pgdata" in done.output
     assert written(mesh).keys() == {"gitea"}
-    assert "its `database` is a copy of `gitea` of forge-db-1: it does not start before" in done.output
+    assert "`database` will be a copy of the database `gitea` in forge-db-1; the service waits" in done.output
 
     shutil.copy(asset("mesh-repo-template") / "modules/postgres/module.yaml", module)
     adopt(mesh)
@@ -157,8 +155,8 @@ def test_a_postgresql_of_another_major_version_is_not_taken_up(mesh: Path, tag: 
         environment[environment.index("PG_MAJOR=17")] = "PG_MAJOR=15"
 
     source = changed(mesh, change)
-    said = "its data is of version 15, and the module's image, of version 17, can't read it: "
-    said += "let modules/postgres/module.yaml have an image of version 15, and upgrade it in the mesh; or"
+    said = "the data is from version 15, and the module's image (version 17) cannot read it; "
+    said += "use an image of version 15 in modules/postgres/module.yaml and upgrade after adoption, or"
     assert said in adopt(mesh, source=source).output
     assert "postgres" not in written(mesh)
 
@@ -171,9 +169,9 @@ def test_a_base_system_that_sorts_text_otherwise_is_said(mesh: Path) -> None:
     def change(there: Any) -> None:
         there["db"]["Config"]["Image"] = "postgres:17-alpine"
 
-    rebuilt = "another base system sorts text otherwise, so that its indexes have to be rebuilt"
+    rebuilt = "the new base system sorts text differently, so the indexes must be rebuilt"
     said = adopt(mesh, source=changed(mesh, change)).output
-    assert f"note: its image goes from 17-alpine to 17.6: {rebuilt}" in said
+    assert f"note: the image changes from 17-alpine to 17.6: {rebuilt}" in said
     assert rebuilt not in adopt(mesh).output
 
 
@@ -184,11 +182,11 @@ def test_what_its_software_can_not_go_back_from_is_said(mesh: Path) -> None:
 
     version = "1.24.6"
     done = adopt(mesh, source=changed(mesh, change))
-    assert "note: its data goes from version 1.24 to 1.25, and there is no way back" in done.output
+    assert "note: the data is upgraded from version 1.24 to 1.25, which cannot be undone" in done.output
     shutil.rmtree(mesh / "assignments/athens")
     version = "1.26.0"
     done = adopt(mesh, source=changed(mesh, change))
-    assert "let modules/gitea/module.yaml have an image of version 1.26 or later" in done.output
+    assert "version 1.26 or later in modules/gitea/module.yaml" in done.output
     assert "gitea" not in written(mesh)
 
 
@@ -207,7 +205,7 @@ def test_an_application_that_has_its_data_in_files_is_not_taken_up_with_an_empty
 
     source = changed(mesh, change)
     done = adopt(mesh, source=source)
-    assert "the module has its data in a `postgres-database`, and what runs tells of none" in done.output
+    assert "`postgres-database`, but the running containers name none" in done.output
     assert "gitea" not in written(mesh)
 
     (mesh / "assignments/athens").mkdir(exist_ok=True)
@@ -217,7 +215,7 @@ def test_an_application_that_has_its_data_in_files_is_not_taken_up_with_an_empty
     shutil.rmtree(mesh / "assignments/athens")
     (mesh / "assignments/athens").mkdir()
     (mesh / "assignments/athens/gitea.yaml").write_text("as: gitea\npins: {database: postgres@sparta}\n")
-    assert "will be that of postgres@sparta: copy `gitea` there" in adopt(mesh, source=source).output
+    assert "provided by postgres@sparta; copy `gitea` there" in adopt(mesh, source=source).output
 
 
 @pytest.mark.rule("E6", "G13")
@@ -229,13 +227,13 @@ def test_a_redis_that_has_a_snapshot_alone_is_taken_up_where_the_module_loads_it
         ]
 
     source = changed(mesh, change)
-    assert "note: its snapshot is loaded first" in adopt(mesh, source=source).output
+    assert "note: Redis loads the existing snapshot first" in adopt(mesh, source=source).output
     shutil.rmtree(mesh / "assignments/athens")
 
     module = mesh / "modules/redis/module.yaml"
     module.write_text(module.read_text().replace("dump.rdb", "dump.aof"))
     done = adopt(mesh, source=source)
-    assert "would ignore the snapshot of forge-mail-1 and write over it" in done.output
+    assert "would ignore and overwrite the snapshot of forge-mail-1" in done.output
     assert "redis" not in written(mesh)
 
 
@@ -248,7 +246,7 @@ def test_a_person_says_which_of_two_it_is(mesh: Path) -> None:
     source = changed(mesh, change)
     done = adopt(mesh, source=source)
     assert (
-        "left alone: forge-mail-1 (docker): `postgres` is once on a node, and taken to be forge-db-1"
+        "forge-mail-1 (docker): `postgres` can run only once per node and is already matched to forge-db-1"
         in done.output
     )
     done = adopt(mesh, "--match", "forge-mail-1=postgres", source=source)
@@ -288,10 +286,11 @@ def test_the_plan_against_what_runs_is_empty_or_says_what_changes(mesh: Path) ->
     for old, new in others.items():
         module.write_text(module.read_text().replace(old, new))
     assert told(adopt(mesh, source=changed(mesh, change)), "mail") == [
-        "changes: its image is docker.io/axllent/mailpit:v1.28, and was docker.io/axllent/mailpit:v1.27",
-        "changes: it runs as 1:1, and did as whom its image says: its data has to belong to that",
-        "changes: its command is the module's, and was another",
-        "changes: port 8025/tcp of the container is published no more",
+        "changes: the image changes from docker.io/axllent/mailpit:v1.27 to docker.io/axllent/mailpit:v1.28",
+        "changes: the container runs as 1:1 instead of as the image's default user; "
+        "the new user must own the data",
+        "changes: the module's command replaces the current command",
+        "changes: container port 8025/tcp is no longer published",
         "changes: MP_UI_AUTH is ada:x",
     ]
 
@@ -314,10 +313,10 @@ def test_settings_that_a_container_loses_are_said(mesh: Path) -> None:
     adopt(mesh, source=changed(mesh, change))
     gitmesh("set", "caddy@athens", "acme", "ada@example.org", "--repo", mesh)
     done = adopt(mesh, source=changed(mesh, change))
-    own = "/etc/caddy/Caddyfile is the module's own, and was /srv/Caddyfile: what that says counts no more"
+    own = "/etc/caddy/Caddyfile now comes from the module, so /srv/Caddyfile is no longer used"
     assert f"changes: {own}" in told(done, "caddy")
     assert told(done, "mail")[1:3] == [
-        "changes: it has the options -c a.key, --pass, -p: those that are not its image's own are gone",
+        "changes: the options -c a.key, --pass, -p are dropped unless they are the image's defaults",
         "changes: the module does not mount /srv/my.conf at /etc/my.conf",
     ]
 
@@ -331,7 +330,7 @@ def told(done: Result, module: str) -> list[str]:
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        (f"PASSWORD={PASSWORD}", "it is no JSON"),
+        (f"PASSWORD={PASSWORD}", "not valid JSON"),
         ('{"a": 1}', "expected a list"),
         ('[{"Id": "x"}]', "expected containers"),
     ],
@@ -364,4 +363,4 @@ def test_a_program_is_told_why_nothing_was_taken_up(mesh: Path) -> None:
     said = fitting("edited", done)
     assert (done.exit_code, said["result"], len(said["left_alone"])) == (1, "failed", 3)
     done = adopt(mesh, *JSON, source=mesh / "nothing.json")
-    assert done.exit_code == 2 and "is not there" in fitting("edited", done)["error"]["message"]
+    assert done.exit_code == 2 and "does not exist" in fitting("edited", done)["error"]["message"]

@@ -30,19 +30,17 @@ def test_both_ends_say_what_the_machine_is_to_be_told(tmp_path: Path) -> None:
 
     assert gitmesh("node", "rename", "athens", "corinth", "--repo", world.mesh).exit_code == 0
     early = gitmesh("enrol", "corinth", "--renamed", "--root", world.root("athens"))
-    assert early.exit_code == 1 and "the mesh calls this machine `athens`" in early.output
+    assert early.exit_code == 1 and "this machine is named `athens`" in early.output
     assert read_installation(world.root("athens")).node == "athens"
     world.commit_push()
     assert world.deploy().refusals == ()
     pulled = world.pull("athens")
     assert "athens" in pulled.stale
     way_out = "sudo gitmesh enrol corinth --renamed"
-    assert f"the mesh calls this machine `corinth` now: {way_out}" in pulled.remarks
-    assert f"the mesh calls this machine `corinth` now\n{'':<8}    try: {way_out}" in doctor(world)
+    assert f"this node was renamed to `corinth`: {way_out}" in pulled.remarks
+    assert f"this node was renamed to `corinth`\n{'':<8}    try: {way_out}" in doctor(world)
     said = gitmesh("status", "--repo", world.mesh).output
-    assert (
-        f"corinth has not reported yet under this name, which its machine has to be told: {way_out}" in said
-    )
+    assert f"corinth has not reported yet under its new name; run on the node: {way_out}" in said
 
     with RootDir(world.root("athens")) as root:
         served = {
@@ -79,7 +77,7 @@ def test_a_name_that_is_given_out_again_waits_for_the_deploy_of_the_rename(world
     world.write("nodes/athens.yaml", "address: 127.0.0.14\n")
     (refusal,) = json.loads(gitmesh("check", "--format", "json", "--repo", world.mesh).stdout)["refusals"]
     first, second = refusal["answers"]
-    assert "deploy it first" in first["text"] and not first["edits"]
+    assert "deploy it before" in first["text"] and not first["edits"]
     assert second["edits"] and second["cost"] == "stops-service", "no program takes the line out unasked"
 
 
@@ -103,11 +101,11 @@ def test_a_clone_is_not_told_to_become_its_original(world: World) -> None:
     was = read_installation(root)
     enrol = ("enrol", "thebes", "--root", root, "--origin", was.origin, "--root-sha256", was.root_sha256)
     refused = gitmesh(*enrol).output
-    assert "sudo gitmesh leave" in refused and "--renamed" in refused and "remove it" not in refused
+    assert "sudo gitmesh leave" in refused and "--renamed" in refused and "remove the file" not in refused
     (root / NODE_FILE).unlink()
     assert gitmesh(*enrol).exit_code == 0
     for said in (gitmesh("pull", "--root", root).output, doctor(world)):
-        assert "calls this machine" not in said
+        assert "was renamed to" not in said
         assert said.index("sudo gitmesh leave") < said.index("enrol athens --renamed")
 
 
@@ -157,7 +155,7 @@ def test_without_a_root_key_the_root_waits_and_follows_each_rename(deployed: Wor
 @pytest.mark.rule("G8")
 def test_nothing_is_renamed_with_a_key_that_is_no_root_key(deployed: World) -> None:
     done = rename(deployed, "delphi", "pythia", "--key", deployed.root("delphi") / CONTROLLER_KEY)
-    assert "is no root key" in done.output and not git(deployed.mesh, "status", "--porcelain")
+    assert "is not a root key" in done.output and not git(deployed.mesh, "status", "--porcelain")
 
 
 @pytest.mark.rule("G14")
@@ -165,7 +163,7 @@ def test_no_rename_makes_the_keys_of_a_stolen_vault_look_new(deployed: World) ->
     assert gitmesh("node", "revoke", "delphi", "--repo", deployed.mesh).exit_code == 0
     deployed.commit_push()
     done = rename(deployed, "delphi", "pythia")
-    assert "name another vault first" in done.output and not git(deployed.mesh, "status", "--porcelain")
+    assert "name a new vault first" in done.output and not git(deployed.mesh, "status", "--porcelain")
 
 
 @pytest.mark.rule("G8")
@@ -176,7 +174,7 @@ def test_no_second_root_is_made_under_the_number_of_one_that_was_reverted(deploy
     git(deployed.mesh, "revert", "--no-edit", "HEAD")
     for words in (("node", "rename", "delphi", "pythia"), ("trust", "renew")):
         done = gitmesh(*words, "--key", key, "--repo", deployed.mesh)
-        assert "bring it back: git checkout" in done.output, done.output
+        assert "restore it: git checkout" in done.output, done.output
         assert not git(deployed.mesh, "status", "--porcelain")
 
 
@@ -189,7 +187,7 @@ def test_no_stolen_vault_is_trusted_after_a_rename_by_hand(deployed: World, comm
     if committed:
         deployed.commit_push()
     done = rename(deployed, "delphi", "pythia", "--key", deployed.root("delphi") / ROOT_KEY)
-    assert "name another vault first" in done.output
+    assert "name a new vault first" in done.output
     assert not (deployed.mesh / "trust/2.root.json").exists()
 
 

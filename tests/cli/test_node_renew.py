@@ -80,7 +80,7 @@ def test_the_next_keys_take_over_once_everything_opens_with_them(world: World) -
     assert secrets(world) == values, "what runs keeps what it has"
     world.pull("delphi")
     pulled = world.pull("athens")
-    assert "its keys of epoch 2 are in use" in pulled.new
+    assert "switched to the node keys of epoch 2" in pulled.new
     assert (pulled.stale, pulled.failed, secrets(world)) == ("", [], values)
     slice_ = read_slice(world.deployed()["nodes/athens/slice.json"])
     assert (slice_.epoch, held(world)) == (2, (slice_.sign, slice_.seal))
@@ -98,13 +98,13 @@ def test_only_the_keys_before_vouch_for_the_next_ones(world: World) -> None:
         blob = (world.root("sparta") / KEYS / name).read_bytes()
         fsops.write(world.root("athens") / KEYS / name, blob, 0o600)
     done = renew(world)
-    assert (done.exit_code, "its approved keys are others than those in use" in done.output) == (1, True)
+    assert (done.exit_code, "approved keys differ" in done.output) == (1, True)
     renewed = renew(world, "sparta")
     stolen = world.files("refs/gitmesh/enrol/sparta")
     world.send("refs/gitmesh/enrol/athens", stolen)
     before = (world.mesh / "nodes/athens.yaml").read_text()
     done = accept(world, renewed)
-    assert (done.exit_code, "does not count" in done.output) == (3, True)
+    assert (done.exit_code, "failed verification" in done.output) == (3, True)
     assert (world.mesh / "nodes/athens.yaml").read_text() == before
 
 

@@ -100,7 +100,7 @@ def test_every_secret_that_it_received_is_asked_for_anew(world: World) -> None:
     for each in received.made:
         assert each in done.output
     for each in received.kept:
-        assert f"takes it once only: {each}" in done.output
+        assert f"re-encrypt the data): {each}" in done.output
     assert gitmesh("check", "--repo", world.mesh).exit_code == 0
     again = node(world, "revoke", "athens")
     assert (again.exit_code, open_mesh(world.mesh).mesh.rotations) == (0, asked), (
@@ -119,7 +119,7 @@ def test_a_generation_that_was_asked_for_before_goes_up(world: World) -> None:
 def test_who_holds_a_seat_of_the_foundation_is_told_that_its_keys_are_lost(world: World) -> None:
     done = node(world, "revoke", "delphi")
     assert done.exit_code == 0
-    assert "it holds mesh-vault: its keys there are lost as well" in done.output
+    assert "holds mesh-vault, so that seat's keys are also compromised" in done.output
 
 
 @pytest.mark.rule("G14", "C9")
@@ -242,7 +242,7 @@ def test_row_19_the_old_machine_is_refused_under_its_old_epoch(world: World) -> 
     shutil.move(world.root("athens"), world.folder / "the-new-athens")
     shutil.move(old, world.root("athens"))
     pulled = world.pull("athens")
-    assert "approved with other keys" in pulled.stale
+    assert "approved keys or epoch do not match" in pulled.stale
     confirms = world.refs("refs/gitmesh/confirms/")
     world.confirm("athens", {DATABASE: 1}, seq=99)
     told = world.pull("delphi").remarks
@@ -307,7 +307,7 @@ def test_a_paused_node_applies_nothing_new_until_it_is_resumed(world: World) -> 
     paused = world.pull("athens").paused
     assert paused is not None and (paused.reason, paused.here) == ("a new disk", None)
     done = node(world, "resume", "athens")
-    assert done.exit_code == 0 and "machine itself" not in done.output
+    assert done.exit_code == 0 and "paused locally" not in done.output
     assert "state" not in said_of(world, "nodes/athens.yaml")
     assert "sudo gitmesh node resume  # on athens" in node(world, "resume", "athens").output
     done = node(world, "pause", "athens", "--reason", "a new disk", "--until", "soon")
@@ -323,7 +323,7 @@ def test_a_move_to_a_paused_node_is_warned_of_and_fails_in_status(world: World) 
     world.round()
     git(world.mesh, "fetch", "-q")
     for command in (("move", "gitea@athens", "sparta"), ("check",)):
-        assert "runs nowhere while sparta is paused" in gitmesh(*command, *repo).output
+        assert "does not run anywhere while sparta is paused" in gitmesh(*command, *repo).output
     world.commit_push()
     assert world.deploy().refusals == ()
     world.round()
@@ -332,4 +332,4 @@ def test_a_move_to_a_paused_node_is_warned_of_and_fails_in_status(world: World) 
 
 
 def test_a_pause_until_a_day_that_is_over_says_so(world: World) -> None:
-    assert "is over" in node(world, "pause", "athens", "--reason", "x", "--until", "2020-01-31").output
+    assert "is in the past" in node(world, "pause", "athens", "--reason", "x", "--until", "2020-01-31").output

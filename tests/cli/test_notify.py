@@ -111,12 +111,12 @@ def test_a_failure_is_told_once_then_daily_then_that_it_is_over(world: World, we
     mail.send("sparta", replace(well, failed=(FULL,), issued=world.now + DAY))
     look(world, DAY)
     (again,) = [each for each in webhook.texts() if "disk full" in each]
-    assert "still, since 20" in again
+    assert "ongoing since 20" in again
     mail.send("sparta", replace(well, issued=world.now))
     look(world, MINUTE)
     assert webhook.texts() == [], "it may come back at once"
     look(world, PACE.over)
-    assert webhook.texts() == ["hellas:\nover: postgres@sparta has failed: disk full"]
+    assert webhook.texts() == ["hellas:\nresolved: postgres@sparta has failed: disk full"]
 
 
 @pytest.mark.rule("G10")
@@ -126,7 +126,7 @@ def test_a_machine_that_is_dead_is_known_by_its_silence(world: World, webhook: W
         mail.send(node, replace(mail.report(node), issued=world.now + SILENT))
     look(world, SILENT + MINUTE)
     (text,) = webhook.texts()
-    assert text.startswith("hellas:\nsparta has been silent since ") and text.count("\n") == 1
+    assert text.startswith("hellas:\nsparta has not reported since ") and text.count("\n") == 1
     look(world, MINUTE)
     assert webhook.texts() == []
 
@@ -154,12 +154,12 @@ def test_while_git_is_gone_nothing_else_is_over(world: World, webhook: Webhook) 
     assert text.startswith("hellas:\n") and "origin.git" in text
     look(world, MINUTE)
     look(world, PACE.over)
-    assert [each.partition("\n")[2][:6] for each in webhook.texts()] == ["over: "]
+    assert [each.partition("\n")[2][:10] for each in webhook.texts()] == ["resolved: "]
     mail.world.send("refs/gitmesh/report/sparta", {"report.json": b"{"})
     look(world, MINUTE)
     look(world, PACE.over)
     (text,) = webhook.texts()
-    assert "does not count" in text and "over: " not in text, "it has not recovered"
+    assert "does not count" in text and "resolved: " not in text, "it has not recovered"
 
 
 @pytest.mark.parametrize("code", [500, 302])
@@ -167,7 +167,7 @@ def test_who_was_not_told_is_told_the_next_time(world: World, webhook: Webhook, 
     mail = Mail(world)
     mail.send("sparta", replace(mail.report("sparta"), failed=(FULL,)))
     webhook.code = code
-    assert look(world) == f"default was not told: it answered {code}\n"
+    assert look(world) == f"could not notify default: the server responded with HTTP {code}\n"
     webhook.code = 200
     assert look(world, MINUTE) == ""
     assert len(webhook.texts()) == 1
@@ -183,8 +183,8 @@ def test_a_url_that_is_a_secret_stands_in_a_file(world: World, webhook: Webhook,
     world.edit("mesh.yaml", ["notify"], {"chat": str(url), "pager": str(nobody)})
     url.chmod(0o644)
     said = look(world)
-    assert f"chat was not told: others may read {url}; try: chmod 600 {url}" in said
-    assert "pager was not told: it can't be reached" in said and "GMCANARY" not in said
+    assert f"could not notify chat: {url} is readable by other users; try: chmod 600 {url}" in said
+    assert "notify pager: the server is unreachable" in said and "GMCANARY" not in said
     url.chmod(0o600)
     look(world, MINUTE)
     assert len(webhook.texts()) == 1
@@ -218,7 +218,7 @@ def test_a_mesh_file_that_main_broke_is_told_by_the_one_that_is_deployed(
 def test_a_mesh_that_names_nobody(world: World, tmp_path: Path) -> None:
     text = (world.mesh / "mesh.yaml").read_text().splitlines()
     (world.mesh / "mesh.yaml").write_text("\n".join(line for line in text if "notify" not in line))
-    assert "mesh.yaml names nobody to notify" in look(world, code=1)
+    assert "mesh.yaml lists no webhooks" in look(world, code=1)
     assert not (world.folder / "told.json").exists()
 
 
@@ -239,7 +239,7 @@ def test_a_controller_that_no_longer_comes_is_told_a_week_before_the_deploy_expi
         told += [(days, each) for each in webhook.texts() if "deploy 1" in each]
     assert [days for days, _ in told] == [8, 13, 15]
     since, until = (time.strftime("%Y-%m-%d", time.gmtime(began + days * DAY)) for days in (0, 14))
-    warned = f"deploy 1, which nobody has renewed since {since}, expires on {until}: gitmesh deploy"
+    warned = f"deploy 1, last renewed on {since}, expires on {until}: gitmesh deploy"
     assert warned in told[0][1]
 
 
@@ -271,8 +271,9 @@ def test_a_roots_expiry_is_told_a_year_a_month_and_a_week_before_and_then_daily(
     look(world, PACE.over)
     (text,) = webhook.texts()
     assert text.splitlines()[1:] == [
-        "over: root 1 has expired, and nodes keep running what they accepted: gitmesh trust renew --key FILE",
-        f"over: root 1 expires on {time.strftime('%Y-%m-%d', time.gmtime(root.expires))}: "
+        "resolved: root 1 has expired, so nodes keep running their last accepted deploy: "
+        "gitmesh trust renew --key FILE",
+        f"resolved: root 1 expires on {time.strftime('%Y-%m-%d', time.gmtime(root.expires))}: "
         "gitmesh trust renew --key FILE",
     ]
 

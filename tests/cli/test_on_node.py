@@ -43,11 +43,11 @@ def test_show_has_all_but_the_secrets(world: World) -> None:
     ("typed", "code", "said"),
     [
         ("show gieta", 2, "did you mean `gitea`?"),
-        ("logs gitea@sparta", 2, "this machine is athens"),
+        ("logs gitea@sparta", 2, "this machine, which is athens"),
         ("logs gitea --container web", 2, "there is gitea, first-start"),
-        ("restart gitea", 1, "was never started here"),
+        ("restart gitea", 1, "has never been started"),
         ("reveal gitea@athens.admin --now --stdout", 2, "no vault runs on this node"),
-        ("reveal gitea@athens.admin --now", 2, "no terminal"),
+        ("reveal gitea@athens.admin --now", 2, "not a terminal"),
     ],
 )
 def test_what_is_not_there_is_named(world: World, typed: str, code: int, said: str) -> None:
@@ -123,7 +123,7 @@ def test_what_stops_what_waits_and_what_is_only_there(world: World) -> None:
         "umami_sparta at postgres@sparta",
     ]
     text = gitmesh("what-if", "delphi", "--repo", world.mesh).output
-    assert "gitea@athens and umami@sparta can't be reached from outside" in text and "new secrets" in text
+    assert "gitea@athens and umami@sparta cannot be reached from outside" in text and "new secrets" in text
     assert gitmesh("what-if", "delfi", "--repo", world.mesh).exit_code == 2
 
 
@@ -131,7 +131,7 @@ def test_a_backup_has_to_have_the_repository_of_the_node_that_holds_it() -> None
     holder = "gitmesh-git@delphi"
     record = codec.decode(Record, {"assignments": {holder: {"as": "git"}}, "holders": {"mesh-git": holder}})
     text = render(loss_of("delphi", ["delphi"], record, []))
-    assert f"a backup has to have it:\n  {holder}.repo" in text and "restore-the-first-node" in text
+    assert f"(needs a backup):\n  {holder}.repo" in text and "restore-the-first-node" in text
 
 
 def test_it_answers_where_git_was_on_the_machine_that_is_gone(world: World) -> None:
@@ -139,7 +139,7 @@ def test_it_answers_where_git_was_on_the_machine_that_is_gone(world: World) -> N
     git(world.mesh, "fetch", "-q")
     with gone(world):
         assert what_if(world, "delphi") == before
-        assert "fetched last" in gitmesh("what-if", "delphi", "--repo", world.mesh).stderr
+        assert "last fetched" in gitmesh("what-if", "delphi", "--repo", world.mesh).stderr
 
 
 def test_its_commands_bring_the_assignments_elsewhere(world: World) -> None:

@@ -138,7 +138,7 @@ def test_the_hook_refuses_that_revert_too(world: World) -> None:
     git(world.bare, "config", "gitmesh.program", str(Path(sys.executable).with_name("gitmesh")))
     git(world.mesh, "revert", "--no-edit", "HEAD")
     pushed = subprocess.run(["git", "push", "origin", "main"], cwd=world.mesh, capture_output=True, text=True)
-    assert pushed.returncode and "brings back keys" in pushed.stderr
+    assert pushed.returncode and "restores keys" in pushed.stderr
 
 
 def test_a_root_that_is_reverted_before_it_is_approved_stops_no_renewal(world: World) -> None:
@@ -163,7 +163,7 @@ def test_a_program_that_signs_a_root_shows_it_too(world: World) -> None:
     key = world.root("delphi") / ROOT_KEY
     done = gitmesh("trust", "sign", "--repo", world.mesh, "--key", key, "--format", "json")
     said = json.loads(done.output)
-    assert said["wrote"] == "trust/2.root.json" and "beware" in said
+    assert said["wrote"] == "trust/2.root.json" and "warning" in said
     assert carols in said["changes"]["recovery"]["will-be"]
 
 

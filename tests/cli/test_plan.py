@@ -173,7 +173,7 @@ def test_another_order_in_a_module_is_no_cause(mesh: Path) -> None:
 @pytest.mark.rule("G4")
 def test_a_changed_module_lists_each_assignment_of_it(two: Path) -> None:
     (two / GITEA).write_text(FILES[GITEA].replace("1.24.6", "1.24.7"))
-    own = "is of this module"
+    own = "uses this module"
     assert touched(two) == {GITEA: [f"gitea@athens {own}", f"gitea@sparta {own}"]}
     nodes = said(two)["nodes"]
     assert isinstance(nodes, dict) and nodes.keys() == {"athens", "sparta"}
@@ -187,7 +187,7 @@ def test_a_changed_provider_lists_its_consumers(two: Path) -> None:
     assert touched(two)[postgres] == [
         "gitea@athens postgres@sparta answers its database",
         "gitea@sparta postgres@sparta answers its database",
-        "postgres@sparta is of this module",
+        "postgres@sparta uses this module",
     ]
 
 
@@ -208,7 +208,7 @@ def test_a_changed_contract_lists_who_requires_and_who_provides_it(two: Path) ->
 @pytest.mark.rule("G17")
 def test_a_changed_shared_value_lists_who_is_given_it(two: Path) -> None:
     make(two, values__gitea="mesh: {title: Ours}\n")
-    own = "is of this module"
+    own = "uses this module"
     assert touched(two) == {"values/gitea.yaml": [f"gitea@athens {own}", f"gitea@sparta {own}"]}
     make(two, values__gitea="labels: {linux: {title: Ours}}\n")
     assert touched(two) == {"values/gitea.yaml": ["gitea@sparta its node has the label linux"]}
@@ -239,7 +239,7 @@ def test_what_is_handed_over_anew_lists_who_reads_it_and_no_digest(two: Path, fo
         "handed/mail.yaml": ["gitea@athens reads it as relay", "gitea@sparta reads it as relay"]
     }
     output = plan(two, "HEAD", "--format", form).output
-    assert "take-secret" in output and "handed over anew" in output and "gitea@sparta gitea" in output
+    assert "take-secret" in output and "new value supplied" in output and "gitea@sparta gitea" in output
     digests = [
         hashlib.sha256(HANDED.format(value=each).encode()).hexdigest() for each in ("old", "GMCANARYnew")
     ]
@@ -259,7 +259,7 @@ def test_a_moved_pin_of_a_catalogue_lists_what_its_files_touch() -> None:
         mesh, refused = load({**files, path: module, "catalogue.yaml": pin.encode()})
         assert not refused
         sides.append(resolve(mesh, EMPTY))
-    touch = (AffectedAssignment("gitea@athens", "is of this module"),)
+    touch = (AffectedAssignment("gitea@athens", "uses this module"),)
     assert shared_changes(*sides) == (
         SharedChange("catalogue.yaml shipped", touch),
         SharedChange(path, touch),
@@ -269,7 +269,7 @@ def test_a_moved_pin_of_a_catalogue_lists_what_its_files_touch() -> None:
 @pytest.mark.rule("G4")
 def test_a_changed_spread_lists_what_it_gives(mesh: Path) -> None:
     make(mesh, spreads__edge="module: caddy\nlabel: linux\n")
-    assert touched(mesh)["spreads/edge.yaml"] == ["caddy@sparta is given by it"]
+    assert touched(mesh)["spreads/edge.yaml"] == ["caddy@sparta is assigned by this spread"]
 
 
 @pytest.mark.rule("G4")
@@ -278,8 +278,8 @@ def test_what_changed_in_mesh_yaml_is_named_by_key(two: Path) -> None:
          "registries: {docker.io: {mirror: mirror.example.org}}\nseats: {the-forge: route}\n")  # fmt: skip
     found = touched(two)
     assert found["mesh.yaml choose.postgres-database"] == [
-        "gitea@athens asks for it as database",
-        "gitea@sparta asks for it as database",
+        "gitea@athens requires it as database",
+        "gitea@sparta requires it as database",
     ]
     assert found["mesh.yaml registries.docker.io"] == [
         f"{each} pulls images from it"
@@ -438,7 +438,7 @@ def test_a_comment_is_bounded_and_nothing_closes_its_block() -> None:
     plan_ = MeshPlan({"athens": (AssignmentPlan("a@athens", "changed", steps),)})
     shown = as_markdown(plan_, "empty")
     assert shown.startswith("**gitmesh plan:** 1 change on 1 node\n\n````text\n")
-    assert len(shown) < 65_536 and " lines more: run gitmesh plan\n````\n" in shown
+    assert len(shown) < 65_536 and " more lines: run gitmesh plan\n````\n" in shown
 
 
 @pytest.mark.rule("G4")
@@ -471,7 +471,7 @@ def test_a_comment_begins_with_what_must_not_be_missed_and_shows_a_switch(mesh: 
     new = new.replace("requires:", "requires:\n  data: {host: directory, owner: '0:0', mode: '0700'}")
     make(mesh, {GITEA: new + "    mounts: {/data: data}\n"})
     above, _, below = plan(mesh, "HEAD", "--format", "markdown").output.partition("```")
-    assert "begins EMPTY" in above and "gitea@athens.data" in above and "MAJOR" in above
+    assert "starts EMPTY" in above and "gitea@athens.data" in above and "MAJOR" in above
     assert "OPEN of gitea.gitea: no to yes" in below and "hidden" not in below
 
 
@@ -486,7 +486,7 @@ def test_a_route_has_no_data_and_a_database_that_moves_along_is_no_orphan(tmp_pa
 
 def test_a_reviewer_reads_first_what_is_purged() -> None:
     purge, _ = planned(resolved(GONE, resolved(BEGUN).record), {**GONE, "purges.yaml": "[o2]"})
-    assert f"PURGED for good: `{PLACE}`" in as_markdown(purge, "").partition("purge-data")[0]
+    assert f"PURGED permanently: `{PLACE}`" in as_markdown(purge, "").partition("purge-data")[0]
 
 
 def test_a_tag_that_changes_without_its_digest_is_said_to_change_nothing(mesh: Path) -> None:
@@ -494,7 +494,7 @@ def test_a_tag_that_changes_without_its_digest_is_said_to_change_nothing(mesh: P
     commit(make(mesh, {GITEA: pinned}))
     make(mesh, {GITEA: pinned.replace("1.24.6", "1.24.7")})
     assert (
-        "1.24.7; the SAME digest, and so the same image: gitmesh image pin gitea\n"
+        "1.24.7; the SAME digest, so the image does not change: gitmesh image pin gitea\n"
         in plan(mesh, "--base", "HEAD").output
     )
 

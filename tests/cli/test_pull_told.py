@@ -195,7 +195,7 @@ def test_settings_that_are_none_stop_no_pull(world: World, exporter: Path, text:
     (world.root("athens") / SETTINGS_FILE).write_text(text)
     done = command(world, "athens", "--format", "json")
     assert done.exit_code == 0 and json.loads(done.stdout)["deploy"] == 1
-    assert "is no settings" in done.stderr and not exporter.exists()
+    assert "not a valid settings file" in done.stderr and not exporter.exists()
 
 
 def test_metrics_that_can_t_be_written_stop_no_pull(world: World) -> None:
@@ -229,7 +229,7 @@ def test_what_may_be_taken_over_is_kept_by_its_number(
     kept = world.root("athens") / HOME / "taken-over.json"
     done = command(world, "athens", "--take-over", "forge", "--take-over", "wiki")
     assert done.exit_code == 2 and not kept.exists()
-    assert "no container of others that runs here is called wiki; there are: forge" in done.output
+    assert "no running unmanaged container is named wiki; running: forge" in done.output
     assert command(world, "athens", "--take-over", "forge").exit_code == 0
     assert json.loads(kept.read_text()) == {"1f2e": "podman"}
     kept.write_text("[")

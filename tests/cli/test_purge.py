@@ -59,7 +59,7 @@ def test_from_unassigning_to_the_end_of_the_data(tmp_path: Path) -> None:
     assert [each.name for each in folder.iterdir()] == ["other"]
     assert (folder / "other/precious").read_text() == "data"
     assert (
-        f"{id_} is purged: take it out: gitmesh purge {id_} --done"
+        f"{id_} is purged; remove the purge request: gitmesh purge {id_} --done"
         in gitmesh("status", "--repo", world.mesh).output
     )
     assert gitmesh("purge", id_, "--done", "--repo", world.mesh).exit_code == 0
@@ -112,7 +112,7 @@ def test_what_no_deploy_has_orphaned_yet_has_no_id(tmp_path: Path) -> None:
     assert gitmesh("unassign", "notes", "delphi", "--yes", "--repo", world.mesh).exit_code == 0
     listed = gitmesh("purge", "--repo", world.mesh).output
     assert "nothing is orphaned" in listed and "/var/lib/mesh/notes/data on delphi" in listed
-    assert listed.endswith(", as last fetched; for the newest: git fetch\n")
+    assert listed.endswith(", as last fetched; to update it, run: git fetch\n")
     assert "o1" not in listed
     early = gitmesh("purge", "o1", "--yes", "--repo", world.mesh)
     assert early.exit_code == 3 and not (world.mesh / "purges.d").exists()
@@ -121,7 +121,7 @@ def test_what_no_deploy_has_orphaned_yet_has_no_id(tmp_path: Path) -> None:
     git(world.mesh, "checkout", "-q", "assignments")
     git(world.mesh, "mv", "modules/notes", "modules/renamed")
     listed = gitmesh("purge", "--repo", world.mesh).output
-    assert "nothing is known to be orphaned\nthe mesh is refused now" in listed
+    assert "nothing is known to be orphaned\nthe mesh has validation errors" in listed
     assert "/var/lib" not in listed
     assert gitmesh("purge", "o1", "--yes", "--repo", world.mesh).exit_code == 3
 
@@ -144,10 +144,10 @@ def test_data_that_is_taken_up_again_is_never_offered(tmp_path: Path, again: str
 def test_what_is_done_is_said_by_its_id(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     nameless = gitmesh("purge", "--done", "--repo", world.mesh)
-    assert nameless.exit_code == 2 and "no purge is asked for" in nameless.output
+    assert nameless.exit_code == 2 and "no purge requests" in nameless.output
     world.write("purges.yaml", "[o1, o3]")
     nameless = gitmesh("purge", "--done", "--repo", world.mesh)
-    assert nameless.exit_code == 2 and "`gitmesh status` calls purged" in nameless.output
+    assert nameless.exit_code == 2 and "`gitmesh status` reports as purged" in nameless.output
     assert nameless.output.endswith("names o1, o3\n  try: gitmesh purge o1 --done\n")
 
 
@@ -161,7 +161,7 @@ def deployed(world: World) -> None:
 
 def test_without_a_record_it_says_that_it_has_none(tmp_path: Path) -> None:
     said = gitmesh("purge", "--repo", World.begin(tmp_path).mesh).output
-    assert "the record is empty, since no branch `deploy` of origin was fetched" in said
+    assert "the record is empty, because branch `deploy` has not been fetched" in said
 
 
 def test_a_pull_names_the_command_that_takes_a_purge_out() -> None:

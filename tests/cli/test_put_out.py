@@ -111,7 +111,7 @@ def test_while_that_root_waits_operators_sign_all_but_new_values(world: World) -
     world.deploy()
     run(world, "rotate", DATABASE)
     world.commit_push()
-    with pytest.raises(UnsignableError, match="asks for new secrets"):
+    with pytest.raises(UnsignableError, match="requests new secrets"):
         approve(world, ADA)
 
 
@@ -142,7 +142,7 @@ def test_a_stolen_machine_is_known_under_another_name(world: World) -> None:
     world.commit_push()
     held = world.deploy().held
     assert "nodes/corinth/slice.json" not in world.deployed()
-    assert held is not None and "nodes/corinth.yaml brings back keys" in held.message
+    assert held is not None and "nodes/corinth.yaml restores keys" in held.message
 
 
 @pytest.mark.parametrize(("state", "same"), [("revoked", True), ("revoked", False), ("active", True)])
@@ -185,7 +185,7 @@ def test_who_leaves_may_have_the_keys_of_genesis(world: World) -> None:
 def test_a_mesh_begins_anew_on_the_vaults_node_alone(world: World) -> None:
     (world.mesh / "trust/1.root.json").unlink()
     done = gitmesh("genesis", "--repo", world.mesh, "--root", world.root("athens"))
-    assert done.exit_code == 1 and "run it on delphi" in done.output, done.output
+    assert done.exit_code == 1 and "run genesis on delphi" in done.output, done.output
     assert not (world.root("athens") / "etc/gitmesh/vault").exists()
 
 
@@ -203,7 +203,7 @@ def test_status_tells_of_a_revoke_that_is_committed_by_half_or_reverted(world: W
     assert "athens" not in warning(world)
     git(world.mesh, "revert", "--no-edit", "HEAD~")
     git(world.mesh, "push", "origin", "main")
-    assert "nodes/athens.yaml brings back keys" in warning(world)
+    assert "nodes/athens.yaml restores keys" in warning(world)
 
 
 def test_who_joined_does_not_seem_to_be_out_after_a_revert(world: World) -> None:
@@ -215,9 +215,9 @@ def test_who_joined_does_not_seem_to_be_out_after_a_revert(world: World) -> None
     deploy(world)
     git(world.mesh, "revert", "--no-edit", "HEAD")
     git(world.mesh, "push", "origin", "main")
-    assert "this clone lacks root 2" in run(world, "trust", "show")
-    assert "this clone lacks root 2" in run(world, "trust", "show", "--format", "json")
-    assert "root 2 was taken away" in warning(world)
+    assert "this clone is missing trust root 2" in run(world, "trust", "show")
+    assert "this clone is missing trust root 2" in run(world, "trust", "show", "--format", "json")
+    assert "root 2 was removed" in warning(world)
 
 
 def test_a_revoked_machine_enrols_with_new_keys_alone(world: World) -> None:
@@ -245,9 +245,9 @@ def test_a_revoked_machine_enrols_with_new_keys_alone(world: World) -> None:
 def test_each_signer_is_told_of_a_key_that_comes_back(world: World) -> None:
     key, old = world.root("delphi") / ROOT_KEY, AgeKey.generate().public_text
     for each in (old, AgeKey.generate().public_text):
-        assert "comes back" not in run(world, "trust", "join", "carol", each, "--key", key)
+        assert "is added again" not in run(world, "trust", "join", "carol", each, "--key", key)
     run(world, "trust", "join", "carol", old)
-    assert f"{old} (carol) comes back, which root 3 took out" in run(world, "trust", "sign", "--key", key)
+    assert f"{old} (carol) is added again after trust root 3" in run(world, "trust", "sign", "--key", key)
 
 
 @pytest.mark.parametrize("node", ["delphi", "athens"])
@@ -255,7 +255,7 @@ def test_a_new_vault_with_the_old_ones_keys_is_said_to_be_that(world: World, nod
     public = world.folder / "vault.json"
     public.write_text(gitmesh("vault", "keys", "--root", world.root(node), "--format", "json").output)
     said = run(world, "trust", "vault", "--node", node, "--public", public)
-    assert ("keeps a key of the old one" in said) == (node == "delphi")
+    assert ("reuses a key of the old vault" in said) == (node == "delphi")
 
 
 def test_a_stolen_key_leaves_the_root_too_where_more_approve_than_sign_roots(world: World) -> None:

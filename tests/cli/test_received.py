@@ -66,7 +66,7 @@ def test_what_moved_away_is_asked_for_anew_once_and_its_sessions_end(world: Worl
     moves(world, "athens", "delphi")
     done = gitmesh("node", "revoke", "--repo", world.mesh, "athens")
     assert done.exit_code == 0, done.output
-    assert "may have received more" not in done.output
+    assert "more secrets may be exposed" not in done.output
     first = asked(world)
     assert (first[MOVED], first["cut-off"][MOVED]) == (1, ["delphi"])
     assert gitmesh("check", "--repo", world.mesh).exit_code == 0
@@ -120,14 +120,14 @@ def test_a_git_host_that_leaves_a_deploy_out_is_named(world: World) -> None:
         git(world.bare, "update-ref", ref, alone)
     received = athens(world)
     assert MOVED not in received.made
-    assert "the deploy branch lacks what was deployed before" in "\n".join(manual_steps(received))
+    assert "the deploy branch is missing the deploys before" in "\n".join(manual_steps(received))
 
 
 def test_without_origin_it_is_revoked_all_the_same_and_says_what_is_not_known(world: World) -> None:
     world.bare.rename(world.folder / "gone")
     done = gitmesh("node", "revoke", "--repo", world.mesh, "athens")
     assert (done.exit_code, asked(world)[DATABASE]) == (0, 1)
-    assert "it may have received more:" in done.output
+    assert "more secrets may be exposed:" in done.output
     (world.folder / "gone").rename(world.bare)
 
 
@@ -160,7 +160,7 @@ def test_all_that_a_stolen_recovery_key_could_read_is_rotated_by_the_command_tha
     done = gitmesh("trust", "recovery", "--add", new, "--remove", old, "--key", key, "--repo", world.mesh)
     assert done.exit_code == 0, done.output
     (line,) = (each for each in done.output.splitlines() if "gitmesh rotate " in each)
-    assert line.startswith("left to do: if somebody may have the old key: ")
+    assert line.startswith("left to do: if the old key may be compromised: ")
     done = gitmesh(*line.partition("gitmesh ")[2].split(), "--yes", "--repo", world.mesh)
     assert done.exit_code == 0, done.output
     assert everything.made and asked(world).keys() >= everything.made.keys()

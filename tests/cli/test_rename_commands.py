@@ -37,7 +37,7 @@ def test_files_that_were_moved_by_hand_are_mended_by_the_command_that_the_refusa
     (mesh / MOVED).write_bytes((mesh / GITEA).read_bytes())
     (mesh / GITEA).unlink()
     refused = gitmesh("check")
-    assert "gitea@sparta is the same one: gitmesh move gitea@athens gitea@sparta" in refused.output
+    assert "declare the move: gitmesh move gitea@athens gitea@sparta" in refused.output
     done = gitmesh("move", "gitea@athens", "gitea@sparta")
     assert done.exit_code == 0, done.output
     assert "as: gitea_athens" in (mesh / MOVED).read_text() and "# public\n" in (mesh / MOVED).read_text()
@@ -64,7 +64,7 @@ def test_a_move_says_where_its_directories_are_by_the_record(mesh: Path) -> None
     assert "are on athens: files; copy them" in moved("delphi", gitea_sparta=waits)
     # Nobody copied anything: what sparta has is empty, and would take the place of the only copy.
     for back in (moved("athens", gitea_sparta=waits), moved("athens", gitea_athens=at)):
-        assert "there already: files\n" in back and "copy" not in back and "--moved" not in back
+        assert "already on the new node: files\n" in back and "copy" not in back and "--moved" not in back
     node = mesh / "nodes/athens.yaml"
     node.write_text(node.read_text() + "state: revoked\n")
     stolen = moved("delphi", gitea_sparta=waits)
@@ -78,10 +78,10 @@ def test_an_edit_that_is_refused_by_the_record_says_which_that_is(mesh: Path) ->
     recorded(mesh, gitea_athens=has)
     make(mesh, SECOND)
     refused = gitmesh("pin", "gitea@athens", "database", "postgres@delphi").output
-    assert "refused[move-unsaid]" in refused and ", as last fetched; for the newest: git fetch\n" in refused
+    assert "refused[move-unsaid]" in refused and ", as last fetched); to update it: git fetch\n" in refused
     (mesh / GITEA).write_text("pins: {database: postgres@sparta}\n")
     refused = gitmesh("set", "gitea@athens", "workers", "3").output
-    assert "still to answer" in refused and "git fetch" not in refused, "no record would change that"
+    assert "still to fix" in refused and "git fetch" not in refused, "no record would change that"
 
 
 @pytest.mark.rule("G8")
@@ -118,7 +118,7 @@ def test_a_module_whose_folder_alone_was_renamed_is_one_mistake_with_one_command
     (mesh / "modules/gitea").rename(mesh / "modules/forge")
     refused = gitmesh("check")
     assert "\n1 refusal in 1 file" in refused.output, refused.output
-    assert "it is called otherwise now, everywhere: gitmesh move gitea forge\n" in refused.output
+    assert "rename the module everywhere: gitmesh move gitea forge\n" in refused.output
     assert gitmesh("move", "gitea", "forge").exit_code == 0
     assert "module: forge\n" in (mesh / "modules/forge/module.yaml").read_text()
     assert "as: gitea_athens" in (mesh / "assignments/athens/forge.yaml").read_text()
@@ -131,7 +131,7 @@ def test_what_was_assigned_to_the_old_name_meanwhile_goes_along(mesh: Path) -> N
     assert gitmesh("node", "rename", "athens", "corinth").exit_code == 0
     make(mesh, {"assignments/athens/postgres.yaml": "uses: []\n"})
     refused = gitmesh("check")
-    assert "it is called `corinth` now: gitmesh node rename athens corinth\n" in refused.output
+    assert "renaming the node to `corinth`: gitmesh node rename athens corinth\n" in refused.output
     assert gitmesh("node", "rename", "athens", "corinth").exit_code == 0
     assert (mesh / "assignments/corinth/postgres.yaml").exists()
     assert "no node `athens`" not in gitmesh("check").output
@@ -181,7 +181,7 @@ def test_an_assignment_says_that_its_data_moved_or_begins_anew(mesh: Path) -> No
     assert (said["moved"], said["fresh"]) == (["database"], ["database"])
     for word in ("--fresh", "--moved"):
         done = gitmesh("assign", "gitea", "athens", word, "http")
-        assert done.exit_code == 2 and "`http` has no data of its own" in done.output
+        assert done.exit_code == 2 and "`http` stores no data" in done.output
     recorded(mesh, gitea_athens={"as": "gitea_athens", "moved": True, "fresh": ["database"],
                                  "providers": {"database": "postgres@sparta"}})  # fmt: skip
     make(mesh, SECOND)
@@ -202,10 +202,10 @@ def test_what_began_anew_and_is_lost_again_begins_anew_by_the_same_command(mesh:
     command = ("assign", "gitea", "athens", "--fresh", "database")
     assert gitmesh(*command).exit_code == 0
     done = gitmesh(*command)
-    assert "was that before, git fetch" in done.output, "this clone can't know every deploy"
+    assert "already deployed, run git fetch" in done.output, "this clone can't know every deploy"
     deploys(fresh=["database"], begun={"database": 1})
     done = gitmesh(*command)
-    assert (done.exit_code, f"then say it again: gitmesh {' '.join(command)}" in done.output) == (0, True)
+    assert (done.exit_code, f"then run: gitmesh {' '.join(command)}" in done.output) == (0, True)
     assert "fresh" not in read(GITEA, (mesh / GITEA).read_bytes())[0]
     deploys(begun={"database": 1})
     assert gitmesh(*command).exit_code == 0
@@ -247,7 +247,7 @@ def test_a_file_whose_merge_is_unfinished_is_named_and_left_alone(mesh: Path, co
     (mesh / GITEA).write_text("<<<<<<< HEAD\n" + (mesh / GITEA).read_text() + ">>>>>>> theirs\n")
     before = files(mesh)
     done = gitmesh(*command.split())
-    assert (done.exit_code, f"{GITEA}: the file is refused" in done.output) == (1, True), done.output
+    assert (done.exit_code, f"{GITEA}: the file is invalid" in done.output) == (1, True), done.output
     assert files(mesh) == before
 
 
@@ -259,7 +259,7 @@ def test_a_node_whose_file_alone_was_renamed_is_one_mistake_with_one_command(mes
     (mesh / "nodes/sparta.yaml").rename(mesh / "nodes/corinth.yaml")
     done = gitmesh("check")
     command = "node rename sparta corinth"
-    assert f"or its file was renamed: gitmesh {command}" in done.output
+    assert f"finish the rename: gitmesh {command}" in done.output
     assert gitmesh(*command.split()).exit_code == 0
     assert "corinth" not in gitmesh("check").output
 
@@ -297,9 +297,9 @@ def test_a_node_is_renamed_wherever_it_is_named(mesh: Path, by_hand: bool) -> No
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (("athens", "sparta"), "there is a node `sparta` already"),
+        (("athens", "sparta"), "node `sparta` already exists"),
         (("athen", "corinth"), "did you mean `athens`?"),
-        (("athens", "Corinth"), "a node's name"),
+        (("athens", "Corinth"), "not a valid node name"),
     ],
 )
 def test_a_node_that_can_not_be_called_so(mesh: Path, arguments: tuple[str, ...], said: str) -> None:
@@ -327,7 +327,7 @@ def test_a_key_is_not_said_to_have_moved(mesh: Path) -> None:
     module = mesh / "modules/gitea/module.yaml"
     module.write_bytes(put(module.read_bytes(), ["requires", "key"], {"module": "secret", "takes": "never"}))
     done = gitmesh("assign", "gitea", "athens", "--moved", "key")
-    assert done.exit_code == 2 and "by itself" in done.output
+    assert done.exit_code == 2 and "move automatically" in done.output
 
 
 def test_what_is_on_another_node_is_not_assigned_a_second_time(mesh: Path) -> None:
@@ -359,7 +359,7 @@ def test_a_moved_that_is_not_deployed_stays_where_it_is_still_true(
     done = gitmesh(*command.split())
     assert done.exit_code == 0, done.output
     assert read("x", (mesh / f"assignments/{file}.yaml").read_bytes())[0].get("moved") == stays
-    assert ("`moved` is taken out for files: it spoke of athens" in done.output) == ("files" not in stays)
+    assert ("removed `moved` for files: it referred to athens" in done.output) == ("files" not in stays)
 
 
 def test_a_database_that_is_to_be_copied_follows_the_name_of_its_machine(mesh: Path) -> None:

@@ -44,11 +44,11 @@ def test_after_a_restore_a_plain_approve_takes_no_number_that_nodes_have_seen(
     replace(world.controller(cache=cache), restored=True).deploy()
     world.pass_time(DAY)
     held = world.deploy(cache=cache).held
-    assert held is not None and "sign main once more" in held.message
+    assert held is not None and "approve main again" in held.message
     approve(world, ADA, BOB)
     assert world.deploy(cache=cache).held is None and standing(world).seq > SKIPPED
     assert world.pull("sparta").stale == ""
-    assert "nothing waits" in said(world, "approve")
+    assert "no pending approvals" in said(world, "approve")
 
 
 def lose_host(world: World) -> None:
@@ -89,7 +89,7 @@ def test_operators_sign_the_record_that_is_made_again_and_not_the_backups(world:
     git(world.mesh, "push", "origin", "main")
     cache = world.folder / "another.git"
     replace(world.controller(cache=cache), restored=True).deploy()
-    with pytest.raises(UnsignableError, match="what stands is the backup's"):
+    with pytest.raises(UnsignableError, match="comes from a backup"):
         approve(world, ADA, renew=True)
     approve(world, ADA, BOB)
     assert world.deploy(cache=cache).held is None

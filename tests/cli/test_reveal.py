@@ -102,12 +102,12 @@ def test_a_person_asks_in_git_and_alone_opens_what_the_vault_reveals(
     named = pub(alice) if to == "alice" else world.trusted_root().recovery.age[0]
     done = reveal(world, JWT, "--to", named)
     assert done.exit_code == 0, done.output
-    assert f"gitmesh reveal {JWT} --open" in done.output and "still to answer" not in done.output
+    assert f"gitmesh reveal {JWT} --open" in done.output and "still to fix" not in done.output
     assert world.files(REVEAL) == {}, "nothing is revealed before it is approved"
     plan = CliRunner().invoke(cli, ["plan", "--repo", str(world.mesh)]).output
     assert "its jwt is revealed to" in " ".join(plan.split()), plan
     remarks = deployed(world)
-    assert [each for each in remarks if each.startswith(f"{JWT}: revealed; once it was read")]
+    assert [each for each in remarks if each.startswith(f"{JWT}: revealed; after reading it")]
     status = CliRunner().invoke(cli, ["vault", "status", "--root", str(world.root("delphi"))]).output
     assert (
         f"revealed to {world.trusted_root().recovery.age[0] if to != 'alice' else alice.public_text};"
@@ -118,7 +118,7 @@ def test_a_person_asks_in_git_and_alone_opens_what_the_vault_reveals(
     assert opened(world, key) == stored(world)[JWT].encode()
     other = recovery(world) if to == "alice" else alice.file
     refused = reveal(world, JWT, "--open", "--key", other, "--stdout")
-    assert refused.exit_code == 1 and "does not open with" in refused.output
+    assert refused.exit_code == 1 and "cannot be decrypted with" in refused.output
     assert not any(each in objects(world.bare) for each in spellings(stored(world)[JWT]))
     # It stands until the line is taken out.
     before = world.refs(REVEAL)
@@ -137,7 +137,7 @@ def test_it_is_revealed_once_and_anew_when_it_is_asked_for_anew(
     reveal(world, JWT, "--to", pub(people["alice"]))
     deployed(world)
     world.send(REVEAL, None)
-    assert [each for each in world.pull("delphi").remarks if f"{JWT}: revealed; once" in each]
+    assert [each for each in world.pull("delphi").remarks if f"{JWT}: revealed; after" in each]
     assert world.refs(REVEAL) == {}
     reveal(world, JWT, "--done")
     deployed(world)
@@ -188,7 +188,7 @@ def test_row_12_nothing_is_revealed_to_a_key_that_the_root_does_not_name(
 ) -> None:
     stranger = AgeKey.generate()
     done = reveal(world, JWT, "--to", stranger.public_text)
-    assert done.exit_code == 2 and "the mesh's root has no such key" in done.output
+    assert done.exit_code == 2 and "the trust root has no such key" in done.output
     recovery = world.trusted_root().recovery.age[0]
     world.write("trust/ada.pub", f"{recovery} ada\n")
     assert f", {recovery} (ada)" in reveal(world, JWT, "--to", stranger.public_text).output
@@ -245,22 +245,22 @@ def test_what_can_not_be_asked_or_opened_says_why(world: World, people: dict[str
     alice, bob = people["alice"], people["bob"]
     wrong = {
         ("gitea@athens.jwd", "--to", pub(alice)): "did you mean `gitea@athens.jwt`?",
-        (JWT,): "say to whom",
-        (JWT, "--to", "sk-ssh-ed25519@openssh.com AAAA"): "a token's key only signs",
-        (JWT, "--done"): "nobody asks to be shown",
-        (JWT, "--to", "x", "--done"): "three things",
-        (JWT, "--key", alice.file): "go with --open",
+        (JWT,): "no recipient",
+        (JWT, "--to", "sk-ssh-ed25519@openssh.com AAAA"): "can sign but cannot decrypt",
+        (JWT, "--done"): "no request to reveal",
+        (JWT, "--to", "x", "--done"): "cannot be combined",
+        (JWT, "--key", alice.file): "require --open",
         (JWT, "--open"): "--key FILE",
-        (JWT, "--open", "--key", alice.file): "no terminal",
+        (JWT, "--open", "--key", alice.file): "not a terminal",
     }
     for arguments, said in wrong.items():
         done = reveal(world, *arguments)
         assert done.exit_code == 2 and said in done.output, done.output
     done = reveal(world, JWT, "--open", "--key", alice.file, "--stdout")
-    assert done.exit_code == 1 and "has revealed no" in done.output
+    assert done.exit_code == 1 and "has not revealed" in done.output
     world.write("reveals.yaml", "a: [")
     done = reveal(world, JWT, "--to", pub(alice))
-    assert done.exit_code == 1 and "reveals.yaml: the file is refused" in done.output
+    assert done.exit_code == 1 and "reveals.yaml: the file is invalid" in done.output
     (world.mesh / "reveals.yaml").unlink()
     reveal(world, JWT, "--to", pub(bob))
     deployed(world)

@@ -22,8 +22,8 @@ def test_a_reverted_root_is_told_to_whoever_never_saw_it(world: World) -> None:
     git(world.mesh, "revert", "--no-edit", "HEAD")
     git(world.mesh, "push", "origin", "main")
     git(world.mesh, "fetch", "origin")
-    assert "root 3 was taken away" in said(world, "approve")
-    assert "failed   main " in (status := said(world, "status")) and "bring it back" in status
+    assert "root 3 was removed" in said(world, "approve")
+    assert "failed   main " in (status := said(world, "status")) and "restore the file" in status
     assert refused(world, "check") == ["root-bad"]
     assert [each.subject for each in world.deploy().refusals] == ["trust/3.root.json"]
     git(world.mesh, "revert", "--no-edit", "HEAD")

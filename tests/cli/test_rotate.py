@@ -67,11 +67,11 @@ def test_giving_up_stands_until_the_next_one_is_asked_for(rotated: Rotated) -> N
     ("words", "told"),
     [
         (["gitea@athens.databse"], "did you mean"),
-        (["gitea@athens"], "say which of its secrets: gitea@athens.database, "),
-        (["--all-of", "gitea@athens"], "gives no login"),
-        ([], "say which secret"),
-        (["gitea@athens.key"], "takes no new value"),
-        ([DATABASE, "--abandon", "--emergency"], "two things"),
+        (["gitea@athens"], "this assignment's secrets: gitea@athens.database, "),
+        (["--all-of", "gitea@athens"], "provides no login"),
+        ([], "no secret was specified"),
+        (["gitea@athens.key"], "does not accept a new value"),
+        ([DATABASE, "--abandon", "--emergency"], "cannot be combined"),
     ],
 )
 def test_c62_what_cannot_be_rotated_is_refused_with_the_reason_and_writes_nothing(
@@ -98,7 +98,7 @@ def test_an_emergency_names_whom_it_cuts_off_and_waits_for_the_others(
     asked = CliRunner().invoke(
         cli, ["rotate", DATABASE, "--emergency", "--repo", str(world.mesh)], input="n\n"
     )
-    assert asked.exit_code == 1 and "lose their login" in asked.output and written(world) == nobody
+    assert asked.exit_code == 1 and "lose the old login" in asked.output and written(world) == nobody
     assert run(world, "rotate", DATABASE, "--emergency", "--yes").exit_code == 0
     assert written(world) == f"{DATABASE}: 2\ncut-off: {{{DATABASE}: [athens]}}\n"
     world.commit_push("an emergency")
@@ -120,7 +120,7 @@ def test_status_says_whom_a_rotation_waits_on(rotated: Rotated, monkeypatch: pyt
     rotated.pull("delphi")
     assert f"{DATABASE} is being rotated: ensure" in (said := run(world, "status").output), said
     assert "waits on sparta to set the new login" in said
-    assert f"or: gitmesh rotate {DATABASE} --abandon  # give it up" in said and "--emergency" not in said
+    assert f"or: gitmesh rotate {DATABASE} --abandon  # cancel" in said and "--emergency" not in said
     rotated.pull("sparta", "delphi")
     status = json.loads(run(world, "status", "--format", "json").output)
     schema = json.loads((asset("schemas") / "status.json").read_text())

@@ -68,12 +68,12 @@ def test_a_contract_s_asks_and_fields(mesh: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (("gitae@athens",), "no module is called `gitae`; did you mean `gitea`?"),
-        (("gitea@athen",), "no node is called `athen`; did you mean `athens`?"),
+        (("gitae@athens",), "unknown module `gitae`; did you mean `gitea`?"),
+        (("gitea@athen",), "unknown node `athen`; did you mean `athens`?"),
         (("contract", "rout"), "no contract is called `rout`; did you mean `route`?"),
-        (("module", "gitea"), "only `contract` is followed by a name"),
-        (("modules/gitea/other.yaml",), "gitmesh reads no file called `modules/gitea/other.yaml`"),
-        (("module", "--write"), "--write writes every schema; name none beside it"),
+        (("module", "gitea"), "only `contract` takes a second argument"),
+        (("modules/gitea/other.yaml",), "`modules/gitea/other.yaml` is not a file that gitmesh reads"),
+        (("module", "--write"), "--write writes every schema and takes no arguments"),
     ],
 )
 def test_what_is_not_there_is_named(mesh: Path, arguments: tuple[str, ...], message: str) -> None:
@@ -113,5 +113,5 @@ def test_write_adds_a_new_module_to_the_settings(mesh: Path) -> None:
 
 def test_settings_with_comments_are_left_and_said(mesh: Path) -> None:
     (mesh / SETTINGS).write_text("// mine\n{}\n")
-    assert "it say:\n{" in said(mesh, "--write")
+    assert "add this setting to it:\n{" in said(mesh, "--write")
     assert (mesh / SETTINGS).read_text() == "// mine\n{}\n"

@@ -87,7 +87,7 @@ def test_a_dry_run_prints_the_commands_and_runs_none(laptop: Laptop) -> None:
     assert done.exit_code == 0, done.output
     assert "install --no-install-recommends podman\n" in done.output
     assert "database.\nexample$ gitmesh assign postgres delphi --hold mesh-store\n" in done.output
-    assert "note: port 443 of 203.0.113.7 can't be reached" in done.output
+    assert "note: port 443 of 203.0.113.7 is unreachable" in done.output
     assert laptop.changed_nothing()
 
 
@@ -154,7 +154,7 @@ def test_genesis_from_afar_makes_two_keys_here_and_takes_the_others_public_halve
     assert modes == {"root.key": 0o600, "recovery.age": 0o600}
     roles = open_root(Path("example/trust/1.root.json").read_bytes()).root.roles
     assert all(each in (laptop.ssh / "says").read_text() for each in (roles.vault.sign, *roles.deployer.keys))
-    assert "has begun" in laptop.genesis().output
+    assert "has already run" in laptop.genesis().output
 
 
 def test_the_next_run_goes_on_from_what_is_there(laptop: Laptop) -> None:
@@ -200,7 +200,7 @@ def test_run_again_it_replaces_its_own_gitmesh_where_that_is_another_or_broken(l
     assert "gitmesh deploy" in said() and "pip install" not in said()
     assert "pip install" in said(wheel="other") and "--clear" not in said(wheel="other")
     assert "--clear" in said(gitmesh="ModuleNotFoundError: No module named 'gitmesh'")
-    assert "later than this" in said(gitmesh="gitmesh 99.0.0", wheel="other")
+    assert "newer than the local" in said(gitmesh="gitmesh 99.0.0", wheel="other")
     assert "rm /usr/local/bin/gitmesh" in said(gitmesh="gitmesh 0.1.0", wheel=""), "its owner installed that"
 
 
@@ -230,7 +230,7 @@ def test_a_backup_is_taken_up_and_nothing_is_committed(laptop: Laptop) -> None:
     unpacked = begun(laptop) | {"main": "", "gitmesh": "", "wheel": "", "restored": "files"}
     said = laptop.start("--dry-run", **unpacked).output
     assert "gitmesh deploy --restored" in said and "git add" not in said
-    assert "recovery key is lent" in said
+    assert "recovery key is copied there temporarily" in said
     assert said.index("--unset gitmesh.key") < said.index("git push") < said.index("enrol --timer")
 
 
@@ -238,7 +238,10 @@ def test_a_mistyped_domain_is_mended_by_the_next_run(laptop: Laptop) -> None:
     laptop.init()
     laptop.genesis()
     ours = {"root": root_digest(Path("example")), "origin": "ssh://git@203.0.113.7/srv/git/example.git"}
-    assert "not as origin's main" in laptop.start("--dry-run", domain="right.org", **ours, main="abc").output
+    assert (
+        "differs from origin's main"
+        in laptop.start("--dry-run", domain="right.org", **ours, main="abc").output
+    )
     said = laptop.start("--dry-run", domain="right.org", **ours).output
     assert "changes from example.org to right.org; its name stays `example`" in said
     ShellStep(Path("example"), said.partition("Change the domain.\nexample$ ")[2].partition("\n")[0]).run()

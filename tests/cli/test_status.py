@@ -148,17 +148,17 @@ def test_row_10_what_a_report_can_say(world: World) -> None:
 
     mail.send("sparta", replace(report, drift=("/etc/a",), orphans=("/srv/b",), remarks=("a", "a")))
     assert node(status(world), "sparta")["notes"] == [
-        "a", "drifted, and repaired: /etc/a", "kept, and nobody's: /srv/b"
+        "a", "drift repaired: /etc/a", "kept, but not used by any assignment: /srv/b"
     ]  # fmt: skip
 
     mail.send("sparta", replace(report, deploy_sha256="0" * 64))
-    assert "another deploy 1 than the one shown here" in node(status(world, 1), "sparta")["alarm"]
+    assert "a deploy 1 that differs from the one on origin" in node(status(world, 1), "sparta")["alarm"]
 
     mail.send("sparta", replace(report, deploy_seq=9))
-    assert "took deploy 9, and origin shows only 1" in node(status(world, 1), "sparta")["alarm"]
+    assert "accepted deploy 9, but origin only has deploy 1" in node(status(world, 1), "sparta")["alarm"]
 
     mail.send("sparta", replace(report, stale="equivocation: deploy"))
-    assert "takes nothing new: equivocation: deploy" in node(status(world, 1), "sparta")["alarm"]
+    assert "cannot accept new deploys: equivocation: deploy" in node(status(world, 1), "sparta")["alarm"]
 
 
 @pytest.mark.rule("G10")
@@ -167,11 +167,11 @@ def test_a_report_that_does_not_count_counts_for_nothing(world: World) -> None:
     report = mail.report("sparta")
     mail.send("sparta", report, by="athens")
     sparta = node(status(world), "sparta")
-    assert sparta["note"].startswith("its report does not count: ")
+    assert sparta["note"].startswith("its report failed verification: ")
     assert sparta["assignments"]["postgres@sparta"]["state"] == "unknown"
 
     mail.send("sparta", mail_of_another(report), by="sparta")
-    assert node(status(world), "sparta")["note"].startswith("its report does not count: ")
+    assert node(status(world), "sparta")["note"].startswith("its report failed verification: ")
 
     for files in ({"report.json": b"{"}, {"other": b""}, {"report.json": b"\xff" * 100}):
         world.send("refs/gitmesh/report/sparta", files)
@@ -227,9 +227,9 @@ def test_what_stands_on_a_revoked_node_runs_nowhere_whatever_it_said_last(world:
     for said, way in (
         (
             {"state": "revoked"},
-            "runs nowhere: gitmesh move gitea@athens NODE, or gitmesh node replace athens",
+            "has no node: gitmesh move gitea@athens NODE, or gitmesh node replace athens",
         ),
-        ({"enrol": world.trusted_root().roles.vault.sign}, "until another machine has enrolled as athens"),
+        ({"enrol": world.trusted_root().roles.vault.sign}, "until another machine enrols as athens"),
     ):
         for key, value in said.items():
             world.edit("nodes/athens.yaml", [key], value)
@@ -239,7 +239,7 @@ def test_what_stands_on_a_revoked_node_runs_nowhere_whatever_it_said_last(world:
         assert athens["note"] == "revoked" and athens["deploy"] is None
         (gitea,) = (each for id_, each in athens["assignments"].items() if id_ == "gitea@athens")
         assert gitea["state"] == "failed" and way in gitea["why"][0]
-        assert "stops nothing" in gitmesh("status", "--repo", world.mesh).output
+        assert "may still be running" in gitmesh("status", "--repo", world.mesh).output
     done = gitmesh("move", "gitea@athens", "delphi", "--repo", world.mesh)
     assert done.exit_code == 0 and "which is revoked" in done.output
     world.commit_push()
@@ -272,7 +272,7 @@ def failed(mesh: Begun, code: int) -> Mapping[str, str]:
 def test_before_the_first_deploy(tmp_path: Path) -> None:
     mesh = Begun.enrolled(tmp_path, ())
     error = failed(mesh, 1)
-    assert error["message"] == f"{mesh.url} has no branch `deploy`: deleted, or not deployed yet"
+    assert error["message"].startswith(f"{mesh.url} has no branch `deploy`: the mesh is not deployed yet")
     assert error["command"] == "gitmesh deploy"
 
 
@@ -301,9 +301,9 @@ def test_row_04_what_expired_is_stale_and_no_failure(told: Begun, monkeypatch: p
     later = time.time() + 20 * DAY
     monkeypatch.setattr("gitmesh.cli.commands.status.time.time", lambda: later)
     error = as_json(told, 75)["error"]
-    stale, clock = error["message"].split("; this machine's clock says ")
-    assert stale == "stale: deploy 1 has expired; the nodes keep running what they accepted"
-    assert "if that is wrong, set it; if it is right: gitmesh deploy" in clock
+    stale, clock = error["message"].split("; this machine's clock shows ")
+    assert stale == "stale: deploy 1 has expired; nodes keep running their last accepted deploy"
+    assert "if it is wrong\n  if the clock is correct, run: gitmesh deploy" in clock
     done = told.status()
     assert " athens has not reported yet\n" in done.output, "the nodes are shown all the same"
     assert done.output.endswith(f"\nerror: {error['message']}\n  try: sudo timedatectl set-ntp true\n")
@@ -311,7 +311,7 @@ def test_row_04_what_expired_is_stale_and_no_failure(told: Begun, monkeypatch: p
 
 @pytest.mark.rule("S6")
 @pytest.mark.parametrize(
-    ("days", "said"), [(400, "nobody has signed anything since"), (-400, "set the clock; if it is right")]
+    ("days", "said"), [(400, "latest signature is dated"), (-400, "if the clock is correct")]
 )
 def test_a_clock_that_is_wrong_is_named(
     told: Begun, monkeypatch: pytest.MonkeyPatch, days: int, said: str
@@ -319,7 +319,7 @@ def test_a_clock_that_is_wrong_is_named(
     now = time.time() + days * DAY
     monkeypatch.setattr("gitmesh.cli.commands.status.time.time", lambda: now)
     done = told.status()
-    assert f"this machine's clock says {datetime.fromtimestamp(now, UTC):%Y-%m-%d}" in done.output
+    assert f"this machine's clock shows {datetime.fromtimestamp(now, UTC):%Y-%m-%d}" in done.output
     assert said in done.output and "try: gitmesh deploy" not in done.output
 
 

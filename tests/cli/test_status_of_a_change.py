@@ -70,22 +70,23 @@ def change(world: World, patch: pytest.MonkeyPatch, value: str = "b") -> None:
 def test_a_change_is_followed_from_main_to_where_it_runs(world: World, monkeypatch) -> None:
     world.write("README.md", "nothing that is deployed\n")
     world.commit_push()
-    assert status(world)["summary"] == "all is well"
+    assert status(world)["summary"] == "all services are healthy"
     change(world, monkeypatch)
-    ahead = "main is 2 commits ahead and resolves, and no deploy has published it"
+    ahead = "main is 2 commits ahead and has valid changes that are not deployed yet"
     assert causes(world) == [("waiting", ahead)]
     world.pass_time(500)
     assert causes(world) == [
         (
             "overdue",
-            f"{ahead}, for longer than usual: the controller has not run, has failed, or holds it back",
+            f"{ahead}, for longer than usual: the controller has not run, has failed, "
+            "or is holding the deploy back",
         )
     ]
     world.deploy()
     world.pull("delphi")
     said = status(world)
     assert (said["approved"], said["taken"], said["running"]) == (world.now, ["delphi"], ["delphi"])
-    assert causes(world) == [("waiting", "athens has not taken deploy 2, and reported last at 08:00 UTC")]
+    assert causes(world) == [("waiting", "athens has not accepted deploy 2 (last report at 08:00 UTC)")]
     world.pass_time(601)
     assert causes(world)[0][0] == "overdue"
     world.pull("athens")
@@ -132,7 +133,7 @@ def test_a_main_that_does_not_resolve_is_named_while_a_node_is_revoked(world: Wo
 
 
 @pytest.mark.parametrize(
-    ("pulls", "code", "last"), [(True, 0, "all is well"), (False, 1, "something is wrong")]
+    ("pulls", "code", "last"), [(True, 0, "all services are healthy"), (False, 1, "something is wrong")]
 )
 def test_watch_stays_until_all_is_well_or_cannot_get_there(
     world: World, monkeypatch, pulls, code, last
@@ -197,7 +198,7 @@ def test_in_a_large_mesh_a_deploy_that_changes_nothing_is_told_with_the_next_sig
     assert world.deploy(world.pass_time(1)).pushed
     assert {each.seq for each in world.round().values()} == {2}
     assert world.refs("refs/gitmesh/report/") == before
-    assert status(world)["summary"] == "all is well"
+    assert status(world)["summary"] == "all services are healthy"
     change(world, monkeypatch)
     world.deploy(world.pass_time(1))
     world.round()

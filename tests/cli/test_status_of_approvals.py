@@ -42,14 +42,14 @@ def test_status_tells_that_a_revoke_does_not_count_yet(world: World) -> None:
     govern(world)
     run(world, "node", "revoke", "athens")
     world.commit_push()
-    assert "athens is revoked on main, and is trusted until" in said(world, "status")
+    assert "athens is revoked on main, but its keys and passwords work until" in said(world, "status")
     approve(world, ADA, BOB)
     world.deploy()
-    assert "is trusted until" not in said(world, "status")
+    assert "keys and passwords work until" not in said(world, "status")
 
 
 def test_a_renewed_root_is_said_to_wait_for_a_deploy(world: World) -> None:
     govern(world)
     world.now = world.trusted_root().expires + DAY
     renew_root(world)
-    assert "root 3 is on main, and no deploy has published it" in said(world, "status")
+    assert "root 3 is on main but is not deployed yet" in said(world, "status")

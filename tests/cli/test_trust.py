@@ -65,7 +65,7 @@ def test_from_a_merge_to_two_of_three_and_back(begun: Begun, people: dict[str, S
     assert "operators approve" in run(begun, "show")
     run(begun, "approvers", "--merge", "--key", key(begun))
     assert newest(begun).roles.approver.keys == controller
-    assert "a merge approves" in run(begun, "show")
+    assert "approves every merge" in run(begun, "show")
 
 
 def test_root_keys_of_several_people_sign_one_after_the_other(
@@ -76,11 +76,13 @@ def test_root_keys_of_several_people_sign_one_after_the_other(
     said = run(begun, "roots", *added, "--threshold", "2", "--key", key(begun))
     assert f"wrote {NEXT}" in said and alice.public.fingerprint in said
     assert newest(begun).version == 1
-    assert "waits to be signed" in run(begun, "show")
-    assert "which waits to be signed, says so already" in run(begun, "renew")
-    assert "no root key" in run(begun, "sign", "--key", people["carol"].file, code=1)
+    assert "is waiting for signatures" in run(begun, "show")
+    assert "pending trust root 2 is already up to date" in run(begun, "renew")
+    assert "not a root key" in run(begun, "sign", "--key", people["carol"].file, code=1)
     before = (begun.mesh / NEXT).read_bytes()
-    assert "was signed with that before; nothing was written" in run(begun, "sign", "--key", key(begun))
+    assert "already signed with the given key(s); nothing was written" in run(
+        begun, "sign", "--key", key(begun)
+    )
     assert (begun.mesh / NEXT).read_bytes() == before
     said = run(begun, "sign", "--key", alice.file, "--format", "json")
     assert json.loads(said)["wrote"] == "trust/2.root.json"
@@ -105,7 +107,7 @@ def test_an_operator_who_leaves_is_named_by_file_line_or_fingerprint(
     run(begun, "approvers", "--remove", str(pub(people["bob"])), "--threshold", "1", "--key", key(begun))
     assert newest(begun).roles.approver.keys == (people["alice"].public_text,)
     said = run(begun, "approvers", "--remove", people["alice"].public_text, "--key", key(begun), code=2)
-    assert "can never sign" in said
+    assert "exceeds the number of keys" in said
 
 
 @pytest.mark.rule("F3")
@@ -117,7 +119,7 @@ def test_the_controllers_key_is_no_operators(
     controller.write_text(newest(begun).roles.deployer.keys[0] + "\n")
     added: list[str | Path] = ["--add", pub(people["alice"]), "--add", controller]
     said = run(begun, "approvers", *added, "--threshold", "2", "--key", key(begun), code=2)
-    assert "no operator's" in said and newest(begun).version == 1
+    assert "cannot be an operator's" in said and newest(begun).version == 1
 
 
 def test_a_root_key_in_a_file_of_its_own_signs_beside_people(begun: Begun, tmp_path: Path) -> None:
@@ -157,14 +159,16 @@ def test_another_controller_vault_or_recovery_key(begun: Begun, tmp_path: Path) 
     run(begun, "recovery", "--add", age.public_text, "--key", key(begun))
     run(begun, "recovery", "--remove", before.recovery.age[0], "--key", key(begun))
     assert newest(begun).recovery.age == (age.public_text,)
-    assert "lost for good" in run(begun, "recovery", "--remove", age.public_text, code=2)
+    assert "last recovery key" in run(begun, "recovery", "--remove", age.public_text, code=2)
 
 
 @pytest.mark.rule("S65")
 def test_row_65_the_root_says_which_releases_may_trust_the_mesh(
     begun: Begun, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert f"this is {__version__}: upgrade it" in run(begun, "client", "99.0.0", "--key", key(begun), code=2)
+    assert f"{__version__} is installed; upgrade gitmesh" in run(
+        begun, "client", "99.0.0", "--key", key(begun), code=2
+    )
     assert newest(begun).version == 1, "who writes it could not trust it either"
     monkeypatch.setattr("gitmesh.trust.root.check_root.__defaults__", ("99.0.0",))
     run(begun, "client", "99.0.0", "--key", key(begun))
@@ -176,16 +180,16 @@ def test_row_65_the_root_says_which_releases_may_trust_the_mesh(
     ("arguments", "said"),
     [
         (["client", "new"], "expected a version such as 1.2.0"),
-        (["vault", "--node", "nowhere", "--public", "FILE"], "no node"),
-        (["vault", "--node", "sparta", "--public", "FILE"], "not what `gitmesh vault keys"),
+        (["vault", "--node", "nowhere", "--public", "FILE"], "unknown node"),
+        (["vault", "--node", "sparta", "--public", "FILE"], "not the output of `gitmesh vault keys"),
         (["deployer", "--set", "ssh-ed25519 AAAA"], "try: sudo gitmesh trust key /etc/gitmesh/controller/"),
         (["approvers", "--threshold", "2"], "try: gitmesh trust join NAME FILE"),
-        (["vault", "--node", "sparta", "--public", "BINARY"], "not what `gitmesh vault keys"),
-        (["vault", "--node", "sparta", "--public", "DEEP"], "not what `gitmesh vault keys"),
+        (["vault", "--node", "sparta", "--public", "BINARY"], "not the output of `gitmesh vault keys"),
+        (["vault", "--node", "sparta", "--public", "DEEP"], "not the output of `gitmesh vault keys"),
         (["recovery", "--add", "age1nothing"], "age recipient"),
-        (["approvers", "--add", "FILE"], "not an Ed25519 key"),
-        (["approvers", "--merge", "--threshold", "2"], "stands alone"),
-        (["sign"], "no --key"),
+        (["approvers", "--add", "FILE"], "not an OpenSSH Ed25519 key"),
+        (["approvers", "--merge", "--threshold", "2"], "cannot be combined"),
+        (["sign"], "--key is required"),
         (["renew", "--key", "NOTHING"], "No such file"),
     ],
 )
@@ -202,7 +206,7 @@ def test_what_makes_no_sense_is_said_and_writes_nothing(
 
 def test_what_it_says_already_is_not_written_again(begun: Begun) -> None:
     controller = newest(begun).roles.deployer.keys[0]
-    assert "says so already" in run(begun, "deployer", "--set", controller, "--key", key(begun))
+    assert "already up to date" in run(begun, "deployer", "--set", controller, "--key", key(begun))
     assert newest(begun).version == 1
 
 
@@ -219,9 +223,9 @@ def test_what_is_shown_for_a_program(begun: Begun) -> None:
 def test_a_mesh_that_has_not_begun(tmp_path: Path) -> None:
     mesh = Begun.make(tmp_path)
     assert "gitmesh genesis" in run(mesh, "renew", code=1)
-    assert "no root yet" in run(mesh, "show")
+    assert "no trust root yet" in run(mesh, "show")
     said = json.loads(run(mesh, "show", "--format", "json"))
-    assert said == {"v": 1, "first_sha256": None, "root": None, "next": None, "people": {}, "beware": []}
+    assert said == {"v": 1, "first_sha256": None, "root": None, "next": None, "people": {}, "warning": []}
 
 
 @pytest.mark.rule("C3")
@@ -232,7 +236,7 @@ def test_a_key_is_made_once_where_it_is_used(tmp_path: Path) -> None:
     assert first.exit_code == 0 and first.stderr == ""
     assert [each.stat().st_mode & 0o777 for each in (file.parent, file)] == [0o700, 0o600]
     again = gitmesh("trust", "key", file)
-    assert again.stdout == first.stdout and "no key was made" in again.stderr
+    assert again.stdout == first.stdout and "no key was generated" in again.stderr
     said = json.loads(gitmesh("trust", "key", file, "--format", "json").output)
     assert (said["key"], said["made"]) == (first.stdout.strip(), False)
 
@@ -258,10 +262,12 @@ def test_a_clock_that_is_behind_shortens_no_root_unsaid(
         assert "this machine's clock" in run(begun, "renew", "--key", key(begun), code=1)
         assert newest(begun).version == 2
         run(begun, "recovery", "--add", AgeKey.generate().public_text)
-    assert "beware: it ends sooner than root 2" in run(begun, "sign", "--key", key(begun))
+    assert "warning: this trust root expires earlier than trust root 2" in run(
+        begun, "sign", "--key", key(begun)
+    )
 
 
 def test_who_could_not_be_asked_is_told_so(begun: Begun) -> None:
     run(begun, "renew")
-    assert "signed without asking" in run(begun, "sign", "--key", key(begun))
-    assert "signed without asking" not in run(begun, "renew", "--key", key(begun), "--yes")
+    assert "signed without confirmation" in run(begun, "sign", "--key", key(begun))
+    assert "signed without confirmation" not in run(begun, "renew", "--key", key(begun), "--yes")

@@ -47,10 +47,10 @@ def test_who_joined_approves_and_the_old_root_key_decides_nothing(
     assert root.version == 2, "four changes, one root"
     assert root.roles.approver == root.roles.root == of(2, *three)
     said = run(begun, "show")
-    assert "beware" not in said
+    assert "warning" not in said
     for name, each in zip(("alice", "bob", "carol"), three, strict=True):
         assert said.count(f"{each.public.fingerprint} ({name})") == 2
-    assert "no root key" in run(begun, "renew", "--key", key(begun), code=1)
+    assert "not a root key" in run(begun, "renew", "--key", key(begun), code=1)
 
 
 @pytest.mark.rule("F3")
@@ -62,14 +62,14 @@ def test_who_could_still_decide_alone_is_named(
     before = newest(begun).roles.root
     assert before.threshold == 1
     said = run(begun, "show")
-    assert f"2 approve, and 1 of root's keys can still undo that: {before.keys[0]}" in said
-    assert json.loads(run(begun, "show", "--format", "json"))["beware"]
+    assert f"2 signatures, but 1 of these root keys can change that rule: {before.keys[0]}" in said
+    assert json.loads(run(begun, "show", "--format", "json"))["warning"]
     # Nor does whoever joins get a root key that decides alone.
     run(begun, "join", "bob", pub(people["bob"]), "--key", key(begun))
     assert newest(begun).roles.root == before
     both = [pub(people["alice"]), pub(operator(tmp_path, "token"))]
     run(begun, "join", "alice", *both, "--key", key(begun))
-    assert "alice has 2 keys of the role approver, and so decides alone" in run(begun, "show")
+    assert "alice has 2 keys of the role approver, enough to meet its threshold alone" in run(begun, "show")
 
 
 @pytest.mark.rule("F3")
@@ -81,11 +81,11 @@ def test_in_no_order_does_one_person_decide_alone(begun: Begun, people: dict[str
     assert "gitmesh trust roots --threshold 2" in run(begun, "show")
     run(begun, "roots", "--threshold", "2", "--key", key(begun), "--key", alice.file)
     genesis = newest(begun).roles.root.keys[0]
-    assert f"whoever has {genesis} beside their own root key decides alone" in run(begun, "show")
+    assert f"anyone who holds {genesis} and their own root key" in run(begun, "show")
     run(begun, "approvers", "--threshold", "2", "--key", key(begun), "--key", alice.file, "--key", bob.file)
     assert newest(begun).roles.root == newest(begun).roles.approver == of(2, alice, bob, carol)
-    assert "beware" not in run(begun, "show")
-    assert "no root key" in run(
+    assert "warning" not in run(begun, "show")
+    assert "not a root key" in run(
         begun, "approvers", "--merge", "--key", key(begun), "--key", alice.file, code=1
     )
 
@@ -99,8 +99,8 @@ def test_two_root_keys_of_one_person_count_once(
     run(begun, "join", "alice", pub(alice), pub(token), "--key", alice.file, "--key", bob.file)
     version = newest(begun).version
     said = run(begun, "approvers", "--merge", "--key", alice.file, "--key", token.file)
-    assert "1 more of root" in said and newest(begun).version == version
-    assert f"{token.public.fingerprint} (alice)" not in said.partition("1 more of root")[2]
+    assert "needs 1 more signature" in said and newest(begun).version == version
+    assert f"{token.public.fingerprint} (alice)" not in said.partition("needs 1 more signature")[2]
     signed(begun, carol)
     assert newest(begun).version == version + 1
     # Where there are too few people for it, their keys count: nothing else could change the root again.
@@ -120,7 +120,7 @@ def test_another_key_takes_the_place_of_the_one_before(
     said = run(begun, "join", "carol", pub(new), "--key", alice.file)
     assert f"{carol.public.fingerprint} (carol)" in said and f"{new.public.fingerprint} (carol)" in said
     assert f"merge into main: {new.public.fingerprint}" in said
-    assert f"take the old key away, which still opens git: {carol.public.fingerprint}" in said
+    assert f"remove the old key, which still has git access: {carol.public.fingerprint}" in said
     signed(begun, bob)
     assert newest(begun).roles.root == newest(begun).roles.approver == of(2, alice, bob, new)
     assert "is carol's" in run(begun, "join", "dave", pub(new), code=2)
@@ -135,8 +135,8 @@ def test_who_leaves_leaves_every_role_and_what_that_means_is_said_before(
     run(begun, "join", "carol", recovery, "--key", alice.file, "--key", bob.file)
     assert recovery in newest(begun).recovery.age
     said = run(begun, "leave", "carol", "--key", alice.file, "--key", bob.file)
-    assert "root: 2 of 2 have to sign: one lost key, and no root can follow" in said
-    assert f"take carol's account and keys away: {three[2].public.fingerprint}\n" in said
+    assert "root: 2 of 2 keys must sign; if one key is lost" in said
+    assert f"remove carol's account and keys: {three[2].public.fingerprint}\n" in said
     after = newest(begun)
     assert after.roles.root == after.roles.approver == of(2, alice, bob)
     assert recovery not in after.recovery.age
@@ -144,7 +144,7 @@ def test_who_leaves_leaves_every_role_and_what_that_means_is_said_before(
     run(begun, "leave", "bob", "--threshold", "1", "--key", alice.file, "--key", bob.file)
     assert newest(begun).roles.root == of(1, alice)
     assert "nobody but alice could sign" in run(begun, "leave", "alice", code=2)
-    assert "nobody is called `alicia`; did you mean `alice`?" in run(begun, "leave", "alicia", code=2)
+    assert "no operator is named `alicia`; did you mean `alice`?" in run(begun, "leave", "alicia", code=2)
 
 
 def test_two_changes_wait_together_and_who_signed_the_first_signs_again(
@@ -154,8 +154,8 @@ def test_two_changes_wait_together_and_who_signed_the_first_signs_again(
     recovery = AgeKey.generate().public_text
     run(begun, "leave", "carol", "--key", alice.file)
     said = run(begun, "recovery", "--add", recovery)
-    assert "signed before it was changed" in said and f"{alice.public.fingerprint} (alice)" in said
-    assert "says so already" in run(begun, "recovery", "--add", recovery)
+    assert "must sign again" in said and f"{alice.public.fingerprint} (alice)" in said
+    assert "already up to date" in run(begun, "recovery", "--add", recovery)
     void = json.loads(run(begun, "recovery", "--remove", recovery, "--format", "json"))["void"]
     assert void == [], "nobody has signed what was just changed"
     run(begun, "recovery", "--add", recovery, "--key", bob.file)
@@ -206,10 +206,12 @@ def test_where_a_key_has_no_name_it_is_asked_for(
         assert bob.public.fingerprint in said and carol.public.fingerprint in said
         assert "try: gitmesh trust join NAME SHA256:" in said
     assert f"join NAME {carol.public.fingerprint}" in run(begun, "show")
-    assert "no such key" in run(begun, "join", "carol", "SHA256:nobodys", code=2)
+    assert "no unowned key" in run(begun, "join", "carol", "SHA256:nobodys", code=2)
     run(begun, "join", "bob", bob.public.fingerprint)
     run(begun, "join", "carol", carol.public.fingerprint)
-    assert newest(begun) == before and not (begun.mesh / NEXT).exists() and "beware" not in run(begun, "show")
+    assert (
+        newest(begun) == before and not (begun.mesh / NEXT).exists() and "warning" not in run(begun, "show")
+    )
     run(begun, "join", "carol", pub(new), "--key", alice.file, "--key", bob.file)
     assert newest(begun).roles.root == newest(begun).roles.approver == of(2, alice, bob, new)
 
@@ -231,18 +233,18 @@ def test_a_name_is_the_files_or_the_keys_and_never_somebody_elses(
     assert [each.name for each in (begun.mesh / "trust").glob("*.pub")] == ["ada.pub"]
     assert (begun.mesh / "trust/ada.pub").read_text() == f"{keys['alice']} ada\n"
     for name in ("bob", "carol"):
-        assert f"nobody said whose key {people[name].public.fingerprint} is" in said
+        assert f"key {people[name].public.fingerprint} has no recorded owner" in said
 
 
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (["Alice", "FILE"], "expected a name"),
-        (["alice", "age1nothing"], "no age recipient"),
-        (["alice", "ssh-rsa AAAA"], "not an Ed25519 key"),
+        (["Alice", "FILE"], "a name may contain only"),
+        (["alice", "age1nothing"], "not a valid age recipient"),
+        (["alice", "ssh-rsa AAAA"], "not an OpenSSH Ed25519 key"),
         (["alice", "NOTHING"], "No such file"),
         (["alice", "WIDE"], "save it as UTF-8"),
-        (["alice", "MACHINE"], "a machine's key"),
+        (["alice", "MACHINE"], "a machine key"),
     ],
 )
 def test_who_can_not_join(begun: Begun, tmp_path: Path, arguments: list[str], said: str) -> None:
@@ -264,11 +266,11 @@ def test_who_leaves_was_shown_secrets_that_get_new_values(
     run(mesh, "approvers", "--threshold", "1", "--key", key(mesh))
     (mesh.mesh / "reveals.yaml").write_text(f"{DATABASE}: {people['bob'].public_text}\n")
     new = run(mesh, "join", "bob", pub(people["carol"]))
-    assert f"if somebody may have the old key: gitmesh rotate {DATABASE}" in new
+    assert f"if the old key may be compromised: gitmesh rotate {DATABASE}" in new
     assert not (mesh.mesh / "reveals.yaml").exists(), "the next value would be shown to the old key"
     (mesh.mesh / "reveals.yaml").write_text(f"{DATABASE}: {people['bob'].public_text}\n")
     said = run(mesh, "leave", "bob", "--key", key(mesh))
-    assert f"new values are asked for: {DATABASE}" in said
+    assert f"requested rotation of: {DATABASE}" in said
     assert DATABASE in (mesh.mesh / "rotations.yaml").read_text()
     assert not (mesh.mesh / "reveals.yaml").exists()
     assert gitmesh("check", "--repo", mesh.mesh).exit_code == 0
@@ -290,9 +292,9 @@ def test_a_change_that_is_signed_by_half_is_spoken_of_until_it_counts(
         assert "gitmesh trust sign --key FILE" in done.output
     signed(begun, *[*people.values()][:2])
     begun.push()
-    assert "root 2 waits" not in begun.deploy().output
+    assert "root 2 needs" not in begun.deploy().output
     said = gitmesh("status", "athens", "--repo", begun.mesh).output
-    assert "waits for 2 more to sign it" in said and "gitea@athens" in said, said
+    assert "needs 2 more signatures" in said and "gitea@athens" in said, said
 
 
 @pytest.fixture
@@ -318,7 +320,7 @@ def test_a_root_that_waits_is_named_in_a_clone_that_is_behind(
     git(team.mesh, "reset", "--hard", "HEAD~1")
     for command in (["status"], ["approve"], ["approve", "--key", str(people["bob"].file)]):
         said = gitmesh(*command, "--repo", team.mesh).output
-        assert "root 3 waits for 1 of" in said and "nothing waits" not in said, said
+        assert "root 3 needs signatures from 1 of" in said and "no pending approvals" not in said, said
     assert "git pull" in run(team, "sign", "--key", people["bob"].file, code=1)
 
 
@@ -329,7 +331,7 @@ def test_a_signed_root_that_was_not_added_is_not_said_to_be_on_main(
     git(team.mesh, "commit", "-am", "signed")
     git(team.mesh, "push", "origin", "HEAD:main")
     said = gitmesh("status", "--repo", team.mesh).output
-    assert "root 3 is in this clone and not on main" in said, said
+    assert "root 3 is in this clone but not on main" in said, said
 
 
 def test_no_second_root_is_made_under_a_number_that_was_seen(team: Begun) -> None:
@@ -346,7 +348,7 @@ def test_no_second_root_is_made_under_a_number_that_was_seen(team: Begun) -> Non
     (team.mesh / "trust/2.root.json").write_bytes((fresh / "trust/2.root.json").read_bytes())
     team.push()
     said = team.deploy().output
-    assert "git log -- trust/2.root.json" in said and "began anew" not in said, said
+    assert "git log -- trust/2.root.json" in said and "was recreated" not in said, said
 
 
 def test_of_two_keys_in_a_file_none_is_dropped_unsaid(

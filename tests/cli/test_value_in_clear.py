@@ -25,14 +25,14 @@ def test_a_typed_password_is_warned_of(mesh, command, value, warns):
     imported(mesh, WEB)
     said = gitmesh(*(command % value).split(), "--repo", mesh).output
     assert "wrote" in said and "GMCANARY" not in said
-    assert ("seems to hold a password" in said) is warns
+    assert ("appears to contain a plaintext password" in said) is warns
 
 
 def test_adopt_neither_writes_nor_shows_one(mesh):
     imported(mesh, WEB)
     said = adopted(mesh, container("web", "a/b:1", ["STORE=postgres://u:GMCANARY@db/x"], [volume("data")]))
     assert "GMCANARY" not in said + (mesh / "assignments/athens/wiki.yaml").read_text()
-    assert "seems to hold a password" in said
+    assert "appears to contain a plaintext password" in said
 
 
 MODULE = FILES["modules/gitea/module.yaml"].replace(
@@ -64,14 +64,18 @@ def is_hidden(said):
 def test_each_gate_warns_of_one_written_by_hand_and_passes(tmp_path, gate, line):
     done = gitmesh(*gate.split(), forge(tmp_path, line=line))
     assert done.exit_code == 0 and is_hidden(done.output)
-    assert done.output.count("seems to hold a password") == 1
+    assert done.output.count("appears to contain a plaintext password") == 1
     assert f"gitmesh hand gitea@athens.{line.partition(':')[0]}" in done.output
 
 
 @pytest.mark.parametrize("path", ["values/gitea.yaml", "spreads/forges.yaml"])
 def test_one_for_many_is_warned_of_once(tmp_path, path):
     said = gitmesh("check", "--repo", forge(tmp_path, path, IN_CLEAR[0])).output
-    assert said.count("seems to hold a password") == 1 and f"--> {path}" in said and is_hidden(said)
+    assert (
+        said.count("appears to contain a plaintext password") == 1
+        and f"--> {path}" in said
+        and is_hidden(said)
+    )
 
 
 @pytest.mark.parametrize(
@@ -101,7 +105,7 @@ def test_a_plan_does_not_show_it(tmp_path):
 def test_an_edit_warns_by_the_name(tmp_path, command, form):
     typed = (command % "GMCANARY").replace("wiki", "gitea").split()
     said = gitmesh(*typed, "--format", form, "--repo", forge(tmp_path)).output
-    assert "seems to hold a password" in said and "gitmesh hand" in said and is_hidden(said)
+    assert "appears to contain a plaintext password" in said and "gitmesh hand" in said and is_hidden(said)
 
 
 @pytest.mark.parametrize("line", ["admin-password: ''", "admin-password: /run/x", "title: Password reset"])

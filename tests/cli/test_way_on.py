@@ -69,10 +69,10 @@ def test_a_recovery_key_that_was_taken_out_is_called_so(world: World) -> None:
     world.pull("delphi")
     key = world.root("delphi") / "etc/gitmesh/recovery.age"
     done = gitmesh("vault", "recover", "--root", world.root("athens"), "--key", key)
-    assert done.exit_code == 1 and "root 2 no longer names" in done.output
+    assert done.exit_code == 1 and "root 2 no longer lists" in done.output
 
 
 def test_whoever_is_new_is_called_new(world: World) -> None:
     first, second = (operator(world.folder, name).public_text for name in ("alice", "alise"))
-    assert "nobody was called" not in run(world, "trust", "join", "alice", first)
-    assert "give their name: alice" in run(world, "trust", "join", "alise", second)
+    assert "is a new operator" not in run(world, "trust", "join", "alice", first)
+    assert "use their name: alice" in run(world, "trust", "join", "alise", second)

@@ -128,7 +128,7 @@ def test_peers_come_are_replaced_and_go(mesh: Begun) -> None:
 
 
 def test_a_mesh_with_a_network_of_its_own_gets_none(tmp_path: Path) -> None:
-    assert "a private network of its own" in node(Begun.make(tmp_path), "add", "thebes", code=2)
+    assert "your own private network" in node(Begun.make(tmp_path), "add", "thebes", code=2)
 
 
 def test_check_warns_of_private_ports_at_a_public_address(tmp_path: Path) -> None:
@@ -136,7 +136,7 @@ def test_check_warns_of_private_ports_at_a_public_address(tmp_path: Path) -> Non
     files = {path: text for path, text in files.items() if "assignments/" not in path or "vault" in path}
     mesh = Begun.make(tmp_path, files | {"assignments/sparta/postgres.yaml": ""})
     done = gitmesh("check", "--repo", mesh.mesh)
-    assert done.exit_code == 0 and "open to the internet: those of postgres@sparta" in done.stderr
+    assert done.exit_code == 0 and "ports of postgres@sparta are open to the internet" in done.stderr
 
 
 @pytest.mark.parametrize(
@@ -155,5 +155,5 @@ def test_a_node_writes_nothing_odd_for_wg_quick(peer: PeerSpec) -> None:
 def test_a_silent_peer_is_named_with_the_port_to_open() -> None:
     spec = WireGuardSpec(51830, {"athens": PeerSpec(KEY, "10.213.0.2", "198.51.100.4:4500")})
     (silent,) = silent_tunnels("delphi", spec, ())
-    assert "both have pulled, a firewall has to let UDP port 4500 in at 198.51.100.4" in silent.message
+    assert "have pulled, allow inbound UDP port 4500 in the firewall of 198.51.100.4" in silent.message
     assert not list(silent_tunnels("delphi", spec, (KEY,)))

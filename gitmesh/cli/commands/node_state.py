@@ -144,7 +144,7 @@ def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form
         with node_errors("node resume"):
             declaration, id_ = local_assignment(root, name)
             if why := resume_assignment(read_installation(root), declaration, id_, int(time.time())):
-                raise CommandError(f"{id_} is still paused on its node: {why}")
+                raise CommandError(f"{id_} still cannot start on its node: {why}")
         click.echo(f"{id_} resumes at the next pull")
         return
     if name is None:
