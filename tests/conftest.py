@@ -10,6 +10,7 @@ import subprocess
 import sys
 from base64 import b64encode
 from collections.abc import Generator, Iterator
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -20,9 +21,12 @@ from hypothesis import settings
 from gitmesh.trust.keys import SealingKey, SigningKey
 from gitmesh.vault.make import make
 from tests import canary
-from tests.host.settled import copy_of, settled_mesh
+from tests.host.settled import copy_of, servers_down, settled_mesh
+from tests.in_process_git import in_process_git
 from tests.real import shared
 from tests.world import World
+
+pytest_plugins = ["tests.tiers"]
 
 WATCH = canary.Watch()
 
@@ -59,51 +63,10 @@ def pytest_configure() -> None:
     sys.addaudithook(WATCH.heard)
 
 
-BOOTING = ("tests/lab/", "tests/runtimes/")
-"""Where tests boot machines, and wait for their timers and restarts half of the time."""
-SLOW = (
-    "years",
-    "test_trust_doc.py",
-    "rotation",
-    "oracle",
-    "deploy",
-    "gates",
-    "test_story.py",
-    "test_operating_doc.py",
-    "host",
-    "vault",
-)
-"""Below `tests`, where other files are that take long: begun last, one would keep a processor waiting for
-another. Of what is left no file took more than 40 seconds."""
-
-
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Where the tests are shared out, the slow files come first, in the order of `SLOW`. Between each two
-    stands one that boots a machine, so that the processors have work while that waits."""
-    if hasattr(config, "workerinput"):
-        files = dict.fromkeys(_file(item) for item in items)
-        booting = [each for each in files if each.startswith(BOOTING)]
-        others = sorted((each for each in files if each not in booting), key=_rank)
-        places = {
-            each: (number, kind)
-            for kind, part in enumerate((booting, others))
-            for number, each in enumerate(part)
-        }
-        items.sort(key=lambda item: places[_file(item)])
-
-
 def pytest_collection_finish() -> None:
     """Python would look for cycles among all the tests and their cases, again and again."""
     gc.freeze()
     gc.set_threshold(20_000)
-
-
-def _file(item: pytest.Item) -> str:
-    return item.nodeid.partition("::")[0]
-
-
-def _rank(file: str) -> int:
-    return next((rank for rank, slow in enumerate(SLOW) if file.startswith(f"tests/{slow}")), len(SLOW))
 
 
 # --- the canary (tests/canary.py) ----------------------------------------------------------------------
@@ -208,7 +171,7 @@ def _home_of_its_own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]
 
 def _reaches_in(name: str) -> bool:
     """Whether a variable would carry something of the machine into a test."""
-    if name in ("GITMESH_REQUIRE_REAL", "GITMESH_QUICK", "GITMESH_SHARED", "GITMESH_BLESS"):
+    if name in ("GITMESH_REQUIRE_REAL", "GITMESH_SHARED", "GITMESH_BLESS"):
         return False
     return name.startswith(("GIT_", "GITMESH_", "SOPS_", "XDG_", "SSH_", "PG")) or name == "NO_COLOR"
 
@@ -245,11 +208,34 @@ def example_mesh(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return copy
 
 
+@pytest.fixture(autouse=True)
+def _git_transport(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Apply the `in_process_git` marker. Smoke tests always start real git."""
+    marked = request.node.get_closest_marker("in_process_git") and not request.node.get_closest_marker(
+        "smoke"
+    )
+    with in_process_git() if marked else nullcontext():
+        yield
+
+
+@pytest.fixture(scope="session")
+def _settled_snapshot(tmp_path_factory: pytest.TempPathFactory) -> World:
+    """Build the settled mesh once per process, and keep a pristine copy in the sibling `snapshot`."""
+    folder = tmp_path_factory.mktemp("settled") / "world"
+    with settled_mesh(folder) as world:
+        subprocess.run(["cp", "-a", folder, folder.with_name("snapshot")], check=True)
+    return world
+
+
 @pytest.fixture(scope="module")
-def settled(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
-    """A mesh where everything is delivered. Not to be changed: `world` is its copy."""
-    with settled_mesh(tmp_path_factory.mktemp("settled")) as world:
-        yield world
+def settled(_settled_snapshot: World) -> Iterator[World]:
+    """A mesh in which everything is delivered. To change it, use its copy `world`."""
+    # Restored in place, because the signed documents contain the path of the origin.
+    folder = _settled_snapshot.folder
+    shutil.rmtree(folder)
+    subprocess.run(["cp", "-a", folder.with_name("snapshot"), folder], check=True)
+    with servers_down():
+        yield World(folder, _settled_snapshot.now)
 
 
 @pytest.fixture

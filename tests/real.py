@@ -19,12 +19,6 @@ def require(condition: object, reason: str) -> None:
     pytest.skip(reason)
 
 
-def slow() -> None:
-    """Skip the test under `./dev test --quick`: what follows takes seconds."""
-    if os.environ.get("GITMESH_QUICK") == "1":
-        pytest.skip("it takes seconds, as all do that run a whole mesh; `./dev test` runs it without --quick")
-
-
 def shared(path: str) -> Path:
     """A file or folder of the reference folder; skips, saying so, where that is absent."""
     base = Path(os.environ.get("GITMESH_SHARED", PROJECT.parent / "shared"))

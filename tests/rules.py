@@ -1,4 +1,4 @@
-"""The table docs/rules.md: each rule, and the tests that prove it. `./dev rules` writes it.
+"""Generate docs/development/rules.md, the table of rules and their tests.
 
 The rules stand in tests/rules.toml; the tests say theirs with `@pytest.mark.rule("B4")`, on a function, on
 a class, in a `pytest.param(..., marks=…)` or as the module's `pytestmark`. They are read from the source,
@@ -19,7 +19,7 @@ from pathlib import Path
 
 TESTS = Path(__file__).resolve().parent
 PAGES = TESTS.parent / "gitmesh" / "explain"
-TABLE = TESTS.parent / "docs" / "rules.md"
+TABLE = TESTS.parent / "docs" / "development" / "rules.md"
 
 GROUPS = {
     "A": "Definitions",
@@ -33,11 +33,10 @@ GROUPS = {
 }
 
 HEAD = """\
-# The rules, and the tests that prove them
+# Rules and their tests
 
-Made by `./dev rules` from `tests/rules.toml` and the marks in `tests/`; not edited by hand. A row without a
-test is a rule that nothing proves yet: some are built and unproven, others are not built. A test in a row
-proves something of its rule, which need not be all of it.
+`./dev rules` generates this page from `tests/rules.toml` and the `rule` markers in `tests/`. Do not edit it.
+A listed test covers at least part of its rule. A rule without a test is either untested or not implemented.
 """
 
 
@@ -132,7 +131,7 @@ def unknown(found: Iterable[Proof], known: Mapping[str, str]) -> list[str]:
 
 
 def table(known: Mapping[str, str], found: Iterable[Proof]) -> str:
-    """The whole of docs/rules.md."""
+    """The whole of docs/development/rules.md."""
     tests: dict[str, list[str]] = {rule: [] for rule in known}
     for each in found:
         if each.test not in tests[each.rule]:

@@ -127,6 +127,7 @@ def test_row_53_the_traceback_of_a_command_is_searched_with_its_locals() -> None
     assert [each.where for each in watch.taken()] == ["the output of gitmesh pull"]
 
 
+@pytest.mark.integration
 @pytest.mark.rule("C10", "S53")
 def test_row_53_a_mesh_at_work_leaves_its_secrets_nowhere_else(
     tmp_path: Path, caplog: pytest.LogCaptureFixture

@@ -12,8 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.real import PROJECT, require, slow
+from tests.real import PROJECT, require
 from tests.said_of import said_of
+
+pytestmark = pytest.mark.integration
 
 NOBODY = 65534
 TEMPLATE = PROJECT / "mesh-repo-template"
@@ -74,7 +76,6 @@ def made(mesh: Path, environment: dict[str, str], seed: str, cwd: Path = PROJECT
 @pytest.fixture(scope="module")
 def expected(mesh: Path) -> dict[str, bytes]:
     """What is said and made here, with hash seed 0."""
-    slow()
     plain = {"PYTHONHASHSEED": "0"}
     return {"check": check(mesh, plain), "made": made(mesh, plain, "0")}
 

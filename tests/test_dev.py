@@ -13,6 +13,8 @@ from types import ModuleType
 import pytest
 
 from tests.real import PROJECT
+from tests.tiers import TIERS
+from tools import software
 
 
 @pytest.fixture
@@ -30,10 +32,9 @@ def dev(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> ModuleType:
         "PROJECT": "",
         "VENV": ".venv",
         "PYTHON": ".venv/bin/python",
-        "STAMP": ".venv/stamp",
     }.items():
         monkeypatch.setattr(module, name, tmp_path / path)
-    monkeypatch.setattr(module, "POLICY", tmp_path / "policy-rc.d")
+    monkeypatch.setattr(software, "POLICY", tmp_path / "policy-rc.d")
     return module
 
 
@@ -45,22 +46,22 @@ def fake_python(dev: ModuleType, says: str) -> None:
 
 
 def test_a_second_call_runs_nothing(dev: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
-    fake_python(dev, dev.version())
-    dev.STAMP.write_text(dev.fingerprint())
-    monkeypatch.setattr(dev, "make_venv", lambda: pytest.fail("it made an environment"))
+    fake_python(dev, dev.python_version())
+    (dev.VENV / "gitmesh-dev").write_text(dev.fingerprint())
+    monkeypatch.setattr(dev, "create_venv", lambda: pytest.fail("it made an environment"))
     monkeypatch.setattr(dev, "fail", lambda text: pytest.fail(text))
-    dev.make_environment()
+    dev.install_group("dev")
 
 
 @pytest.mark.parametrize("file", ["pyproject.toml", "constraints.txt"])
 def test_a_changed_description_installs_again(dev, capsys, file):
-    fake_python(dev, dev.version())
-    dev.STAMP.write_text(dev.fingerprint())
+    fake_python(dev, dev.python_version())
+    (dev.VENV / "gitmesh-dev").write_text(dev.fingerprint())
     with (dev.PROJECT / file).open("a") as description:
         description.write("# changed\n")
-    dev.make_environment()
+    dev.install_group("dev")
     assert "installing gitmesh" in capsys.readouterr().out
-    assert dev.STAMP.read_text() == dev.fingerprint()
+    assert (dev.VENV / "gitmesh-dev").read_text() == dev.fingerprint()
 
 
 @pytest.mark.parametrize("says", ["3.9", "nonsense"])
@@ -68,47 +69,45 @@ def test_an_environment_of_another_python_is_made_again(
     dev: ModuleType, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], says: str
 ) -> None:
     fake_python(dev, says)
-    dev.STAMP.write_text(dev.fingerprint())
-    monkeypatch.setattr(dev, "make_venv", lambda: fake_python(dev, dev.version()))
-    dev.make_environment()
-    assert "of another Python or broken" in capsys.readouterr().out
-    assert dev.usable()
+    (dev.VENV / "gitmesh-dev").write_text(dev.fingerprint())
+    monkeypatch.setattr(dev, "create_venv", lambda: fake_python(dev, dev.python_version()))
+    dev.install_group("dev")
+    assert "removing .venv" in capsys.readouterr().out
+    assert dev.venv_is_usable()
 
 
-def test_without_root_it_says_what_is_left_out(
-    dev: ModuleType, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    missing = dev.Software("postgresql", lambda: False, "a real server")
-    monkeypatch.setattr(dev, "WANTED", {"test": (missing,)})
-    monkeypatch.setattr(dev, "may_install", lambda: False)
-    monkeypatch.setattr(dev, "apt", lambda *_: pytest.fail("it ran apt-get"))
-    dev.provide("test")
-    assert "left out: a real server" in capsys.readouterr().out
-    with pytest.raises(SystemExit, match="sudo apt-get install python3-venv"):
-        dev.get_ensurepip("/usr/bin/python3")
+def test_an_ordinary_user_installs_nothing_and_gets_one_line(dev, monkeypatch, capsys):
+    packages = [software.Package(name, "/absent", "smoke", ()) for name in ("a", "b")]
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    monkeypatch.setattr(software, "_run_quietly", lambda *_: pytest.fail("apt-get was run"))
+    dev.report_omissions(dev.DEFAULT_TIERS, software.install_missing(packages))
+    (line,) = capsys.readouterr().out.splitlines()
+    assert "apt-get install a b" in line and "--all" in line
 
 
-def test_as_root_it_installs_what_is_missing_and_starts_nothing(
-    dev: ModuleType, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    ran: list[tuple[str, ...]] = []
+@pytest.mark.usefixtures("dev")
+def test_root_installs_missing_packages_without_starting_services(monkeypatch, tmp_path):
+    commands = []
 
-    def apt(*arguments: str) -> bool:
-        assert dev.POLICY.read_text().endswith("exit 101\n")
-        ran.append(arguments)
+    def apt(*command):
+        assert software.POLICY.read_text().endswith("exit 101\n")
+        commands.append(command)
+        (tmp_path / "b").touch()
         return True
 
-    here, missing = [
-        dev.Software(name, found, name) for name, found in [("a", lambda: True), ("b", lambda: bool(ran))]
-    ]
-    monkeypatch.setattr(dev, "WANTED", {"test": (here, missing)})
-    monkeypatch.setattr(dev, "may_install", lambda: True)
-    monkeypatch.setattr(dev, "apt", apt)
-    dev.provide("test")
-    dev.provide("demo")
-    assert ran == [("update",), ("install", "-y", "--no-install-recommends", "b")]
-    assert not dev.POLICY.exists()
-    assert "installing b from Debian's packages" in capsys.readouterr().out
+    (tmp_path / "a").touch()
+    packages = [software.Package(name, str(tmp_path / name), "smoke", ()) for name in ("a", "b")]
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(software, "has_program", lambda _: True)
+    monkeypatch.setattr(software, "_run_quietly", apt)
+    assert software.install_missing(packages) == []
+    assert commands[-1][-2:] == ("--no-install-recommends", "b")
+    assert not software.POLICY.exists()
+
+
+def test_the_software_list_names_existing_tests():
+    patterns = {pattern for package in software.load_packages() for pattern in package.tests}
+    assert [each for each in patterns if not any((PROJECT / "tests").glob(each))] == []
 
 
 def test_what_tests_write_lies_in_memory_and_goes_with_them(
@@ -117,12 +116,12 @@ def test_what_tests_write_lies_in_memory_and_goes_with_them(
     """Servers run as other users, so that everybody may come in; a run that was killed left its own."""
     monkeypatch.delenv("TMPDIR", raising=False)
     monkeypatch.setattr(dev, "MEMORY", tmp_path)
-    monkeypatch.setattr(dev, "ROOM", 1)
+    monkeypatch.setattr(dev, "MEMORY_NEEDED", 1)
     ended = subprocess.Popen(["true"])
     ended.wait()
     for name in (f"gitmesh.{ended.pid}.left", f"gitmesh.{os.getppid()}.runs", "another"):
         (tmp_path / name / "folder").mkdir(parents=True)
-    with dev.written_to_memory([]):
+    with dev.temporary_files_in_memory([]):
         folder = Path(os.environ["TMPDIR"])
         assert folder.parent == tmp_path and folder.stat().st_mode & 0o7777 == 0o1777
         (folder / "world").mkdir()
@@ -137,41 +136,38 @@ def test_a_folder_that_was_chosen_is_left_alone(
 ) -> None:
     monkeypatch.delenv("TMPDIR", raising=False)
     monkeypatch.setattr(dev, "MEMORY", tmp_path)
-    monkeypatch.setattr(dev, "ROOM", 1 << 60 if why == "no room" else 1)
+    monkeypatch.setattr(dev, "MEMORY_NEEDED", 1 << 60 if why == "no room" else 1)
     if why == "TMPDIR":
         monkeypatch.setenv("TMPDIR", "/chosen")
-    with dev.written_to_memory(["--basetemp=/chosen"] if why == "--basetemp" else []):
+    with dev.temporary_files_in_memory(["--basetemp=/chosen"] if why == "--basetemp" else []):
         assert os.environ.get("TMPDIR") == ("/chosen" if why == "TMPDIR" else None)
     assert not list(tmp_path.glob("gitmesh.*"))
 
 
-BY_FILE = ["--dist=loadfile", "--no-loadscope-reorder"]
-QUICKLY = ["--numprocesses=auto", *BY_FILE, "-rfE", "-m", "not real"]
+SMALL_TOOLS = {"openssh-client", "openssl", "procps"}
 
 
 @pytest.mark.parametrize(
-    ("arguments", "passed", "installs"),
+    ("arguments", "tiers", "packages"),
     [
-        ([], ["--numprocesses=6", *BY_FILE], True),
-        (["tests/core"], ["tests/core"], True),
-        (["--quick"], QUICKLY, False),
-        (["tests/core", "--quick"], [*QUICKLY, "tests/core"], False),
+        ("", ("unit", "smoke"), {"postgresql", "rsync"}),
+        ("--ignore tests/lab", ("unit", "smoke"), {"postgresql", "rsync"}),
+        ("--quick", ("unit",), set()),
+        ("tests/host --quick", ("unit",), set()),
+        ("tests/vault", TIERS, {"go-sops"}),
+        ("tests/cli/test_graph.py::test_x", TIERS, {"graphviz"}),
+        ("--all", TIERS, {each.name for each in software.load_packages()}),
     ],
 )
-def test_quick_leaves_out_what_is_real_and_installs_no_server(dev, monkeypatch, arguments, passed, installs):
-    ran, installed = [], []
-    monkeypatch.setenv("GITMESH_QUICK", "")
-    monkeypatch.setattr(sys, "argv", ["dev", "test", *arguments])
-    monkeypatch.setattr(os, "cpu_count", lambda: 4)
+def test_arguments_select_tiers_and_packages(dev, monkeypatch, arguments, tiers, packages):
+    commands, installed = [], []
+    monkeypatch.setattr(dev, "PROJECT", PROJECT)
     monkeypatch.setattr(dev, "free_memory", lambda: 0)
-    monkeypatch.setattr(dev, "make_environment", lambda: None)
-    monkeypatch.setattr(dev, "provide", installed.append)
-    monkeypatch.setattr(dev, "forge", lambda: installed.append("forge"))
-    monkeypatch.setattr(dev, "run", lambda *command: ran.append(command))
-    dev.main()
-    assert list(ran[-1][1:]) == ["-m", "pytest", *passed]
-    assert installed == (["test", "forge"] if installs else [])
-    assert os.environ["GITMESH_QUICK"] == ("" if installs else "1")
+    monkeypatch.setattr(software, "install_missing", installed.extend)
+    monkeypatch.setattr(dev, "run", lambda *command: commands.append(command[1:]))
+    dev.test(arguments.split())
+    assert [each for each in commands[-1] if "--tier" in each] == [f"--tier={each}" for each in tiers]
+    assert {each.name for each in installed} == SMALL_TOOLS | packages
 
 
 @pytest.mark.parametrize(("arguments", "status"), [([], 2), (["--help"], 0), (["nope"], 2)])

@@ -15,7 +15,7 @@ from tests.cli.test_adopt_draft import RUNNING
 from tests.cli.test_node_adopt import COMPOSE
 from tests.images.served import serving
 from tests.lab.mesh import blocks
-from tests.real import PROJECT, slow
+from tests.real import PROJECT
 
 
 def typed(lines: str, folder: Path, **environment: str) -> str:
@@ -32,6 +32,7 @@ def typed(lines: str, folder: Path, **environment: str) -> str:
     return done.stdout + done.stderr
 
 
+@pytest.mark.system
 @pytest.mark.real
 def test_pipx_installs_a_gitmesh_that_has_its_modules_and_can_be_sent_on(tmp_path: Path) -> None:
     shutil.copytree(
@@ -49,8 +50,8 @@ def test_pipx_installs_a_gitmesh_that_has_its_modules_and_can_be_sent_on(tmp_pat
     assert {"mesh-repo-template/modules/gitea/module.yaml", "hooks/pre-receive"} <= assets
 
 
+@pytest.mark.integration
 def test_the_steps_end_with_what_the_page_shows(tmp_path: Path) -> None:
-    slow()
     steps = blocks((PROJECT / "docs/how-to/local-mesh.md").read_text())
     shutil.copytree(PROJECT / "mesh-repo-template", tmp_path / "mesh-repo-template")
     typed("".join(steps), tmp_path)

@@ -39,6 +39,7 @@ def merge(base: Any, addition: Any) -> Any:
     return addition
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("page", [page for page, text in GUIDES.items() if extends_template(text)])
 def test_yaml_examples_resolve(world: World, page: str) -> None:
     world.write(ASSIGNMENT, (TEMPLATE / ASSIGNMENT).read_text())

@@ -1,4 +1,4 @@
-"""docs/rules.md says what the tests say, and the tests name only rules that there are."""
+"""docs/development/rules.md says what the tests say, and the tests name only rules that there are."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def test_every_mark_names_a_rule() -> None:
 def test_the_table_is_not_stale() -> None:
     known = rules()
     found = [each for each in everything() if each.rule in known]
-    assert TABLE.read_text() == table(known, found), "docs/rules.md is stale: ./dev rules"
+    assert TABLE.read_text() == table(known, found), "docs/development/rules.md is stale: ./dev rules"
 
 
 def test_every_rule_has_a_group_and_a_sentence() -> None:

@@ -112,6 +112,7 @@ def told(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) ->
         shutil.rmtree(folder)
 
 
+@pytest.mark.smoke
 @pytest.mark.real
 @pytest.mark.rule("B10", "B11", "C2", "D2", "E1", "S53", "C10", "G10")
 def test_the_story_from_three_refusals_to_a_login_that_works(told: Told) -> None:

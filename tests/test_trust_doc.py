@@ -19,6 +19,8 @@ from gitmesh.trust.sshsig import SshKey
 from tests.house import House, recipes
 from tests.world import DATABASE, NODES
 
+pytestmark = pytest.mark.system
+
 SECTIONS = recipes()
 CHANGE = "Publish a trust change"
 TWO_OF_THREE = "Require multiple approvals"

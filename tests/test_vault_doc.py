@@ -17,6 +17,8 @@ from tests.house import House
 from tests.test_trust_doc import CHANGE, SECTIONS, TWO_OF_THREE, VAULT, change, secrets
 from tests.world import NODES, World, git
 
+pytestmark = pytest.mark.system
+
 LEAVE = "gitmesh move gitmesh-vault@athens delphi"
 
 

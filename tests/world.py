@@ -31,7 +31,6 @@ from gitmesh.repo.yaml.edit import put
 from gitmesh.trust.documents import Confirm, Root
 from gitmesh.trust.keys import SigningKey, raw_seal, read_key
 from gitmesh.trust.seal import seal_confirms
-from tests.real import slow
 
 NOW = 1_800_000_000
 """The time at which a world begins, in seconds."""
@@ -61,7 +60,6 @@ class World:
     @classmethod
     def begin(cls, folder: Path, now: int = NOW, enrolled: tuple[str, ...] = NODES) -> World:
         """A mesh after genesis with the nodes `enrolled`: committed and pushed, and not deployed."""
-        slow()
         world = cls(folder, now)
         shutil.copytree(asset("mesh-repo-template"), world.mesh)
         git(folder, "init", "-q", "--bare", "-b", "main", "origin.git")

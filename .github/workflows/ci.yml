@@ -5,8 +5,7 @@ on:
     branches: [main]
   pull_request:
 
-# No step needs a secret, so that a fork's pull request is checked like any other. These machines can't boot others
-# in them, so that what needs that is skipped and says so: `bash .ci/run` as root on a Debian machine skips nothing.
+# No step needs a secret, so pull requests from forks are checked too. all-tests.yml runs the slower tiers.
 permissions:
   contents: read
 
@@ -31,7 +30,7 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - name: Install the servers that tests start themselves
-        run: sudo apt-get update -qq && sudo apt-get install -y -qq postgresql openssh-server graphviz rsync skopeo strace
+        run: sudo apt-get update -qq && sudo apt-get install -y -qq postgresql
       - name: Lint and test
         run: ./dev lint && ./dev test
 

@@ -1,6 +1,6 @@
 name: crashes
 
-# A pull and an apply, killed and failed at each of their operations: a push tries a few of them.
+# Kill or fail a pull at every one of its operations. Ordinary test runs try only a sample.
 on:
   schedule:
     - cron: '47 3 * * *'
@@ -26,6 +26,6 @@ jobs:
         with:
           python-version: '3.13'
       - name: Crash points
-        run: ./dev test -q -n auto --basetemp=/dev/shm/crashes tests/crash tests/host/test_pull_kill.py
+        run: ./dev test -q -n auto --dist=worksteal --basetemp=/dev/shm/crashes tests/crash tests/host/test_pull_kill.py
         env:
           GITMESH_CRASHES: '10000'

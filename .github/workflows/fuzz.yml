@@ -1,6 +1,6 @@
 name: fuzz
 
-# Each reader of hostile bytes, for far more examples than a push can wait for, and other ones each night.
+# Fuzz every parser of untrusted input, with new examples each night.
 on:
   schedule:
     - cron: '17 2 * * *'

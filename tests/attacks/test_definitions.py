@@ -15,7 +15,6 @@ from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.catalogues import digest
 from gitmesh.repo.load.commit import load
 from tests.cases.test_cases import HERE, mesh_files, refusals_of
-from tests.real import slow
 
 PATTERNS = [
     ("[a-z]+", "abc\n"),
@@ -77,6 +76,7 @@ def test_row_37_the_very_same_directory_is_held_too() -> None:
     assert [each.code for each in refused(files)] == [Code.PLACE_HELD]
 
 
+@pytest.mark.integration
 @pytest.mark.rule("S62")
 @pytest.mark.parametrize(
     ("number", "requirement", "code"),
@@ -89,7 +89,6 @@ def test_row_37_the_very_same_directory_is_held_too() -> None:
 )
 def test_row_62_a_module_with_very_many_requirements_ends(number: int, requirement: str, code: Code) -> None:
     """Each is about as many as a file may hold, or more."""
-    slow()
     files = mesh_files(HERE / "refused/name-held--by-another-app")
     many = "".join(f"  r{each}: {{{requirement}}}\n" for each in range(number))
     files["modules/app/module.yaml"] = f"module: app\nrequires:\n{many}".encode()

@@ -19,6 +19,8 @@ from gitmesh.trust.counters import Counters
 from tests.host.settled import counting, running, settled_mesh
 from tests.world import World
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture(scope="module")
 def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:

@@ -60,6 +60,8 @@ from gitmesh.vault.state import VaultState
 from tests.trust import world
 from tests.trust.test_row_28_flips import DOCUMENTS
 
+pytestmark = pytest.mark.integration
+
 LONG = os.environ.get("GITMESH_FUZZ")
 MANY = settings(max_examples=int(LONG or 60), deadline=None, suppress_health_check=list(HealthCheck))
 if LONG:

@@ -18,6 +18,8 @@ from tests.host.settled import command, copy_of, running
 from tests.real import require
 from tests.world import DAY, World, git
 
+pytestmark = pytest.mark.integration
+
 CLONE = "var/lib/gitmesh/git"
 LONG = 300_000
 """Commits in the history of a repository that is not to be a node's burden."""

@@ -162,6 +162,7 @@ def test_a_warning_is_shown_in_each_format_and_the_exit_code_is_0(tmp_path: Path
     assert (said["result"], len(said["warnings"])) == ("clean", 1)
 
 
+@pytest.mark.integration
 def test_what_an_earlier_release_deployed_is_still_audited_and_planned_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -9,7 +9,6 @@ from click.testing import CliRunner, Result
 
 from gitmesh.cli.main import cli
 from tests.cli.small_mesh import FILES, commit, git, make
-from tests.real import slow
 
 NODES = ("delphi", "sparta", "athens")
 
@@ -74,7 +73,6 @@ class Begun:
 
     def genesis(self, *options: str | Path) -> Result:
         """Genesis on delphi."""
-        slow()
         return gitmesh("genesis", "--repo", self.mesh, "--root", self.root("delphi"), *options)
 
     def sha256(self) -> str:

@@ -27,6 +27,8 @@ from tests.cli.begun import gitmesh
 from tests.deploy.operators import appoint
 from tests.world import World, git
 
+pytestmark = pytest.mark.integration
+
 NOTES = """\
 module: notes
 requires:

@@ -20,6 +20,8 @@ from tests.cli.test_earlier_names import deploy, run
 from tests.cli.test_node_adopt import written
 from tests.world import World, git
 
+pytestmark = pytest.mark.integration
+
 mesh = test_adopt_imported.mesh
 DATA = {**volume("db"), "Destination": "/var/lib/postgresql/data"}
 SERVER = container("db", "postgres:17", ["PG_MAJOR=17"], [DATA])

@@ -18,6 +18,8 @@ from tests.cli.begun import gitmesh
 from tests.cli.test_adopt_draft import container
 from tests.cli.test_node_adopt import adopt, written
 
+pytestmark = pytest.mark.integration
+
 WEB = "web: {image: a/b:1, volumes: ['data:/data']}"
 
 

@@ -17,6 +17,8 @@ from tests.cli.begun import NODES, Begun, gitmesh
 from tests.cli.small_mesh import git
 from tests.real import require
 
+pytestmark = pytest.mark.integration
+
 ROOT_KEY = "etc/gitmesh/root.key"
 
 

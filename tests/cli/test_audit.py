@@ -10,6 +10,8 @@ import pytest
 from tests.cli.begun import Begun, gitmesh
 from tests.cli.small_mesh import git
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def mesh(tmp_path: Path) -> Begun:

@@ -16,7 +16,7 @@ import pytest
 
 from gitmesh.cli.main import main
 from tests.cli.small_mesh import FILES, commit, git, make
-from tests.real import require, slow
+from tests.real import require
 
 NODE = "nodes/athens.yaml"
 BOMB = "a: &a [x,x,x,x,x,x,x,x]\n" + "".join(
@@ -155,12 +155,12 @@ FINE: dict[str, Spoil] = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.rule("S24", "S25", "S29", "B22")
 @pytest.mark.parametrize("name", REFUSED)
 def test_row_24_what_is_wrong_is_refused_as_it_lies_and_as_committed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str
 ) -> None:
-    slow()
     spoil, expected = REFUSED[name]
     spoil(make(tmp_path))
     before = everything(tmp_path)

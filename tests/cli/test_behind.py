@@ -12,7 +12,7 @@ from tests.cli.begun import gitmesh
 from tests.cli.test_earlier_names import deploy, run
 from tests.world import World, git
 
-pytestmark = pytest.mark.rule("G2")
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G2")]
 
 CADDY = "assignments/delphi/caddy.yaml"
 WIKI = """\

@@ -186,6 +186,7 @@ def test_without_a_deploy_branch_it_is_empty_and_says_so(tmp_path: Path) -> None
     assert last_record(tmp_path) == (EMPTY, "empty, because branch `deploy` has not been fetched from origin")
 
 
+@pytest.mark.integration
 def test_a_clone_without_the_deploy_branch_says_what_is_not_checked(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     world.deploy()

@@ -28,6 +28,7 @@ def mesh(tmp_path_factory: pytest.TempPathFactory) -> Begun:
     return Begun.enrolled(tmp_path_factory.mktemp("begun"))
 
 
+@pytest.mark.integration
 @pytest.mark.rule("C10")
 @pytest.mark.parametrize("command", COMMANDS)
 def test_a_private_origin_is_reached(command: str, mesh: Begun, monkeypatch: pytest.MonkeyPatch) -> None:

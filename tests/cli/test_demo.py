@@ -18,7 +18,7 @@ from gitmesh.cli.commands import demo
 from gitmesh.cli.commands.demo import DemoMesh
 from gitmesh.cli.commands.demo_postgres import PostgresServer, PostgresStartError, find_postgres
 from gitmesh.cli.main import cli
-from tests.real import require, slow
+from tests.real import require
 from tests.world import git
 
 STEPS = [f"[{number}] " for number in range(1, 7)]
@@ -44,11 +44,11 @@ def open_folder(tmp_path: Path) -> Iterator[Path]:
     yield tmp_path
 
 
+@pytest.mark.integration
 @pytest.mark.rule("B11", "C10")
 def test_without_postgresql_it_shows_everything_up_to_the_login(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    slow()
     monkeypatch.setattr(demo, "find_postgres", lambda: None)
     done = CliRunner().invoke(cli, ["demo", "--keep", str(tmp_path / "hellas")])
     assert done.exit_code == 0, done.output

@@ -13,6 +13,8 @@ from gitmesh.trust.keys import SigningKey, write_key
 from tests.cli.begun import NODES, Begun, contents, gitmesh
 from tests.cli.small_mesh import git
 
+pytestmark = pytest.mark.integration
+
 
 def refs(mesh: Begun) -> str:
     """Every ref of origin."""

@@ -18,6 +18,8 @@ from gitmesh.cli.commands import deploy as controller
 from tests.cli.begun import gitmesh
 from tests.world import DAY, World
 
+pytestmark = pytest.mark.integration
+
 WEB = """\
 module: web
 requires: {{}}

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from tests.cli.small_mesh import FILES, SECOND, make
-from tests.real import slow
 
 BROKEN = {
     "modules/postgres/module.yaml": FILES["modules/postgres/module.yaml"]
@@ -34,11 +33,11 @@ def said(folder: Path, face: str, seed: str) -> bytes:
     return done.stdout
 
 
+@pytest.mark.integration
 @pytest.mark.rule("B10")
 @pytest.mark.rule("B22")
 @pytest.mark.parametrize("face", FACES)
 def test_another_hash_seed_says_the_same(face: str, tmp_path: Path) -> None:
-    slow()
     make(tmp_path, FILES | SECOND | BROKEN)
     first, *others = (said(tmp_path, face, seed) for seed in ("0", "1", "4711"))
     assert first.count(b"gitea") >= 3, "more than a few refusals"

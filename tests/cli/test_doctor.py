@@ -19,6 +19,8 @@ from gitmesh.cli.main import cli
 from tests.host.settled import copy_of, gone
 from tests.world import DAY, World
 
+pytestmark = pytest.mark.integration
+
 LINE = re.compile(r"(ok|doubtful|wrong) +[a-z ]+: \S.*| +try: \S.*")
 
 

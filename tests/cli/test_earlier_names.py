@@ -7,7 +7,7 @@ from tests.cli.begun import gitmesh
 from tests.world import git
 from tests.years.beginning import REQUIRES, Definition, begin
 
-pytestmark = pytest.mark.rule("G8")
+pytestmark = [pytest.mark.integration, pytest.mark.rule("G8")]
 
 
 def run(world, *arguments):

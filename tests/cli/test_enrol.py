@@ -11,6 +11,8 @@ from gitmesh.host.node.installation import read_installation
 from gitmesh.trust.keys import SealingKey, SigningKey, read_key
 from tests.cli.begun import Begun, contents, gitmesh, modes
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def mesh(tmp_path: Path) -> Begun:

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.cli.begun import gitmesh
 from tests.world import World, git
+
+pytestmark = pytest.mark.integration
 
 DEPLOY = "refs/remotes/origin/deploy"
 

@@ -17,6 +17,8 @@ from tests.cli.begun import Begun, contents, gitmesh, modes
 from tests.cli.small_mesh import FILES
 from tests.real import require
 
+pytestmark = pytest.mark.integration
+
 PRIVATE = {
     "etc/gitmesh/vault/sign": SigningKey,
     "etc/gitmesh/vault/seal": SealingKey,

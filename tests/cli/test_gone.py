@@ -18,7 +18,7 @@ from tests.trust.people import operator
 from tests.vault.vaulted import hand as by_plain_sops
 from tests.world import DATABASE, World
 
-pytestmark = pytest.mark.rule("G14")
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G14")]
 
 TOKEN = "gitea@athens.internal"
 CAROL = AgeKey.generate().public_text

@@ -87,6 +87,7 @@ def test_graphviz_draws_every_name_as_text(tmp_path: Path) -> None:
     assert not [each.tag for each in drawn.iter() if each.tag.endswith(("script", "image"))]
 
 
+@pytest.mark.real
 def test_without_graphviz_the_package_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     make(tmp_path)
     (tmp_path / "bin").mkdir()

@@ -30,6 +30,8 @@ from tests.plain_sops import plain_sops
 from tests.vault.vaulted import opened, versions
 from tests.world import DATABASE, DAY, World, objects, spellings
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 TOKEN = "gitea@athens.internal"
 VALUE = "GMCANARYhand0123456789"
 PEM = "-----BEGIN X-----\nGMCANARY\ttab\n\n-----END X-----\n"

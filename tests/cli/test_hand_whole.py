@@ -4,6 +4,8 @@ import pytest
 
 from tests.cli.test_hand import TOKEN, hand, value, world
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 __all__ = ["world"]
 
 

@@ -13,6 +13,8 @@ from tests.cli.test_adopt_imported import container, imported
 from tests.cli.test_earlier_names import deploy
 from tests.world import World, git
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 mesh = test_adopt_imported.mesh
 
 

@@ -7,6 +7,8 @@ from tests.cli.test_behind import said
 from tests.cli.test_earlier_names import deploy, run
 from tests.world import World, git
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 
 @pytest.fixture
 def world(tmp_path):

@@ -16,6 +16,8 @@ from tests.cli.test_adopt_draft import container
 from tests.cli.test_adopt_imported import adopted, imported
 from tests.world import git
 
+pytestmark = pytest.mark.integration
+
 mesh = test_adopt_imported.mesh
 APP = "web: {image: a/b:1, ports: ['80:80'], environment: {DATABASE_URL: 'postgres://wiki:tulip@db/wiki'}}"
 SERVER = "db: {image: 'postgres:17', environment: {POSTGRES_USER: wiki, POSTGRES_PASSWORD: tulip}}"

@@ -9,7 +9,9 @@ from gitmesh.cli.workspace.checkout import open_mesh
 from tests.cli.test_adopt_imported import mesh
 from tests.cli.test_import_keeps import LESS, again, anew, gitmesh, leaves, module, refusals, take_out
 from tests.composefile.corpus import written
-from tests.real import shared, slow
+from tests.real import shared
+
+pytestmark = pytest.mark.integration
 
 __all__ = ["mesh"]
 A, B = "a: {image: x/a:1, ports: ['8081:80']}", "b: {image: x/b:1, ports: ['8082:80']}"
@@ -141,7 +143,6 @@ def test_a_secret_that_turns_out_to_be_read_once_is_not_rotated(mesh):
     ],
 )
 def test_importing_again_gives_what_a_first_import_gives(mesh, name, override):
-    slow()
     folder = written(shared("templates") / name, mesh.parent / name).folder
     fresh = shutil.copytree(mesh, mesh.parent / "fresh")
     arguments = ("import", "compose", folder, "--name", "wiki", "--node", "athens", "--yes", "--repo")

@@ -11,7 +11,8 @@ from gitmesh.repo.yaml.edit import drop
 from tests.cli.begun import gitmesh
 from tests.cli.test_adopt_draft import container
 from tests.cli.test_adopt_imported import adopted, imported, mesh, volume
-from tests.real import slow
+
+pytestmark = pytest.mark.integration
 
 __all__ = ["mesh"]
 MODULE = "modules/wiki/module.yaml"
@@ -25,7 +26,6 @@ MODULE = "modules/wiki/module.yaml"
     ],
 )  # fmt: skip
 def test_old_data_gets_its_old_secret_whatever_that_is_called(mesh, variable):
-    slow()
     name = variable.lower().replace("_", "-")
     web = f"web: {{image: a/b:1, volumes: ['data:/data'], environment: {{{variable}: GMCANARY1}}}}"
     told = imported(mesh, web).output
@@ -110,7 +110,6 @@ def refusals(mesh):
 
 @pytest.mark.parametrize("how", LESS)
 def test_importing_again_takes_nothing_away(mesh, how):
-    slow()
     again(mesh)
     before, refused = leaves(module(mesh)), refusals(mesh)
     said = again(mesh, LESS[how])
@@ -158,7 +157,6 @@ def test_a_renamed_service_does_not_run_twice_on_its_data(mesh):
 )
 @pytest.mark.parametrize("value", ["cnry", "cnry:/cnry", "a://u:cnry@h/cnry"])
 def test_a_variable_in_the_wrong_list_is_left_out_without_its_value(mesh, key, value):
-    slow()
     said = imported(mesh, f"web: {{image: a/b:1, {key}: ['SMTP_PASSWORD={value}']}}").output
     assert "`SMTP_PASSWORD=…`" in said and "cnry" not in (said + (mesh / MODULE).read_text()).lower()
 

@@ -16,7 +16,7 @@ from gitmesh.repo.yaml.document import read
 from tests.cli import test_adopt_imported
 from tests.cli.begun import gitmesh
 from tests.composefile.corpus import written
-from tests.real import shared, slow
+from tests.real import shared
 
 mesh = test_adopt_imported.mesh
 SLIPS = {
@@ -61,9 +61,9 @@ def leaves(value, keys=()):
     return {path: leaf for key, each in value.items() for path, leaf in leaves(each, (*keys, key)).items()}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(int(os.environ.get("GITMESH_SLIPS", "20"))))
 def test_a_slip_tells_no_secret_and_is_undone_by_its_mend(mesh, seed):
-    slow()
     chance = random.Random(seed)
     source = chance.choice(sorted(each for each in shared("templates").iterdir() if each.is_dir()))
     template, folder = written(source, mesh.parent / "from" / source.name), mesh / "modules/app"

@@ -25,6 +25,7 @@ def fitting(name: str, done: Result) -> Json:
     return said
 
 
+@pytest.mark.integration
 def test_what_was_done(tmp_path: Path) -> None:
     mesh = Begun.enrolled(tmp_path)
     assert fitting("deployed", mesh.deploy(*JSON))["pushed"]

@@ -13,6 +13,8 @@ from gitmesh.cli.main import cli
 from tests.host.settled import copy_of
 from tests.world import World
 
+pytestmark = pytest.mark.integration
+
 
 def leave(root: Path, *more: str):
     return CliRunner().invoke(cli, ["leave", "--root", str(root), *more])

@@ -10,6 +10,8 @@ import pytest
 from tests.cli.begun import gitmesh
 from tests.world import World
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.mark.parametrize("lost", ["keys", "keys/seal", "keys/sign", "node.yaml"])
 def test_pull_boot_and_doctor_name_the_way(world: World, lost: str) -> None:

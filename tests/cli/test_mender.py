@@ -22,7 +22,7 @@ from tests.cli.test_earlier_names import deploy
 from tests.real import PROJECT
 from tests.world import World, git
 
-pytestmark = pytest.mark.rule("B10")
+pytestmark = [pytest.mark.integration, pytest.mark.rule("B10")]
 
 SCHEMA = Draft202012Validator(json.loads((PROJECT / "schemas/refusals.json").read_text()))
 OF_FORMAT = {"hostname": "new.example.org", "email": "new@example.org"}

@@ -19,6 +19,8 @@ from tests.cli.begun import gitmesh
 from tests.cli.test_purge import deployed, with_notes
 from tests.world import git
 
+pytestmark = pytest.mark.integration
+
 ONE, OTHER = "gitea@athens.database", "miniflux@athens.database"
 PIN = "pin gitea@athens database postgres@delphi"
 SET = "set gitea@athens web.name code.example.org"

@@ -16,8 +16,9 @@ from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put, with_headings
 from tests.cli.small_mesh import FILES, SECOND, make
 from tests.cli.test_merges import commit, merged, run
-from tests.real import slow
 from tests.world import git
+
+pytestmark = pytest.mark.integration
 
 FILE, SHARED = "assignments/athens/gitea.yaml", "values/gitea.yaml"
 MORE = """\
@@ -105,7 +106,6 @@ def conflicts(mesh: Path, path: str, commands: Sequence[str]) -> list[tuple[str,
 
 @pytest.mark.parametrize("before", [None, "", BY_HAND, BY_HAND.replace("\n", "\r\n").rstrip()])
 def test_every_pair_merges_once_assign_has_written_the_file(mesh: Path, before: str | None) -> None:
-    slow()
     if before is not None:
         (mesh / FILE).write_bytes(before.encode())
     run(mesh, ASSIGN if before else BEGIN)

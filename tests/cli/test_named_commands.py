@@ -30,7 +30,7 @@ TEXTS = [
     "mesh-repo-template/**/*.yaml",
     "mesh-repo-template/.gitignore",
 ]
-NO_COMMANDS = {"docs/rules.md"}
+NO_COMMANDS = {"docs/development/rules.md"}
 """What is copied from elsewhere: the rules name a command that is to be."""
 QUOTED = re.compile(r"`(gitmesh [^`\n]+)`")
 """In running text."""
@@ -102,6 +102,7 @@ def fault(said: str) -> str | None:
     return f"`{rest[0]}` is one argument too many" if rest else None
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("named", [named_in_texts, named_in_code])
 def test_a_command_that_is_named_is_there(named: object) -> None:
     assert callable(named)

@@ -21,6 +21,8 @@ from tests.cli.begun import Begun, contents, gitmesh, modes
 from tests.cli.small_mesh import FILES, git
 from tests.real import require
 
+pytestmark = pytest.mark.integration
+
 TOKEN = re.compile(r"gitmesh-enrol-1:thebes:\S{44}\n")
 QUINTS = re.compile(r"^  ((?:[a-z]{5}-){4}[a-z]{5})$", re.MULTILINE)
 

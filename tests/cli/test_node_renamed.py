@@ -20,6 +20,8 @@ from gitmesh.trust.succession import NEXT
 from tests.cli.begun import gitmesh
 from tests.world import World, git
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.mark.rule("G8")
 def test_both_ends_say_what_the_machine_is_to_be_told(tmp_path: Path) -> None:

@@ -16,6 +16,8 @@ from gitmesh.trust.keys import SealingKey, SigningKey, read_key
 from tests.cli.begun import contents, gitmesh, modes
 from tests.world import DATABASE, World
 
+pytestmark = pytest.mark.integration
+
 KEYS = "etc/gitmesh/keys"
 
 

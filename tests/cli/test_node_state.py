@@ -21,6 +21,8 @@ from gitmesh.trust.document_bytes import read_slice
 from tests.cli.begun import gitmesh
 from tests.world import DATABASE, World, git
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 KEY = "gitea@athens.database"
 
 

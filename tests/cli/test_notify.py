@@ -27,6 +27,8 @@ from tests.host.settled import gone
 from tests.real import PROJECT
 from tests.world import DAY, NODES, World, git
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 FULL = ApplyFailure("postgres@sparta", "disk full")
 MINUTE = 60
 

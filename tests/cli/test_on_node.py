@@ -18,6 +18,8 @@ from tests.cli.test_json_schemas import fitting
 from tests.host.settled import gone
 from tests.world import World, git, spellings
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture(autouse=True)
 def _its_clock(settled: World, monkeypatch) -> None:

@@ -22,7 +22,7 @@ from tests.deploy.operators import ADA, BOB, appoint, approve, rename
 from tests.world import DATABASE, World, git
 
 __all__ = ["running", "world"]
-pytestmark = pytest.mark.rule("G14")
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G14")]
 
 
 def trust(world: World, *arguments: str | Path) -> str:

@@ -19,6 +19,8 @@ from tests.cli.begun import gitmesh
 from tests.host.settled import command, gone
 from tests.world import DAY, NOW, World
 
+pytestmark = pytest.mark.integration
+
 LINE = re.compile(r"<[345]>\S.*")
 SERVED = "waits on postgres at "
 

@@ -15,6 +15,8 @@ from tests.cli.begun import gitmesh
 from tests.deploy.test_left_provider import all_are_made_again
 from tests.world import World, git
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 NOTES = """\
 module: notes
 requires:

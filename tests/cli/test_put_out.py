@@ -19,7 +19,7 @@ from tests.host.settled import copy_of
 from tests.trust.people import operator
 from tests.world import DATABASE, World, git
 
-pytestmark = pytest.mark.rule("G14")
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G14")]
 
 
 @pytest.fixture(scope="module")

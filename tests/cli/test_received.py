@@ -22,7 +22,7 @@ from tests.deploy.operators import appoint
 from tests.trust.people import operator
 from tests.world import DATABASE, World, git
 
-pytestmark = pytest.mark.rule("G14")
+pytestmark = [pytest.mark.integration, pytest.mark.rule("G14")]
 
 MOVED = "gitea@delphi.database"
 

@@ -17,6 +17,8 @@ from tests.cli.test_way_on import DAY, clock, said
 from tests.deploy.operators import ADA, BOB, approve, operator, rename, standing, yes
 from tests.world import World, git
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["clock", "running", "world"]
 
 

@@ -30,6 +30,8 @@ from tests.trust.people import operator
 from tests.vault.vaulted import SUPERUSER, stored
 from tests.world import DAY, World, objects, spellings
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 JWT = "gitea@athens.jwt"
 REVEAL = "refs/gitmesh/reveal"
 

@@ -11,6 +11,8 @@ from tests.cli.test_way_on import clock, said
 from tests.deploy.operators import ADA, BOB, approve
 from tests.world import World, git
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["clock", "running", "world"]
 
 

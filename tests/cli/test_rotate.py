@@ -17,6 +17,8 @@ from tests.host.settled import copy_of
 from tests.rotation.rotated import Rotated, backend, begun
 from tests.world import DATABASE, World
 
+pytestmark = pytest.mark.integration
+
 FILE = f"rotations.d/{DATABASE}.yaml"
 
 

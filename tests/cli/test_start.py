@@ -23,7 +23,8 @@ from gitmesh.cli.nodes.own_wheel import WHEEL, own_constraints, own_wheel
 from gitmesh.cli.nodes.shell_steps import ShellStep
 from gitmesh.trust.root import open_root
 from tests.cli.begun import gitmesh
-from tests.real import slow
+
+pytestmark = pytest.mark.integration
 
 HOST = "root@203.0.113.7"
 BARE = {"user": "0", "system": "debian 13", "systemd": "runs", "free": "9000000", "hostname": "Delphi.lan"}
@@ -191,7 +192,6 @@ def begun(laptop: Laptop) -> dict[str, str]:
 
 
 def test_run_again_it_replaces_its_own_gitmesh_where_that_is_another_or_broken(laptop: Laptop) -> None:
-    slow()
     ours = begun(laptop) | {"free": "2048", "hostname": "renamed"}
 
     def said(**facts: str) -> str:
@@ -205,7 +205,6 @@ def test_run_again_it_replaces_its_own_gitmesh_where_that_is_another_or_broken(l
 
 
 def test_node_add_upgrades_no_machine_but_that_nodes(laptop: Laptop) -> None:
-    slow()
     ours = begun(laptop)
     keys = gitmesh(
         "enrol",

@@ -24,6 +24,8 @@ from tests.cli.begun import NODES, Begun, gitmesh
 from tests.host.settled import answer
 from tests.world import World, git
 
+pytestmark = pytest.mark.integration
+
 DAY = 86_400
 BEHIND_ALL = ("applied", "waiting", "failed", "behind", "unknown")
 

@@ -18,7 +18,7 @@ from tests.cli.begun import gitmesh
 from tests.cli.test_json_schemas import fitting
 from tests.world import DAY, World, git
 
-pytestmark = pytest.mark.rule("G10")
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G10")]
 HELLO = "module: hello\ncontainers: {hello: {image: 'docker.io/library/hello:1@sha256:%s', env: {A: a}}}\n"
 
 
@@ -170,6 +170,7 @@ def test_a_name_that_is_not_there(world: World) -> None:
     assert [each["node"] for each in status(world, "hello")["nodes"]] == ["athens"]
 
 
+@pytest.mark.system
 def test_a_quiet_week_gives_no_false_word(world: World) -> None:
     """Status is asked when reports are oldest, and just after each daily renewal. Pulls that would find
     nothing to say are left out."""

@@ -10,6 +10,8 @@ from tests.cli.test_way_on import DAY, clock, said
 from tests.deploy.operators import ADA, BOB, approve, rename, renew_root
 from tests.world import World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 __all__ = ["clock", "running", "world"]
 
 

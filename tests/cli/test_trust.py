@@ -17,6 +17,8 @@ from gitmesh.trust.ssh_sign import SshSigner
 from tests.cli.begun import Begun, gitmesh
 from tests.trust.people import operator
 
+pytestmark = pytest.mark.integration
+
 NEXT = "trust/next.root.json"
 
 

@@ -15,6 +15,8 @@ from tests.cli.test_trust import NEXT, begun, key, newest, people, pub, run
 from tests.trust.people import operator
 from tests.world import DATABASE, git
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 __all__ = ["begun", "people"]
 
 

@@ -10,6 +10,8 @@ import pytest
 from tests.cli.begun import gitmesh
 from tests.world import World, git
 
+pytestmark = pytest.mark.integration
+
 COMMANDS = [
     "plan",
     "graph",

@@ -15,6 +15,8 @@ from tests.deploy.operators import renew_root
 from tests.trust.people import operator
 from tests.world import World
 
+pytestmark = pytest.mark.integration
+
 __all__ = ["running", "world"]
 DAY = 86400
 

@@ -69,6 +69,7 @@ def deployed(mesh: Begun) -> str:
     return (mesh.root("delphi") / CONFIG).read_text()
 
 
+@pytest.mark.integration
 def test_a_node_is_reached_as_it_was_and_from_a_fresh_clone_as_the_mesh_says(mesh: Begun) -> None:
     node(mesh, "add", "athens", "--on", "athens@198.51.100.4")
     node(mesh, "rename", "athens", "corinth")
@@ -87,6 +88,7 @@ def test_a_node_is_reached_as_it_was_and_from_a_fresh_clone_as_the_mesh_says(mes
     assert route_to("delphi", mesh.mesh) == Route("delphi"), "the user's own configuration comes first"
 
 
+@pytest.mark.integration
 def test_a_nodes_file_says_the_architecture_of_the_machine_that_enrolled(mesh: Begun) -> None:
     assert "machine" not in (mesh.mesh / "nodes/delphi.yaml").read_text(), "it did not say"
     node(mesh, "add", "athens", "--on", "athens@198.51.100.4")
@@ -97,6 +99,7 @@ def test_a_nodes_file_says_the_architecture_of_the_machine_that_enrolled(mesh: B
     assert open_mesh(mesh.mesh).mesh.nodes["athens"].machine == {"cpus": 2, "arch": "aarch64"}
 
 
+@pytest.mark.integration
 def test_peers_come_are_replaced_and_go(mesh: Begun) -> None:
     alone = deployed(mesh)
     assert "Address = 10.213.4.1/22" in alone and "[Peer]" not in alone

@@ -19,6 +19,7 @@ TEXTS = [
 ]  # fmt: skip
 
 
+@pytest.mark.real
 def test_a_command_in_one_text_has_the_words_that_compose_gives_it(tmp_path):
     require(PROGRAM, "no docker-compose (conda-forge has it)")
     services = {f"s{number}": {"image": "a", "command": each} for number, each in enumerate(TEXTS)}

@@ -29,7 +29,9 @@ from gitmesh.repo.yaml.edit import put
 from tests.composefile.corpus import written
 from tests.composefile.drafts import Everything, template
 from tests.composefile.official import PROGRAM, Refused, official, ours
-from tests.real import PROJECT, require, shared, slow
+from tests.real import PROJECT, require, shared
+
+pytestmark = pytest.mark.system
 
 DOC = PROJECT / "docs/development/import-corpus.md"
 SENTENCE = """\
@@ -292,7 +294,6 @@ def labelled() -> dict[str, set[str]]:
 def test_application_templates_become_modules_that_resolve(
     tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    slow()
     folder, there = tmp_path_factory.mktemp("composefile"), mesh()
     counted: Counter[str] = Counter()
     refused, told, wrong = [], [], []

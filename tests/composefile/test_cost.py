@@ -11,6 +11,8 @@ import pytest
 from gitmesh.composefile.substrings import SubstringDict
 from tests.composefile.drafts import run_import
 
+pytestmark = pytest.mark.integration
+
 
 def write_project(folder: Path, services: int, *, proxied: bool = False) -> None:
     """Give each service a port, a bind mount, a secret and a neighbour's URL, and optionally a route."""

@@ -15,6 +15,7 @@ from tests.composefile.official import PROGRAM, official, ours
 CASES = sorted(each for each in (Path(__file__).parent / "cases").iterdir() if each.is_dir())
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("folder", CASES, ids=lambda each: each.name)
 def test_a_project_is_what_the_official_parser_makes_of_it(folder: Path) -> None:
     """`official.json` is what docker-compose said; where it is installed it is asked again."""

@@ -36,6 +36,7 @@ def test_a_fence_that_was_pasted_along_costs_nothing(folder):
     assert drafted(folder, "```yaml\nservices:\n  web:\n    image: a/b:1\n```\n").module["containers"]
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     ("keys", "line"), [("image: a: b", 3), ("image: “a/b:1”", 3), ("build: .", 2), ("image: 'a/b:1", 3)]
 )

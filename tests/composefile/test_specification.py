@@ -16,6 +16,8 @@ from gitmesh.composefile.check import schema
 from gitmesh.composefile.ledger import Disposition
 from tests.composefile.drafts import drafted, refused
 
+pytestmark = pytest.mark.integration
+
 SAMPLES = {
     "image": ["a/c", "host.example:5000/a/c:2", f"a/c@sha256:{'1' * 64}"],
     "cap_add.0": ["NET_ADMIN", "cap_sys_time", "ALL", "_x"],

@@ -8,7 +8,6 @@ import pytest
 from gitmesh.composefile.load import load
 from gitmesh.composefile.value import ComposeSyntaxError
 from tests.composefile.drafts import drafted
-from tests.real import slow
 
 SERVICE = {
     "image": "example/app:1",
@@ -45,6 +44,7 @@ def spoilt(value):
             yield changed
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "pairs",
     [
@@ -54,7 +54,6 @@ def spoilt(value):
     ],
 )
 def test_no_spoilt_key_ends_in_a_traceback(tmp_path, pairs):
-    slow()
     for compose, base in pairs:
         with suppress(ComposeSyntaxError):
             drafted(tmp_path, json.dumps(compose), base__yaml=json.dumps(base), app__env="A=b\n", key="k")

@@ -122,6 +122,7 @@ OF_TYPE: dict[str, tuple[st.SearchStrategy[dict[str, Any]], list[Any]]] = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.rule("A6")
 @pytest.mark.parametrize("kind", OF_TYPE)
 @settings(max_examples=300, deadline=None)

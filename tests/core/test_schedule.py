@@ -39,6 +39,7 @@ def test_a_time_that_is_kept(text: str) -> None:
     assert schedule_problem(text) is None
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("text", CALENDARS)
 def test_systemd_takes_it(text: str) -> None:
     require(shutil.which("systemd-analyze"), "systemd-analyze is not installed")

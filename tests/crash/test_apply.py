@@ -17,7 +17,8 @@ from tests.crash.life import life
 from tests.crash.outside import VERBS
 from tests.crash.points import WANTED, How, spread
 from tests.crash.recorded import Recorded, record
-from tests.real import slow
+
+pytestmark = pytest.mark.integration
 
 STEPS = tuple(each.name for each in life())
 SAMPLE = 3
@@ -34,7 +35,6 @@ SHARDS = 16
 
 @pytest.fixture(scope="module")
 def recorded(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Recorded]:
-    slow()
     return record(tmp_path_factory.mktemp("life"))
 
 

@@ -20,6 +20,8 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 from tests.deploy.operators import ADA, BOB, approve, governed, rebound, standing
 from tests.world import DAY, World, git
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 
 def audited(world: World, number: int = 0) -> AuditResult:
     """An audit on somebody's own machine."""

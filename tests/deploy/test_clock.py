@@ -20,6 +20,8 @@ from gitmesh.trust.documents import Deploy
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from tests.world import DAY, NOW, World
 
+pytestmark = pytest.mark.integration
+
 YEAR = 400 * DAY
 
 

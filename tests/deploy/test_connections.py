@@ -11,6 +11,8 @@ import pytest
 from gitmesh.repo.git import run, transport
 from tests.world import DAY, World
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def connections(monkeypatch: pytest.MonkeyPatch) -> list[str]:

@@ -35,6 +35,8 @@ from tests.host.settled import copy_of
 from tests.real import PROJECT
 from tests.world import DAY, NODES, NOW, World, git
 
+pytestmark = pytest.mark.integration
+
 BRANCH = "refs/heads/deploy"
 AGAIN = """\
 from pathlib import Path
@@ -97,6 +99,7 @@ def test_the_same_inputs_give_the_same_bytes_in_another_place(world: World, tmp_
     assert other.refs("refs/gitmesh") == world.refs("refs/gitmesh")
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("F1")
 def test_every_document_is_approved_by_its_digest(world: World) -> None:
     commit = world.commit_push()
@@ -174,6 +177,7 @@ def test_a_node_that_has_not_enrolled_is_named_and_gets_no_ref(tmp_path: Path) -
 # --- what changes, and what does not -------------------------------------------------------------------
 
 
+@pytest.mark.smoke
 def test_c106_with_nothing_new_nothing_moves_until_a_renewal_is_due(world: World) -> None:
     world.deploy()
     before, files = world.refs(), world.deployed()
@@ -197,6 +201,7 @@ def test_what_expired_is_renewed(world: World) -> None:
     assert world.pull("delphi").stale == ""
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("E7")
 def test_a_change_moves_the_refs_of_those_it_concerns(world: World) -> None:
     world.deploy()
@@ -211,6 +216,7 @@ def test_a_change_moves_the_refs_of_those_it_concerns(world: World) -> None:
     assert before["refs/gitmesh/node/athens"] != world.refs()["refs/gitmesh/node/athens"]
 
 
+@pytest.mark.smoke
 def test_c100_a_removed_node_loses_its_ref_and_the_approval_names_it_no_more(world: World) -> None:
     world.deploy()
     (world.mesh / "assignments/athens/gitea.yaml").unlink()
@@ -230,6 +236,7 @@ def deeper(world: World, ref: str = BRANCH) -> list[str]:
     return git(world.bare, "log", "--first-parent", "--format=%s", ref).splitlines()
 
 
+@pytest.mark.smoke
 def test_the_branch_is_only_ever_added_to(world: World) -> None:
     """`keep` cuts nothing, so that a server that refuses what is no step forward takes every deploy."""
     git(world.bare, "config", "receive.denyNonFastForwards", "true")
@@ -280,6 +287,7 @@ def test_the_branch_can_be_renamed(world: World) -> None:
 # --- a main that does not resolve ----------------------------------------------------------------------
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("G5")
 def test_a_main_that_does_not_resolve_renews_what_was_approved(world: World) -> None:
     approved = world.commit_push()
@@ -373,6 +381,7 @@ def test_a_renewal_signs_nothing_but_what_was_approved(world: World, change: Cha
         assert world.round()["athens"].seq == 2
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("F3")
 @pytest.mark.parametrize("change", [with_another_record, without_a_record])
 def test_no_other_record_than_the_approved_one_is_resolved_with(world: World, change: Change) -> None:
@@ -383,6 +392,7 @@ def test_no_other_record_than_the_approved_one_is_resolved_with(world: World, ch
     assert refused.value.why is VerificationReason.DIGEST
 
 
+@pytest.mark.smoke
 def test_a_deploy_that_another_key_signed_is_not_carried_on(world: World, tmp_path: Path) -> None:
     world.deploy()
     other = World.begin(tmp_path / "other")
@@ -450,6 +460,7 @@ def test_a_broken_cache_is_made_anew(world: World) -> None:
     assert (world.deploy().seq, world.deploy(world.pass_time(DAY)).seq) == (1, 2)
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("S34")
 def test_c71_the_second_of_two_deploys_resolves_anew_upon_the_first(
     world: World, monkeypatch: pytest.MonkeyPatch

@@ -31,6 +31,8 @@ from tests.real import PROJECT
 from tests.vault.vaulted import opened
 from tests.world import DAY, NODES, World, git, with_api_at_a_port
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 REPORT = "refs/gitmesh/report/athens"
 
 

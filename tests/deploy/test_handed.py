@@ -11,6 +11,8 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 from tests.vault.vaulted import hand
 from tests.world import DAY, NODES, World
 
+pytestmark = pytest.mark.integration
+
 TOKEN = "gitea@athens.internal"
 PLACE = f"handed/{TOKEN}.yaml"
 

@@ -18,6 +18,8 @@ from gitmesh.trust.envelope import DocumentKind, read_unverified
 from tests.deploy.operators import ADA, BOB, appoint, approve
 from tests.world import DAY, World, git
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 DATABASE = "gitea@athens.database"
 OLD = Orphan(
     "resource", "gitea@athens", "database", "sparta", "postgres@sparta", "postgres-database", "gitea_athens"

@@ -28,6 +28,7 @@ def deployed(world: World) -> None:
     git(world.mesh, "fetch", "-q")
 
 
+@pytest.mark.integration
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("release", ["", "gitmesh: '0.2.0'\n"], ids=["a module of 0.1.0", "today's"])
 def test_another_release_series_is_refused_until_the_commit_says_so(tmp_path: Path, release: str) -> None:

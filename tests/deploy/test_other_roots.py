@@ -17,6 +17,8 @@ from tests.host.settled import copy_of
 from tests.trust.roots import sign_root
 from tests.world import DAY, World
 
+pytestmark = pytest.mark.integration
+
 HOST = SigningKey(bytes([66]) * 32)
 
 

@@ -9,6 +9,8 @@ from gitmesh.repo.git.last_record import last_record
 from tests.cli.test_earlier_names import deploy, run
 from tests.world import World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 NOTES = f"""\
 module: notes
 requires: {{data: {{host: directory}}}}

@@ -16,6 +16,8 @@ from gitmesh.trust.envelope import DocumentKind, read_unverified
 from tests.deploy.operators import ADA, BOB, approve, governed, standing, waiting
 from tests.world import DAY, World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 REPORT = "refs/gitmesh/report/athens"
 
 

@@ -14,7 +14,7 @@ from gitmesh.host.runtimes.files import FilesRuntime
 from tests.cli.begun import gitmesh
 from tests.world import World
 
-pytestmark = pytest.mark.rule("G8")
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G8")]
 MODULE, APP = "modules/notes/module.yaml", "notes@athens"
 NOTES = f"""\
 module: notes

@@ -11,6 +11,8 @@ from gitmesh.trust.documents import Rollout, RunState
 from tests.deploy.operators import ADA, BOB, appoint, approve, standing
 from tests.world import World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 WEB = """\
 module: web
 requires: {}

@@ -11,6 +11,8 @@ from gitmesh.trust.root import LIFETIME
 from tests.deploy.operators import ADA, BOB, approve, governed, renew_root
 from tests.world import DAY, NODES, World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 
 def settled(world: World) -> bool:
     """Whether every node takes what stands."""

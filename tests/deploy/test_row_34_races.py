@@ -95,6 +95,7 @@ def killed_soon(contender: Contender, chance: random.Random) -> None:
     os.kill(contender.pid, signal.SIGKILL)
 
 
+@pytest.mark.integration
 @pytest.mark.rule("S34")
 def test_row_34_of_two_that_race_one_wins_and_nothing_is_lost(tmp_path: Path) -> None:
     world = World.begin(tmp_path)

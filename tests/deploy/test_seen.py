@@ -33,6 +33,8 @@ from tests.host.settled import copy_of
 from tests.trust.roots import sign_root
 from tests.world import DAY, NODES, World, git
 
+pytestmark = pytest.mark.integration
+
 BRANCH = "refs/heads/deploy"
 
 

@@ -13,6 +13,8 @@ from gitmesh.repo.git.transport import RepoError
 from gitmesh.trust.errors import VerificationError
 from tests.world import World
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def deployed(tmp_path: Path) -> World:

@@ -13,6 +13,8 @@ from gitmesh.core.model.refusal import Code
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from tests.world import DAY, NODES, World, git
 
+pytestmark = pytest.mark.integration
+
 NAMED = "pins: {database: postgres@sparta}\nvalues: {web.name: two.example.org}\n"
 
 

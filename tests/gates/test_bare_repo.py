@@ -17,6 +17,8 @@ from tests.real import PROJECT
 from tests.repo.sshd import serve
 from tests.world import World
 
+pytestmark = pytest.mark.integration
+
 GITEA = "assignments/athens/gitea.yaml"
 
 

@@ -51,6 +51,7 @@ def newer(world: World, tmp_path: Path) -> Iterator[None]:
         yield
 
 
+@pytest.mark.real
 def test_a_push_is_checked_and_a_mesh_deployed_and_pulled(world: World, newer: None) -> None:
     git(world.bare, "--git-dir=.", "config", "--unset", "gitmesh.key")
     git(world.bare, "--git-dir=.", "refs", "migrate", "--ref-format=reftable")

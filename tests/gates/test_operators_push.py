@@ -23,6 +23,7 @@ def world(tmp_path: Path) -> World:
     return world
 
 
+@pytest.mark.integration
 @pytest.mark.rule("F1", "F5")
 def test_a_push_of_main_waits_and_the_last_signature_deploys(world: World) -> None:
     commit = world.commit_push("merged")

@@ -13,7 +13,9 @@ from ruamel.yaml import YAML
 
 from gitmesh.assets import asset
 from tests.gates.installed import program
-from tests.real import PROJECT, require, slow
+from tests.real import PROJECT, require
+
+pytestmark = pytest.mark.system
 
 PRE_COMMIT = Path(sys.executable).parent / "pre-commit"
 BAD = "values: {web.nam: git.example.org}\n"
@@ -42,7 +44,6 @@ def with_programs(patch: pytest.MonkeyPatch, folder: Path) -> None:
 @pytest.fixture(scope="module")
 def begun(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The template as a repository with pre-commit's hook, one commit in it."""
-    slow()
     require(PRE_COMMIT.exists(), "pre-commit is not installed; ./dev installs it")
     around = tmp_path_factory.mktemp("begun")
     folder = around / "mesh"

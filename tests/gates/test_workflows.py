@@ -18,6 +18,8 @@ from tests.gates.installed import wheel
 from tests.real import PROJECT, require
 from tests.world import World, git
 
+pytestmark = pytest.mark.system
+
 TEMPLATE = PROJECT / "mesh-repo-template/.github/workflows"
 OURS = PROJECT / ".github/workflows"
 WORKFLOWS = [*sorted(TEMPLATE.glob("*.yml")), *sorted(OURS.glob("*.yml"))]

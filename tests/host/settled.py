@@ -39,11 +39,18 @@ GITEA = "uses: [stats]\npins: {database: postgres@sparta}\nvalues: {web.name: gi
 @contextmanager
 def settled_mesh(folder: Path) -> Iterator[World]:
     """`settle`, where nobody listens at the mesh's addresses, whatever else runs on this machine."""
+    with servers_down():
+        yield settle(folder)
+
+
+@contextmanager
+def servers_down() -> Iterator[None]:
+    """Make every database server of the mesh unreachable."""
     with pytest.MonkeyPatch.context() as patch:
         down = FakeAdapter(FakeServer(Secret(""), state="down"))
         patch.setattr(backends, "adapter", partial(_adapter, down))
         patch.setattr(sign_in, "authenticate", _down)
-        yield settle(folder)
+        yield
 
 
 def _adapter(its: FakeAdapter, name: str) -> Adapter:

@@ -29,7 +29,8 @@ from gitmesh.host.providers.login_checks import LOGIN_CHECKS, NoCheckError, auth
 from gitmesh.trust.secret import Secret
 from tests.host.benches import PASSWORDS, Bench, FakeBench, PostgresBench, credential
 from tests.host.server_benches import EdgeBench, ExecBench, MariaDBBench, RabbitMQBench, RedisBench
-from tests.real import slow
+
+pytestmark = pytest.mark.integration
 
 BENCHES: dict[str, Callable[[pytest.FixtureRequest], Bench]] = {
     "fake": lambda request: FakeBench(),
@@ -228,10 +229,10 @@ def test_row_47_retiring_one_leaves_the_other_and_the_rows(bench: Bench) -> None
     assert bench.rows(app, b) == ["by a", "by b"]
 
 
+@pytest.mark.system
 @pytest.mark.rule("D2")
 @pytest.mark.rule("D5")
 def test_fifty_rotations_keep_the_rows_and_never_lack_a_login(bench: Bench) -> None:
-    slow()
     app = bench.consumer()
     slots: tuple[Slot, Slot] = ("a", "b")
     current = credential(app)

@@ -34,7 +34,6 @@ from tests.host.declared import (
     with_container,
 )
 from tests.host.node import FILES, PASSWORD_FILE, SECRETS, FakeRuntime, Node, fail_on, operations
-from tests.real import slow
 
 # --- converging ----------------------------------------------------------------------------------------
 
@@ -88,10 +87,10 @@ def test_secrets_are_nowhere_but_in_their_files(node: Node) -> None:
     assert b"GMCANARY" not in (node.path / "var/lib/gitmesh/applied.json").read_bytes()
 
 
+@pytest.mark.integration
 @pytest.mark.rule("E2")
 @pytest.mark.rule("S38")
 def test_row_38_killed_anywhere_the_next_apply_ends_where_it_should(tmp_path: Path) -> None:
-    slow()
     (tmp_path / "whole").mkdir()
     whole = Node(tmp_path / "whole")
     total = len(operations(whole.apply))
@@ -205,12 +204,12 @@ def test_containers_start_after_those_they_name(node: Node) -> None:
     assert node.runtime.take()[-2:] == ["start z", "start a"]
 
 
+@pytest.mark.integration
 @pytest.mark.rule("E2")
 @pytest.mark.parametrize("paths", [("/etc/a", "/etc/a/b"), ("/etc/a/b", "/etc/a")], ids=["folder", "file"])
 def test_a_file_in_whose_place_a_folder_is_to_be_makes_way_also_after_a_kill(
     node: Node, paths: tuple[str, str]
 ) -> None:
-    slow()
     first, second = (
         with_container(
             DECLARATION, "app@athens", "web", files={path: FileSpec("text", "0:0", "0444", text=path)}

@@ -14,6 +14,8 @@ from gitmesh.host.pull.boot import boot
 from tests.host.settled import copy_of, reboot
 from tests.world import World
 
+pytestmark = pytest.mark.integration
+
 MEMORY = "run/gitmesh/secrets"
 
 

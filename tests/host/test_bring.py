@@ -373,6 +373,7 @@ def test_what_lies_beside_a_database_of_postgres_comes_along() -> None:
         assert as_administrator(two.new, beside) == as_administrator(two.old, beside) != []
 
 
+@pytest.mark.system
 @pytest.mark.real
 @pytest.mark.rule("G8")
 def test_postgres_copies_more_large_objects_than_it_has_locks_and_leaves_no_half() -> None:

@@ -15,6 +15,8 @@ from gitmesh.host.runtimes import podman_state
 from tests.host.settled import copy_of
 from tests.world import World
 
+pytestmark = pytest.mark.integration
+
 WHEN = "Thu 2026-12-17 06:45:48 UTC"
 TIMER_SAID = f"LastTriggerUSec={WHEN}\nLoadState=loaded\nActiveState=active\nUnitFileState=enabled"
 SERVICE_SAID = f"Result=success\nExecMainExitTimestamp={WHEN}\nExecMainStatus=0"

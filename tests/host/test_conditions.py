@@ -229,6 +229,7 @@ def test_a_folder_on_a_real_node_keeps_off_that_nodes_servers(tmp_path, monkeypa
     assert all(map(isolation.may_reach, addresses))
 
 
+@pytest.mark.integration
 def test_a_node_that_is_a_folder_connects_to_no_other_machine(tmp_path, monkeypatch) -> None:
     tried = []
 

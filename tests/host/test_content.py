@@ -317,6 +317,7 @@ def test_what_was_purged_is_missed_by_nobody(machine: Machine) -> None:
     assert machine.pull() == ""
 
 
+@pytest.mark.integration
 @pytest.mark.rule("G8")
 @pytest.mark.parametrize("settled", ["never", "with its data", "and waited for it"])
 def test_a_module_that_is_renamed_twice_does_not_begin_with_nothing(machine: Machine, settled: str) -> None:
@@ -356,6 +357,7 @@ def may_start_says(machine: Machine, quiet: str = "30 seconds ago") -> str:
     return done.stdout
 
 
+@pytest.mark.real
 @pytest.mark.rule("G8")
 def test_systemd_is_asked_for_time_before_a_restored_directory_is_walked(
     machine: Machine, monkeypatch: pytest.MonkeyPatch

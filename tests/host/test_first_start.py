@@ -32,7 +32,7 @@ from tests.processes import own_secret, watched
 from tests.real import require
 from tests.test_template import template
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.system, pytest.mark.real]
 
 ADMIN = own_secret()
 APP = Consumer("bot@athens.forge", "bot_athens", issues="token")

@@ -38,6 +38,8 @@ from tests.repo.sshd import Server, keypair, serve
 from tests.test_template import template
 from tests.world import NODES, World, git
 
+pytestmark = pytest.mark.integration
+
 REPO, SSH = "/srv/git/hellas.git", "/srv/git/.ssh"
 HOOK = b"#!/bin/sh\nexit 0\n"
 KEYS = {

@@ -26,7 +26,7 @@ from gitmesh.host.runtimes.files import FilesRuntime
 from tests.host.settled import SITE, answer, command, counting, flipped, gone
 from tests.world import DAY, World
 
-pytestmark = pytest.mark.rule("E1")
+pytestmark = [pytest.mark.integration, pytest.mark.rule("E1")]
 FILE = "var/lib/gitmesh/files/gitea@athens/gitea.environment"
 SECRET = "run/gitmesh/secrets/gitea@athens/gitea/run/secrets/gitea__database__passwd__file"
 DATA = "var/lib/mesh/gitea/data"

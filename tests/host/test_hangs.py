@@ -21,6 +21,7 @@ pytestmark = pytest.mark.rule("G9")
 IMAGE = f"image: 'docker.io/library/app:1@sha256:{'0' * 64}'"
 
 
+@pytest.mark.integration
 def test_a_pull_waits_for_one_consumer_that_hangs_and_the_others_get_their_turn(
     settled: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -15,6 +15,8 @@ from gitmesh.repo.git.transport import Update, fetch, init_bare, push
 from tests.repo.sshd import Server, serve
 from tests.world import DATABASE, DAY, NODES, World, git
 
+pytestmark = pytest.mark.integration
+
 READ_ONLY = "#!/bin/sh\n[ -z \"${GITMESH_NODE-}\" ] || { echo 'a deploy key that only reads' >&2; exit 1; }\n"
 KINDS = {"sealed", "confirms", "report", "answers", "backup"}
 

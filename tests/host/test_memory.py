@@ -60,6 +60,7 @@ def test_row_54_nor_when_it_aborts(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.real
 @pytest.mark.rule("S54")
 def test_row_54_another_command_would(tmp_path: Path) -> None:
     """So that the tests above see something: where cores go into the working folder, this one is there."""
@@ -100,6 +101,7 @@ def test_row_59_a_mount_is_told_from_a_disk(tmp_path: Path) -> None:
     assert is_in_memory(Path("/dev/shm")) and not is_in_memory(Path("/proc"))
 
 
+@pytest.mark.integration
 @pytest.mark.rule("S59")
 def test_row_59_a_pull_says_that_secrets_lie_on_a_disk(
     settled: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -171,6 +171,7 @@ def test_row_64_what_is_no_policy_is_not_taken_for_an_open_one(tmp_path: Path, t
 # --- in a pull -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.integration
 @pytest.mark.rule("S64", "G9")
 def test_row_64_what_it_vetoes_is_named_and_stays_as_it_was_and_the_rest_goes_on(world: World) -> None:
     sparta = world.root("sparta")
@@ -187,6 +188,7 @@ def test_row_64_what_it_vetoes_is_named_and_stays_as_it_was_and_the_rest_goes_on
     assert "postgres@sparta: /" not in done.output
 
 
+@pytest.mark.integration
 @pytest.mark.rule("S64")
 def test_row_64_on_a_new_node_nothing_of_it_is_placed(settled: World, tmp_path: Path) -> None:
     world = copy_of(settled, tmp_path / "world")
@@ -200,6 +202,7 @@ def test_row_64_on_a_new_node_nothing_of_it_is_placed(settled: World, tmp_path: 
     assert not (athens / "var/lib/gitmesh/files").exists()
 
 
+@pytest.mark.integration
 @pytest.mark.rule("S64")
 def test_row_64_a_broken_policy_stops_the_pull_and_leaves_what_runs(world: World) -> None:
     athens = world.root("athens")

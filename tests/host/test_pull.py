@@ -38,9 +38,12 @@ from tests.host.settled import (
 )
 from tests.world import DATABASE, DAY, World
 
+pytestmark = pytest.mark.integration
+
 SECRET = "run/gitmesh/secrets/gitea@athens/gitea/run/secrets"
 
 
+@pytest.mark.smoke
 def test_everything_is_delivered(athens: Path) -> None:
     names = {path.name for path in (athens / SECRET).iterdir()}
     assert "gitea__database__passwd__file" in names
@@ -50,6 +53,7 @@ def test_everything_is_delivered(athens: Path) -> None:
 # --- nothing new ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("E1")
 @pytest.mark.parametrize("node", ["delphi", "sparta", "athens"])
 def test_with_nothing_new_nothing_is_written_and_nothing_pushed(world: World, node: str) -> None:
@@ -86,6 +90,7 @@ def test_the_command_says_that_nothing_is_new(world: World) -> None:
 # --- what another node answers -------------------------------------------------------------------------
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("B12")
 def test_a_changed_answer_is_held_back_shown_and_taken_once_a_commit_accepts_it(
     world: World, athens: Path
@@ -112,6 +117,7 @@ def test_a_changed_answer_is_held_back_shown_and_taken_once_a_commit_accepts_it(
 # --- drift, no network, a reboot -----------------------------------------------------------------------
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("E3", "G10")
 @pytest.mark.parametrize("offline", [False, True])
 def test_drift_is_repaired_and_named(world: World, athens: Path, offline: bool) -> None:
@@ -132,6 +138,7 @@ def test_drift_is_repaired_and_named(world: World, athens: Path, offline: bool) 
     assert running(athens) == before
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("E2")
 @pytest.mark.parametrize("node", ["delphi", "sparta", "athens"])
 def test_after_a_reboot_without_network_everything_is_there_again(world: World, node: str) -> None:
@@ -171,6 +178,7 @@ def test_before_the_first_deploy_a_node_says_what_is_missing(tmp_path: Path) -> 
 # --- time ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("S4", "F1")
 def test_row_04_an_expired_deploy_is_stale_and_tears_nothing_down_until_it_is_renewed(
     world: World, athens: Path
@@ -221,6 +229,7 @@ def test_a_node_whose_clock_ran_ahead_reports_again_once_it_is_right(world: Worl
 # --- a paused node -------------------------------------------------------------------------------------
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("G7")
 def test_a_paused_node_applies_nothing_new_and_says_so(world: World, athens: Path) -> None:
     before = running(athens)

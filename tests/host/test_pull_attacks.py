@@ -37,6 +37,8 @@ from tests.host.settled import (
 from tests.trust.roots import sign_root
 from tests.world import DATABASE, DAY, World
 
+pytestmark = pytest.mark.integration
+
 MINE = "refs/gitmesh/node/athens"
 SHARD = "refs/gitmesh/shard/0"
 SEALED = "refs/gitmesh/sealed/athens"
@@ -148,6 +150,7 @@ def _next(world: World, domain: str = "forge.example.org") -> dict[str, dict[str
     return old
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("S1", "F1")
 def test_row_01_a_whole_older_deploy_is_refused(world: World, athens: Path) -> None:
     old = _next(world)
@@ -307,6 +310,7 @@ def test_row_32_a_sealed_ref_that_is_gone_takes_nothing_back(world: World, athen
     assert running(athens) == before
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("S3")
 def test_row_03_an_older_index_is_refused_and_named(world: World, athens: Path) -> None:
     before, old = running(athens), world.files(SEALED)["index.json"]
@@ -410,6 +414,7 @@ def test_row_16_values_that_changed_places_are_refused(world: World, athens: Pat
     assert running(athens) == before
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("S18", "F2")
 def test_row_18_a_value_sealed_by_anyone_else_is_refused(world: World, athens: Path) -> None:
     before = running(athens)

@@ -30,6 +30,8 @@ from tests.crash.points import WANTED, How, disturbed, operations, spread
 from tests.host.settled import SITE, STATS, Faults, answer, content, counting, reboot, running, settled_mesh
 from tests.world import World, git
 
+pytestmark = pytest.mark.integration
+
 SAMPLES = {How.KILL: 6, How.EIO: 3, How.ENOSPC: 3}
 HOME = "var/lib/gitmesh"
 RUNS = "srv/runs"

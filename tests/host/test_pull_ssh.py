@@ -120,6 +120,7 @@ def test_a_node_without_an_account_keeps_what_runs(served: Served) -> None:
     assert world.pull("athens").stale == ""
 
 
+@pytest.mark.integration
 def test_without_a_configuration_of_its_own_the_users_ssh_counts(tmp_path: Path) -> None:
     world = World.begin(tmp_path)
     assert world.installed("athens").access().ssh == ()

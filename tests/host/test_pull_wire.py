@@ -23,6 +23,8 @@ from tests.real import PROJECT, require
 from tests.repo.sshd import Server, serve
 from tests.world import NODES, World, git
 
+pytestmark = pytest.mark.integration
+
 NODE_REF = "refs/gitmesh/node/athens"
 
 ENDLESS = """

@@ -19,6 +19,8 @@ from gitmesh.trust.documents import RunState
 from tests.cli.begun import gitmesh
 from tests.world import World
 
+pytestmark = pytest.mark.integration
+
 WEB = """\
 module: web
 requires:

@@ -20,6 +20,8 @@ from gitmesh.trust.documents import Report
 from tests.real import PROJECT, require
 from tests.world import World
 
+pytestmark = pytest.mark.system
+
 LATER = "9.0.0"
 
 

@@ -33,7 +33,7 @@ from tests.host.servers import redis_backend, redis_in, thrown_away
 from tests.host.test_bring import APP, SERVERS, Two, as_administrator, played, replace_adapter, two_servers
 from tests.real import PROJECT
 
-pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
 INSIDE = 'MYSQL_PWD="$(cat password)" PGUSER=postgres podman exec -i hellas.store.db'
 
 

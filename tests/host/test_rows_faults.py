@@ -19,6 +19,8 @@ from tests.host.settled import FRESH, files_at, running
 from tests.trust.roots import sign_root
 from tests.world import DAY, World
 
+pytestmark = pytest.mark.integration
+
 STATE = f"{HOME}/trust/state.json"
 ROOT = f"{HOME}/trust/root.json"
 

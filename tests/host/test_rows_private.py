@@ -110,6 +110,7 @@ def test_row_55_the_reader_sees_what_is_open(tmp_path: Path) -> None:
     (tmp_path / "open").unlink()
 
 
+@pytest.mark.integration
 @pytest.mark.rule("C10", "S55")
 @pytest.mark.parametrize("mask", [0o000, 0o077])
 def test_row_55_no_file_that_holds_one_is_open_to_others_at_any_operation(
@@ -183,6 +184,7 @@ def children() -> Iterator[tuple[str, bytes, bytes]]:
                     )
 
 
+@pytest.mark.integration
 @pytest.mark.rule("C10", "S58")
 def test_row_58_no_program_that_a_pull_starts_shows_a_secret(
     world: World, monkeypatch: pytest.MonkeyPatch

@@ -23,6 +23,8 @@ from tests.host.settled import GITEA, UMAMI
 from tests.real import require
 from tests.world import DATABASE, World, git
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 HEADER = "var/lib/gitmesh/files/gitea@athens/gitea/opt/gitea/custom/templates/custom/header.tmpl"
 
 

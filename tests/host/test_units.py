@@ -54,6 +54,7 @@ def test_it_is_closed_as_far_as_it_is_said_to_be(units: Path) -> None:
     assert exposed(MOST - 1) == 1, "it is closed further than the test says"
 
 
+@pytest.mark.real
 def test_a_second_time_writes_nothing(units: Path) -> None:
     assert install_units(units.parents[2]) == []
 

@@ -30,7 +30,7 @@ from tests.lab.registry import Registry
 from tests.lab.software import first_hour
 from tests.real import PROJECT, require
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.system, pytest.mark.real]
 LAPTOP, SERVER, SECOND = "laptop", "delphi", "athens"
 SITE, SECOND_SITE = "gitea.example.org", f"gitea-{SECOND}.example.org"
 ACME = f"{MESH}.9"
@@ -92,6 +92,7 @@ def typed(booted: Lab, line: str, check: bool = True) -> Done:
     return booted[LAPTOP].run("env", *trust, "bash", "-c", f"cd ~ && {line}", check=check, within=900)
 
 
+@pytest.mark.integration
 def test_a_dry_run_leaves_the_machine_bare(booted: Lab) -> None:
     said = typed(booted, f"{START} --dry-run").said
     assert "install --no-install-recommends" in said
@@ -118,6 +119,7 @@ def sign_in(booted: Lab, site: str, password: str) -> None:
     assert "admin@noreply.localhost" in page
 
 
+@pytest.mark.integration
 def test_two_commands_end_signed_in(booted: Lab, capsys: pytest.CaptureFixture[str]) -> None:
     began = time.monotonic()
     said = typed(booted, f"{START} --yes").said

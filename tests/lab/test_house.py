@@ -21,7 +21,7 @@ from tests.lab.mesh import FIRST, House, start_lines
 from tests.lab.registry import Registry
 from tests.lab.software import images
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.system, pytest.mark.real]
 NODES = {"athens": 11, "sparta": 12, FIRST: 13}
 SITE = "git.example.org"
 GITEA, POSTGRES = "hellas.gitea.gitea", "hellas.postgres.postgres"

@@ -25,7 +25,7 @@ from tests.lab.registry import PLACE, Registry
 from tests.lab.software import applications
 from tests.real import require
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.system, pytest.mark.real]
 PROJECTS = Path(__file__).parent / "projects"
 RAN = {"forge": "3000/api/healthz", "calendar": "5232/.web/", "counter": "7379/PING"}
 """Where each answered under Docker."""

@@ -17,7 +17,7 @@ from tests.lab.network import MESH
 from tests.lab.registry import Registry
 from tests.lab.software import images
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.system, pytest.mark.real]
 POSTGRES = "library/postgres:17.6"
 ORIGIN = f"ssh://git@{MESH}.13{REPO}"
 DATA = "/var/lib/mesh/notes/data"

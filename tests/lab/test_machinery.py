@@ -9,6 +9,8 @@ import pytest
 from tests.lab.enclosure import CGROUP
 from tests.lab.lab import lab
 
+pytestmark = pytest.mark.system
+
 
 @pytest.mark.real
 def test_machines_boot_and_end(tmp_path: Path) -> None:

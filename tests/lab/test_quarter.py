@@ -22,7 +22,7 @@ from tests.lab.test_house import GITEA, POSTGRES, Site
 from tests.lab.test_status import NO_AUTHORITY, begun, blames
 from tests.real import PROJECT
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.system, pytest.mark.real]
 PULLS = int(os.environ.get("GITMESH_PULLS", "40"))
 STRETCHES = 5
 """So often the machines are left to themselves."""

@@ -20,7 +20,7 @@ from tests.lab.network import MESH
 from tests.lab.registry import PLACE, Registry
 from tests.lab.software import images
 
-pytestmark = [pytest.mark.real, pytest.mark.rule("G10")]
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G10")]
 POSTGRES = "hellas.postgres.postgres"
 NO_AUTHORITY = f"acme_ca https://{MESH}.1:14000/directory"
 """Nobody listens there."""

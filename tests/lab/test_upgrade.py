@@ -21,7 +21,7 @@ from tests.lab.registry import Registry
 from tests.lab.software import images
 from tests.real import PROJECT, require
 
-pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
 FORGE = (PROJECT / ".venv/forge").resolve()
 ORIGIN = f"ssh://git@{MESH}.13{REPO}"
 INIT = f"""\

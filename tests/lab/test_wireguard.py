@@ -14,7 +14,7 @@ from tests.lab.registry import Registry
 from tests.lab.software import images
 from tests.real import require
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.system, pytest.mark.real]
 POSTGRES = "library/postgres:17.6"
 ORIGIN = f"ssh://git@delphi{REPO}"
 SERVICE = "gitmesh-wireguard.service"

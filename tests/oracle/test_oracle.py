@@ -14,14 +14,11 @@ from gitmesh.core.resolve.resolver import Resolution, resolve
 from gitmesh.repo.load.commit import load
 from tests.oracle.meshes import Kind, Machine, Place, Want, World, files_of, worlds
 from tests.oracle.naive import Said, say
-from tests.real import slow
+
+pytestmark = pytest.mark.integration
 
 WITHOUT_SUBJECT = {Code.CYCLE, Code.PROVIDER_CHANGED, Code.DROP_UNSAID}
 """Refused once for all that they touch; whom the refusal names is a matter of its words."""
-
-
-def setup_module() -> None:
-    slow()
 
 
 def _resolve(world: World, record: Record) -> tuple[Resolution, set[tuple[str, str]]]:

@@ -23,7 +23,7 @@ from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml import cache as caching
 from gitmesh.repo.yaml.cache import Cache
 from tests.cases.test_cases import HERE, REFUSED, RESOLVED, mesh_files
-from tests.real import PROJECT, slow
+from tests.real import PROJECT
 from tests.test_template import template
 
 CASES = [*(f"refused/{name}" for name in REFUSED), *(f"resolved/{name}" for name in RESOLVED)]
@@ -38,9 +38,9 @@ def loaded(files: Mapping[str, bytes], path: Path) -> tuple[Mesh, list[Refusal]]
     return result
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("case", CASES)
 def test_every_case_is_answered_alike_without_cold_and_warm(case: str, tmp_path: Path) -> None:
-    slow()
     files = mesh_files(HERE / case)
     path = tmp_path / "mesh.read"
     without = load(files)
@@ -266,6 +266,7 @@ EDITS = st.lists(
 )
 
 
+@pytest.mark.integration
 @given(edits=EDITS)
 @settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 def test_any_edits_are_answered_as_without(edits: list[tuple[str, int, int]], tmp_path: Path) -> None:

@@ -12,7 +12,6 @@ import pytest
 from gitmesh.core.model.refusal import At, Code, Span
 from gitmesh.repo.yaml import document, parse
 from gitmesh.repo.yaml.strict import MAX_BYTES, MAX_DEPTH, MAX_EVENTS, strictly_equal
-from tests.real import slow
 from tests.repo.documents import refused, slowly, start, value_of
 
 # --- scalars -------------------------------------------------------------------------------------------
@@ -267,11 +266,11 @@ def test_row_24_depth_is_bounded_alike_for_both_readers() -> None:
             assert bool(fast) == bool(slow) == (depth > MAX_DEPTH)
 
 
+@pytest.mark.integration
 @pytest.mark.rule("S24")
 @pytest.mark.parametrize("extra", [0, 1])
 @pytest.mark.parametrize("line", ["k{}:\n", "k{}: 017\n"])
 def test_row_24_the_number_of_events_is_bounded(extra: int, line: str) -> None:
-    slow()
     pairs = (MAX_EVENTS - 6) // 2 + extra
     text = "".join(line.format(number) for number in range(pairs))
     codes = {refusal.code for refusal in document.read("f.yaml", text.encode())[1]}

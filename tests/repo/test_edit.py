@@ -13,7 +13,7 @@ from gitmesh.assets import asset
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import UneditableError, drop, put, render
 from gitmesh.repo.yaml.strict import strictly_equal
-from tests.real import shared, slow
+from tests.real import shared
 
 
 def value_of(blob: bytes) -> Any:
@@ -47,10 +47,10 @@ EDITS = [
 ]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize("folder", ["assignments", "nodes", "spreads", "modules", "contracts"])
 def test_put_then_drop_gives_back_every_byte(form: str, folder: str) -> None:
-    slow()
     files = sorted((shared("example-mesh") / folder).rglob("*.yaml"))
     assert files
     for file in files:
@@ -264,6 +264,7 @@ def maps_in(value: Any, at: tuple[str, ...] = ()) -> list[tuple[tuple[str, ...],
 NEW = st.sampled_from(["new", "web.name", "pins", "values", "place", "as", "0", "no", "it's"])
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("mesh", ["template", "example-mesh"])
 @settings(max_examples=60, deadline=None)
 @given(data=st.data())
@@ -283,6 +284,7 @@ def test_what_is_set_and_unset_again_leaves_every_byte(mesh: str, data: st.DataO
     assert blob == before
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("mesh", ["template", "example-mesh"])
 @settings(max_examples=60, deadline=None)
 @given(data=st.data())

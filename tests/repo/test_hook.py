@@ -14,6 +14,8 @@ import pytest
 from tests.real import PROJECT
 from tests.repo.sshd import serve
 
+pytestmark = pytest.mark.integration
+
 HOOK = PROJECT / "hooks" / "pre-receive"
 CHECK = f"""#!{sys.executable}
 import sys

@@ -19,7 +19,7 @@ from gitmesh.repo.git.transport import (
     ResourceLimits,
     fetch,
 )
-from tests.real import PROJECT, require, slow
+from tests.real import PROJECT, require
 from tests.repo import test_transport
 from tests.repo.test_objects import raw, raw_commit, raw_tree
 from tests.repo.test_transport import ATHENS, commit, git
@@ -41,10 +41,10 @@ def test_row_29_a_hostile_tree_does_not_come_in(served: Path, own: Path, mode: s
     assert git(own, "for-each-ref", "--format=%(refname)") == "refs/heads/deploy"
 
 
+@pytest.mark.integration
 @pytest.mark.rule("F6")
 @pytest.mark.rule("S31")
 def test_row_31_a_pack_bomb_ends_by_its_limit_and_the_next_fetch_works(served: Path, own: Path) -> None:
-    slow()
     good = git(served, "rev-parse", ATHENS)
     with (served / "zeros").open("wb") as zeros:
         zeros.truncate(300 << 20)

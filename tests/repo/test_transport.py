@@ -31,7 +31,7 @@ from gitmesh.repo.git.transport import (
     rebuild,
     remote_refs,
 )
-from tests.real import PROJECT, require, slow
+from tests.real import PROJECT, require
 from tests.repo.sshd import serve
 
 ATHENS = "refs/gitmesh/node/athens"
@@ -419,10 +419,10 @@ def test_row_32_what_a_killed_fetch_left_is_taken_away(served: Path, own: Path) 
     assert not list(own.glob("refs/**/*.lock"))
 
 
+@pytest.mark.integration
 @pytest.mark.rule("S32")
 @pytest.mark.parametrize("harm", ["gone", "empty", "short", "noise"])
 def test_row_32_every_file_of_the_repository_may_break(served: Path, tmp_path: Path, harm: str) -> None:
-    slow()
     first = tmp_path / "first.git"
     init_bare(first)
     asked = [ATHENS, "refs/heads/deploy"]

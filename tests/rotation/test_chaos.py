@@ -27,6 +27,8 @@ from tests.host.settled import copy_of
 from tests.rotation.rotated import OWNER, Rotated, backend, begun
 from tests.world import DATABASE, git
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 SEEDS = (1, 2, 3)
 MORE = int(os.environ.get("GITMESH_HISTORIES", "0"))
 """So many other seeds a long run tries."""

@@ -20,7 +20,8 @@ from hypothesis import strategies as st
 from gitmesh.core.model import rotation
 from gitmesh.core.model.rotation import Confirmation, Parties, Phase, RotationState, SecretVersion
 from gitmesh.trust.documents import Confirm
-from tests.real import slow
+
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
 
 READERS = ("r0", "r1", "r2")
 PROVIDER = "p"
@@ -54,10 +55,6 @@ _ALL_PULL: tuple[Event, ...] = (
 )
 BEGUN = ((), _ALL_PULL, (*_ALL_PULL, ("asked_for",), *_ALL_PULL[:3]))
 """What was before: nothing, a login that everybody has, or readers that are about to move to another."""
-
-
-def setup_module() -> None:
-    slow()
 
 
 @dataclass(frozen=True)

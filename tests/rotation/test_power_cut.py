@@ -14,6 +14,8 @@ from tests.crash.points import How, disturbed, operations
 from tests.host.settled import reboot
 from tests.rotation.rotated import OWNER, backend, begun
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 
 def login_on(root, server):
     """The login with which the container would start, which works; None where it lacks its password."""

@@ -23,7 +23,7 @@ from tests.host.test_steady import BENCHES, Real, logins_of
 from tests.rotation.mortal import KINDS, LOGIN, Dying, Mortal, Started
 from tests.world import NODES, World
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.real]
 
 ROTATIONS = int(os.environ.get("GITMESH_ROTATIONS_REAL", "3"))
 """How many each server goes through; a long run has 30."""

@@ -19,7 +19,7 @@ from tests.host.settled import copy_of
 from tests.rotation.rotated import OWNER, Rotated, backend, begun
 from tests.world import DATABASE, DAY, World
 
-pytestmark = pytest.mark.rule("D3", "G14")
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("D3", "G14")]
 
 MOVED = "gitea@delphi.database"
 STOLEN = f"{OWNER}_a"
@@ -71,6 +71,7 @@ def exposed(world: World) -> set[str]:
     }
 
 
+@pytest.mark.smoke
 @pytest.mark.real
 def test_postgres_rejects_the_revoked_password_while_the_consumer_is_down(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

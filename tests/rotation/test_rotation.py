@@ -16,6 +16,8 @@ from tests.host.settled import copy_of
 from tests.rotation.rotated import DELPHI, OWNER, Rotated, Servers, backend, begun
 from tests.world import DATABASE, DAY, World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 NODES = ("delphi", "sparta", "athens")
 MOVED = """\
 as: gitea_athens
@@ -47,6 +49,7 @@ def phases(rotated: Rotated, rounds: int) -> list[Phase]:
     return seen
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("D2", "D1", "S44")
 def test_a_login_is_rotated_without_a_moment_without_one(rotated: Rotated) -> None:
     assert rotated.held() == f"{OWNER}_a"
@@ -101,6 +104,7 @@ def test_a_rotation_that_was_taken_back_in_git_can_be_asked_for_again(rotated: R
     assert phases(rotated, 4) == WHOLE
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("D3", "S43")
 def test_c59_a_reader_that_is_away_keeps_its_login_until_it_is_back(rotated: Rotated) -> None:
     rotated.ask(1)
@@ -180,6 +184,7 @@ def test_a_login_that_is_changed_in_place_says_how_long_its_reader_lacks_one(rot
     assert rotated.phase() is Phase.CURRENT and [*rotated.server.logins] == [f"{OWNER}_a"]
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("D1")
 def test_a_secret_that_grows_old_is_rotated_by_itself(rotated: Rotated) -> None:
     rotated.world.edit("contracts/postgres-database.yaml", ["credential", "max-age"], "30d")

@@ -22,6 +22,8 @@ from tests.runtimes.benches import IMAGE, PodmanBench
 from tests.runtimes.everything import ADDRESS, box, declaration
 from tests.runtimes.image import image_root
 
+pytestmark = pytest.mark.system
+
 FORGE = "forge@athens"
 DATA = "/srv/forge/data"
 MODULE = """\

@@ -33,7 +33,7 @@ from tests.runtimes.registry import MIRROR, SIGN_IN
 from tests.runtimes.test_somebodys_machine import PUBLIC, UNIT, WEB, container, doctor, from_outside, sh
 from tests.runtimes.test_works import SERVE, Machine
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.system, pytest.mark.real]
 
 
 @pytest.fixture(scope="module")

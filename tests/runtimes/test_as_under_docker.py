@@ -9,6 +9,8 @@ from gitmesh.host.fill.holes import Values
 from tests.runtimes.benches import IMAGE, PodmanBench
 from tests.runtimes.everything import box, declaration, text
 
+pytestmark = pytest.mark.system
+
 APP = "hellas.front.app"
 FORMAT = "--format={{.Id}} {{range .NetworkSettings.Networks}}{{.IPAddress}} {{.MacAddress}}{{end}}"
 

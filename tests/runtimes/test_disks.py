@@ -22,6 +22,8 @@ from tests.runtimes.benches import PodmanBench
 from tests.runtimes.everything import ADDRESS, HOSTS, MESH, box
 from tests.runtimes.test_works import Machine
 
+pytestmark = pytest.mark.system
+
 DATA = "/var/lib/mesh/store/data"
 DISK = f"""\
 [Unit]

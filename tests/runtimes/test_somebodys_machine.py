@@ -22,7 +22,7 @@ from tests.runtimes.benches import PodmanBench
 from tests.runtimes.everything import ADDRESS, HOSTS, MESH, box, text
 from tests.runtimes.test_works import SERVE, Machine
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.system, pytest.mark.real]
 WEB, UNIT = "web@athens", "hellas.web.web.service"
 PUBLIC = (PublishSpec("0.0.0.0", 8080, 8080, "tcp", "public"),)
 

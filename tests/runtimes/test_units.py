@@ -105,6 +105,7 @@ def _run(text: str) -> list[str]:
     return shlex.split(line.replace("\\", ""))
 
 
+@pytest.mark.real
 def test_systemd_takes_every_unit(tmp_path: Path) -> None:
     """`systemd-analyze verify` reads them as systemd does."""
     names = []

@@ -21,6 +21,8 @@ from tests.real import PROJECT
 from tests.runtimes.benches import PodmanBench
 from tests.runtimes.everything import ADDRESS, HOSTS, MESH, box, text
 
+pytestmark = pytest.mark.system
+
 HEALTH: Json = {"http": {"port": 8080, "path": "/"}, "within": "60s"}
 SERVE = ("httpd", "-f", "-p", "8080", "-h", "/srv")
 

@@ -23,7 +23,6 @@ from gitmesh.trust.seal import open_confirms, open_sealed
 from gitmesh.trust.secret import Secret
 from gitmesh.trust.verify import Bundle, verify_answers, verify_index, verify_report
 from gitmesh.vault.backup import open_backup
-from tests.real import slow
 from tests.trust import world
 from tests.trust.people import Person, Token
 from tests.trust.roots import sign_root
@@ -119,11 +118,11 @@ def test_every_kind_is_flipped() -> None:
     assert {str(each) for each in DocumentKind} <= DOCUMENTS.keys()
 
 
+@pytest.mark.integration
 @pytest.mark.rule("S28")
 @pytest.mark.parametrize("name", DOCUMENTS)
 def test_row_28_a_flipped_bit_is_refused_or_in_the_keyid_hint(name: str) -> None:
     """Of every byte, one bit; which one goes round with its place."""
-    slow()
     blob, opens = DOCUMENTS[name]
     assert opens(blob)
     for at in range(len(blob)):
@@ -135,11 +134,11 @@ def test_row_28_a_flipped_bit_is_refused_or_in_the_keyid_hint(name: str) -> None
         assert without_hints(flipped) == without_hints(blob), at
 
 
+@pytest.mark.integration
 @pytest.mark.rule("S28")
 @pytest.mark.parametrize("name", ["deploy", DocumentKind.ROOT, "a root of people"])
 def test_row_28_every_bit_of_a_signature_counts(name: str) -> None:
     """The last character of its base64 has bits that mean nothing; they may not be set either."""
-    slow()
     blob, opens = DOCUMENTS[name]
     for entry in json.loads(blob)["signatures"]:
         at = blob.index(entry["sig"].encode())

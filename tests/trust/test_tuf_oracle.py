@@ -110,6 +110,7 @@ def set_clock(trusted: TrustedMetadataSet) -> TrustedMetadataSet:
     return trusted
 
 
+@pytest.mark.integration
 @pytest.mark.rule("S14", "S13")
 @settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.lists(STEPS, min_size=1, max_size=5))

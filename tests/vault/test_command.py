@@ -15,6 +15,8 @@ from tests.vault.test_delivered import TOKEN
 from tests.vault.vaulted import SUPERUSER, hand, stored
 from tests.world import DATABASE, DAY, World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 
 def said(*arguments: str) -> str:
     done = CliRunner().invoke(cli, ["vault", *arguments])

@@ -12,7 +12,7 @@ from tests.cli.begun import gitmesh
 from tests.vault.vaulted import stored
 from tests.world import DAY, World
 
-pytestmark = pytest.mark.rule("G9", "C9")
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("G9", "C9")]
 
 DAMAGE: dict[str, Callable[[bytes], bytes]] = {
     "empty": lambda _: b"",

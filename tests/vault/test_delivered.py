@@ -9,6 +9,8 @@ from gitmesh.vault.handed_secrets import seal_handed
 from tests.vault.vaulted import OWN, deploy_handed, given, hand, opened, sealed, versions
 from tests.world import World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 TOKEN = "gitea@athens.internal"
 VALUE = "GMCANARYhanded0123456789012345678901234567"
 NEWER = VALUE.replace("0", "9")

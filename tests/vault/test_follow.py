@@ -57,6 +57,7 @@ def readable(world: World, node: str, secrets: set[str]) -> dict[str, str]:
     return {each.rpartition(".")[2]: opened(world, node, each) for each in secrets}
 
 
+@pytest.mark.integration
 @pytest.mark.rule("G8")
 def test_what_a_module_has_for_itself_moves_with_it_there_and_back(world: World) -> None:
     world.pull("delphi")
@@ -71,6 +72,7 @@ def test_what_a_module_has_for_itself_moves_with_it_there_and_back(world: World)
     assert not there & given(world, "delphi") and not there & stored(world).keys()
 
 
+@pytest.mark.integration
 @pytest.mark.rule("G8")
 def test_whatever_a_renamed_node_has_keeps_its_secrets(world: World) -> None:
     world.pull("delphi")
@@ -82,6 +84,7 @@ def test_whatever_a_renamed_node_has_keeps_its_secrets(world: World) -> None:
     assert stored(world) == values
 
 
+@pytest.mark.integration
 @pytest.mark.rule("G8")
 def test_a_database_server_keeps_its_administrators_password_where_it_moves(world: World) -> None:
     world.pull("delphi")
@@ -93,6 +96,7 @@ def test_a_database_server_keeps_its_administrators_password_where_it_moves(worl
     assert opened(world, "delphi", "postgres@delphi.superuser") == before
 
 
+@pytest.mark.integration
 @pytest.mark.rule("G8", "D5")
 def test_what_comes_back_to_its_data_has_its_keys_and_no_login_of_before(world: World) -> None:
     world.pull("delphi")
@@ -114,6 +118,7 @@ def test_what_comes_back_to_its_data_has_its_keys_and_no_login_of_before(world: 
     assert DATABASE in versions(world, "sparta") and login not in stored_anywhere(world)
 
 
+@pytest.mark.integration
 @pytest.mark.rule("G8", "D7")
 def test_a_key_is_replaced_only_where_a_commit_says_so(world: World) -> None:
     world.pull("delphi")
@@ -152,6 +157,7 @@ def has_purged(world: World, node: str, *ids: str) -> None:
     world.pull(node)
 
 
+@pytest.mark.integration
 @pytest.mark.rule("D5", "G8")
 def test_a_key_goes_once_its_data_is_gone_and_stays_with_data_whose_purge_was_taken_back(
     world: World,
@@ -374,6 +380,7 @@ def test_what_a_move_had_left_behind_before_identities_is_kept_apart(tmp_path: P
     assert vault.follow(mesh(sparta="gitea_athens"), "key") == {"gitea@sparta.key": "GMCANARY second"}
 
 
+@pytest.mark.integration
 @pytest.mark.rule("G8")
 def test_a_key_stays_with_the_rest_of_its_data_when_their_machine_is_renamed(world):
     world.pull("delphi")

@@ -14,7 +14,6 @@ from gitmesh.core.contract.hashes import EXAMPLES, hash_fits
 from gitmesh.trust.secret import Secret
 from gitmesh.vault.hash import make_hash
 from gitmesh.vault.make import CannotMakeError
-from tests.real import slow
 
 CANARY = "GMCANARY"
 VALUE = Secret(f"{CANARY}0123456789abcdefghijklmnopqrstuvwxy")
@@ -62,10 +61,10 @@ def test_the_libraries_know_the_known_answers(by: str, value: bytes, hashed: str
     assert not VERIFIES[by](value + b"x", hashed)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("by", sorted(EXAMPLES))
 @pytest.mark.rule("C1")
 def test_a_hash_is_of_its_value_alone_and_is_salted(by: str) -> None:
-    slow()
     first, second = make_hash(by, VALUE).text(), make_hash(by, VALUE).text()
     assert first != second
     assert all(VERIFIES[by](VALUE.reveal(), each) for each in (first, second))

@@ -28,6 +28,8 @@ from tests.vault.vaulted import (
 )
 from tests.world import DATABASE, DAY, World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 HASH = f"{DATABASE}.hash"
 
 

@@ -17,6 +17,8 @@ from tests.repo.test_objects import raw_commit, raw_tree
 from tests.vault.vaulted import OWN, SUPERUSER, given, opened, sealed, stored, versions
 from tests.world import DATABASE, DAY, World, git
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 THEIRS = "refs/gitmesh/confirms/athens"
 
 

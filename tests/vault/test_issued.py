@@ -19,6 +19,8 @@ from tests.host.fake_adapter import FakeIssuer, FakeServer
 from tests.vault.vaulted import given, kept, opened, sealed, stored, versions
 from tests.world import DAY, World, objects, spellings
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 TOKEN = "robot@athens.api"
 CONTRACT = """\
 contract: forge-token

@@ -121,6 +121,7 @@ OTHER_CHANCE = {
 """Who else draws numbers by chance, and for what: none of it is a secret that two parties share."""
 
 
+@pytest.mark.integration
 @pytest.mark.rule("C1")
 def test_no_other_module_makes_a_secret() -> None:
     package = Path(gitmesh.__file__).parent

@@ -30,6 +30,8 @@ from tests.vault.vaulted import (
 )
 from tests.world import DATABASE, DAY, World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 
 class Attacker:
     """Someone who can write anywhere on origin, with keys of their own, against a mesh that was deployed."""

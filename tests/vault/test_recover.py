@@ -20,6 +20,8 @@ from tests.vault.test_restored import bring_back, moved_on, restore
 from tests.vault.vaulted import OWN, SUPERUSER, given, kept, opened, read_plainly, sealed, stored, versions
 from tests.world import DATABASE, DAY, World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 BACKUP = "refs/gitmesh/backup"
 
 

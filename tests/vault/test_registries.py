@@ -12,6 +12,7 @@ from tests.world import World
 HANDED = "id: ENC[a]\nvalue: ENC[b]\nsops: {mac: 'ENC[c]'}\n"
 
 
+@pytest.mark.integration
 @pytest.mark.rule("C4", "G9")
 def test_a_registrys_credential_is_approved_and_withholds_nothing_else(tmp_path: Path) -> None:
     world = World.begin(tmp_path)

@@ -10,6 +10,8 @@ from tests.vault.test_hashes import HASH, hashing, recovered
 from tests.vault.test_witness import deploy
 from tests.world import World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 MODULE, KEY = "modules/gitea/module.yaml", "gitea@athens.key"
 
 

@@ -12,6 +12,8 @@ from gitmesh.vault.store import Store
 from tests.vault.vaulted import output, sealed
 from tests.world import DATABASE, World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 
 @pytest.fixture
 def opened(world: World, monkeypatch: pytest.MonkeyPatch) -> Callable[[int | None], int]:

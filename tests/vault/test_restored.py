@@ -21,6 +21,8 @@ from gitmesh.vault.store import Store
 from tests.vault.vaulted import OWN, SUPERUSER, given, kept, opened, sealed, stored, versions
 from tests.world import DATABASE, DAY, World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 BACKUP = "refs/gitmesh/backup"
 NEWER = "GMCANARY" + "n3wer" * 7
 

@@ -34,9 +34,12 @@ from tests.vault.vaulted import (
 )
 from tests.world import DATABASE, DAY, World, objects, spellings
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 # --- who gets what, and when ---------------------------------------------------------------------------
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("C2", "F3")
 def test_c55_a_value_is_sealed_to_exactly_the_nodes_that_the_resolution_gives_it_to(world: World) -> None:
     world.pull("delphi")
@@ -77,6 +80,7 @@ def test_row_56_a_vault_whose_age_key_is_not_right_does_not_run_and_says_why(
     assert sealed(world) == {} and not [*world.root("delphi").rglob("_state.json")]
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("D2", "C2")
 def test_a_credential_goes_to_the_applier_first_and_an_own_secret_at_once(world: World) -> None:
     world.pull("delphi")
@@ -112,6 +116,7 @@ def test_a_confirm_that_is_not_repeated_takes_nothing_back(world: World) -> None
     assert sealed(world) == before
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("S45")
 def test_c58_with_nothing_new_the_very_same_bytes_stay(world: World) -> None:
     world.pull("delphi")
@@ -131,6 +136,7 @@ def test_what_someone_removed_from_the_mailbox_comes_back_as_it_was(world: World
     assert sealed(world) == before
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("G14")
 @pytest.mark.parametrize("epoch", [1, 2])
 def test_new_keys_get_everything_sealed_anew_and_nobody_else_does(world: World, epoch: int) -> None:
@@ -156,6 +162,7 @@ def test_new_keys_get_everything_sealed_anew_and_nobody_else_does(world: World, 
     assert stored(world) == values
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("G14")
 def test_a_revoked_node_gets_nothing(world: World) -> None:
     world.edit("nodes/athens.yaml", ["state"], "revoked")

@@ -105,6 +105,7 @@ TREES = st.dictionaries(
 )
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("form", ["json", "yaml"])
 @settings(max_examples=15, deadline=None, phases=[Phase.explicit, Phase.generate])
 @given(TREES)
@@ -163,6 +164,7 @@ def test_a_file_that_nothing_is_added_to_is_not_left_to_those_who_left(
         Store(tmp_path / "store", keys["recovery"].file, []).read("athens")
 
 
+@pytest.mark.real
 def test_a_recovery_key_and_plain_sops_read_everything(
     store: Store, tmp_path: Path, keys: dict[str, Key]
 ) -> None:
@@ -310,6 +312,7 @@ def test_row_52_a_file_that_was_tampered_with_is_refused(keys: dict[str, Key], a
     assert "GMCANARY" not in with_locals(refused.value)
 
 
+@pytest.mark.real
 @pytest.mark.rule("S52")
 def test_row_52_names_do_not_decide_what_is_encrypted(keys: dict[str, Key]) -> None:
     plain = Secret('{"token_unencrypted": "GMCANARY", "list": ["GMCANARY", {"x_unencrypted": "GMCANARY"}]}')
@@ -342,6 +345,7 @@ def test_a_handed_value_is_read_under_its_own_name(keys: dict[str, Key]) -> None
     assert "GMCANARY" not in str(refused.value)
 
 
+@pytest.mark.real
 def test_a_value_that_an_operator_encrypted_by_hand_is_read(keys: dict[str, Key]) -> None:
     done = plain_sops(
         *("encrypt", "--age", keys["vault"].recipient, "--filename-override", "relay.yaml"),
@@ -351,6 +355,7 @@ def test_a_value_that_an_operator_encrypted_by_hand_is_read(keys: dict[str, Key]
     assert open_handed("relay", done.stdout, keys["vault"].file) == Secret("GMCANARY one\ntwo\n")
 
 
+@pytest.mark.real
 @pytest.mark.rule("S52")
 def test_row_52_a_comment_in_a_list_is_no_value_and_no_value_becomes_one(keys: dict[str, Key]) -> None:
     """sops writes one as an item, which its checksum leaves out."""

@@ -15,7 +15,7 @@ from tests.vault.test_restored import BACKUP, NEWER, bring_back, restore, store_
 from tests.vault.vaulted import stored
 from tests.world import DAY, World
 
-pytestmark = pytest.mark.rule("S49")
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git, pytest.mark.rule("S49")]
 KEY = "gitea@athens.late"
 REFS = (BACKUP, *(f"refs/gitmesh/sealed/{node}" for node in ("athens", "sparta")))
 

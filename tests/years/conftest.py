@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from gitmesh.cli.commands.demo_postgres import find_postgres
+from tests.in_process_git import in_process_git
 from tests.real import require
 from tests.years.beginning import first_day
-from tests.years.played_git import played_git
 from tests.years.year import YEARS, Year
 
 
@@ -22,7 +22,7 @@ def year() -> Iterator[type[Year]]:
     require(find_postgres(), "no PostgreSQL server is installed here (Debian: postgresql)")
     with tempfile.TemporaryDirectory(prefix="gitmesh-year-") as name:
         Path(name).chmod(0o755)
-        with played_git():
+        with in_process_git():
             begun = first_day(Path(name))
         yield type("Year", (Year,), {"begun": begun})
 
@@ -31,7 +31,7 @@ def year() -> Iterator[type[Year]]:
 def lived(year: type[Year]) -> Iterator[Year]:
     """That mesh after its first day, for a test that says itself what happens. Only where years pass are its
     fetches and pushes git's own."""
-    with nullcontext() if YEARS else played_git():
+    with nullcontext() if YEARS else in_process_git():
         made = year()
         try:
             yield made

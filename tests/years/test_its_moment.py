@@ -13,7 +13,7 @@ from tests.years.test_older_copy import FILES, MOVE, PIN, PLACE, USUAL, at
 from tests.years.test_too_early import says, why
 from tests.years.year import Year
 
-pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
 
 
 @pytest.mark.parametrize("line", [MOVE, PLACE, PIN])

@@ -27,7 +27,7 @@ from tests.years.test_all_restored import (
 )
 from tests.years.year import Year
 
-pytestmark = [pytest.mark.real, pytest.mark.rule("S49")]
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("S49")]
 
 
 # --- a service gets another id before the vault has its key back -----------------------------------------

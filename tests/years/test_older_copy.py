@@ -19,7 +19,7 @@ from tests.world import DAY, git
 from tests.years.test_too_early import merged, says, why
 from tests.years.year import Year, copy
 
-pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
 
 USUAL = "/var/lib/mesh/notes/files"
 PLACE, MOVE = "place notes@athens files /srv/notes", "move notes@athens delphi"

@@ -11,7 +11,7 @@ from tests.years.test_older_copy import USUAL, at
 from tests.years.test_too_early import merged, says, why
 from tests.years.year import Year, copy
 
-pytestmark = [pytest.mark.real, pytest.mark.rule("G8", "D5")]
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8", "D5")]
 WHAT = {"files": f"{USUAL} on athens", "database": "of postgres@sparta"}
 
 

@@ -23,6 +23,8 @@ from tests.years.household import Household, States
 from tests.years.played import QUICK, Addresses, Application
 from tests.years.released import CONFIG, DUMP, KEPT, LISTENS, RELEASES, SUPERUSER, load, unpack
 
+pytestmark = pytest.mark.integration
+
 WAITS = "caddy@delphi"
 """Nobody plays Caddy, neither in the demo nor here."""
 PASSWORD = "GITEA__database__PASSWD__FILE"
@@ -71,6 +73,7 @@ def house(release: str, tmp_path: Path) -> Iterator[Released]:
         yield house
 
 
+@pytest.mark.smoke
 def test_deploy_is_in_the_formats_of_its_release_and_passes_an_audit(release: str, tmp_path: Path) -> None:
     world = unpack(release, tmp_path)
     assert json.loads(world.deployed()["record.json"]).get("formats", FIRST) == release
@@ -79,6 +82,7 @@ def test_deploy_is_in_the_formats_of_its_release_and_passes_an_audit(release: st
     assert audit(Origin(tmp_path / "auditor.git", world.origin, world.now)).differs == ()
 
 
+@pytest.mark.smoke
 @pytest.mark.real
 def test_another_gitmesh_alone_changes_nothing(house: Released) -> None:
     refs, secrets = house.world.refs("refs/heads"), house.gitea().secrets()
@@ -106,6 +110,7 @@ def test_gitea_moves_and_comes_back(house: Released, named: bool) -> None:
         assert house.gitea(there).kept() == {KEPT}
 
 
+@pytest.mark.smoke
 @pytest.mark.real
 @pytest.mark.rule("G8")
 def test_gitea_moves_to_where_its_directories_were_copied_before(house: Released) -> None:

@@ -42,6 +42,8 @@ from tests.trust import people
 from tests.vault.vaulted import sealed
 from tests.world import DAY, NODES, World
 
+pytestmark = pytest.mark.system
+
 YEARS = int(os.environ.get("GITMESH_YEARS", "0"))
 NEEDED = 2
 """So many operators have to sign."""

@@ -13,7 +13,7 @@ from gitmesh.host.pull.pull_result import PullResult
 from tests.world import World, git
 from tests.years.year import Year, copy
 
-pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
 
 
 def says(lived: Year, line: str, *pulling: str) -> None:

@@ -13,7 +13,7 @@ from tests.world import git
 from tests.years.test_all_restored import secrets, status
 from tests.years.year import Year
 
-pytestmark = [pytest.mark.real, pytest.mark.rule("G8")]
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
 
 
 def signed(lived: Year, *words: str, expect: int = 0) -> str:

@@ -19,11 +19,13 @@ from hypothesis.stateful import run_state_machine_as_test
 
 from gitmesh.core.model.marker import ContentVerdict, classify_content
 from gitmesh.deploy import publish
+from tests.in_process_git import in_process_git
 from tests.world import git
 from tests.years.household import Stuck
 from tests.years.played import Lost
-from tests.years.played_git import played_git
 from tests.years.year import ACTS, YEARS, Year
+
+pytestmark = pytest.mark.system
 
 SEED = 3
 """Of the thirty days, which are the same each time."""
@@ -60,7 +62,7 @@ def _live(year: type[Year], number: int, *phases: Phase) -> None:
 @pytest.mark.real
 @pytest.mark.rule("G8", "D5", "D9")
 def test_thirty_days_with_twenty_acts_lose_nothing(year: type[Year]) -> None:
-    with played_git():
+    with in_process_git():
         _live(type("Month", (year,), {"each_once": True, "left": 20, "days": 30}), SEED, Phase.generate)
 
 
@@ -71,7 +73,7 @@ def test_a_year_with_two_hundred_acts_loses_nothing(
     year: type[Year], number: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(engine, "MAX_SHRINKING_SECONDS", HOURS * 3600)
-    with played_git() if number % REAL_GIT else nullcontext():
+    with in_process_git() if number % REAL_GIT else nullcontext():
         _live(year, number, Phase.generate, Phase.shrink)
 
 
@@ -159,7 +161,7 @@ def test_a_fault_that_was_planted_is_found(lived: Year, fault: str, monkeypatch:
 @pytest.mark.real
 def test_a_year_that_fails_prints_its_acts(year: type[Year], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*PLANTED["a rewritten branch"][:2])
-    with played_git(), pytest.raises(Stuck) as failed:
+    with in_process_git(), pytest.raises(Stuck) as failed:
         _live(year, SEED, Phase.generate)
     notes = "\n".join(failed.value.__notes__)
     assert any(f"(act): {name!r}" in notes for name in ACTS) and "$ gitmesh deploy" in notes

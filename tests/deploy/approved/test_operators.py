@@ -36,12 +36,15 @@ from tests.deploy.operators import (
 )
 from tests.world import DAY, NODES, World, git
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 PUT = "gitmesh.deploy.approve.push_pending"
 
 
 # --- what is signed, and what is published ----------------------------------------------------------------
 
 
+@pytest.mark.smoke
 @pytest.mark.rule("F1", "F3")
 def test_nothing_of_main_is_published_before_enough_operators_signed(world: World) -> None:
     commit = rename(world)

@@ -13,6 +13,8 @@ from tests.deploy.operators import (
 )
 from tests.world import World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 IMAGE = f"docker.io/other/gitea:1.26.0@sha256:{'0' * 64}"
 
 

@@ -36,6 +36,8 @@ from tests.deploy.operators import (
 from tests.trust.roots import sign_root
 from tests.world import DAY, World
 
+pytestmark = [pytest.mark.integration, pytest.mark.in_process_git]
+
 BRANCH = "refs/heads/deploy"
 
 

@@ -1,12 +1,15 @@
-"""git's fetch, push and ls-remote between folders, played in this process: starting git for them is the
-largest part of a year's time. Whatever git might refuse or cut short is left to git itself."""
+"""Perform git's fetch, push and ls-remote between local directories in this process, with libgit2.
+
+Starting git dominates the time of scenarios with many pulls. Real git still handles every operation that it
+might reject or truncate, and every repository that is damaged or has hooks.
+"""
 
 from __future__ import annotations
 
 import subprocess
 import zlib
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pygit2
@@ -17,16 +20,18 @@ from gitmesh.repo.git.run import run_git
 
 
 @contextmanager
-def played_git() -> Iterator[None]:
+def in_process_git() -> Iterator[None]:
     """Inside, gitmesh's transport is answered from here."""
 
     def run(arguments: Sequence[str], url: str, repo: Path | None, *more) -> subprocess.CompletedProcess[str]:
         play, said = _PLAYED.get(arguments[0]), None
         if play is not None and url.startswith("file://"):
             end = arguments.index("--")
-            origin = pygit2.Repository(url.removeprefix("file://"))
-            here = repo and pygit2.Repository(str(repo))
-            said = play(origin, here, arguments[1:end], arguments[end + 2 :])
+            with suppress(pygit2.GitError, KeyError, OSError):
+                origin = pygit2.Repository(url.removeprefix("file://"))
+                here = repo and pygit2.Repository(str(repo))
+                if not _has_hooks(origin):
+                    said = play(origin, here, arguments[1:end], arguments[end + 2 :])
         if said is None:
             return run_git(arguments, url, repo, *more)
         return subprocess.CompletedProcess(arguments, 0, said, said)
@@ -34,6 +39,11 @@ def played_git() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(transport, "run_git", run)
         yield
+
+
+def _has_hooks(repo) -> bool:
+    hooks = Path(repo.path).glob("hooks/*")
+    return "core.hooksPath" in repo.config or any(each.suffix != ".sample" for each in hooks)
 
 
 def _ls_remote(origin, _here, _options, patterns: Sequence[str]) -> str:

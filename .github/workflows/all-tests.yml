@@ -1,0 +1,32 @@
+name: all tests
+
+# Tests that need root are skipped on a hosted runner. To run them too, set the repository variable
+# ALL_TESTS_RUNNER to the label of a disposable Debian runner that runs as root and has micromamba.
+on:
+  schedule:
+    - cron: '7 1 * * *'
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  all:
+    name: All tiers
+    runs-on: ${{ vars.ALL_TESTS_RUNNER || 'ubuntu-24.04' }}
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - name: Install the servers that tests can start without root
+        if: ${{ !vars.ALL_TESTS_RUNNER }}
+        run: |
+          sudo apt-get update -qq
+          sudo apt-get install -y -qq postgresql redis-server rabbitmq-server caddy docker-registry graphviz skopeo strace
+      - name: Test
+        run: ./dev test --all
