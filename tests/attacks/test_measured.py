@@ -41,7 +41,9 @@ def test_c52_a_value_that_does_not_open_is_named_without_itself() -> None:
         open_sealed(blob, small.header(), ATHENS, small.VAULT.public)
     assert small.PASSWORD in str(refused.value) and "athens" in str(refused.value)
     assert "GMCANARY" not in str(refused.value) and len(str(refused.value)) < 200
-    with pytest.raises(VerificationError, match=f"{small.PASSWORD} for athens: sealed with another version"):
+    with pytest.raises(
+        VerificationError, match=f"{small.PASSWORD} for athens: sealed with a different version"
+    ):
         open_sealed(blob, replace(small.header(), version=2), ATHENS, small.VAULT.public)
 
 

@@ -56,7 +56,7 @@ def test_the_plan_says_what_is_accepted() -> None:
     found = plan_mesh(with_files({"rotations.yaml": None})[0], with_files({})[0])
     (planned,) = found.nodes["athens"]
     assert planned.steps == (
-        Step(Verb.ACCEPT_ANSWER, STATS, ("generation 0 to 2", "what stats@sparta answers now")),
+        Step(Verb.ACCEPT_ANSWER, STATS, ("generation 0 to 2", "the new value from stats@sparta")),
     )
     assert list(found.nodes) == ["athens"] and found.secrets == ()
 

@@ -71,7 +71,7 @@ def test_a_default_written_out_changes_nothing() -> None:
     ("change", "where"),
     [
         (lambda value: value.pop("node"), "node is missing"),
-        (lambda value: value.update(more=1), "an unknown key$"),
+        (lambda value: value.update(more=1), "unknown key$"),
         (lambda value: value.update(hosts=[]), ".hosts: expected an object"),
         (lambda value: value["hosts"].update(x=1), r"hosts\[x\]: expected text"),
         (

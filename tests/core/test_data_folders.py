@@ -39,7 +39,7 @@ def test_another_folder_is_refused_until_it_is_said(old: Changes, was: str, now:
     record, new = deployed(MESH, old), changed(old, was, now)
     found, codes = after(record, MESH, new)
     assert codes == {Code.MOVE_UNSAID}
-    assert found.refusals[0].message.endswith(f"it would begin empty {there}")
+    assert found.refusals[0].message.endswith(f"would start empty {there}")
     for word in ("moved", "fresh"):
         assert f"gitmesh assign postgres sparta --{word} data" in [
             each.command for each in found.refusals[0].answers

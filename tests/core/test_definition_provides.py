@@ -74,11 +74,11 @@ def test_a_provider_that_does_not_keep_its_contract(lines: str, keys: tuple[str 
 @pytest.mark.parametrize(
     ("serves", "field", "says"),
     [
-        ("user: everyone", "user", "serve `password` too"),
-        ("user: '${domain:value}'", "user", "serve `password` too"),
-        ("user: '${consumer:as}'", "user", "serve `password` too"),
-        ("user: 'u-${consumer:login}', password: '${root:value}'", "user", "don't serve `password`"),
-        ("user: all, password: '${domain:value}'", "password", "require one"),
+        ("user: everyone", "user", "also serve `password`"),
+        ("user: '${domain:value}'", "user", "also serve `password`"),
+        ("user: '${consumer:as}'", "user", "also serve `password`"),
+        ("user: 'u-${consumer:login}', password: '${root:value}'", "user", "remove `password`"),
+        ("user: all, password: '${domain:value}'", "password", "require `key:"),
         ("user: all, password: '${short:value}'", "password", "a `form` and a `length`"),
         ("user: all, password: '${dashed:value}'", "password", "a `form` and a `length`"),
     ],

@@ -82,7 +82,7 @@ def test_no_module_reads_a_seat() -> None:
     refusal = refused_once(
         with_container("env: {X: '${seat:mesh-store}'}"), Code.RETIRED_FORM, *C, "env", "X"
     )
-    assert "no module reads a seat" in words_of(refusal)
+    assert "require the seat's contract" in words_of(refusal)
 
 
 @pytest.mark.parametrize(

@@ -35,7 +35,7 @@ def test_c122_a_variable_said_twice_names_both_places(
 ) -> None:
     refusal = refused_once(with_container(lines), Code.SCHEMA, *C, *keys)
     assert [each.at.keys for each in refusal.related] == [(*C, *first)]
-    assert "`A` is said twice" in refusal.message
+    assert "`A` is defined twice" in refusal.message
 
 
 @pytest.mark.rule("A5")

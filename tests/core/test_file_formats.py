@@ -190,12 +190,12 @@ def test_row_21_properties_read_back_the_same(tree: dict[str, Json]) -> None:
     [
         ("toml", {"a": None}, "no null"),
         ("toml", [1], "expected an object"),
-        ("ini", {"a": {"b": {"c": 1}}}, "a text, a number or a boolean"),
+        ("ini", {"a": {"b": {"c": 1}}}, "text, a number or a boolean"),
         ("ini", {"a]b": {}}, "bracket"),
         ("ini", {"a=b": "c"}, "two keys"),
-        ("env", {"A": ["x"]}, "a text, a number or a boolean"),
-        ("properties", {"a": {}}, "a text, a number or a boolean"),
-        ("json", {"a": "\ud800"}, "half a character"),
+        ("env", {"A": ["x"]}, "text, a number or a boolean"),
+        ("properties", {"a": {}}, "text, a number or a boolean"),
+        ("json", {"a": "\ud800"}, "lone surrogate"),
         ("yaml", {"k" * 600: 1}, "longer than"),
     ],
 )

@@ -114,7 +114,7 @@ def test_the_plan_names_a_key_that_is_made_anew() -> None:
     old = after(Record(), MESH, NEVER)[0]
     new = after(old.record, MESH, NEVER, FRESH)[0]
     (planned,) = plan_mesh(old, new).secrets
-    assert (planned.step.subject, planned.step.why[0]) == (f"{OWN}.key", "made anew")
+    assert (planned.step.subject, planned.step.why[0]) == (f"{OWN}.key", "regenerated")
     assert planned.restarts
     assert not plan_mesh(new, after(new.record, MESH, NEVER)[0]).secrets
 

@@ -89,7 +89,7 @@ def test_an_old_place_in_or_around_the_new_one_is_not_offered_for_a_purge(place:
         deployed(BOTH, AT_SPARTA), says(APP, f"{STAYS}place: {{data: {place}}}\n", "data", "moved")
     )
     (orphan,) = record.orphans.values()
-    assert purge_warning(record, orphan) == f"can't be purged while app@athens uses {place}"
+    assert purge_warning(record, orphan) == f"cannot be purged while app@athens uses {place}"
 
 
 def test_what_once_began_anew_moves_to_another_machine_as_any_other() -> None:

@@ -89,9 +89,7 @@ def test_what_worked_has_its_time_again() -> None:
 def test_what_keeps_ending_does_not_work_though_it_runs() -> None:
     assert health_from_uptime(3, 0, 60).state is HealthState.STARTING
     assert health_from_uptime(10, 0, 60).works and health_from_uptime(61, 9, 60).works
-    assert health_from_uptime(3, 1, 60) == Health(
-        HealthState.UNHEALTHY, "it ended once and was started again"
-    )
+    assert health_from_uptime(3, 1, 60) == Health(HealthState.UNHEALTHY, "it exited once and was restarted")
     assert "9 times" in health_from_uptime(59, 9, 60).why
     assert health_from_uptime(-34_000_000, 1, 60).works, "a clock that ran ahead started it"
 

@@ -118,7 +118,7 @@ def test_a_fact_of_the_machine_is_said_with_the_node() -> None:
     _, refusals = resolved(files)
     assert [(each.code, each.at.file) for each in refusals] == [(Code.VALUE_MISSING, "nodes/athens.yaml")] * 2
     assert {each.answers[0].text for each in refusals} == {
-        f"say `machine: {{{each}: …}}` in nodes/athens.yaml" for each in ("cpus", "arch")
+        f"set `machine: {{{each}: …}}` in nodes/athens.yaml" for each in ("cpus", "arch")
     }
     node = "address: 10.7.0.11\nports: {from: 31000, to: 31999}\nmachine: {arch: x86_64, cpus: 8}\n"
     found = declarations({**files, "nodes/athens.yaml": node})

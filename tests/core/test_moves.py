@@ -193,7 +193,7 @@ def test_moved_counts_for_no_move_to_another_machine_after_that() -> None:
     forgotten = follows(back, here)
     found, codes = after(forgotten, there)
     assert codes == {Code.MOVED_LEFTOVER}
-    assert "the data of `data` moves back to where an older copy is" in found.refusals[0].message
+    assert "the data of `data` is moving back" in found.refusals[0].message
     again = follows(forgotten, there, {MOVED: SAID + "as: app_athens\n"})
     assert again.of("app@delphi").moving == {"data": DataOrigin("athens", "/var/lib/mesh/app/data")}
     assert not follows(again, there).of("app@delphi").moving
@@ -231,9 +231,9 @@ def test_a_drop_is_said_and_its_allowance_does_not_stay() -> None:
 def test_a_second_drop_from_one_node_is_told_to_wait_for_a_deploy_between() -> None:
     record = replace(deployed(), dropped=("athens",))
     (used_up,) = after(record, {APP: None, "mesh.yaml": DROP})[0].refusals
-    assert "the last deploy has used `athens` up" in used_up.message
+    assert "the last deploy already used `athens`" in used_up.message
     (unsaid,) = after(record, {APP: None})[0].refusals
-    assert "first deploy a commit that only takes athens out" in unsaid.answers[0].text
+    assert "first deploy a commit that only removes athens" in unsaid.answers[0].text
     assert follows(follows(record), {APP: None, "mesh.yaml": DROP}).dropped == ("athens",)
 
 
@@ -317,7 +317,7 @@ def test_a_provider_that_stops_providing_is_not_replaced_unsaid() -> None:
     }
     found, codes = after(before, other, less)
     assert codes == {Code.PROVIDER_CHANGED}
-    assert found.refusals[0].answers[0].text == "stay with edge@delphi: let it provide `route` as before"
+    assert found.refusals[0].answers[0].text == "to keep using edge@delphi, have it provide `route` as before"
     assert not after(before, other, less, {APP: SAID + "pins: {web: proxy@sparta}\n"})[1]
 
 

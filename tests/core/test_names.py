@@ -124,7 +124,7 @@ def test_anything_that_is_asked_can_be_unique() -> None:
     files = {"contracts/route.yaml": ROUTE.replace("[name, path]", "[ports]")}
     _, refusals = resolved({**files, OTHER: "values: {web.name: b.example.org}\n"})
     assert [(each.code, each.message) for each in refusals] == [
-        (Code.NAME_HELD, "`[]` is held by app@athens already")
+        (Code.NAME_HELD, "`[]` is already used by app@athens")
     ]
 
 
@@ -190,7 +190,7 @@ def test_c92_two_ids_with_one_digest_are_refused() -> None:
 def test_what_copied_text_brings_along_is_in_no_name(name: str, path: str, keys: list[str]) -> None:
     files = mesh_files(NOTHING)
     (refusal,) = refusals_of(files | {path: put(files[path], keys, name)})
-    assert refusal.at.file == path and "a character that no name has" in refusal.message
+    assert refusal.at.file == path and "invalid character" in refusal.message
 
 
 @pytest.mark.parametrize(

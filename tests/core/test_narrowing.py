@@ -136,7 +136,7 @@ def test_what_fits_the_narrowed_is_what_fits_both(kind: str, data: st.DataObject
     for value in values:
         if wrong is None:
             assert (check_value(schema, value) is None) == oracle.is_valid(value), value
-        elif wrong.startswith("nothing fits both"):
+        elif wrong.startswith("no value satisfies both schemas"):
             assert not oracle.is_valid(value) or not _speaks_of(wrong, value), value
 
 
@@ -187,7 +187,7 @@ def test_a_narrowed_property_keeps_what_the_contract_says_of_all_others() -> Non
 @pytest.mark.rule("A6")
 def test_a_contradiction_deep_in_a_type_is_named_where_it_is() -> None:
     _, wrong = narrow({"items": {"maximum": 1}}, {"items": {"minimum": 2}})
-    assert wrong == "`items`: nothing fits both: `minimum` would be 2, `maximum` 1"
+    assert wrong == "`items`: no value satisfies both schemas: `minimum` would be 2 and `maximum` would be 1"
 
 
 @pytest.mark.rule("A6")

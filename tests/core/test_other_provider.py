@@ -372,6 +372,6 @@ def test_a_from_that_was_followed_does_not_count_again_at_the_next_move() -> Non
     (both,) = after(record, BOTH, {APP: PINNED + FROM + word})[0].refusals
     assert both.answers[0].text.startswith("remove `moved` and `from`") and len(both.answers[0].edits) == 2
     (left,) = after(record, BOTH, {APP: PINNED + FROM})[0].refusals
-    assert left.code is Code.MOVED_LEFTOVER and "what db-1 on athens had before" in left.message
+    assert left.code is Code.MOVED_LEFTOVER and "outdated data of db-1 on athens" in left.message
     assert follows(record, BOTH, {APP: PINNED}).of("app@athens").data_at == {"database": "postgres@sparta"}
     assert not after(record, BOTH, {APP: there})[1], "a `moved` that came too early is taken back"

@@ -91,7 +91,7 @@ def test_directories_are_made_changed_and_moved_with_their_data() -> None:
     ]
     assert changed(APP, directories={"data": replace(old, location="/mnt/app")}) == [
         Step(Verb.MOVE_DIRECTORY, "data",
-             ("/var/lib/mesh/app/data to /mnt/app", "waits until its data is there")),
+             ("/var/lib/mesh/app/data to /mnt/app", "waits until the data is copied")),
     ]  # fmt: skip
     more = {"data": old, "more": DirectorySpec("/more", "0:0", "0700")}
     assert changed(APP, directories=more) == [Step(Verb.MAKE_DIRECTORY, "more", ("/more",))]
@@ -153,7 +153,7 @@ def test_what_was_handed_over_anew_is_taken_and_its_digest_never_shown() -> None
         "after": {DATABASE: RequestedVersion(handed="GMCANARYdigest")},
     }
     found = plan(DECLARATION, DECLARATION, **versions)
-    assert Step(Verb.TAKE_SECRET, DATABASE, ("handed over anew",)) in found[1].steps
+    assert Step(Verb.TAKE_SECRET, DATABASE, ("new value supplied",)) in found[1].steps
     assert "GMCANARY" not in repr((found, versions))
 
 

@@ -71,7 +71,7 @@ def test_a_move_keeps_its_identity_and_names_the_data_that_has_to_follow() -> No
     begun = resolved(BEGUN)
     moved, _ = planned(begun, {**REST, "assignments/delphi/gitea.yaml": f"as: gitea_athens\n{BEGUN[GITEA]}"})
     assert moved.moved == {"gitea@athens": "gitea@delphi"} and moved.dropped == ()
-    why = ("from /var/lib/mesh/gitea/files on athens", "waits until it is there")
+    why = ("from /var/lib/mesh/gitea/files on athens", "waits until the data is copied")
     assert moved.kept == (Step(Verb.MOVE_DATA, "gitea@delphi.files", why),)
     assert "identity gitea_athens of gitea@delphi" not in moved.tentative
     secrets = {each.step for each in moved.secrets}
@@ -125,7 +125,7 @@ def test_what_begins_empty_is_said_and_what_is_only_renamed_is_not() -> None:
     second = {**BEGUN, **release, "assignments/delphi/postgres.yaml": ""}
     pinned = {**second, GITEA: f"pins: {{database: postgres@delphi}}\n{BEGUN[GITEA]}"}
     moving, moved = planned(resolved(second, begun.record), pinned)
-    why = ("from postgres@sparta", "waits until it is there")
+    why = ("from postgres@sparta", "waits until the data is copied")
     assert Step(Verb.MOVE_DATA, "gitea@athens.database", why) in moving.kept
     back, _ = planned(moved, second)
     assert {each.verb for each in back.kept} == {Verb.KEEP_DATA}, "its own data is where it was all along"
@@ -142,7 +142,7 @@ def test_a_directory_that_loses_its_mount_is_said_first(mounts):
 
     found, _ = planned(resolved(mounted("{/data: files}")), mounted(mounts))
     above = as_markdown(found, "").partition("```")[0]
-    assert ("begins EMPTY" in above and "is no longer mounted at /data" in above) == ("more" not in mounts)
+    assert ("starts EMPTY" in above and "is no longer mounted at /data" in above) == ("more" not in mounts)
 
 
 def test_a_directory_under_another_name_at_its_old_place_does_not_begin_empty():
@@ -161,8 +161,8 @@ def test_what_is_adopted_is_not_said_to_be_empty():
     adopted = f"place: {{files: /srv/old}}\nfrom: {{database: {source}}}\n{BEGUN[GITEA]}"
     found, _ = planned(resolved({**REST, **release}), {**BEGUN, **release, GITEA: adopted})
     assert [(each.verb, each.subject, each.why[-1]) for each in found.kept] == [
-        (Verb.BEGIN_EMPTY, "gitea@athens.files", "only if nothing is there: what is there stays in use"),
-        (Verb.MOVE_DATA, "gitea@athens.database", "waits until it is there"),
+        (Verb.BEGIN_EMPTY, "gitea@athens.files", "any existing data there stays in use"),
+        (Verb.MOVE_DATA, "gitea@athens.database", "waits until the data is copied"),
     ]
 
 
@@ -174,7 +174,7 @@ def test_a_volume_that_is_called_otherwise_goes_with_what_is_in_it() -> None:
     begun = resolved({**BEGUN, **release, MODULE: module})
     other = module.replace("  cache: {", "  tmp: {").replace(": cache}", ": tmp}")
     (steps,) = (each.steps for each in planned(begun, {**BEGUN, **release, MODULE: other})[0].nodes["athens"])
-    assert Step(Verb.DROP_VOLUME, "gitea_athens-cache", ("with what is in it",)) in steps
+    assert Step(Verb.DROP_VOLUME, "gitea_athens-cache", ("deletes its contents",)) in steps
     same = other.replace("host: volume", "host: volume, was: cache")
     assert not planned(begun, {**BEGUN, **release, MODULE: same})[0].nodes
 
@@ -194,9 +194,7 @@ def test_content_that_goes_on_is_not_said_to_begin_empty() -> None:
     module = BEGUN[MODULE].replace("  database:", "  store:").replace("${database:", "${store:")
     assert not planned(begun, {**files, MODULE: module})[0].kept, "the database is called as before"
     fresh, _ = planned(begun, {**files, GITEA: f"fresh: [database, files]\n{BEGUN[GITEA]}"})
-    assert [each.why[-1] for each in fresh.kept] == 2 * [
-        "only if nothing is there: what is there stays in use"
-    ]
+    assert [each.why[-1] for each in fresh.kept] == 2 * ["any existing data there stays in use"]
 
 
 @pytest.mark.rule("G2", "G8")

@@ -18,8 +18,8 @@ def test_one_root_is_one_refusal_with_the_other_places() -> None:
     (found,) = sort_refusals([refusal(key, root="app requires sql") for key in "cab"])
     assert found.at.keys == ("a",)
     assert [(each.at.keys, each.label) for each in found.related] == [
-        (("b",), "here as well"),
-        (("c",), "here as well"),
+        (("b",), "also here"),
+        (("c",), "also here"),
     ]
 
 

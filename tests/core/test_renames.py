@@ -135,7 +135,7 @@ def test_a_lasting_secret_that_is_renamed_is_asked_about_as_a_directory_is() -> 
     change = {APP: lasting[APP].replace("  key: ", "  token: ").replace("${key:", "${token:")}
     found, codes = after(before, MESH, change)
     assert codes == {Code.MOVE_UNSAID}
-    assert found.refusals[0].answers[0].text.startswith("it is the same one: say `was: key`")
+    assert found.refusals[0].answers[0].text.startswith("if it is the same requirement, set `was: key`")
     said = {APP: change[APP].replace("takes: never}", "takes: never, was: key}")}
     assert follows(before, MESH, said).of("app@athens").was == {"token": "key"}
     other = {"assignments/athens/app.yaml": "values: {web.name: app.example.org}\nfresh: [token]\n"}

@@ -31,8 +31,8 @@ def files(said: str, nodes: int = 0) -> dict[str, str | None]:
 @pytest.mark.parametrize(
     ("nodes", "says"),
     [
-        (0, "the same on 2 more nodes of the spread `agents`"),
-        (40, "the same on 42 more nodes of the spread"),
+        (0, "also on 2 more nodes of the spread `agents`"),
+        (40, "also on 42 more nodes of the spread"),
     ],
 )
 @pytest.mark.rule("B10", "B5")
@@ -52,7 +52,7 @@ def test_an_assignments_own_file_misses_its_own() -> None:
         ("assignments/athens/agent.yaml", "agent@athens.server"),
         ("spreads/agents.yaml", "agent@delphi.server"),
     ]
-    assert "the same on 1 more node of" in refusals[1].message
+    assert "also on 1 more node of" in refusals[1].message
 
 
 @pytest.mark.rule("B10", "B17")
@@ -67,4 +67,4 @@ def test_what_differs_by_node_stays_apart() -> None:
     )
     held = [each for each in refusals if each.code is Code.PORT_HELD]
     assert len({each.related for each in held}) == len(held) == 2
-    assert not any("the same on" in each.message for each in held)
+    assert not any("of the spread" in each.message for each in held)

@@ -94,7 +94,7 @@ def test_a_major_version_whose_data_nobody_brings_over_is_refused_with_the_comma
     assert record.of("postgres@sparta").versions == {"postgres": "17"}
     assert follows(record, MESH, postgres("17.7"))
     refusal = refused(record, postgres("18.1"))
-    assert "its data is of version 17, and this image reads version 18 alone" in refusal.message
+    assert refusal.message.endswith("version 17, but this image reads only version 18")
     assert refusal.answers[0].command == f"gitmesh place postgres@sparta data {DATA}-18"
 
     moving = follows(record, MESH, postgres("18.1"), placed(f"{DATA}-18"))
@@ -164,13 +164,13 @@ def test_what_migrates_by_itself_goes_up_and_not_back() -> None:
     up = follows(record, MESH, app("1.10.0"))
     assert up.of("app@athens").versions == {"app": "1.10"}
     refusal = refused(up, app("1.9.3"))
-    assert "its data is of version 1.10, and this image reads version 1.9 and earlier ones" in refusal.message
+    assert "version 1.10, but this image reads only version 1.9 and earlier" in refusal.message
     assert refusal.answers[0].command == "gitmesh assign app athens --moved data --moved database"
     said = mesh_files(NOTHING)[APP].decode() + MOVED
     back = follows(up, MESH, app("1.9.3"), {APP: said})
     assert back.of("app@athens").versions == {"app": "1.9"}
     leftover = refused(follows(back, MESH, app("1.10.0"), {APP: said}), app("1.9.3"), {APP: said})
-    assert leftover.answers[0].text.startswith(f"remove `moved` from {APP}")
+    assert leftover.answers[0].text.startswith(f"remove the leftover `moved` from {APP}")
 
 
 @pytest.mark.rule("G8")
@@ -218,7 +218,7 @@ def test_the_plan_says_both_versions_and_what_happens_to_the_data() -> None:
         head = planned(base.record, MESH, new, *more)
         return [each for each in plan_mesh(base, head).kept if each.verb is Verb.UPGRADE_DATA]
 
-    by_hand = "17 runs on until `gitmesh pull --upgrade postgres` there brings it over"
+    by_hand = "17 keeps running until `gitmesh pull --upgrade postgres` on the node migrates the data"
     assert steps(postgres("17.6"), postgres("18.1"), placed(f"{DATA}-18")) == [
         Step(Verb.UPGRADE_DATA, "postgres@sparta postgres", ("17 to 18", by_hand))
     ]
@@ -226,14 +226,14 @@ def test_the_plan_says_both_versions_and_what_happens_to_the_data() -> None:
     assert "--upgrade" not in str(back), "which goes to later versions alone"
     away = {STORE: None, "assignments/athens/postgres.yaml": f"{HELD}as: postgres_sparta\n"}
     assert "17 is stopped" in steps(postgres("17.6"), postgres("18.1"), away)[0].why[1]
-    by_itself = "at its next start, and there is no way back"
+    by_itself = "at the next start, irreversibly"
     assert steps(app("1.9.3"), app("1.10.0")) == [
         Step(Verb.UPGRADE_DATA, "app@athens app", ("1.9 to 1.10", by_itself))
     ]
     assert not steps(app("1.9.3"), app("1.9.4"))
     (step,) = steps(postgres("17.6"), postgres("17.6-alpine"))
     assert step.why[0] == "17.6 to 17.6-alpine"
-    assert "indexes have to be rebuilt" in step.why[1]
+    assert "indexes must be rebuilt" in step.why[1]
     assert not steps(app("1.9.3"), app("1.9.3-alpine")), "it keeps no indexes"
 
 
@@ -271,7 +271,7 @@ def test_there_is_a_way_back_from_an_upgrade_that_was_only_said() -> None:
     word = {STORE: f"{HELD}moved: [data]\n"}
     said = follows(deployed(MESH, postgres("17.6")), MESH, postgres("18.1"), word)
     ways = [each.text for each in refused(said, postgres("17.6")).answers]
-    assert any("never brought over" in each and "postgres sparta --moved data" in each for each in ways)
+    assert any("never migrated" in each and "postgres sparta --moved data" in each for each in ways)
     back = follows(follows(said, MESH, postgres("18.1")), MESH, postgres("17.6"), word)
     assert back.of("postgres@sparta").versions == {"postgres": "17"}
 
@@ -281,8 +281,8 @@ def test_fresh_on_the_directory_of_the_old_version_is_said_to_remove_nothing() -
     old, _ = after(Record(), MESH, postgres("17.6"))
     fresh = f"{HELD}fresh: [data]\n"
     new, _ = after(old.record, MESH, postgres("18.1"), {STORE: fresh})
-    assert "18 does not start on data of 17" in str(plan_mesh(old, new).kept)
-    assert "if `moved` stands" in refused(new.record, postgres("17.6")).answers[1].text
+    assert "18 does not start on data from version 17" in str(plan_mesh(old, new).kept)
+    assert "contains `moved`" in refused(new.record, postgres("17.6")).answers[1].text
     follows(new.record, MESH, postgres("17.6"), {STORE: f"{fresh}moved: [data]\n"})
 
 
@@ -332,7 +332,7 @@ def test_what_runs_on_until_its_upgrade_is_not_cut_off_meanwhile(change: str) ->
     waiting = follows(record, MESH, commit("2.0", place, changed=False))
     for before in (record, waiting):
         refusal = refused(before, commit("2.0", place, changed=True))
-        assert "version 1 is to run on" in refusal.message
+        assert "version 1 must keep running" in refusal.message
         assert str(refusal.answers[-1].command).endswith(" athens --moved data")
     assert follows(waiting, MESH, commit("2.0", f"{place}moved: [data]\n", changed=True))
     assert follows(waiting, MESH, commit("1.0", "", changed=True)), "or the upgrade is given up"
