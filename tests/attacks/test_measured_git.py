@@ -104,9 +104,9 @@ def test_c70_a_clock_that_is_off_is_said_and_nothing_else_depends_on_it(
     before, years = running(athens), 3650 * DAY
     # Unchanged on origin and in the clone, what was accepted expires all the same.
     ahead = mesh.pull("athens", mesh.now + years)
-    assert "expired" in ahead.stale and any("clock says 2037-" in each for each in ahead.remarks)
+    assert "expired" in ahead.stale and any("clock shows 2037-" in each for each in ahead.remarks)
     behind = mesh.pull("athens", mesh.now - years)
-    assert behind.stale == "" and any("clock says 2017-" in each for each in behind.remarks)
+    assert behind.stale == "" and any("clock shows 2017-" in each for each in behind.remarks)
     assert running(athens) == before
     assert not any("clock" in each for each in mesh.pull("athens").remarks)
     # No decision takes its time from a commit, nor from a clock that is set while it runs.

@@ -24,7 +24,7 @@ from gitmesh.core.model.declaration import (
     SecretSpec,
     TextWithHoles,
 )
-from gitmesh.core.model.record import Orphan, Record
+from gitmesh.core.model.record import AssignmentRecord, Orphan, Record
 from gitmesh.trust.counters import Counters
 from gitmesh.trust.documents import Confirm
 
@@ -152,4 +152,6 @@ def test_the_schema_names_the_keys_of_every_noun(kind: type[Struct]) -> None:
         if noun is Orphan:
             # No document has the one, and a declaration is composed without the other.
             keys -= {"gone", "versions"} if kind is Declaration else {"gone"}
+        if noun is AssignmentRecord:
+            keys -= {"not-started"}  # derived from the last deploy, never stored
         assert keys | frame.get(noun, set()) in described, noun
