@@ -82,7 +82,7 @@ def test_an_update_shows_its_plan_before_it_asks(mesh: Path, shop: Path) -> None
 
 def test_an_update_that_breaks_the_mesh_says_so_before_it_asks(mesh: Path, shop: Path) -> None:
     change(shop, modules__wiki__module=WIKI.replace("TELEMETRY", "TRACKING"))
-    assert f"{OVERRIDE}: it removes `TELEMETRY`" in run(mesh, "update", code=2).output
+    assert f"{OVERRIDE}: the override removes `TELEMETRY`" in run(mesh, "update", code=2).output
 
 
 def test_a_catalogue_is_removed_once_nothing_uses_it(mesh: Path) -> None:

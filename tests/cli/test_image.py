@@ -82,7 +82,7 @@ def test_a_digest_is_replaced_only_in_a_module_that_is_named(mesh, registry):
 def test_update_stays_within_the_major_version_and_shows_the_plan(mesh, registry):
     digests = {tag: registry.push(f"library/postgres:{tag}") for tag in ("17.6", "17.10", "18.1")}
     before = contents(mesh)
-    assert "postgres 17.6 -> 17.10; with --major 18.1" in run("image", "outdated", "postgres")
+    assert "postgres 17.6 -> 17.10; 18.1 is available with --major" in run("image", "outdated", "postgres")
     assert contents(mesh) == before
     assert "recreate postgres" in run("image", "update", "postgres")
     assert f":17.10@{digests['17.10']}" in (mesh / "modules/postgres/module.yaml").read_text()
@@ -102,7 +102,7 @@ def test_no_image_is_taken_that_a_node_can_not_run(mesh, registry, built):
     registry.push("example/notes:2.4", built)
     file = notes(mesh, ":2.4")
     edit(mesh / "nodes/athens.yaml", ["machine", "arch"], "aarch64")
-    assert "alone, and athens is aarch64" in run("image", "pin", code=1)
+    assert "but athens is aarch64" in run("image", "pin", code=1)
     assert "sha256" not in file.read_text()
     edit(mesh / "nodes/athens.yaml", ["machine", "arch"], "x86_64")
     run("image", "pin")
@@ -111,13 +111,13 @@ def test_no_image_is_taken_that_a_node_can_not_run(mesh, registry, built):
 def test_an_image_for_one_architecture_is_told_where_a_nodes_file_says_none(mesh, registry):
     registry.push("example/notes:2.4", ("amd64", "arm64"))
     notes(mesh, ":2.4")
-    assert "alone" not in run("image", "pin")
+    assert "built only for" not in run("image", "pin")
     registry.push("example/notes:2.4", ("amd64",))
     assert "only for amd64, and nodes/athens.yaml does not specify" in run("image", "pin", "notes")
     said = json.loads(run("image", "pin", "notes", "--format", "json"))
     assert "nodes/athens.yaml" in said["images"][0]["warning"]
     edit(mesh / "nodes/athens.yaml", ["machine", "arch"], "x86_64")
-    assert "alone" not in run("image", "pin", "notes")
+    assert "built only for" not in run("image", "pin", "notes")
 
 
 def test_a_module_goes_on_whole_or_not_at_all_and_holds_up_no_other(mesh, registry):

@@ -269,7 +269,7 @@ def test_an_unread_line_of_variables_lets_no_default_take_its_place(mesh):
 def test_a_secret_takes_no_file_variable_that_is_set(mesh):
     variables = "{SMTP_PASSWORD: 'tu$$lip\"42', SMTP_PASSWORD_FILE: /x}"
     web = f"web: {{image: a/b:1, environment: {variables}, command: [run, --password, roses4242]}}"
-    assert "`SMTP_PASSWORD_FILE` is taken" in imported(mesh, web).output
+    assert "`SMTP_PASSWORD_FILE` is already in use" in imported(mesh, web).output
 
 
 def test_two_modules_on_one_folder_are_told_how_to_share_it(mesh):
@@ -282,7 +282,7 @@ def test_two_modules_on_one_folder_are_told_how_to_share_it(mesh):
     (mesh / "assignments/athens/zoo.yaml").write_text(
         "values: {web.name: zoo.example.org}\nplace: {data: /srv/media}\n"
     )
-    line, file = re.search(r"write `(.*)` in (\S+)", gitmesh("check", "--repo", mesh).output).groups()
+    line, file = re.search(r"`(data: .*)` in (\S+)", gitmesh("check", "--repo", mesh).output).groups()
     (mesh / file).write_text(re.sub(r"data: +\{host: directory\}", line, (mesh / file).read_text()))
     grant = re.search(r"gitmesh (assign .*)", gitmesh("check", "--repo", mesh).output)[1]
     gitmesh(*shlex.split(grant), "--repo", mesh)
@@ -299,7 +299,9 @@ def test_an_image_that_its_node_cannot_run_is_left_out(mesh, monkeypatch, arch, 
     node.write_bytes(put(node.read_bytes(), ["machine", "arch"], arch))
     done = imported(mesh, APP, SERVER)
     assert done.exit_code == status
-    assert re.findall(r"(\w+)\.image: .* amd64 alone, and athens is aarch64", done.output) == ["web"] * status
+    assert (
+        re.findall(r"(\w+)\.image: .* only for amd64, but athens is aarch64", done.output) == ["web"] * status
+    )
 
 
 def test_a_missing_file_of_variables_is_named(mesh):

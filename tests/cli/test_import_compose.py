@@ -95,7 +95,7 @@ def test_it_says_where_to_look_for_a_secret_that_it_missed(mesh: Path, forge: Pa
     assert "in plain text" not in imported(mesh, forge).output
     (forge / "site.conf").write_text("word rose\n")
     notes = json.loads(imported(mesh, forge, "--yes", "--format", "json").output)["notes"]
-    assert "read site.conf, imported.yaml in" in notes[0]
+    assert "review site.conf, imported.yaml in" in notes[0]
 
 
 def test_passwords_that_the_next_step_would_commit_are_named(mesh, forge):
@@ -232,7 +232,7 @@ def test_a_program_reads_the_same(mesh: Path, forge: Path) -> None:
 
 WRONG = [
     ("services: {web: {image: a}", 1, "compose.yaml:"),
-    ("services: {}\n", 1, "it has no `services`"),
+    ("services: {}\n", 1, "has no `services`"),
     ("services:\n  a: {image: b, profiles: [x]}\n", 1, "no service is enabled"),
 ]
 

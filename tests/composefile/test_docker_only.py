@@ -56,7 +56,7 @@ def test_an_image_that_asks_dockers_name_server_gets_the_nodes(tmp_path, monkeyp
     config = {"Env": ["RESOLVER=127.0.0.11", "API=172.17.0.1"], "Cmd": ["printenv", "RESOLVER"]}
     monkeypatch.setattr(Everything, "get", lambda *_: RemoteImage(DIGEST, "", config=config))
     done = drafted(tmp_path, "services: {app: {image: a/b:1}}")
-    assert asked(done) == ["", "`API` of the image of `app`"]
+    assert asked(done) == ["", "`API` in the image of `app`"]
     assert not refused(done, values={"web.name": "app.example.net"})
     (tmp_path / "resolv.conf").write_text("search dns.podman\nnameserver 10.89.6.1\nnameserver 10.0.0.1\n")
     app = done.module["containers"]["app"]

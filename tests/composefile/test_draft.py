@@ -129,9 +129,9 @@ STAYS = [
         "",
         "no environment variable is known for the port",
     ),
-    ("URL: 'postgres://u:GMCANARY1@db:5432/other'", "", "`URL` uses another database of it"),
+    ("URL: 'postgres://u:GMCANARY1@db:5432/other'", "", "`URL` uses another database on this server"),
     ("URL: 'postgres://u:GMCANARY1@db:5432/app'", SCRIPT, "custom data or scripts"),
-    ("A: b", "", "no other service names this server"),
+    ("A: b", "", "names this server in an environment variable"),
 ]
 
 

@@ -99,7 +99,7 @@ def test_what_an_application_may_write_stays_writable_or_is_asked(folder):
     text = project("volumes: ['./config:/config', './users.json:/users.json']")
     done = drafted(folder, text, users__json="[]")
     assert done.module["requires"]["config"] == {"host": "directory"}
-    assert "/users.json is read-only" in said(done, Disposition.ASKS)["web.volumes"]
+    assert "/users.json becomes read-only" in said(done, Disposition.ASKS)["web.volumes"]
 
 
 def test_a_job_keeps_its_user_and_mounts(folder):

@@ -69,7 +69,7 @@ def test_a_long_range_is_left_out_alone(tmp_path):
     ports = "'80:80', '22:22', '5000-5500:5000-5500/udp', '7000-7001:7000-7001'"
     done = drafted(tmp_path, f"services: {{app: {{image: a/b:1, ports: [{ports}]}}}}")
     assert done.module["containers"]["app"]["publish"] == ["http", "ssh", "port-7000", "port-7001"]
-    assert said(done, Disposition.LEFT)["app.ports"].endswith("they are 5000-5500/udp")
+    assert "(5000-5500/udp)" in said(done, Disposition.LEFT)["app.ports"]
 
 
 def test_an_agent_with_the_socket_of_docker_leaves_the_route_to_what_it_waits_for(tmp_path):

@@ -95,7 +95,7 @@ def test_it_takes_no_name_that_a_secret_has(folder):
         (project(f"{PREFIXED}, QUEUE: 'redis://redis'"), "several Redis databases"),
         (project(f"{PREFIXED}, QUEUE: 'rediss://redis/2'"), "would not reach"),
         (project(f"{PREFIXED}, RATE_LIMITER: redis"), "`RATE_LIMITER`"),
-        (project(PREFIXED, other="job: {image: a/b:1, depends_on: [redis]}"), "`job` waits for it"),
+        (project(PREFIXED, other="job: {image: a/b:1, depends_on: [redis]}"), "`job` depends on this server"),
         (project(PREFIXED, other=f"job: {{image: a/b:1, environment: {{{URL}}}}}"), "`job`"),
         (project(PREFIXED, server="command: [--maxmemory-policy, allkeys-lru]"), "--maxmemory-policy"),
         (project(PREFIXED, server="command: redis-server /etc/redis.conf"), "custom settings"),

@@ -147,4 +147,4 @@ configs: {{c: {{file: etc/a.conf}}}}
 def test_of_what_other_projects_can_mount_too_one_is_asked(folder, source, volume, is_asked):
     text = f"services: {{web: {{image: a/web:1, volumes: ['{source}:/in']}}}}\nvolumes: {{media: {volume}}}\n"
     asked = said(drafted(folder, text), Disposition.ASKS).values()
-    assert any("`media` `{host: access, allow: write}`" in each for each in asked) is is_asked
+    assert any("`media` to `{host: access, allow: write}`" in each for each in asked) is is_asked

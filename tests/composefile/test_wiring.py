@@ -120,7 +120,7 @@ def test_a_server_with_other_extensions_says_that_it_stays(folder, image):
         ("READER: 'postgres://app:GMCANARY2@db/shop'", "`READER` uses another login"),
         ("READER: 'host=db user=app dbname=shop'", "`READER` uses another login"),
         ("PGUSER: app", "`PGUSER` uses another login"),
-        ("QUEUE_DATABASE_NAME: jobs", "`QUEUE_DATABASE_NAME` uses another database of it"),
+        ("QUEUE_DATABASE_NAME: jobs", "`QUEUE_DATABASE_NAME` uses another database"),
     ],
 )
 def test_a_server_stays_where_one_login_and_database_are_not_enough(folder, variables, why):
