@@ -50,7 +50,8 @@ def notes(mesh, rest):
 def run(*arguments, code=0):
     done = gitmesh(*arguments)
     assert done.exit_code == code, done.output
-    return done.output
+    # A slow registry causes progress lines on stderr.
+    return done.stdout if "json" in arguments else done.output
 
 
 @pytest.mark.parametrize(("written", "tag"), [(":2.4", "2.4"), ("", "latest"), (":2.4@sha256:…", "2.4")])

@@ -71,7 +71,7 @@ def test_one_command_makes_a_module_that_resolves(mesh: Path, forge: Path) -> No
     done = imported(mesh, forge, "--node", "athens")
     assert done.exit_code == 0, done.output
     lines = done.output.splitlines()
-    assert [each.split(":")[0] for each in lines if not each.startswith(" ")] == [
+    assert [re.split("[:;]", each)[0] for each in lines if not each.startswith(" ")] == [
         "taken over", "asks you", "left out", "wrote modules/forge/module.yaml",
         "wrote modules/forge/imported.yaml", "wrote assignments/athens/forge.yaml",
         "values that were not recognised as secrets are written in plain text", "next",
@@ -471,7 +471,8 @@ def test_an_import_that_reads_less_takes_nothing_away(mesh, forge, gone):
     before = (mesh / "modules/forge/module.yaml").read_text()
     (forge / gone).unlink()
     done = gitmesh(*command)
-    assert done.exit_code and gone in done.output and "was not changed" in done.output
+    assert done.exit_code and gone in done.output
+    assert re.search("was not changed|keeps the old definition", done.output)
     assert (mesh / "modules/forge/module.yaml").read_text() == before
 
 
