@@ -230,7 +230,7 @@ def _put_port(
     elif number == _DNS:
         entry["number"] = int(number)
         message = (
-            "this port only answers on the node's mesh address; check that clients use that address "
+            "this port is only open on the node's mesh address; check that clients use that address "
             "(`reach: public` would fail, because Podman's DNS server uses port 53 on other addresses)"
         )
     elif is_private:

@@ -432,7 +432,7 @@ def newest_root(files: Mapping[str, bytes]) -> TrustedRoot:
             "gitmesh trust sign --key FILE",
         )
     if 1 not in roots:
-        raise RepoError("main has no trust/1.root.json, so nothing can be approved", "gitmesh genesis")
+        raise RepoError("the mesh is not set up yet: main has no trust/1.root.json", "gitmesh genesis")
     trusted, _, _ = walk_roots(open_root(roots[1]), roots, Counters(root_version=1))
     return trusted
 

@@ -79,7 +79,7 @@ def _text_edits(answer: Fix, refused: At, files: Mapping[str, bytes]) -> Iterato
     for edit in answer.edits:
         at = (edit.at or refused) if isinstance(edit, Put | Drop) else refused
         if at.file not in files or at.file.startswith(_NOT_BY_HAND) or not at.file.endswith(".yaml"):
-            raise UneditableError("it is no file that people edit as YAML")
+            raise UneditableError("the file is not editable YAML")
         blob = edited.get(at.file, files[at.file])
         text = blob.decode("utf-8-sig", "replace")
         for start, end, new in _splices(edit, at, text, answer.types):
@@ -87,7 +87,7 @@ def _text_edits(answer: Fix, refused: At, files: Mapping[str, bytes]) -> Iterato
             text = text[:start] + new + text[end:]
         edited[at.file] = text.encode()
         if read(at.file, edited[at.file])[1] and not read(at.file, blob)[1]:
-            raise UneditableError("the file could not be read any more, as with a key that stands twice")
+            raise UneditableError("the edit would produce invalid YAML, such as a duplicate key")
 
 
 def _splices(edit: Edit, at: At, text: str, words: Collection[str]) -> list[Splice]:
@@ -121,7 +121,7 @@ def _respelt(edit: Respell, at: At, text: str) -> Splice:
         found = list(re.compile(rf"(?<!\$){pattern}").finditer(text, *_stretch(text, place)))
         if len(found) == 1 or (found and of_reference):
             return *found[0].span(), edit.new
-    raise UneditableError("the name does not stand there once")
+    raise UneditableError("the name does not occur exactly once")
 
 
 def _dropped(blob: bytes, keys: tuple[str | int, ...]) -> bytes:
@@ -131,14 +131,14 @@ def _dropped(blob: bytes, keys: tuple[str | int, ...]) -> bytes:
     for key in above:
         items = items.get(key) if isinstance(items, dict) else None
     if not isinstance(items, list):
-        raise UneditableError("no list stands there")
+        raise UneditableError("the value is not a list")
     rest = [each for index, each in enumerate(items) if index != keys[-1]]
     return put(blob, above, rest) if rest else drop(blob, above)
 
 
 def _names(keys: tuple[str | int, ...]) -> list[str]:
     if any(isinstance(each, int) for each in keys):
-        raise UneditableError("it stands inside a list")
+        raise UneditableError("the key is inside a list")
     return list(map(str, keys))
 
 

@@ -121,7 +121,7 @@ def test_a_main_without_a_root(mesh: Begun) -> None:
     done = mesh.deploy()
     assert done.exit_code == 1
     assert done.output == (
-        "error: main has no trust/1.root.json, so nothing can be approved\n  try: gitmesh genesis\n"
+        "error: the mesh is not set up yet: main has no trust/1.root.json\n  try: gitmesh genesis\n"
     )
 
 
@@ -131,7 +131,8 @@ def test_a_first_root_that_still_waits_for_signatures(mesh: Begun) -> None:
     done = mesh.deploy()
     assert (done.exit_code, done.output) == (
         1,
-        "error: the first trust root on main does not have enough signatures yet\n" "  try: gitmesh trust sign --key FILE\n",
+        "error: the first trust root on main does not have enough signatures yet\n"
+        "  try: gitmesh trust sign --key FILE\n",
     )
 
 

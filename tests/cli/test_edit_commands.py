@@ -148,7 +148,7 @@ def test_a_value_that_is_not_there_is_not_unset(mesh: Path) -> None:
     assert done.output == f"{GITEA} is already up to date; nothing was written\n"
     for wrong in (["workers"], ["workers", "4", "--unset"]):
         done = gitmesh("set", "gitea@athens", *wrong)
-        assert done.exit_code == 2 and "exactly one of VALUE and --unset" in done.output
+        assert done.exit_code == 2 and "either VALUE" in done.output
     done = gitmesh("set", "gitea@athens", "wokers", "--unset")
     assert done.exit_code == 2 and "did you mean `workers`?" in done.output
     assert files(mesh) == before
@@ -323,7 +323,11 @@ def test_unassigning_what_others_use_is_refused_naming_them(mesh: Path) -> None:
 
 def test_no_pin_is_offered_for_what_takes_none(mesh: Path) -> None:
     done = gitmesh("unassign", "gitmesh-vault", "delphi")
-    assert done.exit_code == 3 and "can be moved but not removed" in done.output and "gitmesh pin" not in done.output
+    assert (
+        done.exit_code == 3
+        and "can be moved but not removed" in done.output
+        and "gitmesh pin" not in done.output
+    )
 
 
 def test_unassigning_from_a_spread_names_the_spread(mesh: Path) -> None:
@@ -348,7 +352,10 @@ def test_unassigning_from_a_spread_names_the_spread(mesh: Path) -> None:
             "no requirement `databse`; did you mean `database`?",
         ),
         ("assign gitea athens --set workers", "--set takes KEY=VALUE"),
-        ("assign gitea athens --hold mesh-store", "does not declare the seat `mesh-store`; it declares no seats"),
+        (
+            "assign gitea athens --hold mesh-store",
+            "does not declare the seat `mesh-store`; it declares no seats",
+        ),
         ("assign postgres athens --hold mesh-stor", "`mesh-stor`; did you mean `mesh-store`?"),
         ("assign postgres athens --hold mesh-edge", "it can hold `mesh-store`"),
         ("assign gitea athens --use database", "`database` is not optional"),
@@ -468,10 +475,7 @@ def test_what_others_change_again_and_again_is_left(
     with pytest.raises(SystemExit) as ended:
         main(["pin", "gitea@athens", "database", "postgres@sparta"])
     assert ended.value.code == 1
-    assert (
-        capsys.readouterr().err
-        == f"error: another process keeps changing {GITEA}; nothing was written\n"
-    )
+    assert capsys.readouterr().err == f"error: another process keeps changing {GITEA}; nothing was written\n"
     assert "postgres@sparta" not in (mesh / GITEA).read_text()
 
 

@@ -64,7 +64,7 @@ def test_tables_are_found_as_their_user_found_them() -> None:
             ('ALTER ROLE ada IN DATABASE old SET search_path = public, "Shop"', 'public, "Shop"'),
         ):
             assert two.run(f"{psql} -c '{statement}'").returncode == 0
-            assert "note: it has row security" in imported(two, "old")
+            assert "note: the database uses row security" in imported(two, "old")
             asked = "SELECT n, current_setting('search_path') FROM users"
             assert ask_postgres(two.new, given.login, given.secret, asked) == [[7, path]]
             as_administrator(two.new, f"DROP DATABASE {who.as_} WITH (FORCE)")

@@ -118,7 +118,7 @@ class Addition(Struct, frozen=True):
         if len(mine) == len(refusals):
             lines = [f"{each.subject}: {each.message}" for each in mine]
             return RefusedError("\n".join((*lines, "nothing was written")), again)
-        report = render(refusals, after.files, colour=False, effect="nothing is written").rstrip()
+        report = render(refusals, after.files, colour=False, effect="the service cannot be added").rstrip()
         report += "\n`gitmesh add` accepts --set, --pin, --place, --use, --hold and --grant, like `assign`"
         if others := changed_paths(self.head, self.tree) - changed_paths(self.head, after):
             report += f"\nuncommitted changes were ignored: {', '.join(sorted(others))}"

@@ -95,7 +95,7 @@ def approve(
     approval once it has enough signatures. Later commits on main form the next approval, which is offered in
     the same run.
 
-    Exit codes: 0 signed or listed; 3 main does not resolve, or a pending approval cannot be signed; 1 the
+    Exit codes: 0 signed or listed; 3 main is invalid, or a pending approval cannot be signed; 1 the
     repository could not be read or written, or --wait timed out.
     """
     if form == "json" and not yes and key is not None:

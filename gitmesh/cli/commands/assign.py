@@ -182,7 +182,9 @@ def assignable_module(checkout: Checkout, module: str) -> Module:
     """The module of that name. Raises CommandError, with what its own files are refused for."""
     own = [each for each in checkout.refused if is_of_module(each, module)]
     if own and module not in checkout.mesh.modules:
-        report = render(sort_refusals(own), checkout.files, colour=False, effect="nothing is assigned")
+        report = render(
+            sort_refusals(own), checkout.files, colour=False, effect="the module cannot be assigned"
+        )
         raise CommandError(f"module `{module}` is invalid:\n\n{report.rstrip()}", "gitmesh check")
     return known_module(checkout.mesh, module)
 
@@ -253,8 +255,7 @@ def _begin_anew(draft: AssignmentDraft, module: Module, node: str, name: str) ->
         draft.drop_spent(id_, name)
         command = f"gitmesh assign {module.name} {node} --fresh {name}"
         return [
-            f"`fresh` was already applied to `{name}` and has been removed; deploy this change, then run: "
-            f"{command}"
+            f"removed the already used `fresh` entry for `{name}`; deploy this change, then run: {command}"
         ]
     if standing is None or not standing.begins_anew(name):
         draft.add("fresh", name)

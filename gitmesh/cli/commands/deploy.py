@@ -70,10 +70,10 @@ def deploy(
     wait: int | None,
     form: str,
 ) -> None:
-    """Resolve main and publish each node's desired state.
+    """Validate main and publish each node's desired state.
 
     If nothing has changed, nothing is published until a renewal is due, one day after the last deploy. If
-    main does not resolve, the last approved deployment is renewed and the exit code is 3.
+    main is invalid, the last approved deployment is renewed and the exit code is 3.
 
     If operators approve changes, the command publishes the approval that they signed with `gitmesh approve`,
     or renews the current deployment. It exits with 3 if an approval cannot be published.

@@ -80,7 +80,7 @@ def add(
     The first node added without `--address` creates a private WireGuard network, and later nodes join it.
     """
     if host is not None and token_file is not None:
-        raise UsageError("--token-file cannot be used with --on, which sends the token to the machine")
+        raise UsageError("--token-file cannot be used with --on, because --on sends the token over SSH")
     checkout = open_mesh(repo)
     check_name(checkout, name)
     there = checkout.mesh.nodes.get(name)

@@ -254,7 +254,7 @@ def replace(name: str, host: str | None, token_file: Path | None, repo: Path | N
     If someone else may have the old machine, run `gitmesh node revoke` first.
     """
     if host is not None and token_file is not None:
-        raise UsageError("--token-file cannot be used with --on, which sends the token to the machine")
+        raise UsageError("--token-file cannot be used with --on, because --on sends the token over SSH")
     checkout = open_mesh(repo)
     node, file = _standing(checkout, name)
     if node.keys is None:

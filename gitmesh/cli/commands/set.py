@@ -59,7 +59,9 @@ def set_value(
     """
     with report_errors_as(form):
         if unset is (value is not None):
-            raise UsageError("pass exactly one of VALUE and --unset", "gitmesh set ASSIGNMENT KEY VALUE")
+            raise UsageError(
+                "pass either VALUE, as its own argument, or --unset", "gitmesh set ASSIGNMENT KEY VALUE"
+            )
         if for_mesh and label is not None:
             raise UsageError("--mesh and --label cannot be combined")
         if for_mesh or label is not None:

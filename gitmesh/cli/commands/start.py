@@ -101,8 +101,8 @@ def start(
     mesh's git remote, the vault, Caddy and PostgreSQL, and creates the mesh repository in a local folder.
     Each command is printed as it runs.
 
-    Run it again to continue after an interruption or `--undo`, to correct DOMAIN, to install this version of
-    gitmesh, or to recover the first node on a machine that has its backup.
+    Run the command again to resume after an interruption or `--undo`, to correct DOMAIN, or to upgrade
+    gitmesh. To recover the first node, unpack its backup on the new machine, then run the command.
     """
     domain = domain.lower().removesuffix(".")
     _check_forms(domain, host, name, node, public, address, email)

@@ -74,7 +74,7 @@ def start_steps(first: FirstMachine, survey: Survey, copy: Path | None) -> Itera
     if not pushed:
         yield from _first_node(first)
         yield from _assignments(first)
-        commit = f"git diff --cached --quiet || git commit -qm 'Begin the mesh on {first.node}'"
+        commit = f"git diff --cached --quiet || git commit -qm 'Create the mesh on {first.node}'"
         yield ShellStep(
             first.folder, f"git add -A\n{commit}\ngit push -qu origin main", purpose="Commit and push."
         )

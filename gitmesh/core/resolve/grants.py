@@ -181,7 +181,7 @@ def own_folder_warnings(mesh: Mesh) -> Iterator[Refusal]:
                     f"the data would be lost, because the system clears {place} at boot or after some days"
                 )
             elif ":/" in str(place):
-                message = "a place must be only the host path, without `:` and the container path"
+                message = "`place` takes only the host path; remove the `:` and the container path"
             else:
                 continue
             at, answer = each.at.child("place", name), place_fix(each, requires[name], "choose another path")

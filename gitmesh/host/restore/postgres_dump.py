@@ -202,9 +202,8 @@ class PostgresDump:
             remarks.append(f"skipped grants and settings for roles that do not exist on this server: {roles}")
         if self._has_row_security and self._restore.is_foreign:
             remarks.append(
-                "the database uses row security, and the consumer owns the tables but is not a superuser, "
-                "so policies apply to it only on tables with FORCE ROW LEVEL SECURITY; check that this is "
-                "intended"
+                "the database uses row security, but the service now owns the tables, so it bypasses the "
+                "policies unless a table has FORCE ROW LEVEL SECURITY; check that this is intended"
             )
         return tuple(remarks)
 

@@ -62,7 +62,7 @@ _UNDUMPED = """\
 SELECT 'the replication slot ' || slot_name FROM pg_replication_slots
 UNION SELECT 'the prepared transaction ' || gid FROM pg_prepared_xacts
 UNION SELECT format('which tables the subscription %I has: empty them, then ALTER SUBSCRIPTION %1$I ENABLE, '
-  'and REFRESH PUBLICATION, which copies them anew', subname) FROM pg_subscription
+  'and REFRESH PUBLICATION, which copies them again', subname) FROM pg_subscription
 UNION SELECT format('%s SET %s', CASE setdatabase WHEN 0 THEN 'ALTER ROLE ALL' ELSE 'ALTER DATABASE template1'
   END, split_part(unnest(setconfig), '=', 1)) FROM pg_db_role_setting WHERE setrole = 0 AND setdatabase < 2"""
 """What a server has in no dump and no file of settings. A setting's value may be a password."""
