@@ -50,7 +50,7 @@ def notes(mesh, rest):
 def run(*arguments, code=0):
     done = gitmesh(*arguments)
     assert done.exit_code == code, done.output
-    # A slow registry causes progress lines on stderr.
+    # Refusals of unpinned images go to stderr.
     return done.stdout if "json" in arguments else done.output
 
 
