@@ -107,7 +107,7 @@ def test_every_adapter_and_check_is_in_its_schema() -> None:
 
 
 def test_an_adapter_of_a_later_version_is_named() -> None:
-    with pytest.raises(NoAdapterError, match=f"'s3'.*it has {', '.join(ADAPTERS)}$"):
+    with pytest.raises(NoAdapterError, match=f"'s3'.*adapters: {', '.join(ADAPTERS)}$"):
         adapter("s3")
 
 
@@ -367,7 +367,7 @@ def test_the_administrators_own_secret_is_changed_once(bench: Bench) -> None:
 
 
 def test_a_check_of_a_later_version_is_named() -> None:
-    with pytest.raises(NoCheckError, match=f"'s3'.*it has {', '.join(LOGIN_CHECKS)}$"):
+    with pytest.raises(NoCheckError, match=f"'s3'.*checks: {', '.join(LOGIN_CHECKS)}$"):
         authenticate("s3", {}, Secret("GMCANARY"))
 
 

@@ -385,7 +385,7 @@ def test_nothing_starts_while_a_backup_is_copied_in(
     backup.rename(machine.data)
     assert may_start_says(machine) == "", "a disk that is back is whole"
     machine.data.rename(backup)
-    assert "missing" in machine.pull()
+    assert "missing since" in machine.pull()
     time.sleep(0.02)  # the times of files are coarse
     shutil.copytree(backup, machine.data)
     machine.now = int(time.time()) - 60
@@ -446,7 +446,7 @@ def test_nothing_starts_on_a_restore_that_lacks_times_and_modes(machine: Machine
         shutil.copystat(backup / MARKER, machine.data / MARKER)
     says, refuses = machine.pull(), may_start_says(machine, quiet="1 second")
     assert "interrupted" in says and "start web" not in machine.runtime.take()
-    assert refuses.strip().endswith(says.rpartition("; ")[2])
+    assert refuses.strip().endswith(says.split("if the data is complete")[1])
     subprocess.run(["sh", "-ec", says.split("if the data is complete: ")[1]], check=True)
     assert interrupted_restore_path(machine.root, DATA, KEPT) is None
     assert may_start_says(machine, quiet="1 second") == "" == machine.pull()

@@ -41,7 +41,7 @@ def moved() -> Declaration:
 
 
 def test_a_node_that_never_saw_it_move_does_not_begin_with_nothing(machine: Machine) -> None:
-    assert "`data` of app_athens is expected: copy or restore it" in machine.pull(moved())
+    assert "`data` of app_athens is expected; copy or restore it" in machine.pull(moved())
     assert "start web" not in machine.runtime.take()
     assert machine.pull(machine.fresh(1)) == ""
 
@@ -110,7 +110,7 @@ def test_the_command_leads_to_no_earlier_version(monkeypatch: pytest.MonkeyPatch
     spec = AssignmentSpec("app_athens", directories=waiting, containers={"db": server})
     declared = replace(NEWER, assignments={APP: spec})
     monkeypatch.setattr(upgrade, "variables_of", lambda image: {"PG_MAJOR": "15"})
-    with pytest.raises(upgrade.UpgradeError, match="from version 17 back to 15"):
+    with pytest.raises(upgrade.UpgradeError, match="from version 17 to 15"):
         upgrade._check_later(upgrade._version(fill(declared, Values()).assignments[APP], "/srv/app"), "data")
 
 

@@ -68,7 +68,7 @@ def test_postgresql_starts_on_data_of_its_own_major_version_alone(tmp_path: Path
     put(tmp_path, f"{DATA}/pgdata/PG_VERSION", "17\n")
     said = refused(tmp_path, server, POSTGRES_18)
     assert (
-        f"the data in {tmp_path}{DATA}/pgdata is from PostgreSQL 17, which version 18 cannot read; set the module"
+        f"the data in {tmp_path}{DATA}/pgdata is from PostgreSQL 17, which version 18 cannot read; set"
         in said
     )
     assert not refused(tmp_path, server, {**POSTGRES_18, "PG_MAJOR": "17"})

@@ -80,7 +80,7 @@ def test_a_login_goes_once_its_consumer_has_stopped_and_the_data_stays(its: Fake
 def test_a_pull_says_what_it_made_and_not_what_it_found(its: FakeAdapter) -> None:
     its.server.resources["umami_athens"] = ["a row"]
     served, provided = pull(DECLARATION, ServedConsumers(), 1)
-    assert provided.did == [f"postgres@sparta: made gitea_athens for {TO}"]
+    assert provided.did == [f"postgres@sparta: created gitea_athens for {TO}"]
     assert pull(DECLARATION, served, 2)[1].did == []
 
 

@@ -330,7 +330,7 @@ def test_a_node_that_is_named_no_more_asks_ever_more_seldom_and_comes_back(
         world.pass_time(3600 * hour - (world.now - since))
         world.deploy()
         pulled = pipeline.pull(world.installed("athens"), world.now, timed=True)
-    assert asked[7:] == [24 * 29, 24 * 30] and "asks no more" in str(pulled.remarks)
+    assert asked[7:] == [24 * 29, 24 * 30] and "pulls only when" in str(pulled.remarks)
     world.write("nodes/athens.yaml", file)
     world.commit_push()
     world.deploy()
@@ -356,7 +356,7 @@ def test_the_month_of_a_removed_node_outlasts_a_timeout_and_a_boot(
     world.pull("athens")
     assert "no longer in the mesh" in answered(5, "Connection timed out")
     shutil.rmtree(athens / "run")
-    assert "asks no more" in answered(30, "Permission denied (publickey)")
+    assert "pulls only when" in answered(30, "Permission denied (publickey)")
 
 
 @pytest.mark.rule("F1")

@@ -247,7 +247,7 @@ def test_a_user_of_somebody_else_stays(real: RabbitMQBench) -> None:
             real.asked("PUT", f"permissions/{vhost}/{login}", {"configure": "", "write": "", "read": "x"})
         with pytest.raises(RejectedError, match="already exists"):
             real.adapter.ensure(real.backend, app, credential(app))
-        with pytest.raises(RejectedError, match=f"it stays.*delete_user {login}"):
+        with pytest.raises(RejectedError, match=f"is not a login of.*delete_user {login}"):
             real.adapter.remove(real.backend, app)
 
 
