@@ -22,7 +22,7 @@ _SUPERUSER = "run/gitmesh/secrets/postgres@sparta/postgres/run/secrets/postgres_
 
 
 def compare(revision: str, folder: Path, runs: int) -> None:
-    """Show each figure of both, and the ratio of their seconds of a core."""
+    """Show each figure of both, and the ratio of their CPU seconds."""
     older = checkout(revision, folder / "older")
     projects = {revision: older, "now": PROJECT}
     # Copies, since this checkout is a git repository and the older one is not: git would be asked more here.
@@ -37,7 +37,7 @@ def compare(revision: str, folder: Path, runs: int) -> None:
             [sys.executable, "-m", "benchmarks.synthetic", str(mesh)], folder, environment_of(projects[name])
         )
     _show("check, 100 nodes x 10", _checks(meshes), projects, runs)
-    _show("check, the older's 100 x 10", _checks(dict.fromkeys(projects, meshes[revision])), projects, runs)
+    _show("check, baseline mesh", _checks(dict.fromkeys(projects, meshes[revision])), projects, runs)
     _serving_pull(projects, older, folder, runs)
 
 
@@ -48,7 +48,7 @@ def _checks(meshes: Mapping[str, Path]) -> dict[str, Sequence[str]]:
 def _serving_pull(projects: Mapping[str, Path], older: Path, folder: Path, runs: int) -> None:
     binaries = find_postgres()
     if binaries is None:
-        print("no PostgreSQL here, so no node serves anybody")
+        print("skipped the provider pull: PostgreSQL is not installed")
         return
     # The server runs as a user of its own.
     folder.chmod(0o755)
@@ -68,7 +68,7 @@ def _serving_pull(projects: Mapping[str, Path], older: Path, folder: Path, runs:
         root = shutil.copytree(sparta, folder / f"sparta-{number}", symlinks=True)
         pulls[name] = [*GITMESH, "pull", "--root", str(root)]
     with PostgresServer(binaries, demo / "postgres", sparta / _SUPERUSER, address, port, log=folder / "log"):
-        _show("pull of a node that serves", pulls, projects, runs)
+        _show("pull, provider node", pulls, projects, runs)
 
 
 def _show(what: str, commands: Mapping[str, Sequence[str]], projects: Mapping[str, Path], runs: int) -> None:
@@ -77,4 +77,4 @@ def _show(what: str, commands: Mapping[str, Sequence[str]], projects: Mapping[st
     for name, figure in figures.items():
         # Round by round: the machine's speed changes less within one than from the first to the last.
         share = statistics.median(own / other for own, other in zip(figure.core, older, strict=True))
-        show(f"{what}, {name}", figure, f"{share:.2f} of the older")
+        show(f"{what}, {name}", figure, f"{share:.2f} times the baseline CPU time")

@@ -15,15 +15,16 @@ import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from benchmarks.measure import ENVIRONMENT, Figure, Unsuccessful, measure, reached, show
+from benchmarks.measure import ENVIRONMENT, Figure, Unsuccessful, describe_target, measure, show
 from benchmarks.peers import PEERS, is_here
 from benchmarks.synthetic import TEMPLATE, mesh_files, write
 
 CHECK = [sys.executable, "-m", "gitmesh", "check"]
-LARGE = (10_000, 10)
-COLD = {(100, 10): 0.4, (1000, 10): 1.0, LARGE: 8.0}
-"""The aim, in seconds; shown beside the figure."""
-ONE_CHANGE = {(100, 10): 0.25, (1000, 10): 0.3, LARGE: 0.8}
+LARGE = (1000, 10)
+"""Only checked, because this mesh exceeds the deployment size limits."""
+COLD = {(100, 10): 0.4, LARGE: 1.0, (10_000, 10): 8.0}
+"""The target, in seconds; shown beside the figure."""
+ONE_CHANGE = {(100, 10): 0.25, LARGE: 0.3, (10_000, 10): 0.8}
 
 
 def sizes(text: str) -> tuple[int, int]:
@@ -35,22 +36,22 @@ def sizes(text: str) -> tuple[int, int]:
 def arguments() -> argparse.Namespace:
     """What the command line says."""
     parser = argparse.ArgumentParser(prog="./dev bench", description="Measure gitmesh.")
-    parser.add_argument("--runs", type=int, default=5, help="of each figure; the median is shown")
+    parser.add_argument("--runs", type=int, default=5, help="runs per measurement (default: 5)")
     parser.add_argument("--size", type=sizes, action="append", metavar="NODESxASSIGNMENTS",
-                        help="of a synthetic mesh; default 100x10 and 1000x10")  # fmt: skip
-    parser.add_argument("--large", action="store_true", help="10000x10 too, once")
-    parser.add_argument("--deploy", action="store_true", help="measure deploys and a node's pull too")
+                        help="mesh size, repeatable (default: 100x10)")  # fmt: skip
+    parser.add_argument("--large", action="store_true", help="also check 1000x10 (too large to deploy)")
+    parser.add_argument("--deploy", action="store_true", help="also measure deployments and an idle pull")
     parser.add_argument("--peer", choices=sorted(PEERS), action="append", default=[],
-                        help="measure this one in the same run")  # fmt: skip
-    parser.add_argument("--beside", metavar="REVISION", help="instead: three figures beside an older commit")
-    parser.add_argument("--profile", action="store_true", help="show where the largest mesh's time goes")
+                        help="also measure this tool")  # fmt: skip
+    parser.add_argument("--beside", metavar="REVISION", help="only compare with an older commit")
+    parser.add_argument("--profile", action="store_true", help="profile a check of the last mesh")
     return parser.parse_args()
 
 
 def main() -> int:
     """Measure, and print as it goes."""
     chosen = arguments()
-    print(f"{'what':<42}{'median':>9}  (least to most)   of a core    memory")
+    print(f"{'benchmark':<42}{'median':>9}  (min to max)       CPU time    memory")
     try:
         with tempfile.TemporaryDirectory(prefix="gitmesh-bench-") as folder:
             if chosen.beside:
@@ -67,22 +68,21 @@ def main() -> int:
 
 def compare(folder: Path, chosen: argparse.Namespace) -> None:
     """Every figure, smallest first."""
-    show("an empty Python", measure([sys.executable, "-c", ""], folder, chosen.runs))
+    show("Python startup", measure([sys.executable, "-c", ""], folder, chosen.runs))
     shutil.copytree(TEMPLATE, folder / "template")
     show("check, the template, no cache", _check(folder / "template", None, chosen.runs))
-    wanted: list[tuple[int, int]] = chosen.size or [(100, 10), (1000, 10)]
+    wanted: list[tuple[int, int]] = chosen.size or [(100, 10)]
     for size in [*wanted, *([LARGE] if chosen.large else [])]:
-        runs = 1 if size == LARGE else chosen.runs
         mesh = folder / "{}x{}".format(*size)
         write(mesh, mesh_files(*size))
-        figure = checks(size, mesh, folder, runs)
+        figure = checks(size, mesh, folder, chosen.runs)
         for peer in chosen.peer:
             against(peer, size, folder / f"{peer}-{mesh.name}", figure)
-        if chosen.deploy:
+        if chosen.deploy and size in wanted:
             # Here, since a child's memory is never less than its parent's was when it began.
             from benchmarks import deploy
 
-            deploy.figures(size, mesh, folder / f"deploy-{mesh.name}", runs)
+            deploy.figures(size, mesh, folder / f"deploy-{mesh.name}", chosen.runs)
     if chosen.profile:
         profile(mesh)
 
@@ -92,11 +92,11 @@ def checks(size: tuple[int, int], mesh: Path, folder: Path, runs: int) -> Figure
     what = "check, {} nodes x {}".format(*size)
     cache = folder / "cache"
     cold = _check(mesh, cache, runs, lambda: shutil.rmtree(cache, ignore_errors=True))
-    show(f"{what}, empty cache", cold, reached(cold, COLD.get(size)))
+    show(f"{what}, empty cache", cold, describe_target(cold, COLD.get(size)))
     edited, numbers = mesh / "nodes/n0.yaml", itertools.count()
     text = edited.read_text()
     warm = _check(mesh, cache, runs, lambda: edited.write_text(f"{text}# {next(numbers)}\n"))
-    show(f"{what}, one file changed", warm, reached(warm, ONE_CHANGE.get(size)))
+    show(f"{what}, one file changed", warm, describe_target(warm, ONE_CHANGE.get(size)))
     edited.write_text(text)
     return cold
 
@@ -110,7 +110,7 @@ def _check(mesh: Path, cache: Path | None, runs: int, before: Callable[[], objec
 def against(peer: str, size: tuple[int, int], folder: Path, figure: Figure) -> None:
     """A peer's figure and the ratio, or that it is not here."""
     if not is_here(peer):
-        print(f"no peer here: {peer} is not on PATH")
+        print(f"skipped: {peer} is not on PATH")
         return
     folder.mkdir()
     taken = PEERS[peer](*size, folder, 1)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from benchmarks.measure import ENVIRONMENT, Figure, measure, once, reached, show
+from benchmarks.measure import ENVIRONMENT, Figure, describe_target, measure, once, show
 from benchmarks.synthetic import PAGES
 from gitmesh.cli.keys.first_keys import CONTROLLER_KEY, install, run_genesis
 from gitmesh.cli.workspace.checkout import open_mesh
@@ -28,7 +28,7 @@ from gitmesh.trust.keys import SealingKey, SigningKey, read_key
 from gitmesh.trust.root import open_root
 
 ALL_NEW = {(1000, 10): 2.0}
-"""The aim, in seconds beyond the push."""
+"""The target, in seconds beyond the push."""
 ONE_CHANGE = {(1000, 10): 0.5}
 PULL = 0.15
 VAULT = "n0"
@@ -39,22 +39,22 @@ def figures(size: tuple[int, int], mesh: Path, folder: Path, runs: int) -> None:
     what = "deploy, {} nodes x {}".format(*size)
     made = Made(mesh, folder)
     done = made.deploys(runs, made.forget)
-    show(f"{what}, all new", done, _beyond(made, done, ALL_NEW.get(size)))
+    show(f"{what}, initial", done, _beyond(made, done, ALL_NEW.get(size)))
     numbers = itertools.count()
     done = made.deploys(runs, lambda: made.change(next(numbers)))
     show(f"{what}, one file changed", done, _beyond(made, done, ONE_CHANGE.get(size)))
     done = made.deploys(runs, lambda: None)
-    show(f"{what}, nothing new", done)
+    show(f"{what}, no changes", done)
     pull = [sys.executable, "-m", "gitmesh", "pull", "--root", str(made.root(PAGES))]
     for _ in range(3):  # as `benchmarks.wire` does
         once(pull, folder)
     done = measure(pull, folder, runs)
-    show("pull of one of {} nodes, nothing new".format(*size), done, reached(done, PULL))
+    show("pull, mesh of {} nodes, no changes".format(*size), done, describe_target(done, PULL))
 
 
-def _beyond(made: Made, done: Figure, reach: float | None) -> str:
+def _beyond(made: Made, done: Figure, target: float | None) -> str:
     pushed = sorted(made.pushed)[len(made.pushed) // 2]
-    return f"of that the push {pushed:.2f} s; " + reached(done, reach, pushed)
+    return f"push: {pushed:.2f} s  " + describe_target(done, target, pushed)
 
 
 class Made:

@@ -23,8 +23,8 @@ from gitmesh.host.fill.holes import Values, fill
 from gitmesh.host.runtimes.create import runtime_of
 
 ASSIGNMENTS = CONTAINERS = 10
-REACH = 2.0
-"""The aim, in seconds."""
+TARGET = 2.0
+"""The target, in seconds."""
 _ADDRESS = "10.77.0.11"
 
 
@@ -58,7 +58,7 @@ def main() -> None:
     from tests.real import PROJECT
     from tests.runtimes.benches import with_image
 
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(description="Measure a drift check of 100 containers. Requires root.")
     parser.add_argument("--runs", type=int, default=5)
     runs = parser.parse_args().runs
     program = ("env", f"PYTHONPATH={PROJECT}", sys.executable, "-m", "benchmarks.drift", "--inside")
@@ -72,7 +72,7 @@ def main() -> None:
             if number > 1:
                 seconds.append(took)
         count, median = ASSIGNMENTS * CONTAINERS, statistics.median(seconds)
-        print(f"a look at {count} containers: {median:.3f} s, of {REACH}")
+        print(f"drift check, {count} containers: {median:.3f} s (target {TARGET} s)")
 
 
 if __name__ == "__main__":

@@ -24,7 +24,7 @@ from gitmesh.trust.keys import raw_seal
 from gitmesh.trust.seal import seal_confirms
 
 PULL = 0.8
-"""The aim with 100 nodes, in seconds of a core."""
+"""The target with 100 nodes, in CPU seconds."""
 _SERVERS = "n1"
 """The node that has store and edge, which no server stands for here."""
 
@@ -35,9 +35,9 @@ def main() -> int:
         prog="python -m benchmarks.vault", description="Measure the vault's pull."
     )
     parser.add_argument("--nodes", type=int, default=100)
-    parser.add_argument("--runs", type=int, default=5, help="of each; the median is shown")
-    parser.add_argument("--beside", metavar="REVISION", help="an older commit, measured in the same run")
-    parser.add_argument("--keep", type=Path, help="make the mesh in this folder, and leave it there")
+    parser.add_argument("--runs", type=int, default=5, help="runs per measurement (default: 5)")
+    parser.add_argument("--beside", metavar="REVISION", help="also measure this older commit")
+    parser.add_argument("--keep", type=Path, help="create the mesh in this directory and keep it")
     chosen = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="gitmesh-vault-") as folder:
         here = Path(folder)
@@ -46,7 +46,7 @@ def main() -> int:
             projects[chosen.beside] = checkout(chosen.beside, here / "beside")
         pull = _pull(settled(chosen.keep or here / "mesh", chosen.nodes))
         for what, figure in in_turn(dict.fromkeys(projects, pull), projects, chosen.runs).items():
-            show(f"the vault's pull, {chosen.nodes} nodes, nothing new, {what}", figure, f"reach {PULL} s")
+            show(f"vault pull, {chosen.nodes} nodes, no changes, {what}", figure, f"target {PULL} s")
     return 0
 
 

@@ -1,6 +1,6 @@
 """What a node's pull takes off the wire, beside fetching the whole branch: `python -m benchmarks.wire`.
 
-Meshes of 10, 1,000 and 10,000 nodes with one assignment each. What git's server sends is counted as it leaves
+Meshes of 10 and 1,000 nodes with one assignment each. What git's server sends is counted as it leaves
 `git-upload-pack`, ref advertisements included, for gitmesh and for the plain fetch alike.
 """
 
@@ -14,24 +14,14 @@ import sys
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
-from unittest import mock
-
-from msgspec.structs import replace
 
 from benchmarks.deploy import PULL, Made, deploy_once
 from benchmarks.measure import ENVIRONMENT, measure, once
 from benchmarks.synthetic import mesh_files, write
-from gitmesh.core.compose.declarations import compose
-from gitmesh.core.model.declaration import Declaration
-from gitmesh.core.resolve.resolver import Resolution
-from gitmesh.deploy import content
 
-SIZES = (10, 1000, 10_000)
-NAMED = 1000
-"""In larger meshes only the declaration of the node that pulls names every machine: in each of 10,000 that
-is 4 GB. What the node receives is the same, and the whole branch is smaller than it would be."""
+SIZES = (10, 1000)
 NOTHING_NEW, OWN_CHANGE = 2 << 10, 32 << 10
-"""The aim, in bytes received."""
+"""The target, in bytes received."""
 _GIT = """\
 #!/bin/sh
 # The real git, whose server's words are counted.
@@ -108,8 +98,10 @@ class Wire:
 def main() -> int:
     """Measure, and print as it goes."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.wire", description="Measure a node's pulls.")
-    parser.add_argument("--nodes", type=int, action="append", help="of a mesh; default 10, 1000 and 10000")
-    parser.add_argument("--runs", type=int, default=5, help="of each time; the median is shown")
+    parser.add_argument(
+        "--nodes", type=int, action="append", help="mesh size, repeatable (default: 10, 1000)"
+    )
+    parser.add_argument("--runs", type=int, default=5, help="runs per measurement (default: 5)")
     chosen = parser.parse_args()
     for nodes in chosen.nodes or SIZES:
         with tempfile.TemporaryDirectory(prefix="gitmesh-wire-") as folder:
@@ -123,7 +115,7 @@ def figures(nodes: int, folder: Path, runs: int) -> None:
     node = f"n{nodes - 1}"
     write(folder / "files", mesh_files(nodes, 1, pages=node))
     made = Made(folder / "files", folder, node)
-    deploy(folder, nodes, node)
+    deploy_once(folder, folder / "pushed.json")
     wire = Wire.make(folder / "programs")
     pull = [sys.executable, "-m", "gitmesh", "pull", "--root", str(made.root(node))]
     for _ in range(3):  # the second says what the first did, and the third has nothing to do
@@ -133,36 +125,29 @@ def figures(nodes: int, folder: Path, runs: int) -> None:
     fetch = ["git", "-C", str(plain), "fetch", "-q", "--depth=1", made.origin.as_uri(),
              "+refs/heads/deploy:refs/heads/deploy"]  # fmt: skip
     whole, _ = wire.received(fetch, folder)
-    print(f"{nodes} nodes: the whole deploy branch, first time: {_bytes(whole)}")
-    _line(nodes, "nothing new", wire.received(pull, folder), wire.received(fetch, folder)[0], NOTHING_NEW)
+    print(f"{nodes} nodes: initial fetch of the deploy branch: {_bytes(whole)}")
+    _line(nodes, "no changes", wire.received(pull, folder), wire.received(fetch, folder)[0], NOTHING_NEW)
     seconds = measure(pull, folder, runs)
     fetching = measure(fetch, folder, runs)
-    for what, figure in (("pull", seconds), ("the plain fetch alone", fetching)):
-        print(f"{nodes} nodes, nothing new, {what} (reach {PULL} s): {figure}")
+    for what, figure in (("pull", seconds), ("git fetch", fetching)):
+        print(f"{nodes} nodes, no changes, {what} (target {PULL} s): {figure}")
     made.change(1)
-    deploy(folder, nodes, node)
-    _line(nodes, "own change", wire.received(pull, folder), wire.received(fetch, folder)[0], OWN_CHANGE)
+    deploy_once(folder, folder / "pushed.json")
+    _line(
+        nodes,
+        "one assignment changed",
+        wire.received(pull, folder),
+        wire.received(fetch, folder)[0],
+        OWN_CHANGE,
+    )
 
 
-def deploy(folder: Path, nodes: int, node: str) -> None:
-    """One deploy; in a mesh of more than `NAMED` only `node` is told of all machines."""
-
-    def told(resolution: Resolution) -> dict[str, Declaration]:
-        return {
-            name: each if name == node or nodes <= NAMED else replace(each, hosts={})
-            for name, each in compose(resolution).items()
-        }
-
-    with mock.patch.object(content, "compose", told):
-        deploy_once(folder, folder / "pushed.json")
-
-
-def _line(nodes: int, what: str, pull: tuple[int, int], whole: int, reach: int) -> None:
+def _line(nodes: int, what: str, pull: tuple[int, int], whole: int, target: int) -> None:
     received, connections = pull
     print(
         f"{nodes} nodes, {what}: pull {_bytes(received)} in {connections} connections "
-        f"(reach {_bytes(reach)}); "
-        f"the whole branch {_bytes(whole)}, {whole / max(1, received):.1f} times as much"
+        f"(target {_bytes(target)}); "
+        f"git fetch {_bytes(whole)}, {whole / max(1, received):.1f} times as much"
     )
 
 
