@@ -139,7 +139,8 @@ def test_no_reference_leads_nowhere(dangling):
 
 
 def test_what_the_table_of_a_pull_says_to_search_for_is_in_its_file():
-    section = (ROOT / "CONTRIBUTING.md").read_text().partition("## Follow a pull")[2].partition("\n## ")[0]
+    page = (ROOT / "docs/development/code-tour.md").read_text()
+    section = page.partition("## Follow a pull")[2].partition("\n## ")[0]
     rows = re.findall(r"(?m)\| `([^`]+)` \| `([\w/]+\.py)`[^|]*\|$", section)
     assert len(rows) > 10
     assert [(words, file) for words, file in rows if words not in (ROOT / "gitmesh" / file).read_text()] == []

@@ -1,7 +1,7 @@
 """`gitmesh approve`: operators sign what commits of main resolve to, each on their own machine.
 
 They sign the result and not the commit, so that a node compares digests and needs neither main nor a
-resolver. Why so: docs/decisions/0016-how-operators-approve.md.
+resolver. See docs/development/decisions/0016-how-operators-approve.md.
 """
 
 from __future__ import annotations

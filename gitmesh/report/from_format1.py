@@ -1,7 +1,8 @@
 """What the lists of format 1 say, `waiting`, `failed`, `stands` and `drift`, in the words of `status`. Pure.
 
 A node of release 0.1.0 sends nothing else. A later one sends conditions too, and `host.pull.to_format1` makes
-its lists; an assignment's state is read from them either way (docs/decisions/0030-status-by-cause.md).
+its lists; an assignment's state is read from them either way.
+See docs/development/decisions/0030-status-by-cause.md.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ class Code(StrEnum):
     FILE_MISSING = "file-missing"
     FILE_CONFLICT = "file-conflict"
     SCHEMA = "schema"
-    # What a definition may say (the rules A of docs/rules.md).
+    # What a definition may say (the rules A of docs/development/rules.md).
     CONTRACT_UNKNOWN = "contract-unknown"
     CONTRACT_BAD = "contract-bad"
     NARROW_LOOSENS = "narrow-loosens"

@@ -1,7 +1,8 @@
 """The lists of format 1, `waiting`, `failed` and `stands`, made of what a pull found. Pure.
 
 Release 0.1.0 reads nothing else, `gitmesh pull --format json` shows them, and the exit code and
-`Report.works` go by them. `report.from_format1` reads them (docs/decisions/0030-status-by-cause.md).
+`Report.works` go by them. `report.from_format1` reads them.
+See docs/development/decisions/0030-status-by-cause.md.
 """
 
 from __future__ import annotations
