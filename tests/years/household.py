@@ -50,7 +50,7 @@ _UNSAY = re.compile(
 _WRONG = re.compile(r"(?:^(?=\S+ is not )|has no (?:\S+ )?requirement )`([^`]+)`")
 _MEANT = re.compile(r"did you mean `([^`]+)`")
 _COPY = re.compile(r"rsync -aHAX --numeric-ids |(mv -T \S+ \S+ \+%s\) && )?mkdir -p \S+ && mv -T ")
-_SAID = re.compile(r"(?:then\b[^;]*?|confirm the move|confirm that): (gitmesh assign \S+ \S+ --moved [\w-]+)")
+_SAID = re.compile(r"(?:then\b[^;]*?|confirm [\w ]+): (gitmesh assign \S+ \S+ --moved [\w-]+)")
 _CHOICE = re.compile(r"choose one with\n\s+(--\S+ \S+|--\S+)")
 
 

@@ -22,7 +22,7 @@ from tests.years.household import Stuck
 from tests.years.played import Application
 from tests.years.year import Year
 
-pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("S49")]
+pytestmark = [pytest.mark.real, pytest.mark.rule("S49")]
 SECTION = "Recover newer secrets"
 
 
@@ -276,7 +276,7 @@ def test_a_node_has_no_older_database_copied_over_the_one_it_worked_with(lived: 
     run(lived, RESTORED)
     pulls(lived, 3)
     said = " ".join(lived.house.states()["notes@delphi"]["why"])
-    assert "do not copy the data yet" in said and "copy the data: " not in said, said
+    assert "copy nothing" in said and "copy the data: " not in said, said
     lived.house.see_through()
     assert notes(lived, "delphi").kept() == words
 
