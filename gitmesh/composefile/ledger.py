@@ -28,8 +28,8 @@ class UnsupportedValueError(Exception):
 class Disposition(StrEnum):
     """The three lists."""
 
-    TAKEN = "taken over"
-    ASKS = "asks you"
+    TAKEN = "imported"
+    ASKS = "needs review"
     LEFT = "left out"
 
 

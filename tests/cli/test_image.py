@@ -50,7 +50,7 @@ def notes(mesh, rest):
 def run(*arguments, code=0):
     done = gitmesh(*arguments)
     assert done.exit_code == code, done.output
-    # Refusals of unpinned images go to stderr.
+    assert code or "refused[" not in done.stderr or "wrote " not in done.stdout
     return done.stdout if "json" in arguments else done.output
 
 

@@ -250,7 +250,7 @@ def test_a_slip_under_publish_ends_no_import(mesh, slip):
     imported(mesh, APP)
     file = mesh / "modules/wiki/module.yaml"
     file.write_text(file.read_text().replace("[http]", slip))
-    assert "taken over:" in imported(mesh, APP).output
+    assert "imported:" in imported(mesh, APP).output
 
 
 def test_who_only_mounts_the_socket_of_docker_is_told_that_it_sees_nothing(mesh):

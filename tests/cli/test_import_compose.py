@@ -72,7 +72,7 @@ def test_one_command_makes_a_module_that_resolves(mesh: Path, forge: Path) -> No
     assert done.exit_code == 0, done.output
     lines = done.output.splitlines()
     assert [re.split("[:;]", each)[0] for each in lines if not each.startswith(" ")] == [
-        "taken over", "asks you", "left out", "wrote modules/forge/module.yaml",
+        "imported", "needs review", "left out", "wrote modules/forge/module.yaml",
         "wrote modules/forge/imported.yaml", "wrote assignments/athens/forge.yaml",
         "values that were not recognised as secrets are written in plain text", "next",
         "directories without a `place` start empty",

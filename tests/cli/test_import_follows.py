@@ -58,7 +58,7 @@ def test_a_service_that_stays_keeps_its_port(mesh):
 def test_a_route_that_was_taken_out_is_not_said_to_be_there(mesh):
     anew(mesh, A)
     take_out(mesh, "requires", "web")
-    taken = anew(mesh, A).partition("asks you")[0]
+    taken = anew(mesh, A).partition("needs review")[0]
     assert "publicly reachable" not in taken and "reachable through the route" not in taken
 
 
@@ -67,7 +67,7 @@ def test_a_route_that_was_taken_out_is_not_said_to_be_there(mesh):
 )
 def test_what_is_overruled_is_not_taken_over(mesh, how, what):
     again(mesh)
-    taken, _, asks = again(mesh, LESS[how]).partition("asks you")
+    taken, _, asks = again(mesh, LESS[how]).partition("needs review")
     assert what not in taken and what in asks
 
 
@@ -112,7 +112,7 @@ def changed(more):
 )
 def test_what_differs_from_a_first_import_or_lets_people_in_is_asked(mesh, first, then, asked):
     anew(mesh, first)
-    assert asked in anew(mesh, then).partition("asks you")[2]
+    assert asked in anew(mesh, then).partition("needs review")[2]
 
 
 @pytest.mark.parametrize("then", [A, changed("labels: {caddy: b.birds.net}")])
@@ -149,7 +149,7 @@ def test_importing_again_gives_what_a_first_import_gives(mesh, name, override):
     gitmesh(*arguments, mesh)
     (folder / "compose.override.yaml").write_text(f"services: {{{override.replace('NAME', name)}}}")
     said = gitmesh(*arguments, mesh).output
-    asked = said.partition("asks you")[2]
+    asked = said.partition("needs review")[2]
     gitmesh(*arguments, fresh)
     has, wants = leaves(module(mesh)), leaves(module(fresh))
     assert "compose.override.yaml" in said

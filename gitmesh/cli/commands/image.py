@@ -20,10 +20,11 @@ from gitmesh.cli.output.progress import progress_line
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.cli.workspace import completers
 from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.checkout import Checkout
+from gitmesh.cli.workspace.checkout import Checkout, report_unreadable_files
 from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.cli.workspace.save_edits import edit_errors, write
 from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.images.registry import AT_ONCE, RegistryError, why_unavailable
 from gitmesh.images.update import ImageLine, ImageUpdate, complete_image, image_lines, pin_image, update_image
@@ -89,7 +90,11 @@ class _Lookups(Struct):
 
 def _run(repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *, writes: bool) -> None:
     with report_errors_as(form):
-        before = open_to_edit(repo).with_settings()
+        before = open_to_edit(repo, quiet=True)
+        # A module with an unpinned image does not load, and this command is the fix for that.
+        if any(each.code is not Code.SCHEMA for each in before.refused):
+            report_unreadable_files(before)
+        before = before.with_settings()
         found = _look_up(list(_lines(before, modules)), with_logins(before), lookup)
         changes = _changes(before, found) if writes else {}
         write(before, changes)
@@ -105,6 +110,8 @@ def _run(repo: Path | None, modules: Sequence[str], lookup: Lookup, form: str, *
             click.echo(f"wrote {path}")
         if changes:
             click.echo(f"\n{_outcome(before, after)}next: git diff, gitmesh check")
+        else:
+            report_unreadable_files(after)
     if found.errors:
         sys.exit(1)
 

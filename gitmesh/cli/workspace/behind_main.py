@@ -24,11 +24,11 @@ REBASE = "git rebase --autostash origin/main"
 _UNHEARD = "origin could not be fetched"
 
 
-def open_to_edit(repo: Path | None, *, fetch: bool = False) -> Checkout:
+def open_to_edit(repo: Path | None, *, fetch: bool = False, quiet: bool = False) -> Checkout:
     """The files for a command that changes them, as `merge_with_deployed` has them; it says so where those
     are not what lies there. A command that goes on from what is deployed must `fetch`: a generation that is
     asked for a second time is no change to git, and nothing is rotated. Raises CommandError, RepoError."""
-    own = open_mesh(repo)
+    own = open_mesh(repo, quiet=quiet)
     if fetch:
         own = own.fetched(f"; {_UNHEARD}")
     checkout = merge_with_deployed(own)
