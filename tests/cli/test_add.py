@@ -179,7 +179,11 @@ def test_a_failure_ends_the_wait_with_its_cause_and_the_way_back(
     files = iter(["assignments/sparta/nothing.yaml"])
     monkeypatch.setattr(arrival, "sleep", lambda _: (mesh.write(next(files), "{}\n"), mesh.commit_push()))
     said = add(mesh, "notes", code=1).stderr
-    assert "cannot become ready" in said and "does not resolve" in said and "gitmesh unassign notes delphi" in said
+    assert (
+        "cannot become ready" in said
+        and "does not resolve" in said
+        and "gitmesh unassign notes delphi" in said
+    )
 
 
 def test_where_operators_approve_it_stops_after_the_push(mesh: World) -> None:
@@ -203,10 +207,10 @@ def test_a_terminal_is_asked_for_node_and_value_and_may_decline(
 def test_what_it_lacks_is_said_before_anything_is_written(mesh: World) -> None:
     mesh.write("modules/notes/module.yaml", NOTES.replace("listens: 80", "number: 80, reach: public"))
     said = add(mesh, "notes", code=2).stderr
-    assert "athens  could" in said and "delphi  can't: " in said and "--node athens" in said
+    assert "athens  suitable" in said and "delphi  unsuitable: " in said and "--node athens" in said
     assert "pass --yes" in add(mesh, "notes", "--node", "athens", code=2).stderr
     assert "--set acme=VALUE" in add(mesh, "caddy", "--node", "sparta", "--yes", code=3).stderr
-    assert "there are: caddy, gitea" in add(mesh, "gitae", code=2).stderr
+    assert "available modules: caddy, gitea" in add(mesh, "gitae", code=2).stderr
     assert git(mesh.mesh, "status", "--short") == "?? modules/notes/"
 
 

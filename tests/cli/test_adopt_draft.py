@@ -163,7 +163,7 @@ def test_nothing_is_drafted_of_a_misspelt_name_or_of_an_image_that_is_in_no_regi
     assert "did you mean `postgres`" in adopt(mesh, "--match", "wiki-db-1=postgers", source=source).output
     assert "not a valid module name" in adopt(mesh, "--match", "wiki-app-1=../wiki", source=source).output
     source.write_text(source.read_text().replace("example/wiki", "built/here"))
-    assert "built/here:2 is not there" in adopt(mesh, *MATCH, source=source).output
+    assert "built/here:2 does not exist" in adopt(mesh, *MATCH, source=source).output
     assert contents(mesh) == before
 
 

@@ -64,7 +64,9 @@ def test_the_edge_keeps_its_port(mesh):
     gitmesh("move", "caddy@delphi", "athens", "--repo", mesh)
     imported(mesh, "web: {image: a/b:1, ports: ['80:80']}")
     web = container("web", "a/b:1", [], [], {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "80"}]})
-    assert "port 80 is reserved by caddy@athens" in adopted(mesh, web) and "place" not in written(mesh)["wiki"]
+    assert (
+        "port 80 is reserved by caddy@athens" in adopted(mesh, web) and "place" not in written(mesh)["wiki"]
+    )
 
 
 def test_the_name_that_is_proposed_for_a_draft_is_no_slip(mesh, monkeypatch):
@@ -105,7 +107,9 @@ def test_a_user_of_the_database_that_is_stopped_would_be_missed_by_the_copy(mesh
     login = ["DATABASE_URL=postgres://wiki:tulip@db:5432/wiki"]
     web, worker = container("web", "a/b:1", login, []), container("worker", "a/w:1", login, [])
     said = adopted(mesh, worker, SERVER)
-    assert "no container is running for `web`, which uses `database`" in said and "will be a copy of" not in said
+    assert (
+        "no container is running for `web`, which uses `database`" in said and "will be a copy of" not in said
+    )
     assert "will be a copy of" in adopted(mesh, worker, SERVER, options=("--match", "wiki-worker-1=wiki"))
     adopted(mesh, web, worker, SERVER)
     assert "wiki-web-1" in (mesh / "assignments/athens/wiki.yaml").read_text()
@@ -128,7 +132,9 @@ def test_a_draft_leaves_the_edge_its_port_and_is_told_of_a_route(mesh, monkeypat
     monkeypatch.setattr("gitmesh.cli.commands.node_adopt_draft._images", lambda *_: image)
     gitmesh("move", "caddy@delphi", "athens", "--repo", mesh)
     web = container("web", "a/b:1", [], [], {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "80"}]})
-    route = re.search("require `(.*)`", adopted(mesh, web, options=("--match", "wiki-web-1=blog")))[1]
+    route = re.search(
+        "add the requirement `(.*)`", adopted(mesh, web, options=("--match", "wiki-web-1=blog"))
+    )[1]
     file = mesh / "modules/blog/module.yaml"
     file.write_text(file.read_text().replace("requires:\n", f"requires:\n  {route}\n"))
     gitmesh("set", "blog@athens", "web.name", "blog.example.org", "--repo", mesh)
@@ -200,7 +206,9 @@ def test_a_network_of_their_own_joins_what_was_started_by_hand(mesh, network, st
 
 def test_a_move_before_the_first_deploy_promises_no_wait(world, mesh):
     imported(mesh, WEB)
-    assert "starts without waiting for data" in gitmesh("move", "wiki@athens", "sparta", "--repo", mesh).output
+    assert (
+        "starts without waiting for data" in gitmesh("move", "wiki@athens", "sparta", "--repo", mesh).output
+    )
     assert "waits on the new node" in gitmesh("move", "wiki@athens", "sparta", "--repo", world.mesh).output
 
 
@@ -248,4 +256,6 @@ def test_a_stopped_container_is_named(mesh):
     imported(mesh, WEB)
     web = container("web", "a/b:1", [], []) | {"State": {"Running": False}}
     assert "left alone: wiki-web-1 (docker): the container is stopped" in adopted(mesh, web)
-    assert "wiki-web-1: the container is stopped" in adopted(mesh, web, options=["--match", "wiki-web-1=wiki"])
+    assert "wiki-web-1: the container is stopped" in adopted(
+        mesh, web, options=["--match", "wiki-web-1=wiki"]
+    )

@@ -180,7 +180,7 @@ def test_adopting_other_containers_says_how_they_come_to_count(mesh):
     right = [web, container("db", "postgres:17", [], [])]
     adopted(mesh, *json.loads(json.dumps(right).replace("wiki-", "test-").replace("/v/", "/test/")))
     file = mesh / "assignments/athens/wiki.yaml"
-    keys = re.findall(r"first: .* take `(\S+)` out of assignments/athens/wiki.yaml", adopted(mesh, *right))
+    keys = re.findall(r"first: .* remove `(\S+)` from assignments/athens/wiki.yaml", adopted(mesh, *right))
     assert keys == ["place.data", "from.database"]
     for key in keys:
         file.write_bytes(drop(file.read_bytes(), key.split(".")))
@@ -203,7 +203,9 @@ def test_a_match_that_finds_no_free_container_is_not_offered_again(mesh):
     imported(mesh, WEB)
     running = container("web", "a/b:1", [], [volume("data")]), container("more", "a/c:1", [], [])
     said = adopted(mesh, *running, options=("--match", "wiki-web-1=wiki", "--match", "wiki-more-1=wiki"))
-    assert "add this container to" in said and "to use an existing module: --match wiki-more-1=wiki" not in said
+    assert (
+        "add this container to" in said and "to use an existing module: --match wiki-more-1=wiki" not in said
+    )
 
 
 def test_a_second_import_that_gets_none_of_the_data_is_named(mesh):
@@ -333,7 +335,9 @@ def test_what_was_placed_elsewhere_is_not_said_to_stay(mesh):
     gitmesh("assign", "--repo", mesh, "wiki", "athens", "--place", "http=8088", "--place", "data=/srv/new")
     ports = {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "80"}]}
     said = adopted(mesh, container("web", "a/b:1", [], [volume("data")], ports))
-    assert "running service uses 80" in said and "running service uses /v/data" in said and " stays " not in said
+    assert (
+        "running service uses 80" in said and "running service uses /v/data" in said and " stays " not in said
+    )
 
 
 def test_what_the_assignment_and_the_module_have_is_not_said_to_be_otherwise(mesh):

@@ -129,7 +129,7 @@ JOB = "{at: init, like: gitea, command: [migrate], retries: 3}"
     ("path", "text", "said"),
     [
         (GITEA, f"```yaml\n{FILES[GITEA]}```\n", "remove the lines that begin with three backticks"),
-        (GITEA, json.dumps({"values": {"web.name": "a.org"}}, indent="\t"), "on 3 lines"),
+        (GITEA, json.dumps({"values": {"web.name": "a.org"}}, indent="\t"), "3 lines"),
         (MODULE, FILES[MODULE] + "    files: {/a: {text: a, mode: 0o640}}\n", "in quotes: '0640'"),
         (MODULE, FILES[MODULE] + "secrets: {}\n", "under `requires`"),
         (MODULE, FILES[MODULE] + f"jobs: {{a: {JOB}, b: {JOB}}}\n", "`jobs.a.retries`: unknown key"),

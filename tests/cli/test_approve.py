@@ -71,9 +71,7 @@ def test_two_operators_approve_and_the_controller_publishes(mesh: Begun) -> None
     assert done.exit_code == 0, done.output
     assert "root 2 replaces trust root 1\n  root\n    was      1 of 1: ed25519:" in done.output
     assert "\n  approver\n    was      1 of 1: ed25519:" in done.output
-    assert (
-        "no changes to users, commands, files" in done.output
-    )
+    assert "no changes to users, commands, files" in done.output
     ada, bob = fingerprint(mesh.folder / "ada"), fingerprint(mesh.folder / "bob")
     assert f"approval 2 is signed by 1 of 2: {ada} (ada)\n1 more of these operators" in done.output
     assert done.output.endswith(f"\n  {bob} (bob)\n")
@@ -81,7 +79,7 @@ def test_two_operators_approve_and_the_controller_publishes(mesh: Begun) -> None
     assert f"signed by {ada} (ada), waiting for 1 more of {bob} (bob)\n" in shown.output
     waits = json.loads(gitmesh("approve", "--repo", mesh.mesh, "--format", "json").output)["waits"]
     assert [(each["approval"], each["wanting"], each["may-sign"]) for each in waits] == [(2, 1, [bob])]
-    assert "needs 1 more signature" in mesh.deploy().output
+    assert "approval 2 needs 1 more" in mesh.deploy().output
     done = approve(mesh, "bob", "--yes", "--format", "json")
     assert done.exit_code == 0, done.output
     said = json.loads(done.output)
@@ -148,7 +146,8 @@ def test_row_05_nodes_that_do_not_report_what_was_approved_are_an_alarm(mesh: Be
     assert (done.exit_code, done.output.splitlines()[1:]) == (
         0,
         [
-            "this approval is already deployed, so there is nothing to sign", "merge a change first, or extend the approval with --renew",
+            "this approval is already deployed, so there is nothing to sign",
+            "merge a change first, or extend the approval with --renew",
             "every node has reported deploy 2",
         ],
     )
@@ -197,9 +196,7 @@ def test_the_second_signs_what_the_first_did_and_what_main_says_since(mesh: Begu
     mesh.push()
     done = approve(mesh, "bob", "--yes")
     assert done.exit_code == 0, done.output
-    assert (
-        "pending approval 2" in done.output and "\nfull diff: git fetch && git diff " in done.output
-    )
+    assert "pending approval 2" in done.output and "\nfull diff: git fetch && git diff " in done.output
     assert "approval 2 is signed by 2 of 2" in done.output and "approval 3 is signed by 1 of 2" in done.output
 
 

@@ -48,7 +48,9 @@ def test_row_11_what_is_not_what_its_commit_resolves_to_is_named(mesh: Begun) ->
     git(changed, "commit", "-qam", "another change")
     git(changed, "push", "-q", "-f", "origin", "HEAD:refs/gitmesh/whole")
     done = gitmesh("audit", "--repo", mesh.mesh)
-    assert done.exit_code == 3 and done.output.startswith("refused: the deploy fails verification: record.json")
+    assert done.exit_code == 3 and done.output.startswith(
+        "refused: the deploy fails verification: record.json"
+    )
     said = json.loads(gitmesh("audit", "--repo", mesh.mesh, "--format", "json").output)
     assert (said["matches"], "digest" in said["why"]) == (False, True)
 
@@ -56,7 +58,8 @@ def test_row_11_what_is_not_what_its_commit_resolves_to_is_named(mesh: Begun) ->
 def test_what_can_go_wrong_is_said(mesh: Begun) -> None:
     done = gitmesh("audit", "7", "--repo", mesh.mesh)
     assert (
-        done.exit_code == 1 and "deploy 7 is not on the deploy branch, whose oldest deploy is 1" in done.output
+        done.exit_code == 1
+        and "deploy 7 is not on the deploy branch, whose oldest deploy is 1" in done.output
     )
     done = gitmesh("audit", "last", "--repo", mesh.mesh)
     assert (done.exit_code, "is not a deploy number" in done.output) == (2, True)

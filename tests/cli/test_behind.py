@@ -61,7 +61,8 @@ def test_a_line_that_both_changed_is_left_to_git_and_its_merge_can_be_committed(
     world.edit(CADDY, ["values", "acme"], "mine@example.org")
     done = gitmesh("plan", "--repo", world.mesh)
     assert (
-        done.exit_code == 1 and "behind main, which has conflicting changes to assignments/delphi/caddy.yaml" in done.output
+        done.exit_code == 1
+        and "behind main, which has conflicting changes to assignments/delphi/caddy.yaml" in done.output
     )
     git(world.mesh, "commit", "-qam", "mine")
     git(world.mesh, "merge", "-q", "--no-commit", "-Xours", "origin/main")

@@ -54,13 +54,11 @@ def test_without_postgresql_it_shows_everything_up_to_the_login(
     assert done.exit_code == 0, done.output
     for step in STEPS:
         assert f"\n{step}" in done.output
-    assert (
-        "No PostgreSQL is installed here, so sparta keeps waiting" in done.output
-    )
+    assert "No PostgreSQL is installed here, so sparta keeps waiting" in done.output
     assert "GITEA__database__HOST=(waiting)" in done.output
     assert "the login is skipped.\nRun `apt-get install postgresql" in done.output
     assert "Logged in" not in done.output
-    assert done.output.count("gitea@athens waits for it") == 2
+    assert done.output.count("gitea@athens is waiting for it") == 2
     assert "deploy 1 is current; no changes" in done.output
     git(tmp_path / "hellas/mesh", "push")
 

@@ -114,7 +114,7 @@ def test_two_at_once_on_one_controller_wait_for_each_other(world: World) -> None
         command = [sys.executable, "-m", "gitmesh", "deploy", "--root", str(world.root("delphi"))]
         two = [subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) for _ in range(2)]
         heard = [each.stderr.readline() for each in two if each.stderr]
-        assert all(b"waits for " in each and b"(process " in each for each in heard), heard
+        assert all(b"waiting for " in each and b"(process " in each for each in heard), heard
     said = [each.communicate(timeout=200) for each in two]
     assert [each.returncode for each in two] == [0, 0], said
     assert sorted(out.split(b"\n")[0] for out, _ in said) == [

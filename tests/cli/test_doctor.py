@@ -72,7 +72,10 @@ def test_a_gitmesh_that_is_broken_itself(tmp_path: Path) -> None:
     command = [sys.executable, "-c", program, "doctor", "--root", str(tmp_path)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (1, "")
-    assert done.stderr.startswith("error: the gitmesh installation is broken: ") and "Traceback" not in done.stderr
+    assert (
+        done.stderr.startswith("error: the gitmesh installation is broken: ")
+        and "Traceback" not in done.stderr
+    )
 
 
 def _key(root: Path) -> None:
@@ -120,7 +123,9 @@ def test_a_clock_that_is_behind(world: World) -> None:
 def test_a_deploy_that_has_expired(world: World) -> None:
     found = wrongs(doctor(world, now=world.now + 30 * DAY))
     assert list(found) == ["declaration"]
-    assert found["declaration"].startswith("deploy 1 has expired, but its services keep running; this machine's clock shows 20")
+    assert found["declaration"].startswith(
+        "deploy 1 has expired, but its services keep running; this machine's clock shows 20"
+    )
 
 
 @pytest.mark.rule("E2")

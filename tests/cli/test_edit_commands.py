@@ -335,7 +335,7 @@ def test_unassigning_from_a_spread_names_the_spread(mesh: Path) -> None:
     (mesh / "spreads/forges.yaml").write_text("module: gitea\nlabel: linux\n")
     done = gitmesh("unassign", "gitea", "delphi")
     assert done.exit_code == 1
-    assert "comes from spreads/forges.yaml" in done.output
+    assert "the spread spreads/forges.yaml" in done.output
 
 
 # --- what is wrong -------------------------------------------------------------------------------------
@@ -346,20 +346,23 @@ def test_unassigning_from_a_spread_names_the_spread(mesh: Path) -> None:
     [
         ("assign gitae athens", "unknown module `gitae`; did you mean `gitea`?"),
         ("assign gitea atens", "unknown node `atens`; did you mean `athens`?"),
-        ("assign gitea athens --pin database", "--pin takes REQUIREMENT=PROVIDER"),
+        ("assign gitea athens --pin database", "--pin expects REQUIREMENT=PROVIDER"),
         (
             "assign gitea athens --pin databse=postgres@sparta",
             "no requirement `databse`; did you mean `database`?",
         ),
-        ("assign gitea athens --set workers", "--set takes KEY=VALUE"),
+        ("assign gitea athens --set workers", "--set expects KEY=VALUE"),
         (
             "assign gitea athens --hold mesh-store",
             "does not declare the seat `mesh-store`; it declares no seats",
         ),
-        ("assign postgres athens --hold mesh-stor", "`mesh-stor`; did you mean `mesh-store`?"),
+        ("assign postgres athens --hold mesh-stor", "not a seat of this mesh; did you mean `mesh-store`?"),
         ("assign postgres athens --hold mesh-edge", "it can hold `mesh-store`"),
         ("assign gitea athens --use database", "`database` is not optional"),
-        ("assign gitea athens --use nothing", "`gitea` has no requirement `nothing`; it has `database`, "),
+        (
+            "assign gitea athens --use nothing",
+            "`gitea` has no requirement `nothing`; available: `database`, ",
+        ),
         ("unassign gitea delphi", "`gitea` is not assigned to `delphi`; did you mean"),
         ("pin gitea database postgres@sparta", "MODULE@NODE, such as `gitea@athens`"),
         ("assign athens gitea", "`athens` is a node, not a module"),
@@ -374,7 +377,7 @@ def test_unassigning_from_a_spread_names_the_spread(mesh: Path) -> None:
         ("set gitea@athens web 4", "has no setting `web`; available: `web.name`, "),
         ("set gitea@athens key GMCANARY", "cannot set `key`"),
         ("set gitea@athens workers many", "invalid value for `workers`: "),
-        ("set gitea@athens workers 007", "the value of `workers`\nif the value is text, quote it"),
+        ("set gitea@athens workers 007", "the value of `workers`\nif it is text, quote it"),
         ("set gitea@athens workers [", "cannot parse the value of `workers`"),
         ("set gitea@athens web.name not_a_host", "invalid value for `web.name`: "),
     ],
@@ -454,7 +457,7 @@ def test_of_two_edits_at_once_both_are_there(mesh: Path) -> None:
             for each in edits
         ]
         for each in both:
-            assert each.stderr and each.stderr.readline().startswith(b"waits for another gitmesh")
+            assert each.stderr and each.stderr.readline().startswith(b"waiting for another gitmesh")
     said = [each.communicate(timeout=200) for each in both]
     assert [each.returncode for each in both] == [0, 0], said
     text = (mesh / GITEA).read_text()

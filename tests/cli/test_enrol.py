@@ -129,7 +129,7 @@ def test_a_password_in_a_url_is_not_printed(mesh: Begun) -> None:
         url = f"https://athens:GMCANARY@{host}.example.org/hellas.git"
         done = gitmesh("enrol", "athens", "--root", root, "--origin", url, "--root-sha256", "0" * 64)
         assert "GMCANARY" not in done.output
-    assert "says `origin: https://a.example.org/hellas.git`" in done.output
+    assert "contains `origin: https://a.example.org/hellas.git`" in done.output
     assert gitmesh("deploy", "--root", root).exit_code == 1
     assert (root / "etc/gitmesh/node.yaml").stat().st_mode & 0o077 == 0, "others may not read it there either"
 
@@ -196,10 +196,10 @@ def test_a_pull_says_once_what_it_did_and_what_waits(tmp_path: Path) -> None:
     assert "  new: the vault generated gitea@athens.database" in new
     assert mesh.pull("athens").output == (
         "athens: deploy 1: 1 new, 1 waiting\n"
-        "  new: took deploy 1\n"
+        "  new: accepted deploy 1\n"
         "  waiting: gitea@athens on postgres@sparta for gitea@athens.database\n"
     )
-    assert mesh.pull("delphi").output.splitlines()[0] == "delphi: deploy 1: nothing new"
+    assert mesh.pull("delphi").output.splitlines()[0] == "delphi: deploy 1: no changes"
 
 
 def test_a_node_s_timer_is_written_anew(tmp_path: Path) -> None:

@@ -68,7 +68,7 @@ def value(world: World, name: str = TOKEN, key: str = "etc/gitmesh/vault/age") -
 def test_a_handed_value_reaches_its_node_from_commit_to_pull(world: World) -> None:
     done = hand(world, TOKEN, said=VALUE)
     assert done.exit_code == 0, done.output
-    assert f"wrote handed/{TOKEN}.yaml" in done.output and f"for {TOKEN};" in done.output
+    assert f"wrote handed/{TOKEN}.yaml" in done.output and f"used by {TOKEN};" in done.output
     assert f"git add handed/{TOKEN}.yaml" in done.output
     assert "still to fix" not in done.output and "GMCANARY" not in done.output
     world.commit_push("handed over")
@@ -201,7 +201,7 @@ def test_a_name_that_nothing_asks_for_is_a_mistake_unless_it_is_said_to_be_new(w
     assert done.exit_code == 2 and "is not a valid secret name" in done.output
     assert hand(world, "../escape", "--new", said=VALUE).exit_code == 2
     assert not (world.mesh / "handed").exists()
-    assert f"for {TOKEN};" in hand(world, "relay", said=VALUE).output
+    assert f"used by {TOKEN};" in hand(world, "relay", said=VALUE).output
     assert "used by no service yet" in hand(world, "another", "--new", said=VALUE).output
 
 

@@ -48,10 +48,12 @@ def test_a_revert_is_not_said_to_bring_a_value_back(world):
 def test_a_renamed_key_is_asked_for_its_earlier_name(world):
     file = world.mesh / "modules/wiki/module.yaml"
     file.write_text(file.read_text().replace("smtp-password", "key"))
-    assert "say `was: smtp-password` for it" in said(world, "check")
+    assert "set `was: smtp-password`" in said(world, "check")
     file.write_text(file.read_text().replace(", source: operator", ""))
     assert "existing data may need this secret" in said(world, "plan")
-    assert all("the module has no requirement `smtp-password`" in said(world, each) for each in ("check", "plan"))
+    assert all(
+        "the module has no requirement `smtp-password`" in said(world, each) for each in ("check", "plan")
+    )
     deploy(world)
     assert "the module has no requirement" not in said(world, "plan"), "it is not new any more"
 
@@ -60,7 +62,9 @@ def test_a_file_that_a_commit_left_out_is_named(world):
     gitmesh("move", "wiki@athens", "sparta", "--repo", world.mesh)
     git(world.mesh, "commit", "-qam", "Move")
     for each in ("check", "plan"):
-        assert "assignments/sparta/wiki.yaml: this file is part of the mesh but is untracked" in said(world, each)
+        assert "assignments/sparta/wiki.yaml: this file is part of the mesh but is untracked" in said(
+            world, each
+        )
     (world.mesh / "modules/wiki/copy.env").write_text("")
     assert "git add assignments/sparta/wiki.yaml\n" in said(world, "check")
     git(world.mesh, "add", "assignments")
