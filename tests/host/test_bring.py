@@ -184,6 +184,12 @@ SERVERS: Mapping[str, tuple[Adapter, Any, Callable[[Any], Backend], Callable[[An
 }
 
 
+def without_progress(stderr: str) -> str:
+    """Drop the progress lines that `gitmesh restore` prints on a slow machine."""
+    steps = r"read [\d,]+ MB|loading the dump|backing up|transferring ownership"
+    return re.sub(rf"(?m)^(?:{steps}) .*\n", "", stderr)
+
+
 @dataclass(frozen=True)
 class Two:
     """An `old` server and a `new` one, at both of which `who` has a database; `server` runs the new one."""
@@ -272,7 +278,7 @@ def test_the_command_brings_everything_over(kind: str) -> None:
         assert not is_stamped("o1")
         command = copy_commands("hellas", specs, APP, specs[APP].moving, {"database": stamp})["database"]
         done = two.run(command)
-        assert (done.returncode, done.stderr) == (0, ""), done.stderr
+        assert (done.returncode, without_progress(done.stderr)) == (0, ""), done.stderr
         adapter.ensure(new, who, given)  # as the next pull does
         assert is_stamped("o1")
         assert two.run(next_stamp.command).returncode == 0
@@ -364,7 +370,7 @@ def test_what_lies_beside_a_database_of_postgres_comes_along() -> None:
             f"ALTER ROLE {given.login} IN DATABASE {name} SET timezone = 'Europe/Berlin'",
         )
         done = two.copy()
-        assert (done.returncode, done.stderr) == (0, "")
+        assert (done.returncode, without_progress(done.stderr)) == (0, "")
         beside = (
             "SELECT encoding, datcollate, datdba::regrole::text, setrole::regrole::text, setconfig FROM "
             f"pg_database d JOIN pg_db_role_setting ON setdatabase = d.oid WHERE datname = '{name}' "
@@ -388,7 +394,7 @@ def test_postgres_copies_more_large_objects_than_it_has_locks_and_leaves_no_half
         make = "SELECT count(lo_from_bytea(0, 'x')) FROM generate_series(1, 5000)"
         ask_postgres(two.old, given.login, given.secret, make)
         done = two.copy()
-        assert (done.returncode, done.stderr) == (0, "")
+        assert (done.returncode, without_progress(done.stderr)) == (0, "")
         dump, load = copy_commands("hellas", two.specs, APP, two.specs[APP].moving)["database"].split(" | ")
         assert two.run(f"{dump} | head -c -1000 | {load}").returncode
         count = "SELECT count(lo_get(oid)) FROM pg_largeobject_metadata"
@@ -445,7 +451,7 @@ def test_a_database_from_outside_becomes_the_consumers_own(kind: str) -> None:
         command = str(import_command("hellas", specs, DATABASE, source))
         environment = played(folder, specs)
         done = subprocess.run(["sh", "-c", command], env=environment, capture_output=True, text=True)
-        assert (done.returncode, done.stderr) == (0, ""), command
+        assert (done.returncode, without_progress(done.stderr)) == (0, ""), command
         adapter.purge(backend, before)
         assert subprocess.run(["sh", "-c", command], env=environment, capture_output=True).returncode
         asked = [each for each in (folder / "asked").read_text().splitlines() if "update" not in each]

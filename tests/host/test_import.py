@@ -10,7 +10,15 @@ from gitmesh.core.model.data_copy import _stop, import_command
 from gitmesh.core.model.mesh import SourceDatabase
 from tests.host.benches import consumer, credential
 from tests.host.declared import DATABASE
-from tests.host.test_bring import SERVERS, Two, as_administrator, ask_mariadb, ask_postgres, two_servers
+from tests.host.test_bring import (
+    SERVERS,
+    Two,
+    as_administrator,
+    ask_mariadb,
+    ask_postgres,
+    two_servers,
+    without_progress,
+)
 from tests.lab.mesh import blocks
 from tests.real import PROJECT
 
@@ -24,7 +32,7 @@ def imported(two: Two, database: str) -> str:
     source = SourceDatabase("sparta", "podman", "db-1", database, str(two.old.login), "ROOT_FILE", ())
     command = str(import_command("hellas", two.specs, DATABASE, source))
     done = two.run(command.replace("exec db-1", "exec - db-1"))
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (done.returncode, without_progress(done.stderr)) == (0, "")
     return done.stdout
 
 

@@ -30,7 +30,16 @@ from gitmesh.trust.secret import Secret
 from tests.host.benches import consumer, credential
 from tests.host.declared import DECLARATION
 from tests.host.servers import redis_backend, redis_in, thrown_away
-from tests.host.test_bring import APP, SERVERS, Two, as_administrator, played, replace_adapter, two_servers
+from tests.host.test_bring import (
+    APP,
+    SERVERS,
+    Two,
+    as_administrator,
+    played,
+    replace_adapter,
+    two_servers,
+    without_progress,
+)
 from tests.real import PROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("G8")]
@@ -99,7 +108,7 @@ def served(kind: str) -> Iterator[Served]:
 
 
 def ended_well(done: subprocess.CompletedProcess[str]) -> str:
-    assert (done.returncode, done.stderr) == (0, ""), done.stderr
+    assert (done.returncode, without_progress(done.stderr)) == (0, ""), done.stderr
     return done.stdout
 
 
@@ -466,6 +475,6 @@ def test_rows_of_an_earlier_mariadb_stay_current_at_a_later_one(monkeypatch: pyt
 def test_a_redis_that_refuses_its_administrator_names_the_recipe() -> None:
     with (
         thrown_away(redis_in) as server,
-        pytest.raises(RejectedError, match="comes from a backup"),
+        pytest.raises(RejectedError, match="docs/how-to/restore-database"),
     ):
         Redis().inventory(replace(redis_backend(server), admin=Secret("GMCANARY-of-another-day")))
