@@ -50,4 +50,4 @@ def test_a_value_in_another_form(said: str, place: str, answer: str) -> None:
 
 def test_a_word_elsewhere_is_none_of_composes() -> None:
     ((_, ways),) = answers("module: app\nvolumes: {}\n")
-    assert ways[0].startswith("there are `module`")
+    assert ways[0].startswith("use one of the valid keys: `module`")

@@ -72,7 +72,7 @@ def test_what_a_forge_refuses_once_stays_in_the_file(node: Installation, tmp_pat
 def test_credentials_that_others_may_read_are_refused_with_the_fix(node: Installation) -> None:
     file = node.root / CREDENTIALS
     file.chmod(0o640)
-    with pytest.raises(InvalidKeyError, match="accessible to other users") as caught:
+    with pytest.raises(InvalidKeyError, match="readable by other users") as caught:
         node.access()
     assert caught.value.fix == f"chmod 600 {file}"
 

@@ -119,7 +119,7 @@ def test_unchanged_content_is_not_written_again(bare: Path) -> None:
 
 def test_a_file_is_one_only_where_it_is_a_plain_one(bare: Path) -> None:
     commit = write(bare, FILES)
-    with pytest.raises(MalformedCommitError, match="mode 040000"):
+    with pytest.raises(MalformedCommitError, match="found 040000"):
         read_file(bare, commit, "nodes/athens")
     with pytest.raises(MalformedCommitError, match="mode 100644"):
         read_file(bare, commit, "approval.json/x")
@@ -164,9 +164,9 @@ def test_row_29_a_strange_entry_is_refused_whole(bare: Path, mode: str, name: by
 def test_row_29_a_name_twice_is_refused(bare: Path) -> None:
     one, two = raw(bare, "blob", b"1"), raw(bare, "blob", b"2")
     commit = raw_commit(bare, raw_tree(bare, ("100644", b"a", one), ("100644", b"a", two)))
-    with pytest.raises(MalformedCommitError, match="twice"):
+    with pytest.raises(MalformedCommitError, match="duplicate name"):
         read_files(bare, commit)
-    with pytest.raises(MalformedCommitError, match="twice"):
+    with pytest.raises(MalformedCommitError, match="duplicate name"):
         read_file(bare, commit, "a")
 
 

@@ -110,7 +110,7 @@ def test_what_the_meta_schema_refuses_the_code_refuses_too(written: Any) -> None
         assert faults or _only_said_by_the_file(written)
     for _, said in faults:
         # What JSON Schema can't say of one keyword: how two of them go together, and a pattern's cost.
-        assert not fits_meta or re.search("says nothing of|is more than|the pattern", said), said
+        assert not fits_meta or re.search("does not apply to|is greater than|the pattern", said), said
 
 
 def _only_said_by_the_file(written: Any) -> bool:

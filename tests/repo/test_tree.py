@@ -401,7 +401,7 @@ def test_row_31_a_tree_that_explodes_is_refused(
         if top == b"docs":
             assert open_tree(bare, bomb) == Tree({}, bomb)
         else:
-            with pytest.raises(RepoError, match="more than"):
+            with pytest.raises(RepoError, match="exceeds the limit"):
                 open_tree(bare, bomb)
 
 
@@ -411,9 +411,9 @@ def test_row_31_more_bytes_than_a_mesh_has_are_not_read(
 ) -> None:
     monkeypatch.setattr("gitmesh.repo.git.tree.TOTAL_LIMIT", 1000)
     lay(tmp_path, {f"modules/x/{n}": b"%d" % n * 600 for n in range(2)})
-    with pytest.raises(RepoError, match="more than"):
+    with pytest.raises(RepoError, match="exceeds the limit"):
         committed(tmp_path)
-    with pytest.raises(RepoError, match="more than"):
+    with pytest.raises(RepoError, match="exceeds the limit"):
         open_tree(tmp_path, None)
 
 

@@ -147,7 +147,7 @@ def test_nothing_is_ended_for_a_server_that_can_not_read_its_data(request: pytes
     spec = AssignmentSpec("db_athens", {"data": DirectorySpec(DATA, "0:0", "0755")}, {"db": server})
     declared = declaration({"db@athens": spec})
     held = bench.apply(declared, Values(), ending=["db"])["db@athens"]
-    assert "is of PostgreSQL 17, which 18 can't read" in held.failed["container db"], held
+    assert "is from PostgreSQL 17, which version 18 cannot read" in held.failed["container db"], held
     assert running(bench, "podman") == {id_}, "it runs on"
     (data / "PG_VERSION").write_text("18\n")
     taken = bench.apply(declared, Values())["db@athens"]

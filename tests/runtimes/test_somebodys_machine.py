@@ -455,7 +455,7 @@ def test_without_its_address_it_waits_and_is_not_put_back(machine: Machine) -> N
     machine.settle(replace(private, address=address))
     machine.now += 1000
     found = machine.until("conditions", who="address-missing")
-    assert found["conditions"] == {"address-missing": f"does not start: its node lacks the address {address}"}
+    assert found["conditions"] == {"address-missing": f"cannot start: the node lacks the address {address}"}
     assert not found["failing"]
     sh(machine, f"ip address add {address}/32 dev mesh")
     until(lambda: container(machine))

@@ -33,7 +33,7 @@ def signed(version: int, signer: SigningKey = CONTROLLER, mesh: str = MESH) -> b
         ({NEXT: signed(3, STRANGER)}, None, ""),  # it waits for those who may sign it
         ({"trust/4.root.json": signed(4)}, "trust/4.root.json", "root 3 is missing"),
         ({"trust/2.root.json": signed(2, STRANGER)}, "trust/2.root.json", "not signed by"),
-        ({"trust/2.root.json": THIRD}, "trust/2.root.json", "version 3"),
+        ({"trust/2.root.json": THIRD}, "trust/2.root.json", "found 3"),
         ({"trust/1.root.json": SECOND}, "trust/1.root.json", "contains trust root 2"),
         ({"trust/2.root.json": signed(2, mesh="0" * 32)}, "trust/2.root.json", "another mesh"),
         ({"trust/2.root.json": FIRST[:-9]}, "trust/2.root.json", ""),

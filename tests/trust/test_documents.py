@@ -156,7 +156,7 @@ def test_row_65_another_format_is_refused_and_says_what_to_do(name: str) -> None
     assert caught.value.why is VerificationReason.VERSION
     without = {key: each for key, each in value.items() if key != "v"}
     for spoilt in ({**value, "v": True}, {**value, "v": "1"}, without):
-        with pytest.raises(VerificationError, match="v is missing"):
+        with pytest.raises(VerificationError, match="`v` is missing"):
             read(spoilt)
 
 

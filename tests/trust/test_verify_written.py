@@ -112,7 +112,7 @@ def test_row_20_an_answer_outside_its_contract_withholds_that_one_alone(fields: 
     assert taken == {"app@athens.search": {"site": "good"}}
     (refusal,) = refusals
     assert refusal.why is VerificationReason.FIELDS
-    assert refusal.message == f"app@athens.stats: answered by umami@sparta with {told}"
+    assert refusal.message == f"app@athens.stats: the answer from umami@sparta has {told}"
 
 
 @pytest.mark.rule("S20", "B12")

@@ -74,7 +74,7 @@ def test_what_can_be_made_again_is(world: World, damage: str) -> None:
     for file in copies:
         file.write_bytes(DAMAGE[damage](file.read_bytes()))
     assert "did not run" not in pulled(world)
-    assert "does not count" not in str(world.pull("athens"))
+    assert "fails verification" not in str(world.pull("athens"))
     assert all(len(each.read_bytes()) > 2 for each in world.store().glob("*/**/*.json"))
 
 
