@@ -135,9 +135,9 @@ def test_without_a_terminal_each_missing_answer_is_named(tmp_path: Path, missing
     [
         ({"--address": "not an address"}, 3, "expected an IP address or a host name"),
         ({"--domain": "no domain"}, 3, "mesh.yaml"),
-        ({"--name": "../x"}, 2, "--name is a name"),
-        ({"--node": "N1"}, 2, "--node is a name"),
-        ({"--node": "n\u0456"}, 2, "--node is a name"),
+        ({"--name": "../x"}, 2, "--name must be a name"),
+        ({"--node": "N1"}, 2, "--node must be a name"),
+        ({"--node": "n\u0456"}, 2, "--node must be a name"),
         ({"--approve": "operators"}, 2, "--operator KEY.pub"),
         ({"--forge": "github"}, 2, "--mailbox"),
         ({"--forge": "github", "--mailbox": BARE["--origin"]}, 2, "--mailbox"),

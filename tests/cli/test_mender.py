@@ -161,7 +161,9 @@ def test_a_digest_that_is_none_is_refused(mesh, slip):
 
 
 def test_a_folder_of_the_system_as_a_place_is_warned_of_at_once(mesh):
-    assert "warning: all of /home would be" in gitmesh("place", "gitea@athens", "data", "/home").output
+    assert (
+        "warning: this directory would take over" in gitmesh("place", "gitea@athens", "data", "/home").output
+    )
     assert "warning" not in gitmesh("place", "gitea@athens", "data", "/home/gitea").output
 
 
@@ -427,7 +429,7 @@ def test_a_module_that_shares_a_file_with_a_new_one_comes_back_whole(mesh):
     [
         ("assign redis@athens", "try: gitmesh assign redis athens"),
         ("unassign gitea@athens", "try: gitmesh unassign gitea athens"),
-        ("rotate gitea@athens", "its secrets: gitea@athens."),
+        ("rotate gitea@athens", "assignment's secrets: gitea@athens."),
     ],
 )
 def test_an_assignment_in_place_of_another_name_is_understood(mesh, command, hint):
@@ -440,4 +442,4 @@ def test_a_purge_of_an_assignment_names_its_orphans(tmp_path):
     deploy(world)
     gitmesh("unassign", "gitea", "athens", "--repo", world.mesh)
     deploy(world)
-    assert "its data is o1, o2" in gitmesh("purge", "gitea@athens", "--repo", world.mesh).output
+    assert "data is listed as o1, o2" in gitmesh("purge", "gitea@athens", "--repo", world.mesh).output

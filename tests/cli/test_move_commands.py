@@ -97,10 +97,10 @@ def test_acts_and_handed_values_follow(mesh: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "code", "said"),
     [
-        (("gitea@athens", "athens"), 2, "gitea@athens is on `athens` already"),
+        (("gitea@athens", "athens"), 2, "gitea@athens is already on `athens`"),
         (("gitea@athens", "spartaa"), 2, "unknown node `spartaa`; did you mean `sparta`?"),
         (("gitae@athens", "sparta"), 2, "unknown module `gitae`; did you mean `gitea`?"),
-        (("postgres@sparta", "delphi"), 2, "`postgres` is assigned to `delphi` already"),
+        (("postgres@sparta", "delphi"), 2, "`postgres` is already assigned to `delphi`"),
     ],
 )
 def test_a_move_that_can_not_be_writes_nothing(
@@ -116,7 +116,7 @@ def test_a_move_that_can_not_be_writes_nothing(
 def test_what_a_spread_assigns_is_not_moved(mesh: Path) -> None:
     make(mesh, {"spreads/forges.yaml": "module: gitea\nlabel: linux\nvalues: {title: Git}\n"})
     done = gitmesh("move", "gitea@delphi", "athens")
-    assert done.exit_code == 2 and "assigned to `athens` already" in done.output
+    assert done.exit_code == 2 and "already assigned to `athens`" in done.output
     (mesh / GITEA).unlink()
     done = gitmesh("move", "gitea@delphi", "athens")
     assert done.exit_code == 1 and "comes from spreads/forges.yaml" in done.output
@@ -173,7 +173,7 @@ def test_a_place_is_written_and_taken_back_to_the_byte(mesh: Path) -> None:
         (("gitmesh-vault@delphi", "store", "mnt"), "must be an absolute path"),
         (("gitmesh-vault@delphi", "store", "/mnt/../etc"), "must be an absolute path"),
         (("gitmesh-vault@delphi", "store", "/mnt/disk\u201d"), "pasted by mistake"),
-        (("gitea@athens", "database", "/mnt"), "`gitea` can place `http`"),
+        (("gitea@athens", "database", "/mnt"), "requirements of `gitea`: `http`"),
         (("gitea@athens", "htp", "80"), "did you mean `http`?"),
         (("gitea@athens", "http"), "one of PATH, NUMBER and --unset"),
         (("gitea@athens", "http", "80", "--unset"), "one of PATH, NUMBER and --unset"),

@@ -291,7 +291,7 @@ def test_the_plan_against_what_runs_is_empty_or_says_what_changes(mesh: Path) ->
         "the new user must own the data",
         "changes: the module's command replaces the current command",
         "changes: container port 8025/tcp is no longer published",
-        "changes: MP_UI_AUTH is ada:x",
+        "changes: MP_UI_AUTH changes to ada:x",
     ]
 
 

@@ -172,5 +172,5 @@ def test_what_is_no_node_or_another_one_is_not_renewed(world: World, tmp_path: P
     done = gitmesh("enrol", "--renew", "--root", tmp_path / "nowhere")
     assert (done.exit_code, done.output.endswith("  try: gitmesh node add NODE\n")) == (1, True)
     done = gitmesh("enrol", "sparta", "--renew", "--root", world.root("athens"))
-    assert (done.exit_code, "this machine is `athens`" in done.output) == (2, True)
+    assert (done.exit_code, "this machine is enrolled as `athens`" in done.output) == (2, True)
     assert gitmesh("enrol", "--origin", "/x", "--root-sha256", "0" * 64).exit_code == 2

@@ -200,7 +200,7 @@ def test_one_that_enrolled_without_its_epoch_is_told_how_to_do_it_again(world: W
 
     line = next(each for each in given.stderr.splitlines() if each.startswith("  gitmesh enrol "))
     refused = node(world, "accept", "athens", "--fingerprint", enrol(line.replace(" --epoch 2", "")))
-    assert refused.exit_code == 3 and "of epoch 1, and 2 comes next" in refused.output
+    assert refused.exit_code == 3 and "expected epoch 2, found 1" in refused.output
     again = next(each for each in refused.output.splitlines() if each.startswith("  try: sudo "))
     done = node(world, "accept", "athens", "--fingerprint", enrol(again))
     assert done.exit_code == 0, done.output
@@ -330,7 +330,7 @@ def test_a_move_to_a_paused_node_is_warned_of_and_fails_in_status(world: World) 
     assert world.deploy().refusals == ()
     world.round()
     done = gitmesh("status", "gitea", *repo)
-    assert done.exit_code == 1 and "gitea@sparta was moved to a paused node" in done.output
+    assert done.exit_code == 1 and "gitea@sparta cannot start because it was moved" in done.output
 
 
 def test_a_pause_until_a_day_that_is_over_says_so(world: World) -> None:

@@ -141,7 +141,7 @@ def test_a_wait_is_told_once_it_is_overdue(world: World, webhook: Webhook) -> No
     look(world, 9 * MINUTE, code=0)
     assert webhook.texts() == []
     look(world, MINUTE, code=1)
-    assert "gitea@athens waits on the vault for key, for longer than usual" in webhook.texts()[0]
+    assert "gitea@athens is waiting for key from the vault, for longer than usual" in webhook.texts()[0]
 
 
 def test_while_git_is_gone_nothing_else_is_over(world: World, webhook: Webhook) -> None:
@@ -161,7 +161,7 @@ def test_while_git_is_gone_nothing_else_is_over(world: World, webhook: Webhook) 
     look(world, MINUTE)
     look(world, PACE.over)
     (text,) = webhook.texts()
-    assert "does not count" in text and "resolved: " not in text, "it has not recovered"
+    assert "failed verification" in text and "resolved: " not in text, "it has not recovered"
 
 
 @pytest.mark.parametrize("code", [500, 302])

@@ -46,7 +46,7 @@ def test_show_has_all_but_the_secrets(world: World) -> None:
     [
         ("show gieta", 2, "did you mean `gitea`?"),
         ("logs gitea@sparta", 2, "this machine, which is athens"),
-        ("logs gitea --container web", 2, "there is gitea, first-start"),
+        ("logs gitea --container web", 2, "available: gitea, first-start"),
         ("restart gitea", 1, "has never been started"),
         ("reveal gitea@athens.admin --now --stdout", 2, "no vault runs on this node"),
         ("reveal gitea@athens.admin --now", 2, "not a terminal"),

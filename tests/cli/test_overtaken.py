@@ -163,7 +163,7 @@ def test_a_program_that_signs_a_root_shows_it_too(world: World) -> None:
     key = world.root("delphi") / ROOT_KEY
     done = gitmesh("trust", "sign", "--repo", world.mesh, "--key", key, "--format", "json")
     said = json.loads(done.output)
-    assert said["wrote"] == "trust/2.root.json" and "warning" in said
+    assert said["wrote"] == "trust/2.root.json" and "beware" in said
     assert carols in said["changes"]["recovery"]["will-be"]
 
 

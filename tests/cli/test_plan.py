@@ -56,7 +56,7 @@ def touched(folder: Path) -> dict[str, list[str]]:
     """By file that changed, the assignments it touches and why."""
     causes = said(folder)["causes"]
     assert isinstance(causes, list)
-    return {each["file"]: [f"{one['assignment']} {one['why']}" for one in each["touches"]] for each in causes}
+    return {each["file"]: [f"{one['assignment']} {one['why']}" for one in each["affects"]] for each in causes}
 
 
 @pytest.fixture
@@ -158,7 +158,7 @@ def test_a_default_written_out_changes_nothing(mesh: Path, default: str) -> None
     make(mesh, {path: text})
     done = plan(mesh)
     assert done.exit_code == 0, done.output
-    assert done.output.startswith("nothing changes\n") or "touches" in done.output
+    assert done.output.startswith("nothing changes\n") or "affects" in done.output
     assert said(mesh)["nodes"] == {}
 
 
@@ -185,8 +185,8 @@ def test_a_changed_provider_lists_its_consumers(two: Path) -> None:
     postgres = "modules/postgres/module.yaml"
     make(two, {postgres: FILES[postgres].replace("'${consumer:as}'", "'db_${consumer:as}'")})
     assert touched(two)[postgres] == [
-        "gitea@athens postgres@sparta answers its database",
-        "gitea@sparta postgres@sparta answers its database",
+        "gitea@athens gets its database from postgres@sparta",
+        "gitea@sparta gets its database from postgres@sparta",
         "postgres@sparta uses this module",
     ]
 
@@ -392,7 +392,7 @@ def test_values_and_images_are_said_from_what_to_what(mesh: Path) -> None:
         "  gitea@athens.web.name: git.example.org to code.example.org\n"
         "  gitea@athens.workers: 2 to 4\n"
         "  image of gitea.gitea: docker.io/gitea/gitea:1.24.6 to docker.io/gitea/gitea:2.0.1 "
-        "(another MAJOR version)\n"
+        "(MAJOR version change)\n"
     ) in plan(mesh).output
 
 
@@ -447,7 +447,7 @@ def test_what_a_cause_does_not_change_is_said() -> None:
     shown = as_text(MeshPlan({}, causes=(cause,)), "empty")
     assert "    a@athens provides it: nothing changes\n" in f"  {shown}"
     said_ = as_json(MeshPlan({}, causes=(cause,)), None, None, "empty")
-    assert said_["causes"][0]["touches"][0]["changes"] is False
+    assert said_["causes"][0]["affects"][0]["changes"] is False
 
 
 def test_on_a_terminal_it_says_what_it_is_at(

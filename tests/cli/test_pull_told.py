@@ -22,7 +22,7 @@ from tests.world import DAY, NOW, World
 pytestmark = pytest.mark.integration
 
 LINE = re.compile(r"<[345]>\S.*")
-SERVED = "waits on postgres at "
+SERVED = " postgres at "
 
 
 def journal(world: World, node: str = "athens", code: int = 0) -> list[str]:
@@ -67,7 +67,7 @@ def test_what_keeps_a_pull_from_anything_new_is_a_warning_and_its_end_is_said(wo
         (line,) = journal(world, code=75)
         assert line.startswith("<4>keeps running deploy 1: ")
         assert journal(world, code=75) == []
-    assert journal(world) == [f"<5>over: {line[3:]}"]
+    assert journal(world) == [f"<5>resolved: {line[3:]}"]
 
 
 def test_a_failure_is_an_error_in_one_line(world: World) -> None:
@@ -95,7 +95,7 @@ def test_a_second_pull_waits_for_the_first(world: World, monkeypatch: pytest.Mon
 
     monkeypatch.setattr(this_machine, "announce_lock_wait", waits)
     done = command(world, "athens")
-    assert (done.exit_code, said) == (0, ["another gitmesh"]), done.output
+    assert (done.exit_code, said) == (0, ["another gitmesh process"]), done.output
 
 
 # --- metrics -------------------------------------------------------------------------------------------
@@ -205,7 +205,7 @@ def test_metrics_that_can_t_be_written_stop_no_pull(world: World) -> None:
     done = command(world, "athens")
     assert (done.exit_code, done.stderr) == (
         0,
-        "no metrics: /nowhere/at/all.prom: No such file or directory\n",
+        "cannot write metrics: /nowhere/at/all.prom: No such file or directory\n",
     )
 
 

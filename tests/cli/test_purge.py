@@ -150,7 +150,7 @@ def test_what_is_done_is_said_by_its_id(tmp_path: Path) -> None:
     world.write("purges.yaml", "[o1, o3]")
     nameless = gitmesh("purge", "--done", "--repo", world.mesh)
     assert nameless.exit_code == 2 and "`gitmesh status` reports as purged" in nameless.output
-    assert nameless.output.endswith("names o1, o3\n  try: gitmesh purge o1 --done\n")
+    assert nameless.output.endswith("(requested: o1, o3)\n  try: gitmesh purge o1 --done\n")
 
 
 def deployed(world: World) -> None:

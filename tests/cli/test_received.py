@@ -78,7 +78,7 @@ def test_what_moved_away_is_asked_for_anew_once_and_its_sessions_end(world: Worl
 
 def test_a_machine_that_was_replaced_may_turn_out_to_be_stolen(world: World) -> None:
     done = gitmesh("node", "replace", "--repo", world.mesh, "athens")
-    assert "before you accept the new one: gitmesh node revoke athens" in done.output
+    assert "before you accept the new machine: gitmesh node revoke athens" in done.output
     before = (world.mesh / "nodes/athens.yaml").read_bytes()
     assert gitmesh("node", "revoke", "--repo", world.mesh, "athens").exit_code == 0
     assert asked(world)[DATABASE] == 1

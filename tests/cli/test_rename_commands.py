@@ -37,7 +37,10 @@ def test_files_that_were_moved_by_hand_are_mended_by_the_command_that_the_refusa
     (mesh / MOVED).write_bytes((mesh / GITEA).read_bytes())
     (mesh / GITEA).unlink()
     refused = gitmesh("check")
-    assert "declare the move: gitmesh move gitea@athens gitea@sparta" in refused.output
+    assert (
+        "gitea@sparta is the same service, keep its data: gitmesh move gitea@athens gitea@sparta"
+        in refused.output
+    )
     done = gitmesh("move", "gitea@athens", "gitea@sparta")
     assert done.exit_code == 0, done.output
     assert "as: gitea_athens" in (mesh / MOVED).read_text() and "# public\n" in (mesh / MOVED).read_text()
@@ -68,7 +71,7 @@ def test_a_move_says_where_its_directories_are_by_the_record(mesh: Path) -> None
     node = mesh / "nodes/athens.yaml"
     node.write_text(node.read_text() + "state: revoked\n")
     stolen = moved("delphi", gitea_sparta=waits)
-    assert "were on athens, which is revoked: files; restore them from a backup,\n" in stolen
+    assert "were on athens, which is revoked: files; restore them from a backup\n" in stolen
 
 
 @pytest.mark.rule("G8")
@@ -143,7 +146,7 @@ def test_of_two_with_one_identity_the_copy_is_named(mesh: Path) -> None:
     make(mesh, {MOVED: "values: {web.name: b.example.org}\n"})
     (mesh / GITEA).write_text("as: gitea_sparta\nvalues: {web.name: c.example.org}\n")
     refused = gitmesh("check").output
-    assert "refused[identity-held]: gitea@athens: its identity" in refused
+    assert "refused[identity-held]: gitea@athens: the identity" in refused
     assert "gitmesh unassign gitea athens\n" in refused
 
 
@@ -320,7 +323,7 @@ def test_a_node_that_can_not_be_called_so(mesh: Path, arguments: tuple[str, ...]
 )
 def test_no_answer_names_other_data_than_was_meant(mesh: Path, line: str, answer: str) -> None:
     (mesh / GITEA).write_text(f"{(mesh / GITEA).read_text()}{line}\n")
-    assert f"= answer: {answer}" in gitmesh("check").output
+    assert f"= fix: {answer}" in gitmesh("check").output
 
 
 def test_a_key_is_not_said_to_have_moved(mesh: Path) -> None:

@@ -121,7 +121,7 @@ def test_status_says_whom_a_rotation_waits_on(rotated: Rotated, monkeypatch: pyt
     rotated.ask(1)
     rotated.pull("delphi")
     assert f"{DATABASE} is being rotated: ensure" in (said := run(world, "status").output), said
-    assert "waits on sparta to set the new login" in said
+    assert "sparta to set the new login" in said
     assert f"or: gitmesh rotate {DATABASE} --abandon  # cancel" in said and "--emergency" not in said
     rotated.pull("sparta", "delphi")
     status = json.loads(run(world, "status", "--format", "json").output)
@@ -131,6 +131,6 @@ def test_status_says_whom_a_rotation_waits_on(rotated: Rotated, monkeypatch: pyt
     assert (running["secret"], running["phase"], running["waits-on"]) == (DATABASE, "move", {"athens": ""})
     monkeypatch.setattr("time.time", lambda: world.now + 4 * 3600)
     late = run(world, "status").output
-    assert "waits on athens (silent since" in late and f"gitmesh rotate {DATABASE} --emergency" in late, late
+    assert "athens (no report since" in late and f"gitmesh rotate {DATABASE} --emergency" in late, late
     told = CliRunner().invoke(cli, ["vault", "status", "--root", str(world.root("delphi"))]).output
-    assert "waits on: athens, to sign in with the new login" in told, told
+    assert "waiting for: athens, to sign in with the new login" in told, told

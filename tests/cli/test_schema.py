@@ -70,7 +70,7 @@ def test_a_contract_s_asks_and_fields(mesh: Path) -> None:
     [
         (("gitae@athens",), "unknown module `gitae`; did you mean `gitea`?"),
         (("gitea@athen",), "unknown node `athen`; did you mean `athens`?"),
-        (("contract", "rout"), "no contract is called `rout`; did you mean `route`?"),
+        (("contract", "rout"), "unknown contract `rout`; did you mean `route`?"),
         (("module", "gitea"), "only `contract` takes a second argument"),
         (("modules/gitea/other.yaml",), "`modules/gitea/other.yaml` is not a file that gitmesh reads"),
         (("module", "--write"), "--write writes every schema and takes no arguments"),

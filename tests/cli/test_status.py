@@ -62,7 +62,9 @@ def test_it_says_who_runs_and_who_waits_on_whom(told: Begun) -> None:
     heading, *lines = done.output.splitlines()
     assert heading == "hellas: nothing is wrong; waiting for athens and postgres@sparta"
     commit = git(told.mesh, "rev-parse", "HEAD")
-    change = rf"deploy 1 of commit {commit[:12]}: approved .* UTC, taken by all but athens, running on delphi"
+    change = (
+        rf"deploy 1 of commit {commit[:12]}: approved .* UTC, accepted by all but athens, running on delphi"
+    )
     assert [each for each in lines if re.fullmatch(change, each)]
     at = lines.index("athens: has not reported yet")
     assert lines[at + 1] == "  gitea@athens  unknown would wait on postgres@sparta for database"
@@ -313,7 +315,7 @@ def test_row_04_what_expired_is_stale_and_no_failure(told: Begun, monkeypatch: p
 
 @pytest.mark.rule("S6")
 @pytest.mark.parametrize(
-    ("days", "said"), [(400, "latest signature is dated"), (-400, "if the clock is correct")]
+    ("days", "said"), [(400, "latest signature is dated"), (-400, "set the clock; if it is correct")]
 )
 def test_a_clock_that_is_wrong_is_named(
     told: Begun, monkeypatch: pytest.MonkeyPatch, days: int, said: str

@@ -223,7 +223,7 @@ def test_a_clone_tells_of_a_snapshot_that_all_came_back_from(world: World, monke
         git(world.mesh, "fetch", "-q")
     lacks = f"commit {git(world.mesh, 'rev-parse', 'HEAD'):.12} of main" if fetched == "never" else "deploy 2"
     (warning,) = warnings(world)
-    assert f"origin no longer has the {lacks} " in warning and RESTORED in warning
+    assert f"origin no longer has {lacks}," in warning and RESTORED in warning
     git(world.mesh, "push", "-q", "origin", "main")
     replace(world.controller(), restored=True).deploy()
     assert not warnings(world)

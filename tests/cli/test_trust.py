@@ -154,7 +154,7 @@ def test_another_controller_vault_or_recovery_key(begun: Begun, tmp_path: Path) 
     (tmp_path / "password").unlink()
     assert done.exit_code == 0, done.output
     told = run(begun, "vault", "--node", "sparta", "--public", said, "--key", key(begun))
-    assert re.search(r"^left to do: .* once this is deployed: gitmesh hand offsite$", told, re.M), told
+    assert re.search(r"^left to do: .* after this is deployed: gitmesh hand offsite$", told, re.M), told
     vault = newest(begun).roles.vault
     assert (vault.sign, vault.seal, vault.age) == tuple(keys.values())
     assert (vault.node, vault.epoch) == ("sparta", before.roles.vault.epoch + 1)
@@ -227,7 +227,7 @@ def test_a_mesh_that_has_not_begun(tmp_path: Path) -> None:
     assert "gitmesh genesis" in run(mesh, "renew", code=1)
     assert "no trust root yet" in run(mesh, "show")
     said = json.loads(run(mesh, "show", "--format", "json"))
-    assert said == {"v": 1, "first_sha256": None, "root": None, "next": None, "people": {}, "warning": []}
+    assert said == {"v": 1, "first_sha256": None, "root": None, "next": None, "people": {}, "beware": []}
 
 
 @pytest.mark.rule("C3")

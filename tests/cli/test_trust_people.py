@@ -65,7 +65,7 @@ def test_who_could_still_decide_alone_is_named(
     assert before.threshold == 1
     said = run(begun, "show")
     assert f"2 signatures, but 1 of these root keys can change that rule: {before.keys[0]}" in said
-    assert json.loads(run(begun, "show", "--format", "json"))["warning"]
+    assert json.loads(run(begun, "show", "--format", "json"))["beware"]
     # Nor does whoever joins get a root key that decides alone.
     run(begun, "join", "bob", pub(people["bob"]), "--key", key(begun))
     assert newest(begun).roles.root == before
@@ -125,7 +125,7 @@ def test_another_key_takes_the_place_of_the_one_before(
     assert f"remove the old key, which still has git access: {carol.public.fingerprint}" in said
     signed(begun, bob)
     assert newest(begun).roles.root == newest(begun).roles.approver == of(2, alice, bob, new)
-    assert "is carol's" in run(begun, "join", "dave", pub(new), code=2)
+    assert "belongs to carol" in run(begun, "join", "dave", pub(new), code=2)
 
 
 @pytest.mark.rule("S15")
@@ -145,7 +145,7 @@ def test_who_leaves_leaves_every_role_and_what_that_means_is_said_before(
     assert "leave bob --threshold 1" in run(begun, "leave", "bob", code=2)
     run(begun, "leave", "bob", "--threshold", "1", "--key", alice.file, "--key", bob.file)
     assert newest(begun).roles.root == of(1, alice)
-    assert "nobody but alice could sign" in run(begun, "leave", "alice", code=2)
+    assert "alice is the only operator" in run(begun, "leave", "alice", code=2)
     assert "no operator is named `alicia`; did you mean `alice`?" in run(begun, "leave", "alicia", code=2)
 
 
@@ -290,7 +290,7 @@ def test_a_change_that_is_signed_by_half_is_spoken_of_until_it_counts(
     deployed, status = begun.deploy(), gitmesh("status", "--repo", begun.mesh)
     for done in (deployed, status):
         assert done.exit_code == 0, done.output
-        assert "root 2 waits for 2 of SHA256:" in done.output and "(alice), " in done.output
+        assert "root 2 needs signatures from 2 of SHA256:" in done.output and "(alice), " in done.output
         assert "gitmesh trust sign --key FILE" in done.output
     signed(begun, *[*people.values()][:2])
     begun.push()
@@ -338,12 +338,12 @@ def test_a_signed_root_that_was_not_added_is_not_said_to_be_on_main(
 
 def test_no_second_root_is_made_under_a_number_that_was_seen(team: Begun) -> None:
     git(team.mesh, "rm", "trust/2.root.json", NEXT)
-    assert "lacks trust/2.root.json" in run(team, "renew", "--key", key(team), code=1)
+    assert "is missing trust/2.root.json" in run(team, "renew", "--key", key(team), code=1)
     team.push()
     fresh = team.folder / "fresh"
     git(team.folder, "clone", "-b", "main", "origin.git", "fresh")
     renew = ("trust", "renew", "--repo", fresh, "--key", key(team))
-    assert "lacks trust/2.root.json" in gitmesh(*renew).output
+    assert "is missing trust/2.root.json" in gitmesh(*renew).output
     # A clone that has main alone can't know; the controller then says what to do.
     git(fresh, "update-ref", "-d", "refs/remotes/origin/deploy")
     assert gitmesh(*renew).exit_code == 0
@@ -358,7 +358,7 @@ def test_of_two_keys_in_a_file_none_is_dropped_unsaid(
 ) -> None:
     both = tmp_path / "both.pub"
     both.write_text(pub(people["alice"]).read_text() + pub(people["bob"]).read_text())
-    assert "holds 2 keys" in run(begun, "join", "alice", both, code=2)
+    assert "contains 2 keys" in run(begun, "join", "alice", both, code=2)
     assert "only the first" in run(begun, "roots", "--add", both)
 
 

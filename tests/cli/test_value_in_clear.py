@@ -32,7 +32,7 @@ def test_adopt_neither_writes_nor_shows_one(mesh):
     imported(mesh, WEB)
     said = adopted(mesh, container("web", "a/b:1", ["STORE=postgres://u:GMCANARY@db/x"], [volume("data")]))
     assert "GMCANARY" not in said + (mesh / "assignments/athens/wiki.yaml").read_text()
-    assert "appears to contain a plaintext password" in said
+    assert "appears to contain a password" in said
 
 
 MODULE = FILES["modules/gitea/module.yaml"].replace(

@@ -45,7 +45,7 @@ def test_an_expired_approval_has_one_way_on(world: World) -> None:
 def test_an_expired_root_is_called_so_until_the_next_is_published(world: World) -> None:
     govern(world)
     world.now = world.trusted_root().expires + DAY
-    assert "it has expired" in said(world, "trust", "show")
+    assert "trust root has expired" in said(world, "trust", "show")
     assert "root 2 has expired" in said(world, "approve")
     renew_root(world)
     assert "has expired" not in said(world, "approve")

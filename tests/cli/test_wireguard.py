@@ -121,7 +121,7 @@ def test_peers_come_are_replaced_and_go(mesh: Begun) -> None:
     assert "revoked or replaced" in node(mesh, "replace", "athens", "--on", "athens@198.51.100.4", code=3)
     node(mesh, "replace", "athens", "--on", "next@198.51.100.5")
     assert "public: 198.51.100.5\n" in (mesh.mesh / "nodes/athens.yaml").read_text()
-    assert "another key, 10.213.4.2 at 198.51.100.5" in gitmesh("plan", "--repo", mesh.mesh).output
+    assert "a new key, 10.213.4.2 at 198.51.100.5" in gitmesh("plan", "--repo", mesh.mesh).output
     assert "endpoint '198.51.100.5:51830'" in deployed(mesh)
     node(mesh, "revoke", "athens")
     assert deployed(mesh) == alone
