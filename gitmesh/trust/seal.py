@@ -110,7 +110,7 @@ def open_confirms(blob: bytes, of: Slice, mesh: str, key: SealingKey) -> OpenedC
     malformed, kind, signature, version, mesh, epoch, unseal, context.
     """
     document, digest = read_signed(Confirms, blob, mesh, [raw_sign(of.sign)], limit=_FILE)
-    name = f"confirms of {of.node}"
+    name = f"confirmations from {of.node}"
     if (document.node, document.epoch) != (of.node, of.epoch):
         raise VerificationError(VerificationReason.EPOCH, f"{name}: signed for another node or epoch")
     inner = _decrypt(document.ct, key, binding_of(header_of(document)), "confirms", name)

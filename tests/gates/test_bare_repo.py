@@ -77,7 +77,7 @@ def test_a_refused_push_says_why_and_leaves_nothing(world: World) -> None:
     done = push(world, "main")
     assert done.returncode != 0
     assert "refused[value-missing]: gitea@athens.web.name" in done.stderr, done.stderr
-    assert f"--> {GITEA}" in done.stderr and "= answer:" in done.stderr
+    assert f"--> {GITEA}" in done.stderr and "= fix:" in done.stderr
     assert (world.refs(), git(world.bare, "count-objects", "-v").stdout) == before
     assert git(world.bare, "cat-file", "-e", bad).returncode != 0, "no object of it stays"
     assert not (world.bare / "gitmesh").exists(), "and nothing is deployed"
@@ -170,7 +170,7 @@ def test_the_push_returns_while_the_deploy_runs(world: World, tmp_path: Path) ->
     go.touch()
     until(lambda: "refs/heads/deploy" in world.refs())
     assert b"code.example.org" in world.deployed()["nodes/athens/declaration.json"]
-    until(lambda: "deploy 1: for athens, delphi, sparta" in log(world))
+    until(lambda: "deploy 1: published for athens, delphi, sparta" in log(world))
     assert (world.bare / "gitmesh").stat().st_mode & 0o077 == 0
 
 

@@ -41,7 +41,7 @@ def test_each_command_runs_as_it_is_written(tmp_path: Path) -> None:
             ["bash", "-euc", block], cwd=folder, env=environment, capture_output=True, text=True, check=False
         )
         assert done.returncode == 0, f"{block}\n{done.stdout}{done.stderr}"
-    assert "deploy 1: for athens, delphi, sparta" in done.stdout
+    assert "deploy 1: published for athens, delphi, sparta" in done.stdout
     pushed = subprocess.run(
         "git commit -q --allow-empty -m x && git push ../hellas.git main && "
         "git rm -q assignments/delphi/gitmesh-vault.yaml && git commit -q --no-verify -m y && "

@@ -35,5 +35,5 @@ def test_a_push_of_main_waits_and_the_last_signature_deploys(world: World) -> No
     approve(world, BOB)
     until(lambda: world.deployed())
     assert standing(world).source.commit == commit
-    until(lambda: "deploy 1: for " in log(world))
+    until(lambda: "deploy 1: published for " in log(world))
     assert not (world.bare / "gitmesh/failed").exists()

@@ -121,7 +121,7 @@ def test_a_file_is_one_only_where_it_is_a_plain_one(bare: Path) -> None:
     commit = write(bare, FILES)
     with pytest.raises(MalformedCommitError, match="found 040000"):
         read_file(bare, commit, "nodes/athens")
-    with pytest.raises(MalformedCommitError, match="mode 100644"):
+    with pytest.raises(MalformedCommitError, match="found 100644"):
         read_file(bare, commit, "approval.json/x")
 
 

@@ -327,9 +327,7 @@ def test_a_name_is_a_name_for_both_validators(name: str) -> None:
         (
             "module",
             "module: x\nrequires: {consumer: {host: volume}}\n",
-            [
-                "`requires.consumer`: invalid key: the requirement name `consumer` is reserved"
-            ],
+            ["`requires.consumer`: invalid key: the requirement name `consumer` is reserved"],
         ),
         (
             "module",

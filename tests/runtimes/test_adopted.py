@@ -123,7 +123,9 @@ def test_a_stranger_is_taken_over_once_a_person_says_so(
     (said,) = (each for each in bench.obstacles if DATA in each)
     assert said.startswith(f"shares {DATA} with the {engine} container forge")
     bench.machine("systemctl", "stop", "hellas.forge.forge")
-    assert bench.apply(declared, Values(), looks=True)[FORGE].failed == {"container forge": f"the service {said}"}
+    assert bench.apply(declared, Values(), looks=True)[FORGE].failed == {
+        "container forge": f"the service {said}"
+    }
     assert said in bench.obstacles, "its own is not started beside the other, which is still named"
     bench.machine("sh", "-c", said.partition("node: ")[2].removesuffix(f" && gitmesh restart {FORGE}"))
     assert bench.apply(declared, Values(), looks=True)[FORGE].started == ("forge",)

@@ -151,7 +151,9 @@ def test_a_sample_is_read_and_written_the_same(name: str) -> None:
 @pytest.mark.parametrize("name", SAMPLES)
 def test_row_65_another_format_is_refused_and_says_what_to_do(name: str) -> None:
     value, read = SAMPLES[name]
-    with pytest.raises(VerificationError, match=r"format 2, but this gitmesh reads format 1; upgrade") as caught:
+    with pytest.raises(
+        VerificationError, match=r"format 2, but this gitmesh reads format 1; upgrade"
+    ) as caught:
         read({**value, "v": 2, "later": "key"})
     assert caught.value.why is VerificationReason.VERSION
     without = {key: each for key, each in value.items() if key != "v"}
@@ -164,7 +166,9 @@ def test_row_65_another_format_is_refused_and_says_what_to_do(name: str) -> None
 def test_row_65_a_declaration_and_a_record_of_another_format() -> None:
     declared = canonical.decode(declaration_blob(DECLARATION))
     assert read_declaration(canonical.encode(declared)) == DECLARATION
-    with pytest.raises(VerificationError, match="format 2, but this gitmesh reads format 1; upgrade") as caught:
+    with pytest.raises(
+        VerificationError, match="format 2, but this gitmesh reads format 1; upgrade"
+    ) as caught:
         read_declaration(canonical.encode({**declared, "v": 2, "later": "key"}))
     assert caught.value.why is VerificationReason.VERSION
     recorded = record.to_json(record.EMPTY, MESH)

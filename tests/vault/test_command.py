@@ -72,7 +72,7 @@ def test_status_says_where_each_secret_stands_and_shows_no_value(world: World) -
         r"6 secrets, 2 of them waiting; saved as backup 1, 20\d\d-\d\d-\d\d \d\d:\d\d UTC\n", text
     ), text
     assert f"{DATABASE}  made, version 1, ensure; for athens (present), sparta (apply)" in text
-    assert f"waits on: handed/{TOKEN}.yaml: the file is not encrypted to this key; " in text
+    assert f"waiting for: handed/{TOKEN}.yaml: the file is not encrypted to this key; supply" in text
     assert "GMCANARY" not in text and not any(value in text for value in stored(world).values())
     world.confirm("sparta", {DATABASE: 1})
     world.pull("delphi")

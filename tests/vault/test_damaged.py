@@ -82,7 +82,7 @@ def test_what_can_be_made_again_is(world: World, damage: str) -> None:
 def test_a_damaged_key_names_the_page(world: World, key: str) -> None:
     file = world.root("delphi") / "etc/gitmesh/vault" / key
     file.write_bytes(b"")
-    assert "The vault is lost" in pulled(world)
+    assert "docs/how-to/recover-vault.md" in pulled(world)
     file.unlink()
     file.mkdir()
     assert "did not run" in pulled(world)

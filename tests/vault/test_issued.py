@@ -200,6 +200,6 @@ def test_row_03_an_older_delivery_is_refused_and_named(mesh: World) -> None:
     assert (stored(mesh)[TOKEN], versions(mesh, "sparta")[TOKEN]) == ("GMCANARY02", 2)
     mesh.send("refs/gitmesh/confirms/sparta", old)
     pulled = mesh.pull("delphi")
-    older = "sparta: confirms of sparta: number 1, and 2 was seen before"
+    older = "sparta: confirmations from sparta: number 1 is older than number 2"
     assert [each for each in pulled.remarks if each.startswith(older)]
     assert (stored(mesh)[TOKEN], versions(mesh, "sparta")[TOKEN]) == ("GMCANARY02", 2)

@@ -307,10 +307,10 @@ def test_a_store_on_a_node_that_is_no_vault_is_spoken_of_until_it_is_gone(world:
     root, key = world.root("sparta"), str(world.root("delphi") / RECOVERY_KEY)
     done = said("recover", "--key", key, "--root", str(root))
     where = root / "var/lib/gitmesh/recovered"
-    first, *_, last = done.output.splitlines()
+    first, fix, *_, last = done.output.splitlines()
     assert first.startswith("warning:") and "to sparta, although trust root 1 names delphi" in first
     assert where.is_dir()
-    assert first.endswith(f"sudo rm -r {where}") and last.endswith(f"sudo rm -r {where}")
+    assert fix.endswith(f"sudo rm -r {where}") and last.endswith(f"sudo rm -r {where}")
     assert any(str(where) in each for each in world.pull("sparta").remarks)
     shutil.rmtree(where)
     assert not any(str(where) in each for each in world.pull("sparta").remarks)

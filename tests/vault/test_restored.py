@@ -101,7 +101,9 @@ def test_row_49_an_old_store_gives_out_no_number_that_nodes_have_seen(world: Wor
     assert given(world, "athens") == {*OWN, DATABASE, "gitea@athens.late"}
     assert opened(world, "athens", DATABASE) == NEWER, "what was sealed when the store had it stays"
     assert sealed(world)["sparta"] == before["sparta"]
-    assert [each for each in pulled.failed if "newer than this store" in each.message] and world.refs(BACKUP) == backup
+    assert [each for each in pulled.failed if "newer than this store" in each.message] and world.refs(
+        BACKUP
+    ) == backup
     # The newest backup brings it back as it was.
     bring_back(world, world.files(BACKUP))
     pulled = world.pull("delphi")

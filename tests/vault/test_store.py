@@ -226,7 +226,7 @@ def test_what_can_not_be_kept_names_its_secret(store: Store, entries: Entries) -
 
 @pytest.mark.parametrize("node", ["../athens", "_state", "", "Athens", "a/b"])
 def test_no_node_is_a_path(store: Store, node: str) -> None:
-    with pytest.raises(ValueError, match="no node"):
+    with pytest.raises(ValueError, match="invalid node name"):
         store.read(node)
 
 
