@@ -39,7 +39,8 @@ def draft_module_file(
     done = draft(project, name, mesh, images)
     if done.tells_secret:
         raise CommandError(
-            f"module `{name}` would contain a secret from a running container; nothing was written"
+            f"module `{name}` would contain a secret from a running container; nothing was written\n"
+            "write the module manually, or create it with `gitmesh import compose`"
         )
     insisted = insisted_ports(mesh, node, name)
     for port in done.module["requires"].values():

@@ -249,7 +249,7 @@ def replace(name: str, host: str | None, token_file: Path | None, repo: Path | N
     over SSH.
 
     The old keys are no longer trusted from the next deployment. Once the new keys are accepted and approved,
-    the node receives the same secrets and its providers set their logins again.
+    the node receives the same secrets and its providers recreate their consumers' logins.
 
     If someone else may have the old machine, run `gitmesh node revoke` first.
     """

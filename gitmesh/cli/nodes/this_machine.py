@@ -23,7 +23,7 @@ root_option = click.option(
     type=click.Path(path_type=Path, file_okay=False),
     default=Path("/"),
     show_default=True,
-    help="Directory to use as the machine's root directory.",
+    help="Use this directory instead of / for node files.",
 )
 
 

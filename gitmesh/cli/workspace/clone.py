@@ -217,8 +217,8 @@ def check_not_behind(checkout: Checkout, version: int) -> None:
     reverted = any(each.subject == path for each in irreversible_refusals(checkout, merged=False))
     if reverted or _origin_had(checkout, version + 1):
         raise CommandError(
-            f"this clone is missing {path}, which origin had; only a newer trust root can undo a trust "
-            "root\n"
+            f"this clone is missing {path}, which was already pushed to origin\n"
+            "a trust change cannot be reverted; undo it with another `gitmesh trust` command\n"
             f"if a commit removed the file, restore it: git checkout $(git rev-list -1 HEAD -- {path})^ -- "
             f"{path}",
             "git pull",

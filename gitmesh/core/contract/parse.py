@@ -98,7 +98,7 @@ class _ContractParser:
             self.refuse(
                 (*keys, *where),
                 f"`{keys[1]}`: {message}",
-                "use the JSON Schema subset that contracts support",
+                "correct the type: see docs/reference/configuration.md#value-type",
             )
 
     def _pattern(self, name: str, text: str) -> tuple[str | FieldName, ...]:

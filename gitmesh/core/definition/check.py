@@ -147,7 +147,7 @@ def _check_operator(checker: ModuleChecker, requirement: Requirement) -> None:
             requirement.name,
             message,
             requirement.at.child("operator", *keys).of_value(),
-            "use the JSON Schema subset that contracts support",
+            "correct the type: see docs/reference/configuration.md#value-type",
         )
     if requirement.has_default and not faults:
         wrong = check_value(schema, requirement.default)

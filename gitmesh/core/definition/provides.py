@@ -340,7 +340,7 @@ def _check_provisioner(checker: ModuleChecker, provision: Provision, provisioner
             checker.refuse(
                 Code.PROVIDES_MISMATCH,
                 name,
-                f"the adapter `{adapter}` and the contract `{contract}` can only be used together",
+                f"the adapter `{adapter}` and the contract `{contract}` require each other",
                 at.child("adapter").of_value(),
                 "use another adapter",
                 root=f"{checker.module.name} provides {contract}",

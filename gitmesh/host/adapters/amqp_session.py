@@ -31,7 +31,7 @@ def sign_in(
     try:
         password = secret.text()
     except ValueError:
-        raise RejectedError(f"{login}: the password is not valid text") from None
+        raise RejectedError(f"{login}: the password is not valid UTF-8") from None
     taken = False
 
     def framing(connection: amqp.Connection, then: Callable[..., Any]) -> Any:

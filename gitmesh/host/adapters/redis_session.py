@@ -36,7 +36,7 @@ class RedisSession:
         try:
             password = secret.text()
         except ValueError:
-            raise RejectedError(f"{login}: the password is not valid text") from None
+            raise RejectedError(f"{login}: the password is not valid UTF-8") from None
         self._login, self._secret = login, secret
         self._client = redis.Redis(
             host=address,

@@ -21,7 +21,7 @@ def check_sops_rules(files: Mapping[str, bytes], cache: Cache) -> list[Refusal]:
         return []
     root = newest(files)
     if root is None:
-        return [_refusal("this file must list the trust root's keys, but the mesh has no trust root yet")]
+        return [_refusal("this file is generated from the trust root, which does not exist yet")]
     key = b"\n".join([files[_FILE], root])
     if cache.find(_KIND, key)[0]:
         return []
