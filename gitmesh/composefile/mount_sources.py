@@ -424,9 +424,9 @@ def put_file(
             name = context.sources[key] = context.require(path.name, asks)
             context.secrets.names.add(name)
             context.handed.append(text)
-            how = ImportAnswer("hand", name)
+            answer = ImportAnswer("hand", name)
             context.account.ask_for(
-                at, about, f"{path} contains a key or credentials; supply it as a secret", how
+                at, about, f"{path} contains a key or credentials; supply it as a secret", answer
             )
         files[target] = _as_readable(f"${{{name}:value}}", path)
         return

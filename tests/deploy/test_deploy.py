@@ -14,6 +14,7 @@ from typing import Any
 
 import jsonschema_rs
 import pytest
+from msgspec.structs import replace
 
 from gitmesh.assets import asset
 from gitmesh.core.model.mesh import Json
@@ -575,3 +576,12 @@ def test_row_34_two_controllers_at_once_lose_and_mix_nothing(world: World) -> No
         assert world.files(WHOLE_REF) == world.deployed()
         for ref, held in publishing.small_refs(world.deployed()).items():
             assert world.files(ref) == held
+
+
+@pytest.mark.smoke
+def test_the_controller_approves_alone_only_at_threshold_one(world: World) -> None:
+    root = world.trusted_root()
+    (controller,) = root.roles.approver.keys
+    two_needed = replace(root.roles, approver=replace(root.roles.approver, threshold=2))
+    assert running.merge_approves(root, controller)
+    assert not running.merge_approves(replace(root, roles=two_needed), controller)

@@ -126,6 +126,7 @@ def _linked(path: Path) -> None:
 
 @pytest.mark.rule("E3")
 @pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.smoke
 def test_whatever_has_changed_is_left_to_a_whole_pull(world: World, change: str) -> None:
     assert not is_new(world)
     CHANGES[change](world)

@@ -26,6 +26,7 @@ def handing(world: World, value: str = VALUE) -> bytes:
 
 
 @pytest.mark.rule("C4", "S51")
+@pytest.mark.smoke
 def test_row_51_a_handed_value_is_delivered_and_a_new_one_is_a_new_version(world: World) -> None:
     handing(world)
     world.pull("delphi")
