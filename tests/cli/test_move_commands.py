@@ -119,7 +119,7 @@ def test_what_a_spread_assigns_is_not_moved(mesh: Path) -> None:
     assert done.exit_code == 2 and "already assigned to `athens`" in done.output
     (mesh / GITEA).unlink()
     done = gitmesh("move", "gitea@delphi", "athens")
-    assert done.exit_code == 1 and "comes from spreads/forges.yaml" in done.output
+    assert done.exit_code == 1 and "by the spread spreads/forges.yaml" in done.output
 
 
 def test_ctrl_c_waits_until_an_edit_is_whole(mesh: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -56,7 +56,7 @@ def touched(folder: Path) -> dict[str, list[str]]:
     """By file that changed, the assignments it touches and why."""
     causes = said(folder)["causes"]
     assert isinstance(causes, list)
-    return {each["file"]: [f"{one['assignment']} {one['why']}" for one in each["affects"]] for each in causes}
+    return {each["file"]: [f"{one['assignment']} {one['why']}" for one in each["touches"]] for each in causes}
 
 
 @pytest.fixture
@@ -447,7 +447,7 @@ def test_what_a_cause_does_not_change_is_said() -> None:
     shown = as_text(MeshPlan({}, causes=(cause,)), "empty")
     assert "    a@athens provides it: nothing changes\n" in f"  {shown}"
     said_ = as_json(MeshPlan({}, causes=(cause,)), None, None, "empty")
-    assert said_["causes"][0]["affects"][0]["changes"] is False
+    assert said_["causes"][0]["touches"][0]["changes"] is False
 
 
 def test_on_a_terminal_it_says_what_it_is_at(
