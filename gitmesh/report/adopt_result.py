@@ -33,7 +33,7 @@ def adopt_lines(found: Mapping[str, Json]) -> Iterator[str]:
         else:
             yield from _under("changes: ", each["changes"]) or ["  nothing changes"]
     for each in found["left_alone"]:
-        yield f"left alone: {_named(each)}: {each['why']}"
+        yield f"not adopted: {_named(each)}: {each['why']}"
         yield from _under(
             "", [f"{way['text']}: {way.get('options') or way['command']}" for way in each["ways"]]
         )

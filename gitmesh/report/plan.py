@@ -63,7 +63,7 @@ def _step(step: Step) -> str:
 def _changed(value: ValueChange) -> str:
     major = " (MAJOR version change)" if value.major else ""
     same = (
-        f"; the SAME digest, so the image does not change: gitmesh image pin {value.module}"
+        f"; the digest is unchanged, so the old image still runs: gitmesh image pin {value.module}"
         if value.same_digest
         else ""
     )

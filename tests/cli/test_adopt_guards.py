@@ -39,7 +39,7 @@ def world(tmp_path, mesh):
 def test_another_project_of_a_deployed_image_is_left_alone(world):
     other = container("web", "a/b:1", [], [volume("data")])
     other["Config"]["Labels"]["com.docker.compose.project"] = "staging"
-    assert "left alone: wiki-web-1 (docker): wiki@athens uses the same image" in adopted(world.mesh, other)
+    assert "not adopted: wiki-web-1 (docker): wiki@athens uses the same image" in adopted(world.mesh, other)
     assert not git(world.mesh, "status", "--short")
 
 
@@ -255,7 +255,7 @@ def test_a_key_that_was_handed_over_is_used_or_said_not_to_be(tmp_path, mesh):
 def test_a_stopped_container_is_named(mesh):
     imported(mesh, WEB)
     web = container("web", "a/b:1", [], []) | {"State": {"Running": False}}
-    assert "left alone: wiki-web-1 (docker): the container is stopped" in adopted(mesh, web)
+    assert "not adopted: wiki-web-1 (docker): the container is stopped" in adopted(mesh, web)
     assert "wiki-web-1: the container is stopped" in adopted(
         mesh, web, options=["--match", "wiki-web-1=wiki"]
     )

@@ -89,7 +89,7 @@ def test_a_container_of_another_project_fills_no_gap(mesh):
     imported(mesh, WEB, "side: {image: a/b:1}")
     other = container("x", "a/b:1", [], [])
     other["Config"]["Labels"]["com.docker.compose.project"] = "staging"
-    assert "left alone: wiki-x-1" in adopted(mesh, other, container("web", "a/b:1", [], [volume("data")]))
+    assert "not adopted: wiki-x-1" in adopted(mesh, other, container("web", "a/b:1", [], [volume("data")]))
 
 
 def test_a_pairing_that_no_name_tells_is_said(mesh):
@@ -241,7 +241,7 @@ def test_a_redis_that_became_a_requirement_is_not_taken_up_as_the_meshs(mesh, ha
         running += [container("db", "postgres:17", [], [])]
     imported(mesh, *parts)
     said = adopted(mesh, *running)
-    assert list(written(mesh)) == ["wiki"] and "left alone" not in said
+    assert list(written(mesh)) == ["wiki"] and "not adopted" not in said
     if has_database:
         assert "wiki-cache-1" in written(mesh)["wiki"]["from"]["database"]["stop"]
     assert ("docker rm -f wiki-cache-1" in said) is not has_database

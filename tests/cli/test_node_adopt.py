@@ -84,7 +84,7 @@ def test_it_says_what_it_did_what_it_could_not_and_what_comes_next(mesh: Path) -
     assert "docker exec" not in said, "where an image lacks the program, Docker's error would become the key"
     assert f"{hand} gitmesh hand gitea@athens.key" in said, "what it encrypted is lost without that key"
     assert "the module does not set GITEA__ui__DEFAULT_THEME" in said
-    assert "left alone: forge-mail-1 (docker): no module runs docker.io/axllent/mailpit" in said
+    assert "not adopted: forge-mail-1 (docker): no module runs docker.io/axllent/mailpit" in said
     end = "gitmesh pull --take-over forge-server-1 --take-over forge-db-1"
     assert end in said, "the database is ended last"
 

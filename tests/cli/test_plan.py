@@ -494,7 +494,7 @@ def test_a_tag_that_changes_without_its_digest_is_said_to_change_nothing(mesh: P
     commit(make(mesh, {GITEA: pinned}))
     make(mesh, {GITEA: pinned.replace("1.24.6", "1.24.7")})
     assert (
-        "1.24.7; the SAME digest, so the image does not change: gitmesh image pin gitea\n"
+        "1.24.7; the digest is unchanged, so the old image still runs: gitmesh image pin gitea\n"
         in plan(mesh, "--base", "HEAD").output
     )
 
