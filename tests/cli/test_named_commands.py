@@ -13,14 +13,9 @@ from gitmesh.cli.main import cli
 from tests.real import PROJECT
 
 DOCS = [
-    "README.md",
-    "CONTRIBUTING.md",
-    "CHANGELOG.md",
-    "docs/*.md",
-    "docs/tutorial/*.md",
-    "docs/how-to/*.md",
-    "docs/concepts/*.md",
-    *(f"docs/reference/{page}.md" for page in ("repository", "adapters", "runtimes", "compose-support")),
+    "*.md",
+    "docs/**/*.md",
+    "benchmarks/*.md",
     "mesh-repo-template/**/*.md",
     "gitmesh/explain/*.md",
 ]
@@ -30,8 +25,6 @@ TEXTS = [
     "mesh-repo-template/**/*.yaml",
     "mesh-repo-template/.gitignore",
 ]
-NO_COMMANDS = {"docs/development/rules.md"}
-"""What is copied from elsewhere: the rules name a command that is to be."""
 QUOTED = re.compile(r"`(gitmesh [^`\n]+)`")
 """In running text."""
 LINE = re.compile(r"^(?:\s*\$ |\s*run: |\s*= answer: (?:.*: )?|)(?:sudo )?(gitmesh [a-z].*)$", re.MULTILINE)
@@ -43,11 +36,10 @@ def named_in_texts() -> Iterator[tuple[str, str]]:
     for pattern in TEXTS:
         for path in sorted(PROJECT.glob(pattern)):
             where = str(path.relative_to(PROJECT))
-            if where not in NO_COMMANDS:
-                text = path.read_text()
-                # A sentence can also start with "gitmesh", so only code blocks contain command lines.
-                code = "".join(text.split("```")[1::2]) if path.suffix == ".md" else text
-                yield from ((where, each) for each in [*QUOTED.findall(text), *LINE.findall(code)])
+            text = path.read_text()
+            # A sentence can also start with "gitmesh", so only code blocks contain command lines.
+            code = "".join(text.split("```")[1::2]) if path.suffix == ".md" else text
+            yield from ((where, each) for each in [*QUOTED.findall(text), *LINE.findall(code)])
 
 
 def named_in_code() -> Iterator[tuple[str, str]]:
