@@ -204,7 +204,7 @@ def test_row_29_a_link_a_long_file_and_a_bad_name_are_refused(mesh: Path, shop: 
     said = json.loads(vendor(mesh, shop, "--format", "json", code=3).output)
     REFUSED.validate(said)
     assert {each["code"] for each in said["refusals"]} == {"file-kind", "file-name", "file-too-large"}
-    assert "nothing was vendored" in vendor(mesh, shop, code=3).output
+    assert "nothing is vendored" in vendor(mesh, shop, code=3).output
     assert not (mesh / "catalogue").exists()
 
 

@@ -99,3 +99,11 @@ def fail_on(path: str, number: int = errno.ENOSPC) -> None:
             raise OSError(number, os.strerror(number))
 
     fsops.fault = fault
+
+
+def overwrite(path: Path, text: str) -> None:
+    """Change the content of a read-only file and keep its mode, also when the test does not run as root."""
+    mode = path.stat().st_mode
+    path.chmod(0o600)
+    path.write_text(text)
+    path.chmod(mode)

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from gitmesh import fsops
-from tests.host.node import FILES, PASSWORD_FILE, Node, operations
+from tests.host.node import FILES, PASSWORD_FILE, Node, operations, overwrite
 
 
 def edit(path: Path) -> None:
@@ -56,7 +56,7 @@ def test_the_reader_of_an_edited_file_is_made_anew_also_where_its_repair_was_cut
     node.apply()
     node.runtime.take()
     script = node.path / f"{FILES}/app@athens/web/opt/run.sh"
-    script.write_text("edited")
+    overwrite(script, "edited")
 
     def fault(operation: str, path: str) -> None:
         if (operation, path) == ("fsyncdir", str(script)):

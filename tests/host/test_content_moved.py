@@ -84,6 +84,7 @@ def test_any_software_starts_again_until_its_data_is_brought_over(
     machine.pull(then)
     assert old_one_starts(machine)
     assert "older copy" in machine.pull(upgrading()) and old_one_starts(machine)
+    (machine.path / "srv/app" / MARKER).unlink()
     shutil.copy(machine.data / MARKER, machine.path / "srv/app")
     assert "will not start again" in machine.pull(upgrading()) and not old_one_starts(machine)
 
@@ -536,5 +537,6 @@ def test_a_copy_from_before_the_stop_is_not_started_on(
         assert ends_well(says)
         files["later"] = b"data"
     assert machine.pull(declared) == "" and files_in(new) == files
+    (machine.data / MARKER).unlink()
     shutil.copytree(new, machine.data, dirs_exist_ok=True)
     assert machine.pull(declared) == "", "a backup at the old place changes nothing"

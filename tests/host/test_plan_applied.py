@@ -11,7 +11,7 @@ from gitmesh.core.model.declaration import Declaration, MountSpec
 from gitmesh.core.model.plan_steps import Verb
 from gitmesh.core.plan.node_plan import AssignmentPlan, RequestedVersion, plan
 from tests.host.declared import ADMIN, DATABASE, DECLARATION, rotated, with_container
-from tests.host.node import Node
+from tests.host.node import Node, overwrite
 
 RELOADS = with_container(DECLARATION, "app@athens", "web", plain={"reload": {"signal": "HUP"}})
 _FILES = RELOADS.assignments["app@athens"].containers["web"].files
@@ -89,7 +89,7 @@ def _asked(old: Declaration, new: Declaration) -> list[str]:
 def test_where_somebody_edited_another_file_a_reload_is_not_enough(tmp_path: Path) -> None:
     node = Node(tmp_path)
     node.apply(RELOADS)
-    (tmp_path / "run/gitmesh/secrets/app@athens/web/etc/app.json").write_text("edited")
+    overwrite(tmp_path / "run/gitmesh/secrets/app@athens/web/etc/app.json", "edited")
     new = with_container(RELOADS, "app@athens", "web", files=_SCRIPT)
     outcome = node.apply(new)["app@athens"]
     assert outcome.started == ("web",) and outcome.why == {"web": ("drifted", "content /opt/run.sh")}

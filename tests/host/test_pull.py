@@ -57,6 +57,9 @@ def test_everything_is_delivered(athens: Path) -> None:
 @pytest.mark.rule("E1")
 @pytest.mark.parametrize("node", ["delphi", "sparta", "athens"])
 def test_with_nothing_new_nothing_is_written_and_nothing_pushed(world: World, node: str) -> None:
+    if os.geteuid() != 0:
+        # The report lists files whose owner could not be set, and copying the mesh changed their paths.
+        world.pull(node)
     world.pull(node)  # it notes by what it had nothing to do
     before, refs = stamps(world.root(node)), world.refs()
     with counting() as operations:
@@ -254,7 +257,9 @@ def test_a_paused_node_applies_nothing_new_and_says_so(world: World, athens: Pat
     world.commit_push()
     world.deploy()
     pulled = world.pull("athens")
-    assert pulled.remarks == [each for each in pulled.remarks if "paused" not in each]
+    assert pulled.remarks == [
+        each for each in pulled.remarks if "paused" not in each.replace(str(world.folder), "")
+    ]
     assert (
         b"forge.example.org" in (athens / "var/lib/gitmesh/files/gitea@athens/gitea.environment").read_bytes()
     )
