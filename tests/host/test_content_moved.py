@@ -537,6 +537,6 @@ def test_a_copy_from_before_the_stop_is_not_started_on(
         assert ends_well(says)
         files["later"] = b"data"
     assert machine.pull(declared) == "" and files_in(new) == files
-    (machine.data / MARKER).unlink()
+    (machine.data / MARKER).unlink(missing_ok=True)
     shutil.copytree(new, machine.data, dirs_exist_ok=True)
     assert machine.pull(declared) == "", "a backup at the old place changes nothing"
