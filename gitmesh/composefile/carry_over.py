@@ -68,6 +68,7 @@ def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: boo
         )
 
     _refuse_two_names(draft.module, before, current)
+    _keep_descriptions(module, before)
     for name in new.keys() & old.keys() & standing.keys():
         _follow_renamed_variables(new[name][1], old[name][1], standing[name][1], module["requires"])
     followed = requirements_in_use(module) - module["requires"].keys()
@@ -492,6 +493,19 @@ def _refuse_other_key(
             f"`{name}` would get a new key for {', '.join(come)}, and the Compose files no longer contain "
             f"{', '.join(gone)}; rename or remove the old variables in module.yaml, and import again"
         )
+
+
+def _keep_descriptions(module: Json, before: Json) -> None:
+    """Keep the `about` and `env-file` reasons of the previous import, so that new wording is not a change."""
+    if "about" in before:
+        module["about"] = before["about"]
+    new, old = _services(module), _services(before)
+    for name in new.keys() & old.keys():
+        service, previous = new[name][1], old[name][1]
+        for keys in [("env-file",), *(("when", each, "env-file") for each in section(service, "when"))]:
+            now, then = _map(service, keys), _map(previous, keys)
+            if now and {**now, "reason": then.get("reason")} == then:
+                now["reason"] = then["reason"]
 
 
 def _refuse_two_names(drafted: Json, before: Json, current: Json) -> None:

@@ -491,10 +491,10 @@ def _tell_options(
 
 
 def _drafted(context: ImportContext, name: str) -> ModuleDraft:
-    how = "it ran before" if context.project.runs else "its compose file ran it"
+    how = "running containers" if context.project.runs else "a Compose file"
     module: dict[str, Json] = {
         "module": name,
-        "about": f"{name.replace('-', ' ').capitalize()}, as {how}.",
+        "about": f"{name.replace('-', ' ').capitalize()}, imported from {how}.",
         "requires": context.requires,
         "containers": context.containers,
     }

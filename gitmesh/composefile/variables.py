@@ -195,9 +195,9 @@ def _put(context: ImportContext, part: str, name: str, text: Text, into: dict[st
         return f"a secret, in the file named by `{file}`{where}"
     write_env({name: with_placeholders(text)})
     if reader:
-        reason = f"{reader.capitalize()} may read `{name}`, and knows of no file."
+        reason = f"{reader.capitalize()} may read `{name}` only from the environment."
     else:
-        reason = f"Nothing says that {short_image(value) or 'it'} reads it from a file."
+        reason = f"{short_image(value) or 'The image'} is not known to read this secret from a file."
     _put_in_environment(there, name, format_text(text), reason)
     return (
         "a secret, in the environment"
@@ -477,6 +477,6 @@ def _variable(context: ImportContext, part: str, ref: Ref, into: dict[str, Json]
         into.setdefault("env", {})[f"{name}_FILE"] = {"file": str(ref)}
         context.exported.setdefault(part, {})[name] = value.at
         return name
-    reason = f"A command reads `{name}`, and whoever looks at the container sees that."
+    reason = f"A command reads `{name}` from the environment, because its arguments are not private."
     _put_in_environment(into, name, str(ref), reason)
     return name

@@ -94,6 +94,20 @@ def again(mesh, change=None):
     return gitmesh("import", "compose", "--repo", mesh, mesh.parent / "wiki", *options).output
 
 
+def test_descriptions_written_by_an_older_release_are_not_a_change(mesh):
+    again(mesh)
+    files = [mesh / MODULE, (mesh / MODULE).with_name("imported.yaml")]
+    for file in files:
+        text, count = re.subn(
+            r"(about|reason): '[^']*'", r"\1: 'Wording of an older release.'", file.read_text()
+        )
+        assert count > 1
+        file.write_text(text)
+    before = files[0].read_text()
+    again(mesh)
+    assert files[0].read_text() == before
+
+
 def module(mesh):
     return read(MODULE, (mesh / MODULE).read_bytes())[0]
 

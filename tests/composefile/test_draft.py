@@ -68,7 +68,7 @@ def test_a_database_is_required_and_wired(folder: Path) -> None:
                 "TZ": "${mesh:timezone}",
             },
             "env-file": {
-                "reason": "Nothing says that forge reads it from a file.",
+                "reason": "forge is not known to read this secret from a file.",
                 "env": {"DB_PASSWORD": "${database:password}"},
             },
             "mounts": {"/data": "data"},
