@@ -22,7 +22,7 @@ from tests.years.household import Stuck
 from tests.years.played import Application
 from tests.years.year import Year
 
-pytestmark = [pytest.mark.real, pytest.mark.rule("S49")]
+pytestmark = [pytest.mark.system, pytest.mark.real, pytest.mark.rule("S49")]
 SECTION = "Recover newer secrets"
 
 
