@@ -182,6 +182,9 @@ def test_run_again_both_bring_this_gitmesh_and_commit_nothing_of_the_owners(boot
     source = f"{VENV}/lib/*/site-packages/gitmesh/fsops.py"
     booted[SERVER].shell(f"echo '# of old' | tee -a {hook} {source} > {VENV}/installed.sha256")
     booted[SECOND].shell(f"rm -r {VENV}/lib")
+    # The same failure as when the controller's timer fires during the reinstallation.
+    job = "example.gitmesh-controller.deploy.job.service"
+    booted[SERVER].shell(f"cd {VENV}/bin && mv gitmesh away && ! systemctl start {job} && mv away gitmesh")
     said = typed(booted, f"echo mine >> example/README.md; {unasked('Upgrade gitmesh')}").said
     assert "each push to main is deployed" in said and "gitmesh add gitea" not in said
     assert not booted[SERVER].shell(f"grep -l '# of old' {hook} {source}", check=False)

@@ -199,6 +199,12 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
         f"sync -f . && ln -sf {VENV}/bin/gitmesh {PROGRAM}",
         own_constraints,
     )
+    if survey.one("root"):
+        # The controller's timer may have fired while gitmesh was being replaced. Without a retry, status
+        # reports that failure until the next run.
+        yield ShellStep(
+            host, "systemctl start --all --state=failed '*.gitmesh-controller.*.job.service' || true"
+        )
 
 
 def bring_up(host: str) -> None:
