@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -24,6 +25,7 @@ from gitmesh.host.pull import glance as module
 from gitmesh.host.pull.glance import NOTE, glance
 from gitmesh.host.runtimes.files import FilesRuntime
 from tests.host.settled import SITE, answer, command, counting, flipped, gone
+from tests.real import require
 from tests.world import DAY, World
 
 pytestmark = [pytest.mark.integration, pytest.mark.rule("E1")]
@@ -35,6 +37,7 @@ DATA = "var/lib/mesh/gitea/data"
 @pytest.fixture
 def world(world: World) -> World:
     """The settled mesh, after a pull of athens that had nothing to do."""
+    require(os.geteuid() == 0, "this mesh reaches the idle-pull shortcut only as root")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(sign_in, "authenticate", lambda *_, **__: None)
         world.pull("athens")
