@@ -15,8 +15,8 @@ from unittest import mock
 
 from benchmarks.measure import ENVIRONMENT, Figure, describe_target, measure, once, show
 from benchmarks.synthetic import PAGES
-from gitmesh.cli.keys.first_keys import CONTROLLER_KEY, install, run_genesis
-from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY, install, run_genesis
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.mesh import Keys
 from gitmesh.deploy import publish
 from gitmesh.deploy.remote_state import newest_root

@@ -43,7 +43,7 @@ def test_pipx_installs_a_gitmesh_that_has_its_modules_and_can_be_sent_on(tmp_pat
     typed(install, tmp_path / "gitmesh", HOME=str(tmp_path), PIP_CONSTRAINT=constraints)
     shutil.rmtree(tmp_path / "gitmesh")
     python = (tmp_path / ".local/bin/gitmesh").resolve().with_name("python")
-    wheel = "import sys, gitmesh.cli.nodes.own_wheel as own; sys.stdout.buffer.write(own.own_wheel())"
+    wheel = "import sys, gitmesh.app.nodes.own_wheel as own; sys.stdout.buffer.write(own.own_wheel())"
     typed(f".local/bin/gitmesh start --help && {python} -c '{wheel}' > sent.whl", tmp_path)
     with ZipFile(tmp_path / "sent.whl") as sent:
         assets = {each.removeprefix("gitmesh/_assets/") for each in sent.namelist()}

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.cli.keys.first_keys import CONTROLLER_KEY, ROOT_KEY
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_KEY
 from gitmesh.trust.document_bytes import read_slice
 from gitmesh.trust.documents import Role
 from gitmesh.trust.errors import RESTORED

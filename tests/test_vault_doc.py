@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.cli.keys.first_keys import CONTROLLER_KEY
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY
 from gitmesh.explain import page
 from gitmesh.host.pull.pull_result import PullResult
 from tests import house as places

@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import quote
 
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY, install, publish_keys, run_genesis
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.cli.keys.first_keys import CONTROLLER_KEY, install, publish_keys, run_genesis
-from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.deploy.run import Controller, DeployResult
 from gitmesh.host.node.installation import Installation, read_installation

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import atexit
 import gc
-import os
 import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
+
+from gitmesh.cli.exits import exit_broken_pipe, exit_interrupted
 
 
 def main() -> NoReturn:
@@ -58,15 +59,3 @@ def _glance(root: Path, form: str) -> None:
         code = print_pull(root, result, form, now)
         sys.stdout.flush()
         sys.exit(code)
-
-
-def exit_interrupted() -> NoReturn:
-    """End after Ctrl-C."""
-    print("interrupted", file=sys.stderr)
-    sys.exit(130)
-
-
-def exit_broken_pipe() -> NoReturn:
-    """End where nobody reads what is printed any more. Python would flush into the broken pipe once more."""
-    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-    sys.exit(1)

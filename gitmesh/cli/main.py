@@ -8,17 +8,17 @@ from __future__ import annotations
 
 import gc
 import importlib
-import os
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import IO, Any, NoReturn
+from typing import Any, NoReturn
 
 import click
 
 from gitmesh import __version__
-from gitmesh.cli.entry_point import exit_broken_pipe, exit_interrupted
-from gitmesh.cli.errors import CommandError, ConcurrentEditError, UsageError, did_you_mean, expected_errors
+from gitmesh.app.errors import CommandError, ConcurrentEditError, UsageError, did_you_mean
+from gitmesh.cli.exits import exit_broken_pipe, exit_interrupted
+from gitmesh.cli.output.terminal import CommandFailure, command_errors, print_error, printing_warnings
 
 COMMANDS = {
     "Get started": {
@@ -166,9 +166,12 @@ class Commands(click.Group):
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the command, within `expected_errors`."""
-        with expected_errors():
-            return super().invoke(ctx)
+        """Run the command, and pass its warnings and expected errors to Click for printing."""
+        try:
+            with printing_warnings(), command_errors():
+                return super().invoke(ctx)
+        except CommandError as error:
+            raise CommandFailure(error) from None
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands, grouped by task."""
@@ -199,11 +202,6 @@ def cli() -> None:
     """
 
 
-def colourful(stream: IO[Any]) -> bool:
-    """Whether `stream` is a terminal that is to be coloured (NO_COLOR, TERM=dumb)."""
-    return stream.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
-
-
 def main(arguments: Sequence[str] | None = None) -> NoReturn:
     """Run one command and exit. What can be expected to go wrong ends in a line, never in a traceback."""
     # A command lives for a second or two and holds what it reads to its end: looking for cycles to free
@@ -218,10 +216,11 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
         sys.stdout.flush()
     except click.ClickException as failure:
         failure.show()
-        if isinstance(failure, click.UsageError | UsageError):
+        cause = failure.error if isinstance(failure, CommandFailure) else failure
+        if isinstance(cause, click.UsageError | UsageError):
             from gitmesh.cli.output.json_errors import report_usage_error
 
-            report_usage_error(failure, sys.argv[1:] if arguments is None else arguments)
+            report_usage_error(cause, sys.argv[1:] if arguments is None else arguments)
         sys.exit(failure.exit_code)
     except (click.Abort, KeyboardInterrupt):
         exit_interrupted()
@@ -229,7 +228,7 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
         exit_broken_pipe()
     except OSError as error:
         where = f"{error.filename}: " if error.filename is not None else ""
-        CommandError(f"{where}{error.strerror or error}").show()
+        print_error(CommandError(f"{where}{error.strerror or error}"))
         sys.exit(CommandError.exit_code)
     sys.exit(code if isinstance(code, int) else 0)
 
@@ -242,4 +241,5 @@ def _run(arguments: Sequence[str] | None) -> Any:
     try:
         return cli.main(arguments, prog_name="gitmesh", standalone_mode=False)
     except ConcurrentEditError as overtaken:
-        raise CommandError(f"another process keeps changing {overtaken}; nothing was written") from None
+        message = f"another process keeps changing {overtaken}; nothing was written"
+        raise CommandFailure(CommandError(message)) from None

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.cli.workspace.checkout import open_mesh
 from tests.catalogue.test_vendor import SCHEMA, change, refused, run, vendor
 from tests.cli.small_mesh import commit, make
 from tests.cli.test_plan import touched

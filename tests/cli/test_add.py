@@ -18,11 +18,11 @@ import jsonschema
 import pytest
 from click.testing import CliRunner, Result
 
+from gitmesh.app.nodes import arrival
+from gitmesh.app.nodes.site import Site, first_login
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
 from gitmesh.cli.main import cli
-from gitmesh.cli.nodes import arrival
-from gitmesh.cli.nodes.site import Site, first_login
-from gitmesh.cli.workspace.checkout import open_mesh
 from tests.cli.begun import gitmesh
 from tests.deploy.operators import appoint
 from tests.world import World, git

@@ -6,8 +6,8 @@ import shutil
 
 import pytest
 
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import drop, put
 from tests.cli.begun import contents

@@ -7,8 +7,8 @@ import shutil
 import pytest
 from click.testing import CliRunner
 
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
-from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.composefile.from_containers import project_of
 from gitmesh.core.adopt.inspect_output import parse_inspect_output
 from gitmesh.images.registry import RemoteImage
@@ -72,7 +72,7 @@ def test_the_edge_keeps_its_port(mesh):
 def test_the_name_that_is_proposed_for_a_draft_is_no_slip(mesh, monkeypatch):
     imported(mesh, WEB)
     image = {"docker.io/a/b:1": RemoteImage(f"sha256:{'0' * 64}")}
-    monkeypatch.setattr("gitmesh.cli.commands.node_adopt_draft._images", lambda *_: image)
+    monkeypatch.setattr("gitmesh.app.adopt.draft._images", lambda *_: image)
     said = adopted(mesh, container("web", "a/b:1", [], []), options=("--match", "wiki-web-1=our-wiki"))
     assert "drafted module `our-wiki`" in said
 
@@ -129,7 +129,7 @@ def test_a_slip_in_what_adopt_is_given_is_named(mesh):
 
 def test_a_draft_leaves_the_edge_its_port_and_is_told_of_a_route(mesh, monkeypatch):
     image = {"docker.io/a/b:1": RemoteImage(f"sha256:{'0' * 64}")}
-    monkeypatch.setattr("gitmesh.cli.commands.node_adopt_draft._images", lambda *_: image)
+    monkeypatch.setattr("gitmesh.app.adopt.draft._images", lambda *_: image)
     gitmesh("move", "caddy@delphi", "athens", "--repo", mesh)
     web = container("web", "a/b:1", [], [], {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "80"}]})
     route = re.search(
@@ -143,7 +143,7 @@ def test_a_draft_leaves_the_edge_its_port_and_is_told_of_a_route(mesh, monkeypat
 
 def test_an_edge_that_comes_later_is_not_the_first_to_give_way(mesh, monkeypatch):
     image = {"docker.io/a/b:1": RemoteImage(f"sha256:{'0' * 64}")}
-    monkeypatch.setattr("gitmesh.cli.commands.node_adopt_draft._images", lambda *_: image)
+    monkeypatch.setattr("gitmesh.app.adopt.draft._images", lambda *_: image)
     web = container("web", "a/b:1", [], [], {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "80"}]})
     adopted(mesh, web, options=("--match", "wiki-web-1=blog"))
     said = gitmesh("move", "caddy@delphi", "athens", "--repo", mesh).output
@@ -178,7 +178,7 @@ def test_an_older_image_than_what_runs_is_said_at_once(mesh):
 
 def test_a_project_is_not_cut_in_two_where_no_variable_names_its_server(mesh, monkeypatch):
     image = {"docker.io/a/b:1": RemoteImage(f"sha256:{'0' * 64}")}
-    monkeypatch.setattr("gitmesh.cli.commands.node_adopt_draft._images", lambda *_: image)
+    monkeypatch.setattr("gitmesh.app.adopt.draft._images", lambda *_: image)
     web, alone = container("web", "a/b:1", [], []), ("--match", "wiki-web-1=wiki")
     assert "would no longer reach wiki-db-1" in adopted(mesh, web, SERVER)
     assert "add `--match wiki-db-1=wiki`" in adopted(mesh, web, SERVER, options=alone) and not written(mesh)

@@ -7,8 +7,8 @@ import shutil
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.composefile.from_containers import project_of
 from gitmesh.core.adopt.assignment import adopt as adoption
 from gitmesh.core.adopt.inspect_output import parse_inspect_output

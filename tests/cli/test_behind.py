@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from gitmesh.cli.workspace.behind_main import REBASE
+from gitmesh.app.workspace.behind_main import REBASE
 from gitmesh.repo.yaml.git_artifacts import artifact_refusal
 from tests.cli.begun import gitmesh
 from tests.cli.test_earlier_names import deploy, run

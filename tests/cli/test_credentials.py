@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.cli.keys.first_keys import ROOT_KEY
+from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.repo.git import transport
 from gitmesh.repo.git.run import Access
 from tests.cli.begun import Begun, gitmesh

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.app.workspace.checkout import open_mesh
 from tests.cli.begun import gitmesh
 from tests.world import git
 from tests.years.beginning import REQUIRES, Definition, begin

@@ -13,10 +13,10 @@ import pytest
 from click.testing import CliRunner, Result
 
 from gitmesh import fsops
+from gitmesh.app.workspace import save_edits as written
 from gitmesh.assets import asset
 from gitmesh.cli.commands import assign, unassign
 from gitmesh.cli.main import cli, main
-from gitmesh.cli.workspace import save_edits as written
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust.keys import AgeKey
 from gitmesh.trust.secret import Secret

@@ -8,8 +8,9 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from gitmesh.cli.errors import CommandError
+from gitmesh.app.errors import CommandError
 from gitmesh.cli.main import COMMANDS, cli
+from gitmesh.cli.output.terminal import print_error
 
 TOP = [name for commands in COMMANDS.values() for name in commands]
 
@@ -51,6 +52,6 @@ def test_each_help_has_an_example_that_parses(name: str) -> None:
 
 @pytest.mark.rule("F6")
 def test_no_error_has_anything_that_a_terminal_obeys(capsys: pytest.CaptureFixture[str]) -> None:
-    CommandError("refused by \x1b[31mthe hook\nof \x9bthe remote", "git push \x07").show()
+    print_error(CommandError("refused by \x1b[31mthe hook\nof \x9bthe remote", "git push \x07"))
     said = capsys.readouterr().err
     assert said == "error: refused by \\x1b[31mthe hook\nof \\x9bthe remote\n  try: git push \\x07\n"

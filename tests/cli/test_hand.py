@@ -15,7 +15,7 @@ from unittest.mock import Mock
 import pytest
 from click.testing import CliRunner, Result
 
-from gitmesh.cli.keys.first_keys import ROOT_KEY
+from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.cli.main import cli
 from gitmesh.core.model.refusal import Code
 from gitmesh.repo.git.tree import open_tree

@@ -12,8 +12,8 @@ import jsonschema
 import pytest
 from click.testing import Result
 
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.repo.yaml.edit import put
 from tests.cli.begun import gitmesh
 from tests.cli.test_node_adopt import adopt, changed, written

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.app.workspace.checkout import open_mesh
 from tests.cli.test_adopt_imported import mesh
 from tests.cli.test_import_keeps import LESS, again, anew, gitmesh, leaves, module, refusals, take_out
 from tests.composefile.corpus import written

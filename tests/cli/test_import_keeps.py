@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.images.registry import RemoteImage
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import drop

@@ -10,8 +10,8 @@ import shutil
 
 import pytest
 
-from gitmesh.cli.errors import CommandError
-from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.app.errors import CommandError
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.repo.yaml.document import read
 from tests.cli import test_adopt_imported
 from tests.cli.begun import gitmesh

@@ -18,9 +18,9 @@ import pytest
 from click.testing import CliRunner
 
 from gitmesh import __version__
+from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.assets import asset
 from gitmesh.cli import main as frame
-from gitmesh.cli.errors import CommandError, UsageError
 from gitmesh.cli.main import COMMANDS, cli, colourful, main
 from gitmesh.repo.git.transport import RepoError
 

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from gitmesh import __version__
+from gitmesh.app.workspace.assignment_draft import AssignmentDraft
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.file_headings import add_assignment_headings
 from gitmesh.assets import asset
-from gitmesh.cli.workspace.assignment_draft import AssignmentDraft
-from gitmesh.cli.workspace.checkout import open_mesh
-from gitmesh.cli.workspace.file_headings import add_assignment_headings
 from gitmesh.core.model.mesh import Mesh
 from gitmesh.core.model.refusal import Code
 from tests.cli.begun import gitmesh

@@ -11,7 +11,7 @@ from pathlib import Path
 import jsonschema
 import pytest
 
-from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put, with_headings
 from tests.cli.small_mesh import FILES, SECOND, make

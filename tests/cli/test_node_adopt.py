@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 from click.testing import Result
 
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.repo.yaml.document import read
 from tests.canary import CANARY
 from tests.cli.begun import gitmesh

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import Result
 
-from gitmesh.cli.keys.first_keys import CONTROLLER_KEY, ROOT_KEY
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_KEY
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.consumers import ServedConsumers, ServedRequirement
 from gitmesh.host.node.home import HOME, apply_lock

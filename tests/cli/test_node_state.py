@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
+from gitmesh.app.keys.forced_rotations import received_by_node
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.cli.keys.forced_rotations import received_by_node
 from gitmesh.cli.main import cli
-from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust.document_bytes import read_slice
 from tests.cli.begun import gitmesh

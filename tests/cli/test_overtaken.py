@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from gitmesh.cli.keys.first_keys import ROOT_KEY
+from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.cli.main import cli
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.trust.errors import VerificationError

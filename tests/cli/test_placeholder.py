@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.core.model.refusal import Code
 
 

@@ -16,11 +16,11 @@ import jsonschema
 import pytest
 from click.testing import CliRunner, Result
 
+from gitmesh.app.errors import CommandError
 from gitmesh.assets import asset
-from gitmesh.cli.errors import CommandError
+from gitmesh.cli.completers import revisions
 from gitmesh.cli.main import cli
 from gitmesh.cli.output.progress import progress_line
-from gitmesh.cli.workspace.completers import revisions
 from gitmesh.core.model.plan_steps import Step, Verb
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.plan.mesh_plan import MeshPlan

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from gitmesh.cli.nodes import this_machine
+from gitmesh.app.nodes import this_machine
 from gitmesh.host.node.home import HOME
 from gitmesh.host.node.settings import SETTINGS_FILE
 from gitmesh.host.pull.metrics import FOLDER, NAME

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.cli.keys.first_keys import ROOT_KEY
+from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.deploy.agenda import UnsignableError
 from gitmesh.trust.keys import AgeKey, SealingKey, SigningKey
 from tests.cli.begun import gitmesh

@@ -6,15 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.cli.keys.first_keys import CONTROLLER_KEY, ROOT_KEY
-from gitmesh.cli.keys.forced_rotations import (
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_KEY
+from gitmesh.app.keys.forced_rotations import (
     Exposure,
     manual_steps,
     received_by_node,
     received_by_person,
     request_rotations,
 )
-from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.repo.yaml.document import read
 from gitmesh.trust.keys import AgeKey, SigningKey, read_key
 from tests.cli.begun import gitmesh

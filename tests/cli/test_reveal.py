@@ -13,7 +13,7 @@ import pytest
 from click.testing import CliRunner, Result
 from msgspec.structs import replace
 
-from gitmesh.cli.keys.first_keys import CONTROLLER_KEY, RECOVERY_KEY
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY, RECOVERY_KEY
 from gitmesh.cli.main import cli
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import Code

@@ -96,7 +96,7 @@ def test_an_emergency_names_whom_it_cuts_off_and_waits_for_the_others(
     monkeypatch.setattr("time.time", lambda: world.now + 4 * 3600)
     refused = run(world, "rotate", DATABASE, "--emergency")
     assert refused.exit_code == 2 and f"{DATABASE} on athens" in refused.output, refused.output
-    monkeypatch.setattr("gitmesh.cli.workspace.prompts.is_interactive", lambda: True)
+    monkeypatch.setattr("gitmesh.cli.output.prompts.is_interactive", lambda: True)
     asked = CliRunner().invoke(
         cli, ["rotate", DATABASE, "--emergency", "--repo", str(world.mesh)], input="n\n"
     )

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.assets import asset
-from gitmesh.cli.errors import CommandError, UsageError
 from gitmesh.cli.main import cli
 from gitmesh.repo.load.editor_schemas import FOLDER, SETTINGS
 from gitmesh.repo.yaml.validate import KINDS
@@ -27,8 +27,8 @@ def test_each_kind_is_listed_and_printed(kind: str) -> None:
 
 def test_a_misspelt_kind_is_answered_with_the_nearest() -> None:
     result = CliRunner().invoke(cli, ["schema", "modul"], standalone_mode=False)
-    assert isinstance(result.exception, UsageError)
-    assert result.exception.message.endswith("did you mean `module`?")
+    assert isinstance(result.exception.error, UsageError)
+    assert result.exception.error.message.endswith("did you mean `module`?")
 
 
 # --- of one mesh ---------------------------------------------------------------------------------------
@@ -78,8 +78,8 @@ def test_a_contract_s_asks_and_fields(mesh: Path) -> None:
 )
 def test_what_is_not_there_is_named(mesh: Path, arguments: tuple[str, ...], message: str) -> None:
     result = CliRunner().invoke(cli, ["schema", "--repo", str(mesh), *arguments], standalone_mode=False)
-    assert isinstance(result.exception, UsageError)
-    assert result.exception.message == message
+    assert isinstance(result.exception.error, UsageError)
+    assert result.exception.error.message == message
 
 
 def test_a_refused_contract_is_mended_first(mesh: Path) -> None:
@@ -87,8 +87,8 @@ def test_a_refused_contract_is_mended_first(mesh: Path) -> None:
     result = CliRunner().invoke(
         cli, ["schema", "--repo", str(mesh), "contract", "route"], standalone_mode=False
     )
-    assert isinstance(result.exception, CommandError)
-    assert result.exception.command == "gitmesh check"
+    assert isinstance(result.exception.error, CommandError)
+    assert result.exception.error.command == "gitmesh check"
 
 
 def test_write_writes_every_schema_and_takes_away_what_is_no_more(mesh: Path) -> None:

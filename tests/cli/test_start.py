@@ -17,10 +17,10 @@ import pytest
 from click.testing import Result
 
 from gitmesh import __version__
-from gitmesh.cli.keys.first_keys import root_digest
-from gitmesh.cli.nodes import first_look
-from gitmesh.cli.nodes.own_wheel import WHEEL, own_constraints, own_wheel
-from gitmesh.cli.nodes.shell_steps import ShellStep
+from gitmesh.app.keys.first_keys import root_digest
+from gitmesh.app.nodes import preflight
+from gitmesh.app.nodes.own_wheel import WHEEL, own_constraints, own_wheel
+from gitmesh.app.nodes.shell_steps import ShellStep
 from gitmesh.trust.root import open_root
 from tests.cli.begun import gitmesh
 
@@ -78,8 +78,8 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Laptop:
     monkeypatch.setenv("PATH", f"{made.ssh}:{os.environ['PATH']}")
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path / "work")
-    monkeypatch.setattr(first_look, "_addresses", lambda name: {name} if name[0].isdigit() else made.names)
-    monkeypatch.setattr(first_look, "_gets_through", lambda host, port: port == 80)
+    monkeypatch.setattr(preflight, "_addresses", lambda name: {name} if name[0].isdigit() else made.names)
+    monkeypatch.setattr(preflight, "_gets_through", lambda host, port: port == 80)
     return made
 
 
@@ -263,6 +263,6 @@ def test_the_wheel_is_this_gitmesh_and_makes_itself_again(tmp_path: Path) -> Non
     assert "gitmesh/_assets/hooks/pre-receive" in names and len(names) == len(set(names))
     again = "from gitmesh.cli.nodes import own_wheel as it; print(it.__file__, len(list(it._files())) + 1)"
     said = subprocess.run([sys.executable, "-c", again], cwd=tmp_path, capture_output=True, text=True).stdout
-    assert said == f"{tmp_path}/gitmesh/cli/nodes/own_wheel.py {len(names)}\n"
+    assert said == f"{tmp_path}/gitmesh/app/nodes/own_wheel.py {len(names)}\n"
     pinned = {each.partition("==")[0] for each in own_constraints().decode().splitlines()}
     assert {"pynacl", "cffi", "ruamel-yaml"} <= pinned and not {"gitmesh", "pytest"} & pinned

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.cli.nodes import mesh_status
+from gitmesh.app.nodes import mesh_status
 from gitmesh.core.model.condition import Condition, Reason, Severity
 from gitmesh.core.model.heartbeat import REPORT_EVERY
 from gitmesh.host.pull.conditions import PullFinding

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.cli.nodes.ssh_forward import Route, route_to
-from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.app.nodes.ssh_forward import Route, route_to
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.wireguard import PeerSpec, WireGuardSpec
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.node.wireguard import CONFIG, KEY_FILE, UNIT, config_text, silent_tunnels

@@ -11,8 +11,8 @@ from unittest.mock import patch
 
 from click.testing import Result
 
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.assets import asset
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
 from gitmesh.composefile.draft import ModuleDraft, draft
 from gitmesh.composefile.ledger import Disposition
 from gitmesh.composefile.load import load

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.cli.workspace.checkout import Checkout
+from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.composefile.draft import ModuleDraft, draft
 from gitmesh.composefile.layout import format_document
 from gitmesh.composefile.ledger import Disposition

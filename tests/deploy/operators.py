@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from gitmesh.cli.keys.first_keys import ROOT_KEY
+from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.deploy.agenda import Proposal
 from gitmesh.deploy.approve import Operator
 from gitmesh.deploy.pending import APPROVAL, PendingApproval

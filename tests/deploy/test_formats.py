@@ -16,8 +16,8 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from gitmesh import __version__
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
-from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.deploy.audit import audit
 from gitmesh.deploy.content import SIGNED

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.cli.workspace.checkout import open_mesh
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.core.model.refusal import Code
 from tests.cli.begun import gitmesh
 from tests.deploy.test_formats import begun, refused, run

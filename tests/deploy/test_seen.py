@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from gitmesh import fsops
-from gitmesh.cli.keys.first_keys import ROOT_KEY
+from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.core.model.codec import decode_document
 from gitmesh.core.model.refusal import Code
 from gitmesh.deploy import publish as publishing

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from gitmesh.cli.keys.first_keys import CONTROLLER_KEY
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY
 from gitmesh.cli.main import cli
 from gitmesh.core.model.refusal import Code
 from gitmesh.trust.envelope import DocumentKind, read_unverified

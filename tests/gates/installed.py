@@ -6,7 +6,7 @@ import sys
 import zipfile
 from pathlib import Path
 
-from gitmesh.cli.keys.first_keys import CONTROLLER_KEY
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY
 from tests.real import PROJECT
 from tests.world import World, git
 

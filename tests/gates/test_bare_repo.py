@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.cli.keys.first_keys import CONTROLLER_KEY
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY
 from tests.gates.installed import guard
 from tests.real import PROJECT
 from tests.repo.sshd import serve

@@ -5,8 +5,8 @@ import pickle
 import sys
 from pathlib import Path
 
+from gitmesh.app.nodes import ssh_forward
 from gitmesh.cli.main import main
-from gitmesh.cli.nodes import ssh_forward
 
 if __name__ == "__main__":
     root = Path(os.environ["CONTAINERS"])

@@ -9,8 +9,8 @@ import sys
 from hashlib import sha256
 from pathlib import Path
 
-from gitmesh.cli.nodes.bare_machine import PACKAGES, USERSPACE_WIREGUARD
-from gitmesh.cli.nodes.own_wheel import own_constraints
+from gitmesh.app.nodes.bare_machine import PACKAGES, USERSPACE_WIREGUARD
+from gitmesh.app.nodes.own_wheel import own_constraints
 from tests.lab.enclosure import PATH
 from tests.lab.machine import Machine
 from tests.real import PROJECT, require

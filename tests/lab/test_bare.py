@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.cli.nodes.bare_machine import VENV
+from gitmesh.app.nodes.bare_machine import VENV
 from tests.house import recipes, sections
 from tests.lab.debian import bare_debian, offer_packages
 from tests.lab.enclosure import Done

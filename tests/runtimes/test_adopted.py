@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.core.compose.declarations import compose
 from gitmesh.core.model.declaration import AssignmentSpec, Declaration, DirectorySpec, MountSpec
 from gitmesh.host.fill.holes import Values

@@ -7,8 +7,8 @@ import tarfile
 
 import pytest
 
+from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.cli.workspace.checkout import open_mesh
 from gitmesh.core.compose.declarations import compose
 from gitmesh.core.model import codec
 from gitmesh.core.model.declaration import AssignmentSpec, DirectorySpec, MountSpec

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from gitmesh.cli.keys.first_keys import RECOVERY_KEY
+from gitmesh.app.keys.first_keys import RECOVERY_KEY
 from gitmesh.vault.store_update import StoreUpdate
 from tests.cli.begun import gitmesh
 from tests.vault.vaulted import stored

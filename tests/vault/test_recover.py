@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from gitmesh.cli.keys.first_keys import CONTROLLER_KEY, RECOVERY_KEY, ROOT_KEY
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY, RECOVERY_KEY, ROOT_KEY
 from gitmesh.cli.main import cli
 from gitmesh.core.model.refusal import Code
 from gitmesh.trust.keys import AgeKey, write_key

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from gitmesh import fsops
-from gitmesh.cli.keys.first_keys import RECOVERY_KEY
+from gitmesh.app.keys.first_keys import RECOVERY_KEY
 from gitmesh.trust.documents import SealedHeader
 from gitmesh.trust.envelope import DocumentKind, read_unverified
 from gitmesh.trust.keys import raw_sign

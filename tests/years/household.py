@@ -20,9 +20,9 @@ import pygit2
 import pytest
 from click.testing import CliRunner
 
+from gitmesh.app.nodes.ssh_forward import Route
 from gitmesh.cli.commands.demo_postgres import PostgresServer, find_postgres
 from gitmesh.cli.main import cli
-from gitmesh.cli.nodes.ssh_forward import Route
 from gitmesh.core.model.guarded_command import GUARDED
 from gitmesh.host.node.state import APPLIED
 from gitmesh.repo.yaml.document import read
@@ -89,7 +89,7 @@ class Household:
             patch.chdir(where or self.world.mesh)
             patch.setattr("time.time", lambda: float(self.world.now))
             # The ssh that is played knows each node by its name.
-            patch.setattr("gitmesh.cli.nodes.ssh_forward.route_to", lambda node, _: Route(node))
+            patch.setattr("gitmesh.app.nodes.ssh_forward.route_to", lambda node, _: Route(node))
             done = CliRunner().invoke(cli, arguments)
         self.told.append(f"$ gitmesh {shlex.join(arguments)}\n{done.output}")
         if done.exit_code not in expect:

@@ -22,7 +22,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.cli.keys.first_keys import CONTROLLER_KEY, ROOT_KEY
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_KEY
 from gitmesh.deploy.agenda import UnsignableError
 from gitmesh.deploy.approve import AlreadyApprovedError
 from gitmesh.deploy.pending import WARN_BEFORE

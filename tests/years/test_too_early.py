@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from gitmesh.cli.keys.first_keys import ROOT_KEY
+from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.cli.output.pull_output import as_text
 from gitmesh.host.pull.pull_result import PullResult
 from tests.world import World, git

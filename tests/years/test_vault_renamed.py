@@ -8,7 +8,7 @@ import shutil
 
 import pytest
 
-from gitmesh.cli.keys.first_keys import ROOT_KEY
+from gitmesh.app.keys.first_keys import ROOT_KEY
 from tests.world import git
 from tests.years.test_all_restored import secrets, status
 from tests.years.year import Year

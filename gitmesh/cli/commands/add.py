@@ -12,20 +12,20 @@ from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from gitmesh import fsops
-from gitmesh.cli.commands.add_draft import Addition, changed_paths
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.nodes.arrival import await_arrival
+from gitmesh.app.nodes.quick_pulls import quick_pulls, routes_awaited
+from gitmesh.app.nodes.site import Site, Visit, first_login, read_secret
+from gitmesh.app.nodes.ssh_forward import Route, route_to
+from gitmesh.app.workspace.add_draft import Addition, changed_paths
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.own_commit import OwnCommit
+from gitmesh.app.workspace.save_edits import write
+from gitmesh.cli import completers
 from gitmesh.cli.commands.assign import Wishes, wish_options
-from gitmesh.cli.errors import CommandError, UsageError
-from gitmesh.cli.nodes.arrival import await_arrival
-from gitmesh.cli.nodes.quick_pulls import quick_pulls, routes_awaited
-from gitmesh.cli.nodes.site import Site, Visit, first_login, read_secret
-from gitmesh.cli.nodes.ssh_forward import Route, route_to
+from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
-from gitmesh.cli.workspace.options import format_option, repo_option
-from gitmesh.cli.workspace.own_commit import OwnCommit
-from gitmesh.cli.workspace.prompts import is_interactive
-from gitmesh.cli.workspace.save_edits import write
+from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.plan.mesh_plan import plan_mesh
 from gitmesh.report.plan import as_summary

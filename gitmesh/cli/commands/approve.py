@@ -11,14 +11,14 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import CommandError, RefusedError, UsageError
-from gitmesh.cli.keys.approval_output import describe_keys, invalid_deploy_error, key_ids, spelled_keys
-from gitmesh.cli.keys.approval_review import included_commits, review_text
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.keys.approval_review import included_commits, review_text
+from gitmesh.app.workspace.clone import open_origin
+from gitmesh.cli.options import credentials_option, format_option, repo_option, restored_option
+from gitmesh.cli.output.approval import describe_keys, invalid_deploy_error, key_ids, spelled_keys
 from gitmesh.cli.output.progress import progress_line
+from gitmesh.cli.output.prompts import confirm
 from gitmesh.cli.output.refusals import end_refused
-from gitmesh.cli.workspace.clone import open_origin
-from gitmesh.cli.workspace.options import credentials_option, format_option, repo_option, restored_option
-from gitmesh.cli.workspace.prompts import confirm
 from gitmesh.core.model.mesh import Json
 from gitmesh.deploy.agenda import Proposal, Reviewer, UnresolvedMainError, UnsignableError
 from gitmesh.deploy.approve import AlreadyApprovedError, Operator

@@ -10,11 +10,8 @@ from typing import NoReturn
 import click
 from msgspec import Struct
 
-from gitmesh.catalogue.image_facts import image_warnings
-from gitmesh.cli.errors import CommandError, RefusedError, UsageError
-from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.assignment_draft import (
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.workspace.assignment_draft import (
     AssignmentDraft,
     check_grant,
     check_pin,
@@ -29,12 +26,16 @@ from gitmesh.cli.workspace.assignment_draft import (
     readable_node,
     save_draft,
 )
-from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.checkout import Checkout
-from gitmesh.cli.workspace.file_headings import add_assignment_headings
-from gitmesh.cli.workspace.options import Command, format_option, module_alone, repo_option
-from gitmesh.cli.workspace.prompts import is_interactive
-from gitmesh.cli.workspace.save_edits import is_of_module
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.file_headings import add_assignment_headings
+from gitmesh.app.workspace.save_edits import is_of_module
+from gitmesh.catalogue.image_facts import image_warnings
+from gitmesh.cli import completers
+from gitmesh.cli.options import Command, format_option, module_alone, repo_option
+from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.prompts import is_interactive
+from gitmesh.cli.output.terminal import print_error
 from gitmesh.core.model.format_versions import V0_2, can_read, raise_release_fix
 from gitmesh.core.model.identity import make_identity
 from gitmesh.core.model.mesh import Mesh, Module
@@ -349,7 +350,7 @@ def _ask_values(draft: AssignmentDraft, module: Module, id_: str) -> None:
                 draft.put(["values", key], parse_value(after.mesh, module, key, text))
                 break
             except UsageError as wrong:
-                wrong.show()
+                print_error(wrong)
 
 
 def _candidates(refusal: Refusal) -> dict[str, str]:

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import UsageError
-from gitmesh.cli.keys.approval_output import describe_keys, key_ids
+from gitmesh.app.errors import UsageError
+from gitmesh.app.workspace.clone import open_origin
+from gitmesh.cli.options import credentials_option, format_option, repo_option
+from gitmesh.cli.output.approval import describe_keys, key_ids
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace.clone import open_origin
-from gitmesh.cli.workspace.options import credentials_option, format_option, repo_option
 from gitmesh.core.model.mesh import Json
 from gitmesh.deploy.audit import NEWEST, AuditResult
 from gitmesh.deploy.audit import audit as audited

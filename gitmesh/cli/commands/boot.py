@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import CommandError
-from gitmesh.cli.nodes.this_machine import file_error, root_option
+from gitmesh.app.errors import CommandError
+from gitmesh.app.nodes.this_machine import file_error, root_option
 from gitmesh.host.node.home import BusyError, DamagedStateError
 from gitmesh.host.node.installation import NotEnrolledError, read_installation
 from gitmesh.host.pull.boot import boot as fill_secrets

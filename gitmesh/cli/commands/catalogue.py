@@ -10,6 +10,11 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
+from gitmesh.app.errors import CommandError, RefusedError, UsageError, unknown_name_error
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.checkout import Checkout, mesh_around
+from gitmesh.app.workspace.clear_passwords import passwords_in_clear
+from gitmesh.app.workspace.save_edits import edit_errors, save_and_check, write
 from gitmesh.catalogue.lint import DEFINITIONS, Exemption, LintResult
 from gitmesh.catalogue.lint import lint as linted
 from gitmesh.catalogue.retired import retired_uses
@@ -24,16 +29,11 @@ from gitmesh.catalogue.vendor import (
     vendored_files,
     with_pin,
 )
-from gitmesh.cli.errors import CommandError, RefusedError, UsageError, unknown_name_error
-from gitmesh.cli.main import colourful
+from gitmesh.cli.options import make_format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.refusals import end_refused, refusals_text
-from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.checkout import Checkout, mesh_around
-from gitmesh.cli.workspace.clear_passwords import passwords_in_clear
-from gitmesh.cli.workspace.options import make_format_option, repo_option
-from gitmesh.cli.workspace.prompts import is_interactive
-from gitmesh.cli.workspace.save_edits import edit_errors, save_and_check, write
+from gitmesh.cli.output.terminal import colourful
 from gitmesh.core.model.ids import NAME
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import CANNOT_RUN, At, Refusal

@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING
 
 import click
 
-from gitmesh.cli.errors import CommandError, UsageError
-from gitmesh.cli.main import colourful
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.workspace.git_hints import ignored_by_git, irreversible_refusals
+from gitmesh.cli.options import make_format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace.git_hints import ignored_by_git, irreversible_refusals
-from gitmesh.cli.workspace.options import make_format_option, repo_option
+from gitmesh.cli.output.terminal import colourful
 from gitmesh.core.model.refusal import Refusal, sort_refusals
 
 if TYPE_CHECKING:
-    from gitmesh.cli.workspace.checkout import Checkout
+    from gitmesh.app.workspace.checkout import Checkout
     from gitmesh.core.resolve.resolver import Resolution
 
 
@@ -45,9 +45,9 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
 
     Exit codes: 0 resolved; 3 refused; 1 the repository could not be read.
     """
-    from gitmesh.cli.workspace.checkout import open_mesh
-    from gitmesh.cli.workspace.clear_passwords import passwords_in_clear
-    from gitmesh.cli.workspace.mesh_warnings import mesh_warnings, tell_warnings
+    from gitmesh.app.workspace.checkout import open_mesh
+    from gitmesh.app.workspace.clear_passwords import passwords_in_clear
+    from gitmesh.app.workspace.mesh_warnings import mesh_warnings, tell_warnings
 
     if staged and revision is not None:
         raise UsageError("--staged and --revision cannot be used together", "gitmesh check --staged")
@@ -59,7 +59,7 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
     resolution, refusals = checkout.resolve()
     refusals = refusals or irreversible_refusals(checkout, merged=checkout is not own)
     if refusals:
-        from gitmesh.cli.workspace.git_hints import with_history, with_way_back
+        from gitmesh.app.workspace.git_hints import with_history, with_way_back
 
         refusals = with_history(checkout, refusals)
         if form == "json" and checkout is own:  # a person knows git, and would lose work by pasting it
@@ -84,7 +84,7 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
 
 def _merged(checkout: Checkout) -> Checkout:
     """As it would be merged. Where git has to do that, a branch that resolves may still take commits."""
-    from gitmesh.cli.workspace.behind_main import merge_with_deployed
+    from gitmesh.app.workspace.behind_main import merge_with_deployed
     from gitmesh.report.safe import safe
 
     try:

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import CommandError, unknown_name_error
+from gitmesh.app.errors import CommandError, unknown_name_error
+from gitmesh.app.workspace.assignment_draft import check_provider
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.request_edits import with_entries
+from gitmesh.app.workspace.save_edits import save_and_check
+from gitmesh.cli import completers
+from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.assignment_draft import check_provider
-from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.options import format_option, repo_option
-from gitmesh.cli.workspace.request_edits import with_entries
-from gitmesh.cli.workspace.save_edits import save_and_check
 
 
 @click.command(epilog="Example: gitmesh choose postgres-database postgres@sparta")

@@ -22,10 +22,10 @@ from pathlib import Path
 import click
 from msgspec import Struct
 
+from gitmesh.app.errors import CommandError
+from gitmesh.app.signals import handling_signals
 from gitmesh.assets import asset
 from gitmesh.cli.commands.demo_postgres import PostgresServer, PostgresStartError, find_postgres
-from gitmesh.cli.errors import CommandError
-from gitmesh.cli.output.signals import handling_signals
 from gitmesh.core.model.mesh import Json
 from gitmesh.repo.git.transport import FORMATS, environment
 from gitmesh.repo.yaml.edit import put

@@ -11,15 +11,15 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from gitmesh.cli.errors import CommandError, UsageError
-from gitmesh.cli.keys.approval_output import invalid_deploy_error
-from gitmesh.cli.keys.first_keys import CONTROLLER_KEY
-from gitmesh.cli.nodes.this_machine import root_option
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY
+from gitmesh.app.log import announce_lock_wait
+from gitmesh.app.nodes.this_machine import root_option
+from gitmesh.app.workspace.clone import access_from
+from gitmesh.cli.options import credentials_option, format_option, restored_option
+from gitmesh.cli.output.approval import invalid_deploy_error
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.progress import announce_lock_wait
 from gitmesh.cli.output.refusals import refusals_text
-from gitmesh.cli.workspace.clone import access_from
-from gitmesh.cli.workspace.options import credentials_option, format_option, restored_option
 from gitmesh.deploy.clock import may_be_set_yet
 from gitmesh.deploy.pending import expiry_warning
 from gitmesh.deploy.remote_state import describe_pending_root

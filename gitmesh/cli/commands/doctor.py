@@ -8,9 +8,9 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import CommandError
-from gitmesh.cli.nodes.this_machine import root_option
-from gitmesh.cli.workspace.options import format_option
+from gitmesh.app.errors import CommandError
+from gitmesh.app.nodes.this_machine import root_option
+from gitmesh.cli.options import format_option
 
 
 @click.command(epilog="Example: gitmesh doctor --format json")

@@ -12,13 +12,13 @@ import click
 from msgspec.structs import replace
 
 from gitmesh import fsops
-from gitmesh.cli.errors import CommandError, UsageError
-from gitmesh.cli.keys.first_keys import check_unclaimed, install, node_path, publish_keys, root_digest
-from gitmesh.cli.keys.node_token import is_name
-from gitmesh.cli.nodes.this_machine import needs_root_error, pull_once, repin_root_hint, root_option
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.keys.first_keys import check_unclaimed, install, node_path, publish_keys, root_digest
+from gitmesh.app.keys.node_token import is_name
+from gitmesh.app.nodes.this_machine import needs_root_error, pull_once, repin_root_hint, root_option
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.clone import scratch_repo
 from gitmesh.cli.output.pull_output import as_text
-from gitmesh.cli.workspace.checkout import open_mesh
-from gitmesh.cli.workspace.clone import scratch_repo
 from gitmesh.core.model.mesh import Keys
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.enrolment import (

@@ -9,11 +9,11 @@ from pathlib import Path
 import click
 
 from gitmesh import explain as pages
-from gitmesh.cli.errors import UsageError, did_you_mean
-from gitmesh.cli.main import colourful
+from gitmesh.app.errors import UsageError, did_you_mean
+from gitmesh.cli.completers import explain_topics
+from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace.completers import explain_topics
-from gitmesh.cli.workspace.options import format_option, repo_option
+from gitmesh.cli.output.terminal import colourful
 from gitmesh.core.model.refusal import Code
 from gitmesh.report import page
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from gitmesh.cli.errors import (
+from gitmesh.app.errors import (
     CommandError,
     RefusedError,
     UsageError,
@@ -18,8 +18,8 @@ from gitmesh.cli.errors import (
     not_found_error,
     unknown_name_error,
 )
-from gitmesh.cli.workspace.checkout import open_mesh
-from gitmesh.cli.workspace.clear_passwords import passwords_in_clear
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.clear_passwords import passwords_in_clear
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.explanation import Explanation, FieldExplanation, asks_of, explain_requirements

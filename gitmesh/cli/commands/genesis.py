@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import CommandError, UsageError
-from gitmesh.cli.keys.first_keys import (
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.keys.first_keys import (
     CONTROLLER_KEY,
     TOKEN_FILE,
     GenesisResult,
@@ -18,11 +18,11 @@ from gitmesh.cli.keys.first_keys import (
     run_genesis,
     run_genesis_from_afar,
 )
-from gitmesh.cli.keys.node_token import enrol_line
-from gitmesh.cli.nodes.shell_steps import ShellStep
-from gitmesh.cli.nodes.this_machine import needs_root_error, root_option
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
-from gitmesh.cli.workspace.options import repo_option
+from gitmesh.app.keys.node_token import enrol_line
+from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.nodes.this_machine import needs_root_error, root_option
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.cli.options import repo_option
 from gitmesh.trust.documents import VaultRole
 from gitmesh.trust.people import with_names
 

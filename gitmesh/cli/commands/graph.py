@@ -9,11 +9,11 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import CommandError, unknown_name_error
-from gitmesh.cli.main import colourful
+from gitmesh.app.errors import CommandError, unknown_name_error
+from gitmesh.cli.completers import assignments
+from gitmesh.cli.options import make_format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace.completers import assignments
-from gitmesh.cli.workspace.options import make_format_option, repo_option
+from gitmesh.cli.output.terminal import colourful
 
 
 @click.command(epilog="Example: gitmesh graph gitea@athens --format dot > gitea.dot")
@@ -29,7 +29,7 @@ def graph(assignment: str | None, repo: Path | None, form: str) -> None:
 
     If the mesh does not resolve, the command prints the refusals and exits with 3.
     """
-    from gitmesh.cli.workspace.checkout import open_mesh, report_unreadable_files
+    from gitmesh.app.workspace.checkout import open_mesh, report_unreadable_files
     from gitmesh.report import graph as drawn
     from gitmesh.report import terminal
     from gitmesh.report.json import refused

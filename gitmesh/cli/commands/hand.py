@@ -6,10 +6,10 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import UsageError
+from gitmesh.app.errors import UsageError
+from gitmesh.cli import completers
+from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.options import format_option, repo_option
 
 
 @click.command(

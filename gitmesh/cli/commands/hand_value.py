@@ -10,11 +10,11 @@ from typing import IO
 
 import click
 
-from gitmesh.cli.errors import CommandError, RefusedError, UsageError, did_you_mean, not_found_error
-from gitmesh.cli.keys.leavers import current_roots, recipients
-from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.checkout import Checkout
-from gitmesh.cli.workspace.save_edits import save_and_check
+from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean, not_found_error
+from gitmesh.app.keys.leavers import current_roots, recipients
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.save_edits import save_and_check
 from gitmesh.composefile.secret_affixes import AmbiguousAffixError, strip_affixes, texts_of
 from gitmesh.core.compose.declarations import compose
 from gitmesh.core.model.declaration import has_embedded_secret

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from gitmesh.cli.errors import UsageError
+from gitmesh.app.errors import UsageError
 
 
 @click.command("help", epilog="Example: gitmesh help node add")

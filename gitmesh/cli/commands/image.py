@@ -13,16 +13,17 @@ import click
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from gitmesh.cli.errors import CommandError, UsageError, did_you_mean
-from gitmesh.cli.nodes.registry_logins import with_logins
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.nodes.registry_logins import with_logins
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
+from gitmesh.app.workspace.save_edits import edit_errors, write
+from gitmesh.cli import completers
+from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
 from gitmesh.cli.output.refusals import refusals_text
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.checkout import Checkout, report_unreadable_files
-from gitmesh.cli.workspace.options import format_option, repo_option
-from gitmesh.cli.workspace.save_edits import edit_errors, write
+from gitmesh.cli.output.terminal import print_error
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import Code
 from gitmesh.core.plan.mesh_plan import plan_mesh
@@ -191,7 +192,7 @@ def _tell(found: _Lookups, modules: Sequence[str], *, writes: bool) -> None:
             click.echo(safe(f"warning: {_name(each.line)}: {each.warning}"), err=True)
     for line, error in found.errors:
         stays = f"; {line.file} was not changed" if writes else ""
-        CommandError(f"{_name(line)}: {error}{stays}", error.command).show()
+        print_error(CommandError(f"{_name(line)}: {error}{stays}", error.command))
     if not news and not found.errors:
         click.echo("no images need to change")
     if not writes and any(each.changes for each in news):

@@ -12,6 +12,15 @@ from pathlib import Path
 
 import click
 
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.nodes.registry_logins import with_logins
+from gitmesh.app.workspace.assignment_draft import AssignmentDraft, known_node, name_routes, pin_all
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.file_headings import add_assignment_headings
+from gitmesh.app.workspace.git_hints import ignored_by_git, with_history
+from gitmesh.app.workspace.save_edits import edit_errors, exposed_inputs, write
+from gitmesh.cli import completers
 from gitmesh.cli.commands.import_output import (
     ImportSummary,
     end_unread,
@@ -20,17 +29,8 @@ from gitmesh.cli.commands.import_output import (
     tell_person,
     tell_program,
 )
-from gitmesh.cli.errors import CommandError, UsageError
-from gitmesh.cli.nodes.registry_logins import with_logins
+from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.assignment_draft import AssignmentDraft, known_node, name_routes, pin_all
-from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.checkout import Checkout
-from gitmesh.cli.workspace.file_headings import add_assignment_headings
-from gitmesh.cli.workspace.git_hints import ignored_by_git, with_history
-from gitmesh.cli.workspace.options import format_option, repo_option
-from gitmesh.cli.workspace.save_edits import edit_errors, exposed_inputs, write
 from gitmesh.composefile.carry_over import (
     RenamedServiceError,
     carry_over,

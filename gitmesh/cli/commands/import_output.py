@@ -10,9 +10,9 @@ from typing import NoReturn
 import click
 from msgspec import Struct
 
-from gitmesh.cli.nodes.ssh_forward import with_route
-from gitmesh.cli.workspace.checkout import Checkout
-from gitmesh.cli.workspace.save_edits import file_actions, next_step
+from gitmesh.app.nodes.ssh_forward import with_route
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.save_edits import file_actions, next_step
 from gitmesh.composefile.ledger import Disposition, Ledger, LedgerEntry, plaintext_warning
 from gitmesh.composefile.reimport import ComposeChange
 from gitmesh.composefile.value import ComposeProblem

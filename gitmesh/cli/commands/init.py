@@ -13,10 +13,10 @@ from msgspec import Struct
 from nacl.utils import random
 
 from gitmesh import __version__, fsops
+from gitmesh.app.errors import RefusedError, UsageError
+from gitmesh.app.keys.first_keys import operator_keys
+from gitmesh.app.keys.node_token import is_name
 from gitmesh.assets import asset
-from gitmesh.cli.errors import RefusedError, UsageError
-from gitmesh.cli.keys.first_keys import operator_keys
-from gitmesh.cli.keys.node_token import is_name
 from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import sort_refusals

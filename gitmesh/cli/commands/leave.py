@@ -9,11 +9,11 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import CommandError, UsageError
-from gitmesh.cli.nodes.this_machine import needs_root_error, root_option
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.nodes.this_machine import needs_root_error, root_option
+from gitmesh.cli.options import format_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
-from gitmesh.cli.workspace.options import format_option
 from gitmesh.fsops import RootDir
 from gitmesh.host.node.programs import ContainerError
 from gitmesh.host.pull.uninstall import Footprint, find_footprint, handover_folder, uninstall

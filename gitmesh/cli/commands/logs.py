@@ -9,15 +9,15 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import CommandError
-from gitmesh.cli.nodes.ssh_forward import (
+from gitmesh.app.errors import CommandError
+from gitmesh.app.nodes.ssh_forward import (
     Target,
     assignment_options,
     local_assignment,
     node_errors,
     select_containers,
 )
-from gitmesh.cli.workspace.options import format_option
+from gitmesh.cli.options import format_option
 
 _LINES = 100
 """So many are shown where no time is named."""

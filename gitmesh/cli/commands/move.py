@@ -7,19 +7,19 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import CommandError, UsageError, did_you_mean
-from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.assignment_draft import (
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.workspace.assignment_draft import (
     known_assignment,
     known_module,
     known_node,
 )
-from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.checkout import Checkout
-from gitmesh.cli.workspace.options import format_option, repo_option
-from gitmesh.cli.workspace.rename_edits import Changes, assignment_renames, rename_in_files
-from gitmesh.cli.workspace.save_edits import edit_errors, save_and_check
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.rename_edits import Changes, assignment_renames, rename_in_files
+from gitmesh.app.workspace.save_edits import edit_errors, save_and_check
+from gitmesh.cli import completers
+from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Json, ProviderKind
 from gitmesh.core.resolve.next_record import is_fixed_secret, with_content

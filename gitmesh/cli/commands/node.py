@@ -7,12 +7,9 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.commands.node_adopt import adopt_node
-from gitmesh.cli.commands.node_rename import rename_node
-from gitmesh.cli.commands.node_state import pause, replace, resume, revoke
-from gitmesh.cli.errors import CommandError, RefusedError, UsageError
-from gitmesh.cli.keys.first_keys import root_digest
-from gitmesh.cli.keys.node_token import (
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.keys.first_keys import root_digest
+from gitmesh.app.keys.node_token import (
     NodeFile,
     check_keys_are_new,
     check_name,
@@ -21,18 +18,21 @@ from gitmesh.cli.keys.node_token import (
     issue_token,
     token_file_option,
 )
-from gitmesh.cli.nodes.bare_machine import Survey, upgrade
-from gitmesh.cli.nodes.private_network import joins_wireguard, public_entry, wireguard_entries
-from gitmesh.cli.nodes.remote_enrol import enrol_on
-from gitmesh.cli.nodes.shell_steps import ShellStep, run_steps
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.assignment_draft import readable_node
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
-from gitmesh.cli.workspace.clone import access_from, scratch_repo
-from gitmesh.cli.workspace.options import credentials_option, repo_option
-from gitmesh.cli.workspace.own_commit import is_level_with_origin
-from gitmesh.cli.workspace.prompts import is_interactive
-from gitmesh.cli.workspace.save_edits import write
+from gitmesh.app.nodes.bare_machine import Survey, upgrade
+from gitmesh.app.nodes.private_network import joins_wireguard, public_entry, wireguard_entries
+from gitmesh.app.nodes.remote_enrol import enrol_on
+from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
+from gitmesh.app.workspace.assignment_draft import readable_node
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.clone import access_from, scratch_repo
+from gitmesh.app.workspace.own_commit import is_level_with_origin
+from gitmesh.app.workspace.save_edits import write
+from gitmesh.cli import completers
+from gitmesh.cli.commands.node_adopt import adopt_node
+from gitmesh.cli.commands.node_rename import rename_node
+from gitmesh.cli.commands.node_state import pause, replace, resume, revoke
+from gitmesh.cli.options import credentials_option, repo_option
+from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model.mesh import Json, Node
 from gitmesh.repo.git.objects import MalformedCommitError, read_file
 from gitmesh.repo.git.transport import ResourceLimits, fetch

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.commands.node_adopt_draft import OWN, draft_module_file, draft_options
-from gitmesh.cli.commands.node_adopt_guards import (
+from gitmesh.app.adopt.draft import OWN, draft_module_file, draft_options
+from gitmesh.app.adopt.guards import (
     idle_servers,
     imported_projects,
     lost_peers,
@@ -22,29 +22,29 @@ from gitmesh.cli.commands.node_adopt_guards import (
     second_data,
     strangers,
 )
-from gitmesh.cli.commands.node_adopt_server import (
+from gitmesh.app.adopt.server import (
     containers_to_stop,
     database_containers,
     replaced_redis,
     source_of,
     unnamed_servers,
 )
-from gitmesh.cli.errors import CommandError, UsageError, did_you_mean
-from gitmesh.cli.nodes.registry_logins import with_logins
-from gitmesh.cli.nodes.ssh_forward import with_route
-from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.assignment_draft import (
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.nodes.registry_logins import with_logins
+from gitmesh.app.nodes.ssh_forward import with_route
+from gitmesh.app.workspace.assignment_draft import (
     AssignmentDraft,
     known_module,
     parse_value,
     readable_node,
 )
-from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.checkout import Checkout
-from gitmesh.cli.workspace.file_headings import add_assignment_headings
-from gitmesh.cli.workspace.options import format_option, repo_option
-from gitmesh.cli.workspace.save_edits import AS_SECRET, edit_errors, exposed_inputs, save_and_check
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.file_headings import add_assignment_headings
+from gitmesh.app.workspace.save_edits import AS_SECRET, edit_errors, exposed_inputs, save_and_check
+from gitmesh.cli import completers
+from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.composefile.reimport import KEPT
 from gitmesh.composefile.sensitive import holds_password
 from gitmesh.core.adopt.assignment import Adoption, adopt

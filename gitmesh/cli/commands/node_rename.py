@@ -6,17 +6,17 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import UsageError
-from gitmesh.cli.keys.leavers import check_vault_stays
-from gitmesh.cli.keys.next_root import load_root_chain, signing_options, with_vault_renamed
-from gitmesh.cli.keys.node_token import NodeFile, check_name
+from gitmesh.app.errors import UsageError
+from gitmesh.app.keys.leavers import check_vault_stays
+from gitmesh.app.keys.next_root import load_root_chain, signing_options, with_vault_renamed
+from gitmesh.app.keys.node_token import NodeFile, check_name
+from gitmesh.app.workspace.assignment_draft import known_node
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.rename_edits import Changes, assignment_renames, rename_in_files
+from gitmesh.app.workspace.save_edits import edit_errors, save_and_check
+from gitmesh.cli import completers
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.assignment_draft import known_node
-from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.checkout import Checkout
-from gitmesh.cli.workspace.rename_edits import Changes, assignment_renames, rename_in_files
-from gitmesh.cli.workspace.save_edits import edit_errors, save_and_check
 from gitmesh.core.model.ids import node_of, renamed_id
 from gitmesh.core.model.record import Record
 from gitmesh.repo.yaml.edit import put

@@ -9,23 +9,23 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import CommandError, RefusedError, UsageError
-from gitmesh.cli.keys.exposure import was_node
-from gitmesh.cli.keys.forced_rotations import Exposure, manual_steps, received_by_node, request_rotations
-from gitmesh.cli.keys.next_root import without_vault_on
-from gitmesh.cli.keys.node_token import NodeFile, enrol_on_option, issue_token, token_file_option
-from gitmesh.cli.nodes.private_network import public_entry, wireguard_entries
-from gitmesh.cli.nodes.remote_enrol import enrol_on
-from gitmesh.cli.nodes.ssh_forward import Target, local_assignment, node_errors, on_option
-from gitmesh.cli.nodes.this_machine import needs_root_error, root_option
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.keys.exposure import was_node
+from gitmesh.app.keys.forced_rotations import Exposure, manual_steps, received_by_node, request_rotations
+from gitmesh.app.keys.next_root import without_vault_on
+from gitmesh.app.keys.node_token import NodeFile, enrol_on_option, issue_token, token_file_option
+from gitmesh.app.nodes.private_network import public_entry, wireguard_entries
+from gitmesh.app.nodes.remote_enrol import enrol_on
+from gitmesh.app.nodes.ssh_forward import Target, local_assignment, node_errors, on_option
+from gitmesh.app.nodes.this_machine import needs_root_error, root_option
+from gitmesh.app.workspace.assignment_draft import readable_node
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.clone import stage_with_rotations
+from gitmesh.app.workspace.save_edits import save_and_check, write
+from gitmesh.cli import completers
+from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.assignment_draft import readable_node
-from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
-from gitmesh.cli.workspace.clone import stage_with_rotations
-from gitmesh.cli.workspace.options import format_option, repo_option
-from gitmesh.cli.workspace.save_edits import save_and_check, write
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Node
 from gitmesh.fsops import RootDir

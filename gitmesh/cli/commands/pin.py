@@ -6,19 +6,19 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import UsageError
-from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.assignment_draft import (
+from gitmesh.app.errors import UsageError
+from gitmesh.app.workspace.assignment_draft import (
     AssignmentDraft,
     check_pin,
     known_requirement,
     open_assignment,
     spread_notes,
 )
-from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.options import format_option, repo_option
-from gitmesh.cli.workspace.save_edits import save_and_check
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.save_edits import save_and_check
+from gitmesh.cli import completers
+from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.json_errors import report_errors_as
 
 
 @click.command(epilog="Example: gitmesh pin gitea@athens database postgres@sparta")

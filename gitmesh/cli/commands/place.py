@@ -6,17 +6,17 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import UsageError
-from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.assignment_draft import (
+from gitmesh.app.errors import UsageError
+from gitmesh.app.workspace.assignment_draft import (
     open_assignment,
     parse_place,
     placeable_requirement,
     save_draft,
 )
-from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.options import format_option, repo_option
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.cli import completers
+from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.json_errors import report_errors_as
 
 
 @click.command(epilog="Example: gitmesh place gitea@athens data /mnt/disk2/gitea")

@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING
 import click
 from msgspec.structs import replace
 
-from gitmesh.cli.errors import CommandError, UsageError
-from gitmesh.cli.main import colourful
-from gitmesh.cli.workspace.completers import revisions
-from gitmesh.cli.workspace.options import make_format_option, repo_option
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.cli.completers import revisions
+from gitmesh.cli.options import make_format_option, repo_option
+from gitmesh.cli.output.terminal import colourful
 from gitmesh.core.model.refusal import CANNOT_RUN, Refusal, sort_refusals
 
 if TYPE_CHECKING:
-    from gitmesh.cli.workspace.checkout import Checkout
+    from gitmesh.app.workspace.checkout import Checkout
     from gitmesh.core.plan.mesh_plan import MeshPlan
 
 _NOT_FETCHED = "; origin could not be fetched, so part of this plan may already be deployed: git fetch"
@@ -53,8 +53,8 @@ def plan(
 
     Exits with 0 on success, 3 if BASE or HEAD is refused, and 1 if either cannot be read.
     """
+    from gitmesh.app.workspace.mesh_warnings import tell_warnings
     from gitmesh.cli.output.progress import progress_line
-    from gitmesh.cli.workspace.mesh_warnings import tell_warnings
     from gitmesh.repo.git.transport import RepoError
     from gitmesh.report import json as refusal_json
     from gitmesh.report import plan as faces
@@ -95,10 +95,10 @@ def _planned(
 ) -> tuple[Checkout, Checkout, MeshPlan, tuple[Refusal, ...]]:
     """Both sides, what lies between them, and the warnings that are new. Raises `_UnresolvedCommitError`,
     CommandError and RepoError."""
-    from gitmesh.cli.workspace.behind_main import merge_with_deployed
-    from gitmesh.cli.workspace.checkout import open_mesh
-    from gitmesh.cli.workspace.git_hints import irreversible_refusals, with_history
-    from gitmesh.cli.workspace.mesh_warnings import mesh_warnings, replayed_handed
+    from gitmesh.app.workspace.behind_main import merge_with_deployed
+    from gitmesh.app.workspace.checkout import open_mesh
+    from gitmesh.app.workspace.git_hints import irreversible_refusals, with_history
+    from gitmesh.app.workspace.mesh_warnings import mesh_warnings, replayed_handed
     from gitmesh.core.plan.mesh_plan import plan_mesh
     from gitmesh.repo.git.approved_commit import approved_commit, newest_main
 

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, NoReturn
 import click
 
 from gitmesh import __version__
-from gitmesh.cli.errors import CommandError
-from gitmesh.cli.nodes.this_machine import pull_once, repin_root_hint, root_option
+from gitmesh.app.errors import CommandError
+from gitmesh.app.nodes.this_machine import pull_once, repin_root_hint, root_option
+from gitmesh.app.signals import handling_signals
+from gitmesh.cli.options import make_format_option
 from gitmesh.cli.output import journal
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.pull_output import FORMS, STALE, print_pull, save_metrics
-from gitmesh.cli.output.signals import handling_signals
-from gitmesh.cli.workspace.options import make_format_option
 from gitmesh.host.node.home import DamagedStateError
 from gitmesh.report.safe import safe
 from gitmesh.trust.errors import VerificationError
@@ -75,7 +75,7 @@ def pull(root: Path, retry: bool, ending: tuple[str, ...], upgraded: str | None,
 
 def _upgrade(root: Path, name: str, form: str) -> None:
     """Bring the data over, and say what comes next. Raises CommandError."""
-    from gitmesh.cli.nodes.ssh_forward import local_assignment, node_errors
+    from gitmesh.app.nodes.ssh_forward import local_assignment, node_errors
     from gitmesh.host.node.installation import read_installation
     from gitmesh.host.node.programs import ContainerError
     from gitmesh.host.pull.upgrade import UpgradeError, upgrade

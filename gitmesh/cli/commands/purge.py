@@ -6,14 +6,14 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.request_edits import with_entries
+from gitmesh.app.workspace.save_edits import save_and_check
+from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.checkout import Checkout
-from gitmesh.cli.workspace.options import format_option, repo_option
-from gitmesh.cli.workspace.prompts import is_interactive
-from gitmesh.cli.workspace.request_edits import with_entries
-from gitmesh.cli.workspace.save_edits import save_and_check
+from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model.frozen_text import is_unrecorded_resource
 from gitmesh.core.model.ids import orphan_order
 from gitmesh.core.model.record import EMPTY, Orphan, Record
@@ -114,7 +114,7 @@ def _check(known: dict[str, Orphan], orphans: tuple[str, ...], lines: list[str],
 
 def _unrecorded(checkout: Checkout) -> list[str]:
     """What nodes report that their servers have and no id stands for, such as what a backup brought back."""
-    from gitmesh.cli.nodes.mesh_status import fetch_remarks
+    from gitmesh.app.nodes.mesh_status import fetch_remarks
 
     try:
         remarks = [] if checkout.record == EMPTY else fetch_remarks(checkout)

@@ -8,17 +8,18 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import CommandError
-from gitmesh.cli.nodes.ssh_forward import (
+from gitmesh.app.errors import CommandError
+from gitmesh.app.log import announce_lock_wait
+from gitmesh.app.nodes.ssh_forward import (
     Target,
     assignment_options,
     local_assignment,
     node_errors,
     select_containers,
 )
+from gitmesh.cli.options import format_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.progress import announce_lock_wait, progress_line
-from gitmesh.cli.workspace.options import format_option
+from gitmesh.cli.output.progress import progress_line
 
 
 @click.command(epilog="Example: gitmesh restart gitea@athens")

@@ -12,12 +12,13 @@ from typing import IO, TYPE_CHECKING
 
 import click
 
-from gitmesh.cli.errors import CommandError, UsageError, did_you_mean
-from gitmesh.cli.nodes import ssh_forward
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.log import announce_lock_wait
+from gitmesh.app.nodes import ssh_forward
+from gitmesh.cli import completers
+from gitmesh.cli.options import credentials_option, format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.output.progress import announce_lock_wait, progress_line
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.options import credentials_option, format_option, repo_option
+from gitmesh.cli.output.progress import progress_line
 from gitmesh.core.model.ids import assignment_of, module_of
 
 if TYPE_CHECKING:
@@ -58,7 +59,7 @@ def restore(
         route = ssh_forward.Route(on or ssh_forward.HERE)
         is_here = ssh_forward.this_node(root) and repo is None and not ssh_forward.in_a_clone()
         if on is None and root == Path("/") and not is_here:
-            from gitmesh.cli.nodes.mesh_status import fetch_published
+            from gitmesh.app.nodes.mesh_status import fetch_published
             from gitmesh.host.restore.database import databases_of
 
             deployed = fetch_published(repo, credentials).declarations().values()

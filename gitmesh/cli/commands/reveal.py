@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from gitmesh.cli.errors import CommandError, UsageError, did_you_mean
-from gitmesh.cli.nodes.ssh_forward import (
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.nodes.ssh_forward import (
     HERE,
     Route,
     hidden_root_option,
@@ -24,9 +24,9 @@ from gitmesh.cli.nodes.ssh_forward import (
     run_on,
     this_node,
 )
+from gitmesh.cli import completers
+from gitmesh.cli.options import credentials_option, format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.options import credentials_option, format_option, repo_option
 
 if TYPE_CHECKING:
     from gitmesh.trust.reveals import RevealedValue
@@ -103,8 +103,8 @@ def reveal(
     commit is approved and deployed, the vault encrypts the value to the key. Read it with --open, then remove
     the request with --done.
     """
-    from gitmesh.cli.workspace.behind_main import open_to_edit
-    from gitmesh.cli.workspace.checkout import open_mesh
+    from gitmesh.app.workspace.behind_main import open_to_edit
+    from gitmesh.app.workspace.checkout import open_mesh
 
     with report_errors_as(form):
         if now and (to or done or opens or key_file or save or mailbox):
@@ -155,7 +155,7 @@ def _at_once(
     route = Route(on or HERE)
     # Without a clone to say where the vault is, it can only be meant to be here.
     if on is None and root == Path("/") and (repo or in_a_clone() or not this_node(root)):
-        from gitmesh.cli.nodes.mesh_status import fetch_published
+        from gitmesh.app.nodes.mesh_status import fetch_published
 
         route = route_to(fetch_published(repo, credentials).head.trusted.root.roles.vault.node, repo)
     if route.host != HERE:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from gitmesh.cli.errors import CommandError, UsageError, did_you_mean, unknown_name_error
-from gitmesh.cli.keys.leavers import check_stays, current_roots
-from gitmesh.cli.workspace.checkout import Checkout
-from gitmesh.cli.workspace.clone import access_from, fetch_files, root_of
-from gitmesh.cli.workspace.request_edits import with_entries
-from gitmesh.cli.workspace.save_edits import save_and_check
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean, unknown_name_error
+from gitmesh.app.keys.leavers import check_stays, current_roots
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.clone import access_from, fetch_files, root_of
+from gitmesh.app.workspace.request_edits import with_entries
+from gitmesh.app.workspace.save_edits import save_and_check
 from gitmesh.trust.documents import Root
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import AgeKey, InvalidKeyError, raw_sign

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from gitmesh.cli.errors import (
+from gitmesh.app.errors import (
     CommandError,
     RefusedError,
     UsageError,
@@ -16,13 +16,13 @@ from gitmesh.cli.errors import (
     not_found_error,
     unknown_name_error,
 )
+from gitmesh.cli import completers
+from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.core.model.ids import node_of
 
 if TYPE_CHECKING:
-    from gitmesh.cli.workspace.checkout import Checkout
+    from gitmesh.app.workspace.checkout import Checkout
     from gitmesh.core.model.mesh import Json
     from gitmesh.core.model.refusal import Refusal
     from gitmesh.core.resolve.bindings import ResolvedSecret
@@ -61,8 +61,8 @@ def rotate(
     has signed in with the new one. `gitmesh status` shows what the rotation is waiting for. If a rotation is
     already in progress, the new one starts after it.
     """
-    from gitmesh.cli.nodes.mesh_status import fetch_exposed_secrets
-    from gitmesh.cli.workspace.behind_main import open_to_edit
+    from gitmesh.app.nodes.mesh_status import fetch_exposed_secrets
+    from gitmesh.app.workspace.behind_main import open_to_edit
 
     with report_errors_as(form):
         if abandon and emergency:
@@ -154,7 +154,7 @@ def _generations(checkout: Checkout, chosen: Iterable[str]) -> dict[str, int]:
 
 def _silent(repo: Path | None, chosen: Iterable[str]) -> dict[str, list[str]]:
     """By secret, the machine that reads it and of which nothing is known."""
-    from gitmesh.cli.nodes.mesh_status import collect_status
+    from gitmesh.app.nodes.mesh_status import collect_status
 
     gone = {each.node for each in collect_status(repo).nodes if each.age is None or each.silent}
     readers = {name: node_of(name) for name in chosen}
@@ -163,7 +163,7 @@ def _silent(repo: Path | None, chosen: Iterable[str]) -> dict[str, list[str]]:
 
 def _confirm(silent: Mapping[str, list[str]], form: str) -> None:
     """Say whom it cuts off, and go on only if that is meant."""
-    from gitmesh.cli.workspace.prompts import is_interactive
+    from gitmesh.cli.output.prompts import is_interactive
 
     listed = "".join(f"\n  {name} on {', '.join(nodes)}" for name, nodes in silent.items())
     warning = (
@@ -175,7 +175,7 @@ def _confirm(silent: Mapping[str, list[str]], form: str) -> None:
 
 
 def _finish(checkout: Checkout, edits: Mapping[Keys, Json], chosen: list[str], form: str, note: str) -> None:
-    from gitmesh.cli.workspace.request_edits import with_entries
-    from gitmesh.cli.workspace.save_edits import save_and_check
+    from gitmesh.app.workspace.request_edits import with_entries
+    from gitmesh.app.workspace.save_edits import save_and_check
 
     save_and_check(checkout, with_entries(checkout, "rotations", edits), chosen, form, [note])

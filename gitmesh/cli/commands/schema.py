@@ -9,10 +9,10 @@ from pathlib import Path
 import click
 from click.shell_completion import CompletionItem
 
-from gitmesh.cli.errors import CommandError, UsageError, did_you_mean, unknown_name_error
-from gitmesh.cli.workspace.assignment_draft import known_module, known_node
-from gitmesh.cli.workspace.checkout import open_mesh
-from gitmesh.cli.workspace.options import repo_option
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean, unknown_name_error
+from gitmesh.app.workspace.assignment_draft import known_module, known_node
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.cli.options import repo_option
 from gitmesh.core.contract.json_schema import contract_schema
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.fsops import RootDir

@@ -6,10 +6,8 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import UsageError, did_you_mean, not_found_error
-from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.assignment_draft import (
+from gitmesh.app.errors import UsageError, did_you_mean, not_found_error
+from gitmesh.app.workspace.assignment_draft import (
     AssignmentDraft,
     check_key,
     known_module,
@@ -17,10 +15,12 @@ from gitmesh.cli.workspace.assignment_draft import (
     parse_value,
     save_draft,
 )
-from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.file_headings import add_values_headings
-from gitmesh.cli.workspace.options import format_option, repo_option
-from gitmesh.cli.workspace.save_edits import save_and_check
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.file_headings import add_values_headings
+from gitmesh.app.workspace.save_edits import save_and_check
+from gitmesh.cli import completers
+from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.repo.load.assignments import without_empty_sections
 from gitmesh.repo.yaml.document import read
 

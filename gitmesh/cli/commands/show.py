@@ -8,16 +8,16 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import CommandError
-from gitmesh.cli.nodes.ssh_forward import (
+from gitmesh.app.errors import CommandError
+from gitmesh.app.nodes.ssh_forward import (
     Target,
     assignment_options,
     local_assignment,
     node_errors,
     select_containers,
 )
+from gitmesh.cli.options import format_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace.options import format_option
 
 
 @click.command(epilog="Example: gitmesh show gitea --on root@203.0.113.7")

@@ -10,10 +10,11 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import CommandError, UsageError
-from gitmesh.cli.keys.node_token import is_name
-from gitmesh.cli.nodes.bare_machine import VENV, Survey, refuse_obstacles
-from gitmesh.cli.nodes.first_look import (
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.keys.node_token import is_name
+from gitmesh.app.nodes.bare_machine import VENV, Survey, refuse_obstacles
+from gitmesh.app.nodes.first_steps import start_steps, undo_steps, wait_step
+from gitmesh.app.nodes.preflight import (
     FirstMachine,
     bare_repo,
     check_undo,
@@ -24,11 +25,10 @@ from gitmesh.cli.nodes.first_look import (
     survey_first,
     warnings,
 )
-from gitmesh.cli.nodes.first_steps import start_steps, undo_steps, wait_step
-from gitmesh.cli.nodes.quick_pulls import quick_pulls
-from gitmesh.cli.nodes.shell_steps import ShellStep, run_steps
-from gitmesh.cli.nodes.ssh_forward import HERE, Route
-from gitmesh.cli.workspace.prompts import is_interactive
+from gitmesh.app.nodes.quick_pulls import quick_pulls
+from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
+from gitmesh.app.nodes.ssh_forward import HERE, Route
+from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model.ids import NAME
 from gitmesh.report.safe import safe
 

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, NoReturn
 
 import click
 
-from gitmesh.cli.errors import CommandError, UsageError, did_you_mean
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.options import credentials_option, format_option, repo_option
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.cli import completers
+from gitmesh.cli.options import credentials_option, format_option, repo_option
 from gitmesh.core.model.ids import module_of
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ def status(
     Run it with `--notify` on a timer to be notified when a problem starts, daily while it lasts, and when it
     is resolved.
     """
-    from gitmesh.cli.nodes.ssh_forward import printed_ssh
+    from gitmesh.app.nodes.ssh_forward import printed_ssh
     from gitmesh.report.overview import as_json, render
 
     shown, ssh = "", printed_ssh(repo)
@@ -83,7 +83,7 @@ def status(
 
 
 def _look(repo: Path | None, credentials: Path | None, form: str, memory: Path | None) -> Overview:
-    from gitmesh.cli.nodes.mesh_status import collect_status
+    from gitmesh.app.nodes.mesh_status import collect_status
     from gitmesh.repo.git.transport import RepoError
     from gitmesh.report.overview import Overview
     from gitmesh.trust.errors import VerificationError
@@ -132,11 +132,11 @@ class StaleError(CommandError):
 
 def _notify(repo: Path | None, found: Overview | CommandError, memory: Path | None) -> None:
     """Tell the mesh's webhooks, where `memory` is given; who was not told is named on standard error."""
-    from gitmesh.cli.nodes.mesh_status import open_readable
+    from gitmesh.app.nodes.mesh_status import open_readable
 
     if memory is None:
         return
-    from gitmesh.cli.nodes.notify import notify  # here, since only a timer tells anybody
+    from gitmesh.app.nodes.notify import notify  # here, since only a timer tells anybody
     from gitmesh.report.notices import problems_in, unreadable
 
     mesh = open_readable(repo).mesh

@@ -9,17 +9,16 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from gitmesh.cli.commands.trust_people import join, leave
-from gitmesh.cli.errors import CommandError, UsageError
-from gitmesh.cli.keys.first_keys import make_private
-from gitmesh.cli.keys.forced_rotations import (
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.keys.first_keys import make_private
+from gitmesh.app.keys.forced_rotations import (
     manual_steps,
     received_by_old_vault,
     request_rotations,
     stolen_key_advice,
 )
-from gitmesh.cli.keys.key_file import check_public, read_public_key
-from gitmesh.cli.keys.next_root import (
+from gitmesh.app.keys.key_file import check_public, read_public_key
+from gitmesh.app.keys.next_root import (
     as_json,
     change_root,
     change_root_in,
@@ -30,12 +29,13 @@ from gitmesh.cli.keys.next_root import (
     signing_options,
     with_roles,
 )
+from gitmesh.app.workspace.assignment_draft import known_node
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.clone import root_warnings
+from gitmesh.cli import completers
+from gitmesh.cli.commands.trust_people import join, leave
+from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.assignment_draft import known_node
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
-from gitmesh.cli.workspace.clone import root_warnings
-from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.core.model.codec import DecodeError, decode
 from gitmesh.trust.documents import Role, Roles, Root, VaultRole
 from gitmesh.trust.errors import VerificationError

@@ -9,22 +9,22 @@ from urllib.parse import urlsplit
 import click
 from msgspec.structs import replace
 
-from gitmesh.cli.errors import UsageError, did_you_mean
-from gitmesh.cli.keys.forced_rotations import (
+from gitmesh.app.errors import UsageError, did_you_mean
+from gitmesh.app.keys.forced_rotations import (
     manual_steps,
     received_by_person,
     request_rotations,
     stolen_key_advice,
 )
-from gitmesh.cli.keys.key_file import check_public, read_public_key
-from gitmesh.cli.keys.next_root import (
+from gitmesh.app.keys.key_file import check_public, read_public_key
+from gitmesh.app.keys.next_root import (
     change_root_in,
     load_root_chain,
     signing_options,
 )
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.request_edits import with_entries
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace.checkout import Checkout, open_mesh
-from gitmesh.cli.workspace.request_edits import with_entries
 from gitmesh.deploy.secret_history import keys_of
 from gitmesh.repo.git.transport import without_credentials
 from gitmesh.trust.documents import Recovery, Role, Root

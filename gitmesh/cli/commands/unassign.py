@@ -6,16 +6,16 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import CommandError, RefusedError
+from gitmesh.app.errors import CommandError, RefusedError
+from gitmesh.app.workspace.assignment_draft import known_assignment
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.request_edits import rename_in_requests
+from gitmesh.app.workspace.save_edits import save_and_check
+from gitmesh.cli import completers
+from gitmesh.cli.options import format_option, module_alone, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.assignment_draft import known_assignment
-from gitmesh.cli.workspace.behind_main import open_to_edit
-from gitmesh.cli.workspace.checkout import Checkout
-from gitmesh.cli.workspace.options import format_option, module_alone, repo_option
-from gitmesh.cli.workspace.prompts import is_interactive
-from gitmesh.cli.workspace.request_edits import rename_in_requests
-from gitmesh.cli.workspace.save_edits import save_and_check
+from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model.mesh import Mesh
 
 

@@ -10,12 +10,12 @@ from pathlib import Path
 import click
 
 from gitmesh import fsops
-from gitmesh.cli.errors import CommandError, UsageError
-from gitmesh.cli.nodes.this_machine import file_error, root_option
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.nodes.this_machine import file_error, root_option
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.clone import access_from, fetch_files
+from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace.checkout import open_mesh
-from gitmesh.cli.workspace.clone import access_from, fetch_files
-from gitmesh.cli.workspace.options import format_option, repo_option
 from gitmesh.deploy.remote_state import newest_root
 from gitmesh.host.node.home import CACHE, HOME, DamagedStateError
 from gitmesh.host.node.installation import Installation, NotEnrolledError, read_installation

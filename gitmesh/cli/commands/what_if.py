@@ -7,10 +7,10 @@ from pathlib import Path
 
 import click
 
-from gitmesh.cli.errors import UsageError, did_you_mean
+from gitmesh.app.errors import UsageError, did_you_mean
+from gitmesh.cli import completers
+from gitmesh.cli.options import credentials_option, format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.cli.workspace import completers
-from gitmesh.cli.workspace.options import credentials_option, format_option, repo_option
 
 
 @click.command("what-if", epilog="Example: gitmesh what-if delphi")
@@ -27,7 +27,7 @@ def what_if(node: str, repo: Path | None, credentials: Path | None, form: str) -
     Fetches the current deployment first. If origin is unreachable, for example because it was on the lost
     node, uses the deployment that this clone last fetched.
     """
-    from gitmesh.cli.nodes.mesh_status import fetch_published
+    from gitmesh.app.nodes.mesh_status import fetch_published
     from gitmesh.report.uses import uses_of
     from gitmesh.report.what_if import as_json, loss_of, render
 

@@ -9,14 +9,15 @@ from itertools import pairwise
 
 import click
 
-from gitmesh.cli.errors import CommandError, UsageError, expected_errors
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.cli.output.terminal import command_errors
 
 
 @contextmanager
 def report_errors_as(form: str) -> Iterator[None]:
     """Inside, a CommandError or one of `expected_errors` is told on standard output where `form` is json."""
     try:
-        with expected_errors():
+        with command_errors():
             yield
     except CommandError as error:
         if form != "json":

@@ -6,9 +6,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-import click
-
-from gitmesh.cli.main import colourful
+from gitmesh.cli.output.terminal import colourful
 
 
 @contextmanager
@@ -22,8 +20,3 @@ def progress_line(otherwise: Callable[[str], None] = lambda text: None) -> Itera
 
     with Console(stderr=True).status("") as status:
         yield status.update
-
-
-def announce_lock_wait(who: str) -> None:
-    """Say that another one is at work with the same files, after which this one goes on."""
-    click.echo(f"waiting for {who}, which holds the lock", err=True)

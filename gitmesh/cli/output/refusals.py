@@ -8,7 +8,7 @@ from typing import NoReturn
 
 import click
 
-from gitmesh.cli.main import colourful
+from gitmesh.cli.output.terminal import colourful
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.report import json as as_json
 from gitmesh.report.terminal import DEPLOYS, render

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.cli.keys.first_keys import ROOT_KEY
+from gitmesh.app.keys.first_keys import ROOT_KEY
 from gitmesh.deploy.pending import APPROVAL
 from gitmesh.deploy.publish import small_refs
 from gitmesh.deploy.remote_state import SKIPPED, Origin

@@ -1,0 +1,1 @@
+"""Adopt containers and servers that already run on a node."""

@@ -1,0 +1,96 @@
+"""The module that `gitmesh node adopt` drafts of containers that none covers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from gitmesh.app.adopt.server import contract_of
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.composefile.draft import draft
+from gitmesh.composefile.from_containers import project_of
+from gitmesh.composefile.layout import format_document
+from gitmesh.composefile.ledger import Disposition, Topic, plaintext_warning
+from gitmesh.composefile.words import to_module_name
+from gitmesh.core.adopt.assignment import insisted_ports
+from gitmesh.core.adopt.inspect_output import RunningContainer
+from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.images.registry import (
+    RegistryError,
+    RemoteImage,
+    full_image_name,
+    inspect,
+    why_unavailable,
+)
+
+OWN = "our-"
+"""Before the name that is proposed for a draft, where a module has that of its project."""
+
+
+def draft_module_file(
+    mesh: Mesh, node: str, name: str, running: Sequence[RunningContainer]
+) -> tuple[bytes, Json]:
+    """The file of the module `name`, and what there is to say of it. Raises CommandError."""
+    if to_module_name(name) != name:
+        raise UsageError(
+            f"`{name}` is not a valid module name\n  use a name such as `{to_module_name(name)}`"
+        )
+    images = _images(mesh, running)
+    project = project_of(name, [(each, images[full_image_name(each.image)].config) for each in running])
+    done = draft(project, name, mesh, images)
+    if done.tells_secret:
+        raise CommandError(
+            f"module `{name}` would contain a secret from a running container; nothing was written\n"
+            "write the module manually, or create it with `gitmesh import compose`"
+        )
+    insisted = insisted_ports(mesh, node, name)
+    for port in done.module["requires"].values():
+        if port.get("number") in insisted:
+            del port["number"]
+            port.pop("reach", None)
+    said: dict[str, Json] = {
+        "module": name,
+        "containers": [each.name for each in running],
+        "notes": [
+            "each image is pinned to its tag's current digest, which may be newer than the running image",
+            plaintext_warning(name, ["module.yaml"]),
+        ],
+        # A take-over removes the old container before the new one shows that it can't start.
+        "first": [
+            f"{each.about}: {each.message}"
+            for each in done.account.of(Disposition.ASKS)
+            if each.topic in (Topic.NEEDS_SHELL, Topic.LOST_HOSTNAME, Topic.DOCKER_ONLY)
+        ],
+        "left_out": [f"{each.about}: {each.message}" for each in done.account.of(Disposition.LEFT)],
+    }
+    said["first"] += [
+        f"the service depends on `{each}`, which the draft lacks; if it is needed, remove the draft and its "
+        "assignment, start that container and include it with --match"
+        for each in sorted(
+            {part for one in running for part in one.depends_on} - {one.part for one in running}
+        )
+    ]
+    return format_document(done.module), said
+
+
+def _images(mesh: Mesh, running: Sequence[RunningContainer]) -> Mapping[str, RemoteImage]:
+    if why := why_unavailable():
+        raise CommandError(f"cannot read the images' default settings: {why}", "sudo apt-get install skopeo")
+    try:
+        return {
+            name: inspect(name, mesh.registries) for name in {full_image_name(each.image) for each in running}
+        }
+    except RegistryError as error:
+        raise CommandError(f"{error}; nothing was written", error.command) from None
+
+
+def draft_options(mesh: Mesh, container: RunningContainer, running: Sequence[RunningContainer]) -> str:
+    """The options that draft a module of a container, with all others of its compose project, or the
+    databases on its network."""
+    together = [
+        each
+        for each in running
+        if each.belongs_with(container) and (each.project or each == container or contract_of(each))
+    ]
+    name = to_module_name(container.project or container.name)
+    name = f"{OWN}{name}" if name in mesh.modules else name
+    return " ".join(f"--match {each.name}={name}" for each in together or [container])

@@ -1,0 +1,433 @@
+"""The first keys of a mesh and of a node (C3, C8): made where they are used, written once."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+import click
+from msgspec import Struct, field
+
+from gitmesh import fsops
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean, not_found_error
+from gitmesh.app.keys.key_file import key_text
+from gitmesh.app.keys.next_root import signer_of
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.clone import removed_roots
+from gitmesh.cli.output.prompts import confirm
+from gitmesh.core.model.mesh import Keys, Mesh
+from gitmesh.core.resolve.seats import assign_seats
+from gitmesh.host.node.home import ETC, DamagedStateError
+from gitmesh.host.node.installation import NODE_FILE, NotEnrolledError, read_installation
+from gitmesh.host.node.state import StateStore
+from gitmesh.repo.git.transport import without_credentials
+from gitmesh.repo.yaml.edit import drop, put, render
+from gitmesh.trust.documents import DeployerRole, Role, Roles, VaultRole
+from gitmesh.trust.enrolment import Token
+from gitmesh.trust.envelope import DocumentKind, read_unverified
+from gitmesh.trust.errors import VerificationError
+from gitmesh.trust.keys import (
+    AgeKey,
+    InvalidKeyError,
+    Key,
+    SealingKey,
+    Signer,
+    SigningKey,
+    read_key,
+    write_key,
+)
+from gitmesh.trust.root import genesis_root, open_root
+from gitmesh.trust.root_risks import removed_keys
+from gitmesh.trust.secret import Secret
+from gitmesh.trust.sops_rules import RULES, sops_rules
+from gitmesh.trust.sshsig import SshKey
+from gitmesh.trust.succession import NEXT, PendingRoot, propose, with_signature
+from gitmesh.vault.approved_secrets import store_location
+from gitmesh.vault.backup import is_recovered
+from gitmesh.vault.run import KEYS
+from gitmesh.vault.store import STATE
+
+ROOT_FILE = "trust/1.root.json"
+CONTROLLER_KEY = f"{ETC}/controller/deploy.key"
+RECOVERY_KEY = f"{ETC}/recovery.age"
+ROOT_KEY = f"{ETC}/root.key"
+TOKEN_FILE = f"{ETC}/enrol.token"
+_FILES = {
+    f"{KEYS}/sign": "the vault's signing key",
+    f"{KEYS}/seal": "the vault's sealing key",
+    f"{KEYS}/age": "the vault's age key",
+    CONTROLLER_KEY: "the controller key, which signs deploys and approvals",
+    RECOVERY_KEY: "the recovery key: move it to a safe place off this machine",
+}
+
+
+class Operators(Struct, frozen=True):
+    """Who approves and signs roots, where a merge alone is not to: `threshold` of these SSH keys."""
+
+    keys: tuple[str, ...]
+    threshold: int
+
+
+class GenesisResult(Struct, frozen=True):
+    """What genesis made: the vault's node, each file with what it is, the root's sha256, the files that were
+    there already and are used, how many signatures the root still lacks, and whether the mesh begins anew
+    without the secrets that it had."""
+
+    node: str
+    files: dict[str, str]
+    sha256: str
+    kept: frozenset[str] = frozenset()
+    lacks: int = 0
+    without_store: bool = False
+
+
+def run_genesis(
+    checkout: Checkout,
+    root: Path,
+    root_key: Path | None,
+    now: int,
+    operators: Operators | None = None,
+    named: Mapping[str, bytes] | None = None,
+) -> GenesisResult:
+    """Make the mesh's keys below `root` and its first root in the clone; `named` are the files that say whose
+    keys it names. Raises CommandError.
+
+    The root's keys are the `operators`', or else the one in `root_key`, or one that is made. It is written
+    last, so that a genesis that was interrupted is run again: it takes up the keys that are there and writes
+    over none.
+    """
+    _refuse_again(checkout.folder)
+    node = _vault_node(checkout.mesh)
+    _refuse_elsewhere(root, node)
+    signer = None if root_key is None else signer_of(root_key)
+    earlier = [each.root for each in removed_roots(checkout.folder)]
+    without_store = bool(earlier) and not _has_store(root)
+    if without_store and checkout.record.assignments:
+        _agree_to_new_secrets(checkout)
+    making = _KeyMaker(root, removed_keys(earlier))
+    sign, seal = making.key(f"{KEYS}/sign", SigningKey), making.key(f"{KEYS}/seal", SealingKey)
+    age, recovery = making.key(f"{KEYS}/age", AgeKey), making.key(RECOVERY_KEY, AgeKey)
+    controller = making.key(CONTROLLER_KEY, SigningKey)
+    files = {str(root / path): what for path, what in _FILES.items()}
+    if signer is None and operators is None:
+        signer = making.key(ROOT_KEY, SigningKey)
+        files[str(root / ROOT_KEY)] = "the root key: move it to a safe place off this machine"
+    deployer = DeployerRole((controller.public_text,))
+    vault = VaultRole(sign.public_text, seal.public_text, age.public_text, 1, node)
+    if operators is not None:
+        role = Role(operators.keys, operators.threshold)
+        roles = Roles(role, role, deployer, vault)
+        what = "signs deploys; operators sign approvals"
+        files[str(root / CONTROLLER_KEY)] = f"the controller key, which {what}"
+    else:
+        assert signer is not None
+        roles = Roles(Role((signer.public_text,), 1), Role(deployer.keys, 1), deployer, vault)
+    waits = _signed_root(checkout.mesh.id, now, roles, recovery.public_text, signer)
+    if making.token(checkout, node):
+        files[str(root / TOKEN_FILE)] = f"the one-time enrolment token for {node}"
+    fsops.make_directory(checkout.folder / "trust", 0o755)
+    for path, blob in (named or {}).items():
+        fsops.write(checkout.folder / path, blob, 0o644)
+        files[str(checkout.folder / path)] = "the public keys of this operator"
+    fsops.write(checkout.folder / waits.path, waits.blob, 0o644)
+    files[str(checkout.folder / waits.path)] = "the mesh's first trust root"
+    if waits.path != NEXT:
+        fsops.write(checkout.folder / RULES, sops_rules(waits.root), 0o644)
+        files[str(checkout.folder / RULES)] = "the recipients for secrets that you encrypt directly with sops"
+    digest = read_unverified(waits.blob, DocumentKind.ROOT).digest
+    lacks = sum(each.count for each in waits.lacks)
+    return GenesisResult(
+        node=node,
+        files=files,
+        sha256=digest,
+        kept=frozenset(making.kept),
+        lacks=lacks,
+        without_store=without_store,
+    )
+
+
+def run_genesis_from_afar(
+    checkout: Checkout, keys: Path, now: int, halves: Callable[[str], tuple[VaultRole, str]]
+) -> GenesisResult:
+    """Make the root's key and the recovery key in the folder `keys`, and sign the first root of a mesh where
+    a merge approves. `halves` lets the node of that name make the vault's keys and the controller's, and
+    gives their public halves. Interrupted, it is run again, as `run_genesis` is. Raises CommandError."""
+    _refuse_again(checkout.folder)
+    if removed_roots(checkout.folder):
+        message = "trust can only be reset on the vault's node, where genesis can check for existing secrets"
+        raise CommandError(message, "sudo gitmesh genesis")
+    node = _vault_node(checkout.mesh)
+    vault, controller = halves(node)
+    making, root_file, recovery_file = _KeyMaker(keys), Path(ROOT_KEY).name, Path(RECOVERY_KEY).name
+    signer, recovery = making.key(root_file, SigningKey), making.key(recovery_file, AgeKey)
+    roles = Roles(Role((signer.public_text,), 1), Role((controller,), 1), DeployerRole((controller,)), vault)
+    first = _signed_root(checkout.mesh.id, now, roles, recovery.public_text, signer)
+    fsops.make_directory(checkout.folder / "trust", 0o755)
+    fsops.write(checkout.folder / RULES, sops_rules(first.root), 0o644)
+    fsops.write(checkout.folder / first.path, first.blob, 0o644)
+    files = {
+        str(keys / root_file): "the root key",
+        str(keys / recovery_file): "the recovery key",
+        str(checkout.folder / first.path): "the mesh's first trust root",
+    }
+    return GenesisResult(node, files, root_digest(checkout.folder), frozenset(making.kept))
+
+
+def _has_store(root: Path) -> bool:
+    """Whether a vault's store is found below `root`, in use or brought back."""
+    try:
+        with fsops.RootDir(root) as folder:
+            place = store_location(root, StateStore(folder).accepted() or {})
+    except (FileNotFoundError, DamagedStateError):
+        place = None
+    return is_recovered(root) or (place is not None and (place / STATE).exists())
+
+
+def _agree_to_new_secrets(checkout: Checkout) -> None:
+    """Ask before a mesh that was deployed gives up its secrets; the answer may come through a pipe. Raises
+    CommandError, and UsageError where none comes."""
+    secrets = checkout.resolve()[0].secrets.values()
+    bound = sorted(each.id for each in secrets if each.takes in ("never", "apply") and each.kind == "made")
+    lines = [
+        "The vault's store is not on this machine. A new vault regenerates every secret and overwrites the "
+        "old vault's backup.",
+        *([f"Existing data or servers still need the old values of: {', '.join(bound)}"] if bound else []),
+        "To keep the existing secrets, answer no, then:",
+        "  if the vault runs on another machine, run genesis there",
+        "  or, with the recovery key and a fresh clone: sudo gitmesh vault recover --key FILE --repo CLONE",
+        "If the store and the recovery key are both lost, answer yes and supply the old values: "
+        "docs/how-to/reset-trust.md",
+    ]
+    click.echo("\n".join(lines), err=True)
+    message = (
+        "cannot ask for confirmation without a terminal; nothing was written\n"
+        "run the command in a terminal (ssh -t), or pipe `y` to it"
+    )
+    if not confirm(
+        "Reset trust without the existing secrets?", UsageError(message, "echo y | sudo gitmesh genesis")
+    ):
+        raise CommandError("nothing was written")
+
+
+def _refuse_again(folder: Path) -> None:
+    """Raise CommandError where the mesh has its first root, signed or not."""
+    if (folder / ROOT_FILE).exists():
+        raise CommandError(
+            f"genesis has already run for this mesh: {folder / ROOT_FILE} exists", "gitmesh genesis --show"
+        )
+    if (folder / NEXT).exists():
+        raise CommandError(
+            f"genesis has already run for this mesh: {folder / NEXT} is waiting for signatures",
+            "gitmesh trust sign --key FILE",
+        )
+
+
+def _refuse_elsewhere(root: Path, vault: str) -> None:
+    """Raise CommandError on another node than the `vault`: the root would name keys that the vault lacks."""
+    try:
+        here = read_installation(root).node
+    except NotEnrolledError:
+        return
+    if here != vault:
+        raise CommandError(
+            f"genesis creates the vault's keys, but this machine is {here}, not the vault's node\n"
+            f"run genesis on {vault}"
+        )
+
+
+def _signed_root(mesh: str, now: int, roles: Roles, recovery: str, signer: Signer | None) -> PendingRoot:
+    """The first root, with the signature of `signer` if there is one."""
+    try:
+        waits = propose(None, genesis_root(mesh, now, roles, [recovery]))
+        return waits if signer is None else with_signature(None, waits, signer)
+    except VerificationError as wrong:
+        raise CommandError(wrong.detail) from None
+
+
+class _KeyMaker(Struct):
+    """The keys that are made or taken up below `root`; `kept` are the files of the latter. It takes up
+    none of those that are `out`, each since the root of that version."""
+
+    root: Path
+    out: Mapping[str, int] = {}
+    kept: set[str] = field(default_factory=set)
+
+    def key(self, path: str, kind: type[Key]) -> Key:
+        """The key in the file, made where there is none. Raises CommandError, `InvalidKeyError`."""
+        file = self.root / path
+        existing = _there(file, kind)
+        if existing is not None:
+            if version := self.out.get(existing.public_text):
+                raise CommandError(
+                    f"{file} contains a key that trust root {version} removed, so reusing it would trust "
+                    "anyone who has a copy\n"
+                    "move the file aside so that genesis generates a new key",
+                    f"mv {_quoted(file)} {_quoted(self.root / f'{path}.old')}",
+                )
+            self.kept.add(str(file))
+            return existing
+        new_key = kind.generate()
+        make_private(file.parent)
+        write_key(file, new_key)
+        return new_key
+
+    def token(self, checkout: Checkout, node: str) -> bool:
+        """The first enrolment token, the vault's node's, whose public half goes into the node's file (C8);
+        False where the node has keys already."""
+        if checkout.mesh.nodes[node].keys is not None:
+            return False
+        file = self.root / TOKEN_FILE
+        try:
+            token = Token.parse(Secret(fsops.read_private(file)))
+            self.kept.add(str(file))
+        except FileNotFoundError:
+            token = Token.generate(node)
+            fsops.write(file, token.text.reveal() + b"\n", 0o600)
+        except InvalidKeyError as wrong:
+            raise CommandError(f"{file}: {wrong.message}", f"rm {_quoted(file)}") from None
+        path = checkout.folder / "nodes" / f"{node}.yaml"
+        blob = put(path.read_bytes(), ["enrol"], token.key.public_text)
+        fsops.write(path, blob, path.stat().st_mode & 0o777)
+        return True
+
+
+def _vault_node(mesh: Mesh) -> str:
+    """The node of the assignment that holds `mesh-vault`. Raises CommandError with the command that says
+    which."""
+    holders, _ = assign_seats(mesh)
+    if "mesh-vault" in holders:
+        return mesh.assignments[holders["mesh-vault"]].node
+    fit = sorted(name for name, module in mesh.modules.items() if "mesh-vault" in module.seats)
+    module = fit[0] if fit else "gitmesh-vault"
+    nodes = sorted(each.node for each in mesh.assignments.values() if each.module == module)
+    command = f"gitmesh assign {module} {nodes[0] if nodes else 'NODE'} --hold mesh-vault"
+    raise CommandError(
+        "cannot create the vault's keys because no assignment holds the seat `mesh-vault`", command
+    )
+
+
+def _there(path: Path, kind: type[Key]) -> Key | None:
+    """The private key in a file; None where there is none. Raises `InvalidKeyError`."""
+    try:
+        return read_key(path, kind)
+    except FileNotFoundError:
+        return None
+
+
+def root_digest(folder: Path) -> str:
+    """The sha256 of the first root's payload. Raises CommandError."""
+    try:
+        return open_root((folder / ROOT_FILE).read_bytes()).digest
+    except FileNotFoundError:
+        if (folder / NEXT).exists():
+            raise CommandError(
+                f"{folder / NEXT} does not have enough signatures yet", "gitmesh trust sign --key FILE"
+            ) from None
+        raise CommandError(f"{folder / ROOT_FILE} does not exist", "gitmesh genesis") from None
+    except VerificationError as wrong:
+        raise CommandError(f"{folder / ROOT_FILE}: {wrong.message}", f"git checkout -- {ROOT_FILE}") from None
+
+
+def install(node: str, root: Path, origin: str, mailbox: str, root_sha256: str) -> Keys:
+    """Make `root` the node `node`: its keys, if it has none, and what it pins. Raises CommandError and
+    `InvalidKeyError`."""
+    settings = {"node": node, "origin": origin, "mailbox": mailbox, "root_sha256": root_sha256}
+    blob = "".join(f"{key}: {render(value)}\n" for key, value in settings.items()).encode()
+    path = root / NODE_FILE
+    if path.exists() and path.read_bytes() != blob:
+        raise CommandError(
+            f"{path} already exists and contains {_otherwise(root, settings)}", f"cat {_quoted(path)}"
+        )
+    keys = root / ETC / "keys"
+    make_private(keys)
+    making = _KeyMaker(keys)
+    sign, seal = making.key("sign", SigningKey), making.key("seal", SealingKey)
+    fsops.write(path, blob, 0o600)  # a URL in it may hold a password
+    return Keys(sign.public_text, seal.public_text, 1)
+
+
+def _otherwise(root: Path, settings: dict[str, str]) -> str:
+    """What a node was enrolled with before, where that differs, and the way on. Removing the file keeps the
+    keys, which is right only for the same node."""
+    again = "remove the file and enrol again, which keeps this machine's keys"
+    anew = "run `sudo gitmesh leave` first, which stops this machine's services and removes its keys"
+    try:
+        old = read_installation(root)
+    except NotEnrolledError:
+        return f"different settings\nto remain the same node, {again}\nto become another node, {anew}"
+    before = {
+        "node": old.node, "origin": old.origin, "mailbox": old.mailbox, "root_sha256": old.root_sha256
+    }  # fmt: skip
+    other = [
+        f"`{key}: {without_credentials(before[key])}`" for key in settings if before[key] != settings[key]
+    ]
+    if old.root_sha256 != settings["root_sha256"]:
+        return f"{', '.join(other)}\nif that value was mistyped, {again}\nto join another mesh, {anew}"
+    if old.node != settings["node"]:
+        renamed = f"if the node was renamed, run `sudo gitmesh enrol {settings['node']} --renamed`"
+        return f"{', '.join(other)}\n{renamed}\non a cloned machine, or to become another node, {anew}"
+    return f"{', '.join(other) or 'the same settings in a different format'}\n{again}"
+
+
+def _quoted(path: Path) -> str:
+    return shlex.quote(str(path))
+
+
+def publish_keys(path: Path, keys: Keys) -> None:
+    """Write a node's public keys into its file in a clone, which keeps its comments; a token is used up."""
+    entries = {"sign": keys.sign, "seal": keys.seal, "epoch": keys.epoch}
+    blob = drop(put(path.read_bytes(), ["keys"], entries), ["enrol"])
+    fsops.write(path, blob, path.stat().st_mode & 0o777)
+
+
+def node_path(checkout: Checkout, node: str) -> Path:
+    """The file of a node in a clone. Raises UsageError where the mesh has no such node."""
+    nodes = checkout.mesh.nodes
+    if node not in nodes:
+        path = f"nodes/{node}.yaml"
+        if path in checkout.files:
+            raise CommandError(f"{path} is invalid", "gitmesh check")
+        raise not_found_error(
+            f"{checkout.folder} has no node `{node}`{did_you_mean(node, list(nodes))}", checkout.refused
+        )
+    return checkout.folder / "nodes" / f"{node}.yaml"
+
+
+def check_unclaimed(checkout: Checkout, node: str, root: Path) -> None:
+    """Raise CommandError where the clone knows the node by other keys than those below `root`, if there are
+    any: another machine is that node, and this one would take its place."""
+    there = checkout.mesh.nodes[node].keys
+    if there is None:
+        return
+    sign = _there(root / ETC / "keys/sign", SigningKey)
+    if sign is None or sign.public_text != there.sign:
+        raise CommandError(
+            f"nodes/{node}.yaml contains another machine's keys\n"
+            "if that machine no longer exists, remove `keys:` from the file",
+            f"git log -- nodes/{node}.yaml",
+        )
+
+
+def operator_keys(paths: Sequence[Path], threshold: int | None) -> Operators:
+    """The operators whose OpenSSH public keys are in these files; all of them have to sign, unless said.
+    Raises UsageError."""
+    keys: list[str] = []
+    for path in paths:
+        try:
+            key = str(SshKey.parse(key_text(path)))
+            if key in keys:
+                raise UsageError(f"{path}: duplicate key; each key can sign only once")
+            keys.append(key)
+        except InvalidKeyError as wrong:
+            raise UsageError(f"{path}: {wrong.message}", wrong.fix) from None
+    needed = len(keys) if threshold is None else threshold
+    if not 1 <= needed <= len(keys):
+        raise UsageError(f"a threshold of {needed} is invalid for {len(keys)} operator key(s)")
+    return Operators(tuple(keys), needed)
+
+
+def make_private(folder: Path) -> None:
+    """A folder of keys, closed to others; those above it are made as they usually are."""
+    if not folder.exists():
+        fsops.make_directory(folder, 0o700)

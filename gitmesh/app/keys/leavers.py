@@ -1,0 +1,89 @@
+"""Whom a clone knows to be leaving, though its newest root names them: nothing is encrypted to them (G14)."""
+
+from __future__ import annotations
+
+from gitmesh.app.errors import RefusedError
+from gitmesh.app.keys.next_root import RootChain, load_root_chain
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.clone import check_not_behind, root_of, versions_since
+from gitmesh.deploy.blockers import NAME_VAULT
+from gitmesh.deploy.secret_history import keys_of
+from gitmesh.repo.yaml import document
+
+
+def current_roots(checkout: Checkout) -> RootChain:
+    """The roots of a clone. Raises CommandError where it has none, or lacks one that origin has."""
+    chain = load_root_chain(checkout)
+    newest = chain.newest or root_of(checkout)  # which says why there is none
+    check_not_behind(checkout, newest.root.version)
+    return chain
+
+
+def recipients(checkout: Checkout, chain: RootChain) -> tuple[tuple[str, ...], list[str]]:
+    """The age recipients of a value that is handed over now, the vault's first, and what to say of those that
+    are left out. Raises Failure, and RefusedError where the vault itself goes."""
+    root = chain.chain[-1].root
+    # What it adds is nobody's word before it is signed.
+    following = root if chain.waits is None else chain.waits.root
+    vault = root.roles.vault
+    if following.roles.vault.age != vault.age:
+        raise RefusedError(
+            f"pending trust root {following.version} names a new vault, which could not decrypt a value "
+            "supplied before that trust root is signed",
+            "gitmesh trust sign --key FILE",
+        )
+    check_vault_stays(checkout, chain, "anyone with that machine could decrypt the value")
+    stay = [key for key in root.recovery.age if key in following.recovery.age]
+    notes = [
+        f"not encrypted to {chain.people.describe(key)}, which trust root {following.version} removes"
+        for key in root.recovery.age
+        if key not in stay
+    ]
+    return (vault.age, *stay), notes
+
+
+def check_vault_stays(checkout: Checkout, chain: RootChain, otherwise: str, renamed: str = "") -> None:
+    """Raise RefusedError, saying what would happen `otherwise`, where the vault's machine was put out and no
+    root, not even one that waits, names another vault. `renamed` is what its file may be called already."""
+    if chain.newest is None:
+        return
+    vault = chain.newest.root.roles.vault
+    replaced = chain.waits is not None and chain.waits.root.roles.vault.age != vault.age
+    if not replaced and _is_put_out(checkout, chain, renamed):
+        raise RefusedError(
+            f"the trust root still names the revoked or replaced machine {vault.node} as the vault, and "
+            f"{otherwise}\n"
+            "name a new vault first",
+            NAME_VAULT,
+        )
+
+
+def _is_put_out(checkout: Checkout, chain: RootChain, renamed: str) -> bool:
+    """Whether the machine with the vault's keys is revoked, or was before another took its name."""
+    vault = chain.chain[-1].root.roles.vault
+    node = checkout.mesh.nodes.get(vault.node) or checkout.mesh.nodes.get(renamed)
+    if node is None or node.keys is None:
+        return False
+    named = next(each.root.version for each in chain.chain if each.root.roles.vault == vault)
+    path, blobs = f"nodes/{node.name}.yaml", list[bytes]()
+    for name in dict.fromkeys((vault.node, node.name)):
+        blobs += versions_since(checkout.folder, f"trust/{named}.root.json", f"nodes/{name}.yaml")
+    blobs.append(checkout.files.get(path, b""))
+    versions = [each for blob in blobs if isinstance(each := document.read(path, blob)[0], dict)]
+    # A root that came while the node had a token names the keys of its next machine.
+    while versions and versions[0].get("state") == "revoked" and "enrol" in versions[0]:
+        del versions[0]
+    revoked = [each.get("keys") for each in versions if each.get("state") == "revoked"]
+    if node.state == "revoked":
+        return bool(revoked)
+    return any(isinstance(each, dict) and each.get("sign") != node.keys.sign for each in revoked)
+
+
+def check_stays(chain: RootChain, key: str) -> None:
+    """Raise RefusedError where the root that waits takes a person's `key` out."""
+    if chain.waits is not None and key not in keys_of(chain.waits.root):
+        raise RefusedError(
+            f"cannot reveal secrets to {chain.people.describe(key)} because pending trust root "
+            f"{chain.waits.root.version} removes that key",
+            "gitmesh trust show",
+        )

@@ -1,0 +1,149 @@
+"""One-time tokens: the public half into a node's file, the private one to whoever enrols the machine (C7)."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import click
+from msgspec import Struct
+
+from gitmesh import fsops
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.keys.first_keys import root_digest
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.save_edits import edit_errors, write
+from gitmesh.core.model.ids import NAME
+from gitmesh.core.model.mesh import Json, Keys, Node
+from gitmesh.repo.yaml.edit import drop, put
+from gitmesh.trust.enrolment import Token, next_epoch
+
+token_file_option = click.option(
+    "--token-file",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="Write the token to this new file (mode 0600) instead of standard output.",
+)
+enrol_on_option = click.option(
+    "--on",
+    "host",
+    metavar="[USER@]HOST",
+    help="Enrol this host now, as root over SSH. Use `.` for the local machine.",
+)
+
+
+class NodeFile(Struct, frozen=True):
+    """The file of a node in a clone, as it will be."""
+
+    name: str
+    blob: bytes
+
+    @property
+    def path(self) -> str:
+        """Where it stands in the clone."""
+        return f"nodes/{self.name}.yaml"
+
+    def put(self, entries: Mapping[str, Json]) -> NodeFile:
+        """With these keys. Raises CommandError where it can't be edited by program."""
+        blob = self.blob
+        with edit_errors(self.path):
+            for key, value in entries.items():
+                blob = put(blob, [key], value)
+        return NodeFile(self.name, blob)
+
+    def drop(self, *keys: str) -> NodeFile:
+        """Without these keys. Raises CommandError as `put` does."""
+        blob = self.blob
+        with edit_errors(self.path):
+            for key in keys:
+                blob = drop(blob, [key])
+        return NodeFile(self.name, blob)
+
+    def with_keys(self, keys: Keys, node: Node) -> NodeFile:
+        """With the public `keys` of the machine that is `node` from now on: its token is used up, and it is
+        revoked no more. Raises CommandError as `put` does."""
+        entries: dict[str, Json] = {"sign": keys.sign, "seal": keys.seal, "epoch": keys.epoch}
+        more = {"git": keys.git, "wireguard": keys.wireguard}
+        entries |= {name: key for name, key in more.items() if key is not None}
+        return self.put({"keys": entries}).drop("enrol", *(["state"] if node.state == "revoked" else []))
+
+    def check(self, checkout: Checkout) -> Checkout:
+        """The mesh with the file as it will be. Raises RefusedError where the file itself is refused then."""
+        after = checkout.with_files({self.path: self.blob})
+        mine = [each for each in after.refused if each.at.file == self.path]
+        if mine:
+            answer = f"; {mine[0].answers[0].text}" if mine[0].answers else ""
+            raise RefusedError(f"{self.path}: {mine[0].message}{answer}")
+        return after
+
+
+def is_name(text: str) -> bool:
+    """Whether a node or a mesh may be called so."""
+    return re.fullmatch(NAME, text, re.ASCII) is not None
+
+
+def check_name(checkout: Checkout, name: str) -> None:
+    """Raise UsageError for what is no node's name, before a file of that name is made (S61)."""
+    if not is_name(name):
+        raise UsageError(
+            "NAME is not a valid node name\nuse at most 63 characters: a-z, 0-9 and inner hyphens"
+        )
+    if f"nodes/{name}" in checkout.mesh.broken:
+        raise CommandError(f"nodes/{name}.yaml is invalid", "gitmesh check")
+
+
+def check_keys_are_new(node: Node, keys: Keys) -> None:
+    """Raise RefusedError where a machine comes back with keys that were revoked or replaced."""
+    old = node.keys
+    if node.state != "revoked" or old is None:
+        return
+    if old.sign == keys.sign or old.seal == keys.seal or (old.wireguard and old.wireguard == keys.wireguard):
+        raise RefusedError(
+            f"{node.name} enrolled with revoked or replaced keys, so anyone with a copy could read its "
+            "secrets\n"
+            "remove the keys on that machine, then enrol again with the same token",
+            "sudo rm -r /etc/gitmesh/keys",
+        )
+
+
+def issue_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> None:
+    """Write the node's file with the public half of a new token, give the token out, and say how the machine
+    enrols with it. A token that was given out before counts no more. Raises CommandError, RefusedError,
+    OSError."""
+    sha256 = root_digest(checkout.folder)
+    token = Token.generate(file.name)
+    file = file.put({"enrol": token.key.public_text})
+    after = file.check(checkout)
+    if token_file is not None:
+        if token_file.exists() and not token_file.is_file():
+            raise CommandError(
+                f"{token_file} is not a regular file\npass a new file name, or omit --token-file"
+            )
+        if token_file.exists():
+            raise CommandError(f"{token_file} already exists", f"rm {shlex.quote(str(token_file))}")
+        fsops.write(token_file, token.text.reveal() + b"\n", 0o600)
+    write(checkout, {file.path: file.blob})
+    # Alone on standard output, so that it can be piped to the machine; nothing keeps it.
+    if token_file is None:
+        click.echo(token.text.text())
+    to_stderr = token_file is None
+    click.echo(f"wrote {file.path}; the token becomes valid once this file is on main", err=to_stderr)
+    click.echo(f"run as root on the machine that will be {file.name}, and enter the token:", err=to_stderr)
+    click.echo(f"  {enrol_line(after, file.name, sha256)}", err=to_stderr)
+    click.echo(
+        f"next: compare the fingerprint that the machine prints: gitmesh node accept {file.name}",
+        err=to_stderr,
+    )
+
+
+def enrol_line(checkout: Checkout, node: str, sha256: str, token: Sequence[str] = ("--token", "-")) -> str:
+    """The command with which the machine enrols as `node`, given the first root's sha256."""
+    mesh = checkout.mesh
+    epoch = next_epoch(mesh.nodes[node].keys)
+    words = ["gitmesh", "enrol", node, "--origin", mesh.origin]
+    words += [] if mesh.mailbox in ("", mesh.origin) else ["--mailbox", mesh.mailbox]
+    words += ["--root-sha256", sha256, "--mesh", mesh.id]
+    words += [] if epoch == 1 else ["--epoch", str(epoch)]
+    words += ["--wireguard"] if mesh.nodes[node].wireguard else []
+    return shlex.join([*words, *token])

@@ -1,0 +1,239 @@
+"""A Debian with nothing on it: what it is like, what is in the way, and what brings gitmesh there."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from hashlib import sha256
+
+from msgspec import Struct
+
+from gitmesh import __version__
+from gitmesh.app.errors import CommandError
+from gitmesh.app.nodes.own_wheel import WHEEL, own_constraints, own_wheel
+from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
+from gitmesh.app.nodes.ssh_forward import HERE
+from gitmesh.core.model.format_versions import numbers
+from gitmesh.host.node.home import HOME
+from gitmesh.host.node.installation import NODE_FILE
+
+PROGRAM = "/usr/local/bin/gitmesh"
+VENV = "/usr/local/lib/gitmesh"
+"""Not in /opt/gitmesh, where a node clears away the releases that it runs no more."""
+_INSTALLED = f"{VENV}/installed.sha256"
+"""Of the wheel, once all of it is installed: two commits of gitmesh may have one version."""
+PACKAGES = (
+    *("ca-certificates", "git", "openssh-client", "openssh-server", "python3-venv", "dbus", "iproute2"),
+    *("podman", "netavark", "aardvark-dns", "catatonit", "iptables", "wireguard-tools", "rsync"),
+    "nftables",  # netavark of Debian 13 starts no container without it, and only recommends it
+)
+USERSPACE_WIREGUARD = "wireguard-go"
+_SYSTEMS = ("debian 12", "debian 13")
+_ROOM = 2 << 20
+"""KiB that have to be free in /var/lib: packages, and the first images."""
+_CLOCKS = 120
+"""So many seconds two clocks may differ."""
+
+# It changes nothing, and needs nothing but a shell, so that any machine can say what it is.
+_SURVEY = rf"""set +e
+echo "user $(id -u)"
+(. /etc/os-release && echo "system $ID $VERSION_ID")
+test -d /run/systemd/system && echo "systemd runs"
+df -Pk /var/lib | sed -n '2s/^[^ ]* *[0-9]* *[0-9]* *\([0-9]*\).*/free \1/p'
+test -e {PROGRAM} && echo "gitmesh $(runuser -u nobody -- {PROGRAM} --version 2>&1 | tail -n 1)"
+test "$(readlink {PROGRAM})" = {VENV}/bin/gitmesh && echo "wheel $(cat {_INSTALLED})"
+sed -n 's/^node: /node /p; s/^root_sha256: /root /p; s/^origin: /origin /p' /{NODE_FILE} | tr -d "'\""
+wanted='{" ".join(PACKAGES)}' lacks=
+test -d /sys/module/wireguard || modprobe -nq wireguard || wanted="$wanted {USERSPACE_WIREGUARD}"
+for each in $wanted; do
+    dpkg-query -Wf '${{Status}}' $each | grep -q 'ok installed' || {{ echo "lacks $each"; lacks=1; }}
+done
+if [ -n "$lacks" ] && lists=$(mktemp -d); then
+    apt-get -qq update --error-on=any -o Dir::State::lists="$lists" -o Dir::Cache="$lists" \
+        -o Acquire::IndexTargets::deb::Packages::DefaultEnabled=false -o Acquire::Languages=none \
+        -o Acquire::Retries=0 -o Acquire::http::Timeout=15 2>&1 | sed -n 's/^E: /apt /p'
+    ls "$lists" | grep -q Release || grep -qrsE '^[^#]*(file|copy):' /etc/apt/sources.list* ||
+        echo "apt no sources are configured"
+    rm -r "$lists"
+fi
+"""
+
+
+class Obstacle(Struct, frozen=True):
+    """What is in the way, and what to do about it."""
+
+    what: str
+    way_out: str
+
+
+class Survey(Struct, frozen=True):
+    """What the machine `host` says of itself: by their first word, the rest of its lines. `ahead` is by how
+    many seconds its clock is."""
+
+    host: str
+    facts: Mapping[str, Sequence[str]]
+    ahead: int = 0
+
+    @classmethod
+    def of(cls, host: str, more: str = "") -> Survey:
+        """Ask it; `more` is shell that prints further facts. Raises CommandError."""
+        try:
+            output = ShellStep(host, f'{_SURVEY}{more}\necho "time $(date +%s)"').run()
+        except CommandError as wrong:
+            why = wrong.message.rpartition("\n")[2].strip()
+            attempt = "ssh-copy-id" if "Permission denied" in why else "ssh"
+            message = f"cannot log in to {host} with an SSH key; nothing was changed: {why}"
+            raise CommandError(message, wrong.command or shlex.join([attempt, host])) from None
+        facts: dict[str, list[str]] = {}
+        for line in output.splitlines():
+            name, _, value = line.partition(" ")
+            facts.setdefault(name, []).append(value.strip())
+        if not facts.get("time", [""])[-1].isdecimal():
+            raise CommandError(
+                f"{host} did not provide a shell: {output.strip()[:200]}", shlex.join(["ssh", host])
+            )
+        return cls(host, facts, int(facts["time"][-1]) - int(time.time()))
+
+    def all(self, name: str) -> Sequence[str]:
+        """Each fact of that name."""
+        return self.facts.get(name, ())
+
+    def one(self, name: str) -> str:
+        """The first of them; empty where there is none."""
+        return next(iter(self.all(name)), "")
+
+    def release(self) -> str:
+        """The version of its gitmesh; empty where it has none that runs."""
+        found = re.fullmatch(r"gitmesh (\d+\.\d+\.\d+)", self.one("gitmesh"))
+        return found[1] if found else ""
+
+    def needs_gitmesh(self) -> bool:
+        """Whether it has none, or one in `VENV` that is broken or is not this one. One that its owner
+        installed elsewhere is theirs."""
+        if not self.all("gitmesh"):
+            return True
+        if not self.all("wheel") or (self.host == HERE and sys.prefix == VENV):
+            return False
+        return not self.release() or self.one("wheel") != sha256(own_wheel()).hexdigest()
+
+
+def machine_obstacles(survey: Survey) -> Iterator[Obstacle]:
+    """Why it can't be a node."""
+    if survey.one("user") != "0":
+        yield Obstacle(
+            "you are not the root user on the machine", "pass root@HOST; with `.`, run this command as root"
+        )
+    if survey.one("system") not in _SYSTEMS:
+        system = survey.one("system") or "an unknown system"
+        yield Obstacle(
+            f"the machine runs {system}, not Debian 12 or 13",
+            "set it up manually: docs/how-to/manual-setup.md",
+        )
+    if not survey.one("systemd"):
+        yield Obstacle(
+            "the machine does not run systemd", "use a physical or virtual machine, not a container"
+        )
+    free = int(survey.one("free")) if survey.one("free").isdecimal() else _ROOM
+    if free < _ROOM and not survey.one("root"):  # a node has its packages and images
+        yield Obstacle(f"/var/lib has {free >> 10} MiB free, but needs {_ROOM >> 10} MiB", "du -xhd2 /var")
+    if abs(survey.ahead) > _CLOCKS:
+        how = f"{abs(survey.ahead)} s {'ahead of' if survey.ahead > 0 else 'behind'}"
+        yield Obstacle(
+            f"the machine's clock is {how} the local clock",
+            "on the machine with the wrong time: timedatectl set-ntp true",
+        )
+    if survey.release() and numbers(survey.release()) > numbers(__version__):
+        what = f"the machine has gitmesh {survey.release()}, which is newer than the local {__version__}"
+        yield Obstacle(what, "upgrade locally, from a clone of that gitmesh version: pipx install --force .")
+    if survey.one("apt") and survey.one("user") == "0":
+        what = f"the machine cannot reach its package repositories: {survey.one('apt')}"
+        yield Obstacle(
+            what, "fix its network or apt sources until this command succeeds there: apt-get update"
+        )
+
+
+def refuse_obstacles(obstacles: Sequence[Obstacle]) -> None:
+    """Raise CommandError with all of them, if there are any."""
+    if obstacles:
+        lines = [f"- {each.what}\n  try: {each.way_out}" for each in obstacles]
+        raise CommandError("\n".join(["preflight checks failed; nothing was changed:", *lines]))
+
+
+def installation_steps(survey: Survey) -> Iterator[ShellStep]:
+    """What brings the packages that it lacks and, where it needs it, this gitmesh. The machine's own pip
+    fetches what gitmesh depends on, so those wheels are for its Python."""
+    host = survey.host
+    if lacks := [each for each in (*PACKAGES, USERSPACE_WIREGUARD) if each in survey.all("lacks")]:
+        yield ShellStep(
+            host,
+            "export DEBIAN_FRONTEND=noninteractive\n"
+            "apt-get -qq update\n"
+            # What an interrupted run left; a machine that has just booted may be upgrading, with the lock.
+            "dpkg --configure --pending || true\n"
+            "apt-get -qq -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "
+            f"install --no-install-recommends {' '.join(lacks)}",
+            purpose="Install Debian packages. This is the slowest step.",
+        )
+    if not survey.needs_gitmesh():
+        return
+    # One that runs stays until pip has fetched everything: without it git takes no push.
+    room = f"rm -f {_INSTALLED} {VENV}/*.whl" if survey.release() else f"python3 -m venv --clear {VENV}"
+    between_pulls = f"flock /{HOME} " if survey.release() and survey.one("root") else ""
+    yield ShellStep(
+        host,
+        f"{room}\ncat > {VENV}/{WHEEL}",
+        own_wheel,
+        "Copy this version of gitmesh to the machine and install it.",
+    )
+    yield ShellStep(
+        host,
+        f"cd {VENV} && cat > constraints.txt\n"
+        f"{between_pulls}bin/pip install --quiet --no-input --force-reinstall --only-binary=:all: "
+        f"-c constraints.txt ./{WHEEL}\n"
+        f"sha256sum {WHEEL} | cut -c-64 > {_INSTALLED}\n"
+        # Last, so that a gitmesh that is found is a whole one.
+        f"sync -f . && ln -sf {VENV}/bin/gitmesh {PROGRAM}",
+        own_constraints,
+    )
+    if survey.one("root"):
+        # The controller's timer may have fired while gitmesh was being replaced. Without a retry, status
+        # reports that failure until the next run.
+        yield ShellStep(
+            host, "systemctl start --all --state=failed '*.gitmesh-controller.*.job.service' || true"
+        )
+
+
+def bring_up(host: str) -> None:
+    """Give the machine that ssh reaches as `host` Debian's packages and this gitmesh, unless it has one.
+    Raises CommandError, before anything is changed where something is in the way."""
+    if not _lacks_gitmesh(host):
+        return
+    survey = Survey.of(host)
+    refuse_obstacles(list(machine_obstacles(survey)))
+    run_steps(installation_steps(survey))
+
+
+def upgrade(survey: Survey) -> None:
+    """Give a node this gitmesh, and the units that go with it. Raises CommandError."""
+    if survey.all("gitmesh") and not survey.all("wheel"):
+        message = f"{PROGRAM} on the node was installed manually; nothing was changed"
+        raise CommandError(
+            message, f"upgrade it manually, or run `rm {PROGRAM}` on the node and repeat this command"
+        )
+    refuse_obstacles(list(machine_obstacles(survey)))
+    run_steps([*installation_steps(survey), ShellStep(survey.host, "gitmesh enrol --timer")])
+
+
+def _lacks_gitmesh(host: str) -> bool:
+    """False also where ssh does not get in, which whoever goes there next will say."""
+    try:
+        done = subprocess.run(
+            ["ssh", "-n", "--", host, "command -v gitmesh"], capture_output=True, check=False
+        )
+    except FileNotFoundError:
+        return False
+    return done.returncode in (1, 127)  # as bash and dash say it

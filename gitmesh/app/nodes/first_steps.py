@@ -1,0 +1,301 @@
+"""The commands of `gitmesh start`: those that are left to do, by what is there, and those that undo them."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_FILE
+from gitmesh.app.nodes.bare_machine import PROGRAM, VENV, Survey, installation_steps
+from gitmesh.app.nodes.preflight import GIT_HOME, PLAIN_KEYS, UNDONE, FirstMachine, bare_repo, is_restored
+from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.nodes.ssh_forward import HERE
+from gitmesh.assets import asset
+from gitmesh.core.model.declaration import AccountSpec
+from gitmesh.core.model.frozen_text import ACCOUNTS_BEGIN, ACCOUNTS_END
+from gitmesh.host.adapters.git import HOOKS, account_line
+from gitmesh.host.node.enrolment import SERVICE
+from gitmesh.host.node.expectations import CONTENT
+from gitmesh.host.node.home import ETC, HOME
+from gitmesh.host.node.installation import NODE_FILE
+from gitmesh.host.node.outbox import ON_DISK
+from gitmesh.host.node.state import SERVED
+from gitmesh.repo.git.run import RECEIVER
+
+_AS_GIT = "runuser -u git --"
+_ACCOUNT = f"id git || useradd --system --create-home --home-dir {GIT_HOME} --shell /bin/sh git"
+_AUTHORIZED = f"{GIT_HOME}/.ssh/authorized_keys"
+_OPERATOR = r'restrict,command="exec git-shell -c \"$SSH_ORIGINAL_COMMAND\""'
+_ROOTS_KEY = f"/{ETC}/controller/git"
+"""With it root on the machine reaches git: the controller's job, which renews deploys."""
+_OWN = "gitmesh-start"
+"""The comment of that key."""
+_SSH_CONFIG = "/etc/ssh/ssh_config.d/gitmesh.conf"
+_HOOKS_KEY = f"{GIT_HOME}/deploy.key"
+"""The hook's copy of the controller's key: a key is read by its owner alone."""
+_LENT_KEY = "/run/gitmesh-recovery.age"
+"""In memory, so that the recovery key is on no disk of a server."""
+_REMEMBERED = (ON_DISK, f"{HOME}/trust", CONTENT, SERVED)
+"""What a node that comes back has to know: the numbers of what it sent and saw, or its next words would be
+taken for old ones and itself for one that lost its disk; and which directories and databases had content."""
+_HOOKS = ("hooks/pre-receive", "hooks/post-receive", f"{HOOKS}/pre-receive")
+_SETTINGS = {
+    "gitmesh.program": PROGRAM,
+    "receive.fsckObjects": "true",
+    "receive.maxInputSize": "50m",
+    **RECEIVER,
+}
+
+
+def start_steps(first: FirstMachine, survey: Survey, copy: Path | None) -> Iterator[ShellStep]:
+    """All that is left to do; `copy` is a folder for a second copy of the keys. Once main is pushed, the
+    folder is its owner's, and nothing in it is committed."""
+    restored = is_restored(survey)
+    pushed = restored or bool(survey.one("main"))
+    yield from installation_steps(survey)
+    if not pushed:
+        yield from _remote(first)
+        yield from _mesh_repo(first)
+    elif survey.one("undone"):
+        yield from _take_up(first)
+    elif restored:
+        yield from _restore(first)
+    else:
+        yield from _hooks(first, "Update the git hooks to this version of gitmesh.")
+    yield from _new_domain(first, pushed)
+    if copy is not None:
+        keys, second = (shlex.quote(str(each)) for each in (first.keys, copy / f"{first.name}-keys"))
+        yield ShellStep(
+            Path(),
+            f"test -e {second} || cp -Rp {keys} {second}\ndiff -rq {keys} {second}",
+            purpose="Make a second copy of the keys.",
+        )
+    if not pushed:
+        yield from _first_node(first)
+        yield from _assignments(first)
+        commit = f"git diff --cached --quiet || git commit -qm 'Create the mesh on {first.node}'"
+        yield ShellStep(
+            first.folder, f"git add -A\n{commit}\ngit push -qu origin main", purpose="Commit and push."
+        )
+    # Before the hook has its key, so that the first deploy is one, and says here why it fails.
+    yield ShellStep(
+        first.host,
+        "gitmesh deploy --restored" if restored else "gitmesh deploy",
+        purpose="Deploy: check main and sign each node's configuration.",
+    )
+    yield ShellStep(
+        first.host,
+        f"{_AS_GIT} sh -c 'umask 077 && cat > {_HOOKS_KEY}' < /{CONTROLLER_KEY}\n"
+        f"{_AS_GIT} git -C {first.repo} config gitmesh.key {_HOOKS_KEY}\n"
+        # The units of this gitmesh, wherever the one that enrolled was. It ends `is_restored`, so it is last.
+        "gitmesh enrol --timer\n"
+        # The timer would do the same within a minute; what fails is for status to say.
+        f"systemctl start {SERVICE} || true",
+        purpose="Enable deployment on every push, and start the node's services.",
+    )
+    if restored and (recovery := first.keys / "recovery.age").is_file():
+        yield ShellStep(
+            first.host,
+            f"umask 077; trap 'rm {_LENT_KEY}' EXIT; cat > {_LENT_KEY}\n"
+            f"gitmesh vault recover --key {_LENT_KEY}",
+            recovery.read_bytes,
+            "Use the recovery key to recover secrets created since the backup from the other nodes.",
+        )
+
+
+def wait_step(first: FirstMachine) -> ShellStep:
+    """What follows them."""
+    return ShellStep(
+        first.folder, "git fetch -q\ngitmesh status --watch", purpose="Wait until all services are running."
+    )
+
+
+def _remote(first: FirstMachine) -> Iterator[ShellStep]:
+    """Set up the bare repository (docs/how-to/bare-repository.md) and let root's SSH keys push."""
+    lines = [
+        _ACCOUNT,
+        f"{_AS_GIT} mkdir -p -m 700 {GIT_HOME}/.ssh",
+        f"{_AS_GIT} git init -q --bare --object-format=sha1 -b main {first.repo}",
+        f"{_AS_GIT} mkdir -p {first.repo}/{HOOKS}",
+        *(f"{_AS_GIT} git -C {first.repo} config {key} {value}" for key, value in _SETTINGS.items()),
+    ]
+    purpose = "Create the git repository on the machine, with hooks that check and deploy each push."
+    yield ShellStep(first.host, "\n".join(lines), purpose=purpose)
+    yield from _hooks(first)
+    config = (
+        f"Match localuser root user git host {first.public}\n  IdentityFile {_ROOTS_KEY}\n"
+        f"  UserKnownHostsFile /{ETC}/controller/known_hosts\n  StrictHostKeyChecking accept-new\n"
+    )
+    yield ShellStep(
+        first.host,
+        f"install -d -m 700 /{ETC}/controller\n"
+        f"test -e {_ROOTS_KEY}.pub || yes | ssh-keygen -q -t ed25519 -N '' -C {_OWN} -f {_ROOTS_KEY}\n"
+        f"cat > {_SSH_CONFIG}\n"
+        f"{PLAIN_KEYS} {_ROOTS_KEY}.pub | while read -r key; do\n"
+        f"  grep -qsF \"$key\" {_AUTHORIZED} || printf '%s %s\\n' '{_OPERATOR}' \"$key\"\n"
+        f"done | {_AS_GIT} tee -a {_AUTHORIZED}",
+        config.encode,
+        "Give push access to your SSH keys and to the machine itself.",
+    )
+
+
+def _hooks(first: FirstMachine, purpose: str = "") -> Iterator[ShellStep]:
+    for hook in _HOOKS:
+        put = f"{_AS_GIT} sh -c 'cat > $0 && chmod 755 $0' {first.repo}/{hook}"
+        yield ShellStep(first.host, put, (asset("hooks") / Path(hook).name).read_bytes, purpose)
+        purpose = ""
+
+
+def _mesh_repo(first: FirstMachine) -> Iterator[ShellStep]:
+    if first.written() is None:
+        # Under another name until it is whole.
+        new = f".{first.folder.name}.gitmesh-new"
+        init = ["gitmesh", "init", new, "--name", first.name, "--domain", first.domain, "--forge", "bare"]
+        init += ["--origin", first.origin, "--approve", "merge", "--node", first.node]
+        init += ["--wireguard"] if first.address is None else ["--address", first.address]
+        folder = shlex.quote(f"./{first.folder.name}")
+        yield ShellStep(
+            first.folder.parent,
+            f"rm -rf {shlex.quote(new)}\n{shlex.join(init)}\n"
+            f"test ! -e {folder} || rmdir {folder}\nmv {shlex.quote(new)} {folder}",
+            purpose="Create the local mesh repository, which defines the nodes and their services.",
+        )
+    yield ShellStep(
+        first.folder,
+        "git init -q --object-format=sha1 -b main\n"
+        f"git remote get-url origin || git remote add origin {shlex.quote(_remote_url(first))}\n"
+        'git config user.name || git config user.name "$(id -un)"\n'
+        f"git config user.email || git config user.email {shlex.quote(first.email)}",
+    )
+    if not (first.folder / ROOT_FILE).exists():
+        genesis = ["gitmesh", "genesis", f"--on={first.host}", "--keys", str(first.keys)]
+        yield ShellStep(
+            first.folder,
+            shlex.join(genesis),
+            purpose="Generate the keys: the root key and recovery key on this computer, the others on the "
+            "machine.",
+        )
+
+
+def _remote_url(first: FirstMachine) -> str:
+    """By the name that ssh was given, so that what the user's configuration says of it counts for git."""
+    name = first.host.rpartition("@")[2]
+    return first.origin if first.host == HERE or ":" in name else f"ssh://git@{name}{first.repo}"
+
+
+def _first_node(first: FirstMachine) -> Iterator[ShellStep]:
+    mesh = first.written()
+    if mesh is None or mesh.nodes[first.node].keys is None:
+        add = ["gitmesh", "node", "add", first.node, "--public", first.public, f"--on={first.host}"]
+        yield ShellStep(
+            first.folder,
+            shlex.join(add),
+            purpose="Enrol the machine as a node. It gets a private address and pulls changes every minute.",
+        )
+    if first.host != HERE:
+        yield _let_node_in(first)
+
+
+def _let_node_in(first: FirstMachine) -> ShellStep:
+    return ShellStep(first.host, f"{_AS_GIT} tee -a {_AUTHORIZED}", lambda: _first_account(first))
+
+
+def _first_account(first: FirstMachine) -> bytes:
+    """What lets the node in for its first pull, which writes such lines from then on."""
+    mesh = first.written()
+    keys = None if mesh is None else mesh.nodes[first.node].keys
+    assert keys is not None and keys.git is not None, "it has enrolled with an origin over ssh"
+    line = account_line(first.repo, first.node, AccountSpec(keys.git, vault=True))
+    return f"{ACCOUNTS_BEGIN}\n{line}\n{ACCOUNTS_END}\n".encode()
+
+
+def _assignments(first: FirstMachine) -> Iterator[ShellStep]:
+    for module, (what, *options) in {
+        "gitmesh-git": (
+            "the manager of the nodes' git accounts",
+            "mesh-git",
+            "--place",
+            f"repo={first.repo}",
+            "--place",
+            f"ssh={GIT_HOME}/.ssh",
+        ),
+        "postgres": ("the mesh's database", "mesh-store"),
+        "caddy": (
+            "the public reverse proxy, which obtains TLS certificates",
+            "mesh-edge",
+            "--set",
+            f"acme={first.email}",
+        ),
+    }.items():
+        if not (first.folder / "assignments" / first.node / f"{module}.yaml").exists():
+            words = ["gitmesh", "assign", module, first.node, "--hold", *options]
+            yield ShellStep(first.folder, shlex.join(words), purpose=f"Assign {module} as {what}.")
+
+
+def _take_up(first: FirstMachine) -> Iterator[ShellStep]:
+    """After `--undo` the machine is the same node again, and finds its data where it was."""
+    yield from _remote(first)
+    if first.host != HERE:
+        yield _let_node_in(first)
+    yield ShellStep(
+        first.host,
+        f"tar -C / --skip-old-files -xf {UNDONE}\ngitmesh enrol --timer\nrm {UNDONE}",
+        purpose="Restore the node keys that --undo archived.",
+    )
+
+
+def _restore(first: FirstMachine) -> Iterator[ShellStep]:
+    """Resume deployments after a backup was unpacked (docs/how-to/restore-git-host.md)."""
+    yield ShellStep(
+        first.host,
+        # The account has another number here. Until the first deploy a push is to deploy nothing.
+        f"{_ACCOUNT}\nchown -R git: {GIT_HOME}\n"
+        f"{_AS_GIT} git -C {first.repo} config --unset gitmesh.key || true",
+        purpose="Set up the git repository from the backup.",
+    )
+    yield from _remote(first)
+    yield ShellStep(
+        first.folder,
+        # git refuses either where the backup is the newer one.
+        "git push -q origin origin/main:refs/heads/main || true\n"
+        "git push -q --atomic origin origin/deploy:refs/heads/deploy origin/deploy:refs/gitmesh/whole "
+        "|| true",
+        purpose="Push the commits from this clone that are newer than the backup.",
+    )
+
+
+def _new_domain(first: FirstMachine, pushed: bool) -> Iterator[ShellStep]:
+    if first.other_domain() is None:
+        return
+    lines = [f"sed -i.old 's/^domain:.*/domain: {first.domain}/' mesh.yaml && rm mesh.yaml.old"]
+    if edge := first.mail_to_change():
+        lines.append(shlex.join(["gitmesh", "set", f"caddy@{first.node}", "acme", first.email]))
+    if pushed:
+        lines.append(f"git commit -qm 'Change the domain to {first.domain}' mesh.yaml {edge}\ngit push -q")
+    yield ShellStep(first.folder, "\n".join(lines), purpose="Change the domain.")
+
+
+def undo_steps(survey: Survey, name: str) -> Iterator[ShellStep]:
+    """What takes all off the machine but data, packages, and a gitmesh that was there before."""
+    if survey.all("gitmesh"):
+        yield ShellStep(
+            survey.host,
+            f"if test -e /{NODE_FILE} && test ! -e {UNDONE}; then\n"
+            f"  umask 077; tar -C / --ignore-failed-read -cf /{ETC}.tar {ETC} {' '.join(_REMEMBERED)}\n"
+            f"  sync /{ETC}.tar; mv /{ETC}.tar {UNDONE}; umask 022\n"
+            "fi\ngitmesh leave --yes",
+            purpose="Archive the node's keys and stop its services.",
+        )
+    repo = bare_repo(name)
+    lines = [
+        f"rm -f {_SSH_CONFIG} {_ROOTS_KEY} {_ROOTS_KEY}.pub /{ETC}/controller/known_hosts {_HOOKS_KEY}",
+        " ".join(["rm -f", *(f"{repo}/{each}" for each in _HOOKS)]),
+        f"test ! -e {_AUTHORIZED} || {_AS_GIT} "
+        f"sed -i '/^{ACCOUNTS_BEGIN}/,/^{ACCOUNTS_END}/d; / {_OWN}$/d' {_AUTHORIZED}",
+        f'test "$(readlink {PROGRAM})" != {VENV}/bin/gitmesh || rm {PROGRAM}',
+        f"rm -rf {VENV}",
+    ]
+    yield ShellStep(
+        survey.host, "\n".join(lines), purpose="Remove the hooks, the node's account, and gitmesh."
+    )

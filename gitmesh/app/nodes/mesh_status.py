@@ -1,0 +1,461 @@
+"""What the nodes say of themselves, fetched from origin and verified against the mesh's root (G10)."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import click
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.keys.exposed_credentials import find_exposed_credentials
+from gitmesh.app.nodes.missing_inputs import find_missing_inputs, index_of
+from gitmesh.app.nodes.unpublished import check_unpublished
+from gitmesh.app.nodes.went_back import went_back
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.clone import access_from, open_origin, origin_of, remote_branch_files, scratch_repo
+from gitmesh.core.model.condition import Condition, Reason, Severity, escalate_overdue
+from gitmesh.core.model.declaration import Declaration
+from gitmesh.core.model.frozen_text import has_verification_code
+from gitmesh.core.model.heartbeat import is_staggered
+from gitmesh.core.model.mesh import Node
+from gitmesh.core.model.record import EMPTY, Record
+from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.deploy.content import approved_record, approved_slice
+from gitmesh.deploy.remote_state import deployed_root, last_valid_head, newest_root
+from gitmesh.deploy.run import merge_approves
+from gitmesh.deploy.secret_history import DeployHistory
+from gitmesh.repo.git.approved_commit import approved_commit
+from gitmesh.repo.git.objects import MalformedCommitError, read_files
+from gitmesh.repo.git.run import Access, RemoteError, RepoError
+from gitmesh.repo.git.transport import fetch, without_credentials
+from gitmesh.report.expiry import Expiry, expired, stages_within
+from gitmesh.report.from_format1 import describe_wait
+from gitmesh.report.report_summary import (
+    pause_of,
+    paused,
+    read_report,
+    with_neighbour_reports,
+    with_provider_reports,
+)
+from gitmesh.report.rotations import rotation_condition, running_rotations
+from gitmesh.report.safe import safe
+from gitmesh.report.status import (
+    FAILED,
+    REVOKED,
+    UNKNOWN,
+    MeshStatus,
+    NodeStatus,
+    RotationProgress,
+)
+from gitmesh.report.uses import uses_of
+from gitmesh.report.wording import join_with_and, short_time
+from gitmesh.trust import canonical
+from gitmesh.trust.counters import Counters
+from gitmesh.trust.declaration_bytes import read_declaration
+from gitmesh.trust.documents import NodeState, Report, Root, Slice
+from gitmesh.trust.errors import RESTORED, VerificationError, VerificationReason
+from gitmesh.trust.vault_index import VaultIndex
+from gitmesh.trust.verify import Bundle, Head, verify_report
+
+Files = Mapping[str, bytes]
+_MAIN = "refs/heads/main"
+
+
+class PublishedMesh(Struct, frozen=True):
+    """What stands on origin, as the clone `checkout` finds it at `now`: the files of the deploy `branch`, its
+    verified `head` and `record`, and the commit of `main`. `mail` is the mailbox, by its refs without
+    `refs/gitmesh/`."""
+
+    checkout: Checkout
+    branch: Files
+    head: Head
+    record: Record
+    main: str
+    mail: Mapping[str, Files]
+    now: int
+
+    def slice(self, node: str) -> Slice | None:
+        """The node's approved slice; None where nothing is approved for it."""
+        return approved_slice(self.branch, self.head.approval, node)
+
+    def is_active(self, node: str) -> bool:
+        """Whether it is neither revoked nor paused."""
+        return (found := self.slice(node)) is not None and found.state not in (
+            NodeState.REVOKED,
+            NodeState.PAUSED,
+        )
+
+    def declaration(self, of: Slice) -> Declaration:
+        """What a slice approves. Raises `VerificationError`."""
+        blob = self.branch.get(f"nodes/{of.node}/declaration.json", b"")
+        if canonical.digest(blob) != of.declaration_sha256:
+            raise VerificationError(
+                VerificationReason.DIGEST,
+                "the node's declaration on the deploy branch differs from the approved one",
+            )
+        return read_declaration(blob)
+
+    def declarations(self) -> dict[str, Declaration]:
+        """By node, all that count."""
+        found = {}
+        for node in sorted(self.nodes()):
+            with suppress(VerificationError):
+                if (of := self.slice(node)) is not None:
+                    found[node] = self.declaration(of)
+        return found
+
+    def nodes(self) -> set[str]:
+        """Every node that the deploy branch has a declaration for."""
+        return {path.split("/")[1] for path in self.branch if path.startswith("nodes/")}
+
+    def indexes(self) -> Iterator[tuple[Slice, VaultIndex | None]]:
+        """Yield each approved slice with its verified vault index. A revoked node's index is outdated."""
+        for of in filter(None, map(self.slice, sorted(self.nodes()))):
+            index = None
+            if of.state is not NodeState.REVOKED:
+                with suppress(VerificationError):  # reported under its node
+                    index = index_of(of, self.head, self.mail.get(f"sealed/{of.node}", {}))
+            yield of, index
+
+    def answers(self, node: str) -> dict[str, bytes]:
+        """What each providing node answers `node`."""
+        suffix = f"/{node}"
+        return {
+            ref.split("/")[1]: files.get("answers.json", b"")
+            for ref, files in self.mail.items()
+            if ref.startswith("answers/") and ref.endswith(suffix)
+        }
+
+
+def open_readable(repo: Path | None) -> Checkout:
+    """The clone, with the mesh that was deployed last where its own mesh.yaml can't be read: a bad merge is
+    not to silence what tells of it. Raises CommandError and `RepoError`."""
+    checkout = open_mesh(repo)
+    if not checkout.mesh.id and (commit := approved_commit(checkout.folder, checkout.mesh.branch)):
+        with suppress(RepoError):
+            return replace(checkout, mesh=open_mesh(repo, commit).mesh)
+    return checkout
+
+
+def fetch_published(repo: Path | None, credentials: Path | None) -> PublishedMesh:
+    """What is deployed, without the mailbox. Where origin does not answer, which is when people ask most, it
+    is what the clone fetched last, and that is said. Raises CommandError and `RepoError`."""
+    checkout = open_readable(repo)
+    try:
+        try:
+            return _published(checkout, credentials, mail=False)
+        except RemoteError as wrong:
+            branch = remote_branch_files(checkout.folder, checkout.mesh.branch)
+            if branch is None:
+                raise
+            click.echo(
+                safe(f"warning: {wrong.message}; using the state that this clone last fetched"), err=True
+            )
+            return _verified(checkout, branch, "", {})
+    except VerificationError as wrong:
+        raise CommandError(f"the current deploy failed verification: {wrong}", "gitmesh status") from None
+
+
+def _published(checkout: Checkout, credentials: Path | None, *, mail: bool) -> PublishedMesh:
+    """Raises CommandError, `VerificationError` and `RepoError`."""
+    mesh = checkout.mesh
+    if not mesh.id:
+        raise CommandError(
+            "cannot determine the origin and mailbox because mesh.yaml is invalid", "gitmesh check"
+        )
+    newest_root(checkout.files)  # a mesh that has not begun has nothing deployed either, and is told that
+    origin = origin_of(checkout.folder) or mesh.origin
+    mailbox = origin if mesh.mailbox == mesh.origin else mesh.mailbox
+    access = access_from(checkout.folder, credentials)
+    return _verified(checkout, *_fetch(origin, mailbox if mail else "", mesh.branch, access))
+
+
+def _verified(checkout: Checkout, branch: Files, main: str, mail: Mapping[str, Files]) -> PublishedMesh:
+    now = int(time.time())
+    trusted = deployed_root(branch, checkout.files, newest_root(checkout.files))
+    head = last_valid_head(
+        Bundle.from_files(branch), trusted, Counters(root_version=trusted.root.version), now
+    )
+    try:
+        record = approved_record(branch, head)
+    except VerificationError:
+        record = EMPTY
+    return PublishedMesh(
+        checkout=checkout, branch=branch, head=head, record=record, main=main, mail=mail, now=now
+    )
+
+
+def _fetch(origin: str, mailbox: str, branch: str, access: Access) -> tuple[Files, str, dict[str, Files]]:
+    """Raises RepoError, and CommandError before the first deploy."""
+    with scratch_repo() as cache:
+        ref = f"refs/heads/{branch}"
+        tips = fetch(cache, origin, [ref, _MAIN], access=access, newest=True)
+        if ref not in tips:
+            shown = without_credentials(origin)
+            raise CommandError(
+                f"{shown} has no branch `{branch}`: the mesh is not deployed yet, or the branch was deleted",
+                "gitmesh deploy",
+            )
+        kinds = [f"refs/gitmesh/{kind}/*" for kind in ("report", "sealed", "answers")]
+        refs = fetch(cache, mailbox, kinds, access=access) if mailbox else {}
+        mail = {name.removeprefix("refs/gitmesh/"): _read(cache, commit) for name, commit in refs.items()}
+        return read_files(cache, tips[ref]), tips.get(_MAIN, ""), mail
+
+
+def _read(cache: Path, commit: str) -> Files:
+    """The files of one node's ref; none where it is not what a node of gitmesh writes."""
+    try:
+        return read_files(cache, commit)
+    except MalformedCommitError:
+        return {}
+
+
+def fetch_remarks(checkout: Checkout) -> list[str]:
+    """What nodes remark in the reports that count. Raises CommandError, `VerificationError` and
+    `RepoError`."""
+    there, found = _published(checkout, None, mail=True), list[str]()
+    for node in sorted(there.nodes()):
+        of, blob = there.slice(node), there.mail.get(f"report/{node}", {}).get("report.json")
+        if blob and of is not None and of.state is not NodeState.REVOKED:
+            with suppress(VerificationError):
+                found += verify_report(blob, of, there.head.trusted.root.mesh)[0].remarks or ()
+    return found
+
+
+def collect_status(repo: Path | None, credentials: Path | None = None) -> MeshStatus:
+    """The mesh of a clone as it stands now. Raises CommandError, `VerificationError` and `RepoError`."""
+    there = _published(open_readable(repo), credentials, mail=True)
+    mesh, head, now, declared = there.checkout.mesh, there.head, there.now, there.declarations()
+    names = sorted({*mesh.nodes, *there.nodes()})
+    nodes = [_node(name, mesh.nodes.get(name), declared.get(name), there) for name in names]
+    nodes = with_neighbour_reports(with_provider_reports(nodes), now)
+    revoked = [each.node for each in nodes if each.note == REVOKED]
+    warnings, of_main, redundant = check_unpublished(
+        there.checkout, credentials, head, there.main, revoked, now
+    )
+    if not any(each.alarm for each in nodes):
+        warnings += went_back(there.checkout.folder, mesh.branch, head.deploy, there.main)
+    newest = max(newest_root(there.checkout.files).root, head.trusted.root, key=lambda root: root.version)
+    exposed = []
+    vault = there.slice(head.trusted.root.roles.vault.node)
+    if revoked or (vault and any(each.cut_off for each in vault.secrets.values())):
+        try:
+            exposed = _exposed_credentials(there, credentials)
+        except (CommandError, VerificationError, RepoError, OSError) as error:
+            warnings.append(f"could not check whether revoked credentials still work: {error}")
+    expiries = list(_expiries(head, newest))
+    rotations = _rotations(there, nodes, {each.subject for each in exposed})
+    conditions = [
+        *of_main,
+        *exposed,
+        *(escalate_overdue(rotation_condition(each), now) for each in rotations),
+    ]
+    if gone := expired(expiries, now):
+        message = f"has expired, so nodes keep running their last accepted deploy: {gone.command}"
+        conditions.append(Condition(gone.what, Reason.EXPIRED, message, Severity.FAILED, gone.at))
+    return MeshStatus(
+        mesh=mesh.name,
+        seq=head.deploy.seq,
+        commit=head.approval.source.commit,
+        nodes=nodes,
+        expiries=expiries,
+        rotations=rotations,
+        now=now,
+        unpublished=warnings,
+        redundant_warnings=redundant,
+        signed=head.counters.newest,
+        approved=head.approval.issued,
+        conditions=conditions,
+        uses=uses_of(declared.values(), there.record),
+        vault=there.record.holders.get("mesh-vault", ""),
+        controller=there.record.holders.get("mesh-controller", ""),
+        issued=head.deploy.issued,
+    )
+
+
+def fetch_exposed_secrets(checkout: Checkout, resolution: Resolution) -> set[str]:
+    """Return the secrets whose revoked value may still work, including revocations that only `checkout`
+    has. If origin cannot be read, every forced rotation counts as unfinished."""
+    forced = {id_ for id_, nodes in checkout.mesh.cut_off.items() if nodes}
+    if forced or any(each.state == "revoked" for each in checkout.mesh.nodes.values()):
+        with suppress(CommandError, VerificationError, RepoError):
+            there = _published(checkout, None, mail=True)
+            return {each.subject for each in _exposed_credentials(there, None, resolution)}
+    return forced
+
+
+def _exposed_credentials(
+    there: PublishedMesh, credentials: Path | None, resolution: Resolution | None = None
+) -> list[Condition]:
+    """Check the secrets of `resolution` (default: main's) against the deploy history and the vault."""
+    origin = open_origin(there.checkout.folder, None, credentials, there.now, restored=False)
+    with origin.in_turn():
+        main = origin.look(readers=False)
+    indexes = [index for _, index in there.indexes() if index is not None]
+    return list(find_exposed_credentials(DeployHistory(main), resolution or main.resolve()[0], indexes))
+
+
+def _rotations(
+    there: PublishedMesh, nodes: Sequence[NodeStatus], exposed: Collection[str]
+) -> tuple[RotationProgress, ...]:
+    """The rotations that run, as the vault's indexes have them."""
+    indexes, roles = {}, {}
+    for of, index in there.indexes():
+        roles[of.node] = {secret: each.role for secret, each in of.secrets.items()}
+        if index is not None:
+            indexes[of.node] = index.secrets
+    return tuple(
+        replace(each, leaves=there.record.of(of).leaving.get(name, ""), exposed=each.secret in exposed)
+        for each in running_rotations(indexes, roles, nodes, there.now)
+        for of, _, name in [each.secret.partition(".")]
+    )
+
+
+def _expiries(head: Head, newest: Root) -> Iterator[Expiry]:
+    """What people have to renew, with main's `newest` root, and what the controller should have renewed."""
+    life = newest.expires - newest.issued
+    yield Expiry(
+        f"root {newest.version}", newest.expires, "gitmesh trust renew --key FILE", stages_within(life)
+    )
+    approval, deploy = head.approval, head.deploy
+    if not any(merge_approves(newest, each) for each in newest.roles.deployer.keys):
+        name, renew = f"approval {approval.seq}", "gitmesh approve --renew --key FILE"
+        yield Expiry(name, approval.expires, renew, stages_within(approval.expires - approval.issued))
+    # It is renewed daily: by half its time the controller has not come for days.
+    life = deploy.expires - deploy.issued
+    stages = (life // 2, life // 7)
+    yield Expiry(f"deploy {deploy.seq}", deploy.expires, "gitmesh deploy", stages, renewed=deploy.issued)
+
+
+# --- one node ------------------------------------------------------------------------------------------
+
+
+def _node(name: str, known: Node | None, declaration: Declaration | None, there: PublishedMesh) -> NodeStatus:
+    slice_ = there.slice(name)
+    if slice_ is None:
+        enrolled = known is not None and known.keys is not None
+        note = "not deployed yet" if enrolled else "has not enrolled"
+        # Only this clone may know of it, and nothing runs there that could be wrong.
+        return NodeStatus(name, note=note, notes=[note], approved=False)
+    assignments = sorted(declaration.assignments) if declaration else []
+    if slice_.state is NodeState.REVOKED:
+        return _revoked(name, assignments, known is not None and known.enrol is not None)
+    unknown = NodeStatus(name, assignments=dict.fromkeys(assignments, UNKNOWN))
+    unknown = _with_expected(unknown, slice_, declaration, there)
+    blob = there.mail.get(f"report/{name}", {}).get("report.json")
+    silent, is_renamed = "has not reported yet", known is not None and known.was is not None
+    if is_renamed:
+        silent += f" under its new name; run on the node: sudo gitmesh enrol {name} --renamed"
+    if not blob:
+        return _unreported(unknown, silent, silent, slice_, there)
+    try:
+        report, _ = verify_report(blob, slice_, there.head.trusted.root.mesh)
+    except VerificationError as refused:
+        why = f"failed verification: {refused.message}"
+        return _unreported(unknown, f"its report {why}", f"has sent a report that {why}", slice_, there)
+    if is_renamed and has_verification_code(report.stale or "", VerificationReason.NOT_IN_MESH):
+        # Its last word under a name that was taken away then, and has come back.
+        return _unreported(unknown, silent, silent, slice_, there)
+    return _reported(
+        report, slice_, unknown, there, declaration is not None and is_staggered(declaration.hosts)
+    )
+
+
+def _unreported(node: NodeStatus, note: str, message: str, slice_: Slice, there: PublishedMesh) -> NodeStatus:
+    pause = pause_of(None, slice_, there.now)
+    waits = Condition(node.node, Reason.NODE_UNREPORTED, message, since=there.head.approval.issued)
+    return replace(
+        node,
+        note=note,
+        conditions=[paused(node.node, pause) if pause else escalate_overdue(waits, there.now)],
+    )
+
+
+def _revoked(name: str, assignments: Sequence[str], replaced: bool) -> NodeStatus:
+    """A node whose word counts no more, whatever it reported last. `replaced`: another machine may enrol."""
+
+    def way(id_: str) -> str:
+        if replaced:
+            return f"has no node until another machine enrols as {name}"
+        return f"has no node: gitmesh move {id_} NODE, or gitmesh node replace {name}"
+
+    conditions = []
+    if assignments:
+        first, *others = assignments
+        more = f"; the same applies to {join_with_and(others)}" if others else ""
+        runs_on = "the revoked machine may still be running its services outside the mesh"
+        message = f"is revoked, and {first} {way(first)}{more}; {runs_on}"
+        conditions.append(Condition(name, Reason.NODE_REVOKED, message, Severity.FAILED))
+    return NodeStatus(
+        name,
+        note=REVOKED,
+        assignments=dict.fromkeys(assignments, FAILED),
+        why={id_: [way(id_)] for id_ in assignments},
+        notes=[] if assignments else [REVOKED],
+        conditions=conditions,
+        approved=False,
+    )
+
+
+def _with_expected(
+    node: NodeStatus, slice_: Slice, declaration: Declaration | None, there: PublishedMesh
+) -> NodeStatus:
+    """What a node that runs its declaration still waits for, and what was sent that does not count."""
+    try:
+        declaration = declaration or there.declaration(slice_)
+    except VerificationError as refused:
+        return replace(node, notes=(refused.message,))
+    sealed = there.mail.get(f"sealed/{slice_.node}", {})
+    waits, wrong = find_missing_inputs(declaration, slice_, there.head, sealed, there.answers(slice_.node))
+    why: dict[str, list[str]] = {}
+    waits_on = {}
+    for wait in waits:
+        text = f"would wait {describe_wait(wait.assignment, wait.on, wait.requirement)}"
+        why.setdefault(wait.assignment, []).append(text)
+        waits_on[text] = wait.on
+    return replace(node, why=why, waits_on=waits_on, notes=wrong)
+
+
+def _reported(
+    report: Report, slice_: Slice, unknown: NodeStatus, there: PublishedMesh, large: bool
+) -> NodeStatus:
+    head, now = there.head, there.now
+    same = report.applied is not None and report.applied.sha256 == slice_.declaration_sha256
+    alarm = _alarm(report, head)
+    node = replace(
+        read_report(report, slice_, unknown.assignments, there.record, now, unknown.notes),
+        alarm=alarm and f"the node {alarm}",
+        unchanged=large and same and report.deploy_seq < head.deploy.seq,
+    )
+    if node.alarm:
+        behind = Condition(node.node, Reason.DEPLOY_REFUSED, alarm, Severity.FAILED)
+    elif node.paused or node.silent or (same and node.has(head.deploy.seq)):
+        return node
+    else:
+        message = (
+            f"has not accepted deploy {head.deploy.seq} (last report at {short_time(report.issued, now)})"
+        )
+        behind = escalate_overdue(
+            Condition(node.node, Reason.AWAITS_PULL, message, since=head.deploy.issued), now
+        )
+    return replace(node, conditions=[*node.conditions, behind])
+
+
+def _alarm(report: Report, head: Head) -> str:
+    """What a node saw that this clone was not shown (S10), or what it was shown and refused."""
+    seen, shown = report.deploy_seq, head.deploy.seq
+    if seen == shown and report.deploy_sha256 != head.deploy_sha256:
+        two = "the git host is serving conflicting histories or was restored from a backup"
+        return f"accepted a deploy {seen} that differs from the one on origin: {two}; see {RESTORED}"
+    if seen > shown:
+        return f"accepted deploy {seen}, but origin only has deploy {shown}; see {RESTORED}"
+    if not report.stale:
+        return ""
+    codes = (VerificationReason.ROLLBACK, VerificationReason.EQUIVOCATION)
+    page = f": {RESTORED}" if has_verification_code(report.stale, *codes) else ""
+    return f"keeps running deploy {seen} and cannot accept new deploys: {report.stale}{page}"

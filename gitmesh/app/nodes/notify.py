@@ -1,0 +1,94 @@
+"""Tells the mesh's webhooks what has to be looked into: each cause once, daily after that, and its end."""
+
+from __future__ import annotations
+
+import json
+import urllib.error
+import urllib.request
+from collections.abc import Iterator, Mapping
+from http.client import HTTPException
+from pathlib import Path
+from typing import Any
+
+from gitmesh import fsops
+from gitmesh.app.errors import CommandError
+from gitmesh.core.model import codec
+from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.notices import NoticeHistory, due_notices
+from gitmesh.report.notices import PACE, OpenProblems, message
+
+_PATIENCE = 15
+"""Seconds that a webhook may take."""
+
+NoticeHistories = Mapping[str, Mapping[str, NoticeHistory]]
+"""By webhook's name, what it was told."""
+
+
+def notify(
+    mesh: str, webhooks: Mapping[str, str], seen: OpenProblems, memory: Path, now: int
+) -> Iterator[str]:
+    """Tell each webhook what is news to it at `now`, and remember that in the file `memory`.
+
+    `webhooks` are URLs, or files that hold one, by name. Gives what went wrong, naming no URL: whoever has
+    one can write there. What was not told is told the next time. Raises CommandError, OSError.
+    """
+    before = _read(memory)
+    after: dict[str, Mapping[str, NoticeHistory]] = {}
+    for name, where in webhooks.items():
+        known = before.get(name, {})
+        stays = {
+            key: each.text for key, each in known.items() if key.startswith(seen.unknown) and not each.gone
+        }
+        notices = due_notices({**stays, **seen.causes}, known, now, PACE)
+        wrong = _send(where, message(mesh, notices)) if notices else None
+        after[name] = notices.kept if wrong is None else known
+        if wrong is not None:
+            yield f"could not notify {name}: {wrong}"
+    if after != before:
+        blob = json.dumps({name: codec.encode(dict(each)) for name, each in after.items()}, sort_keys=True)
+        fsops.write(memory, blob.encode(), 0o600)
+
+
+class _NoRedirect(urllib.request.HTTPRedirectHandler):
+    """A POST that is sent elsewhere arrives there as a GET, without what it had to say."""
+
+    def redirect_request(self, *_: Any, **__: Any) -> None:
+        return None
+
+
+def _send(where: str, body: Mapping[str, Json]) -> str | None:
+    """Post it; why that did not work, or None."""
+    try:
+        url = fsops.read_private(Path(where)).decode("utf-8").strip() if where.startswith("/") else where
+        if not url.startswith(("https://", "http://")):
+            return f"{where} does not contain a URL"
+        blob, headers = (
+            json.dumps(body).encode(),
+            {"Content-Type": "application/json", "User-Agent": "gitmesh"},
+        )
+        request = urllib.request.Request(url, blob, headers)  # noqa: S310 - its scheme was just looked at
+        with urllib.request.build_opener(_NoRedirect).open(request, timeout=_PATIENCE):
+            return None
+    except urllib.error.HTTPError as wrong:
+        return f"the server responded with HTTP {wrong.code}"
+    except urllib.error.URLError as wrong:
+        return f"the server is unreachable ({wrong.reason})"
+    except fsops.ExposedFileError:
+        return f"{where} is readable by other users; try: chmod 600 {where}"
+    except OSError as wrong:
+        return wrong.strerror or "the server did not respond"
+    except (HTTPException, ValueError):
+        return "the URL or the server's HTTP response is invalid"
+
+
+def _read(memory: Path) -> NoticeHistories:
+    try:
+        document = json.loads(memory.read_bytes())
+        return {
+            name: {key: codec.decode(NoticeHistory, each) for key, each in histories.items()}
+            for name, histories in document.items()
+        }
+    except FileNotFoundError:
+        return {}
+    except (ValueError, AttributeError, codec.DecodeError):
+        raise CommandError(f"the notification history in {memory} is corrupt", f"rm {memory}") from None

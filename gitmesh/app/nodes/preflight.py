@@ -1,0 +1,281 @@
+"""`gitmesh start` looks first: at the machine, the name, and what an earlier run left."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import socket
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh import __version__
+from gitmesh.app.errors import CommandError
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY, ROOT_FILE, root_digest
+from gitmesh.app.nodes.bare_machine import PROGRAM, Obstacle, Survey, machine_obstacles
+from gitmesh.app.nodes.ssh_forward import HERE, ssh_settings
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.own_commit import is_level_with_origin
+from gitmesh.core.model.mesh import Mesh
+from gitmesh.host.node.enrolment import TIMER, UNITS
+from gitmesh.host.node.home import ETC
+from gitmesh.host.node.installation import NODE_FILE
+
+GIT_HOME = "/srv/git"
+PLAIN_KEYS = "grep -hsE '^(ssh|ecdsa|sk)-' /root/.ssh/authorized_keys"
+"""Root's keys without options: one that is limited there is not let in elsewhere without its limits."""
+UNDONE = f"/{ETC}/undone.tar"
+"""What made the machine a node, once `--undo` took that away."""
+_LOCAL = (".home.arpa", ".internal", ".local")
+"""For names that end so Caddy is its own certificate authority."""
+_WEB = (80, 443)
+_RESTORE = "docs/how-to/disaster-recovery.md#restore-the-first-node"
+
+_MORE = r"""echo "hostname $(uname -n)"
+for each in $(hostname -I); do echo "address $each"; done
+sed -n 's/^ *[0-9]*: [0-9A-F]*:\([0-9A-F]*\) [0-9A-F:]* 0A .*/listens \1/p' /proc/net/tcp /proc/net/tcp6
+getent passwd git | cut -d: -f6 | sed 's/^/git-home /'
+{plain_keys} | sed 's/.*/key plain/'
+tar -xOf {undone} {node_file} | sed -n 's/^root_sha256: /undone /p' | tr -d "'\""
+test -e /{controller_key} && echo "keys there"
+runuser -u git -- git -C {repo} rev-parse -q --verify refs/heads/main | sed 's/^/main /'
+test -d {repo}/gitmesh && test ! -e /{timer} && echo "restored files"
+ls /var/lib/mesh | sed 's/^/data /'
+for each in docker ufw firewalld nftables; do systemctl -q is-active $each && echo "beside $each"; done
+"""
+
+
+class FirstMachine(Struct, frozen=True, kw_only=True):
+    """A mesh that is to begin: `host` is how ssh reaches its machine from here, `public` and `port` how other
+    machines do. `folder` is its repo here, `keys` where the root's key and the recovery key lie."""
+
+    domain: str
+    name: str
+    node: str
+    host: str
+    public: str
+    port: str
+    address: str | None
+    email: str
+    folder: Path
+    keys: Path
+
+    @property
+    def repo(self) -> str:
+        """The bare repository on the machine."""
+        return bare_repo(self.name)
+
+    @property
+    def origin(self) -> str:
+        """Its URL for nodes."""
+        host = f"[{self.public}]" if ":" in self.public else self.public
+        return f"ssh://git@{host}{'' if self.port == '22' else f':{self.port}'}{self.repo}"
+
+    @property
+    def is_local(self) -> bool:
+        """Whether no public authority vouches for its names."""
+        return f".{self.domain}".endswith(_LOCAL)
+
+    def written(self) -> Mesh | None:
+        """The mesh in `folder`; None where there is none yet."""
+        return open_mesh(self.folder).mesh if (self.folder / "mesh.yaml").is_file() else None
+
+    def other_domain(self) -> str | None:
+        """The domain that an earlier run was given, where that is another."""
+        mesh = self.written()
+        return None if mesh is None or mesh.domain == self.domain else mesh.domain
+
+    def mail_to_change(self) -> str:
+        """The file of the edge's assignment, if its address of mail was made of that domain; else empty."""
+        mesh = self.written()
+        edge = mesh.assignments.get(f"caddy@{self.node}") if mesh else None
+        is_made = edge is not None and edge.values.get("acme") == f"hostmaster@{self.other_domain()}"
+        return f"assignments/{self.node}/caddy.yaml" if is_made else ""
+
+
+def bare_repo(name: str) -> str:
+    """Where the mesh of that name has its repository on its first machine."""
+    return f"{GIT_HOME}/{name}.git"
+
+
+def survey_first(host: str, name: str) -> Survey:
+    """What the machine says, also of what the mesh `name` has there. Raises CommandError."""
+    more = _MORE.format(
+        plain_keys=PLAIN_KEYS,
+        node_file=NODE_FILE,
+        undone=UNDONE,
+        timer=f"{UNITS}/{TIMER}",
+        controller_key=CONTROLLER_KEY,
+        repo=shlex.quote(bare_repo(name)),
+    )
+    return Survey.of(host, more)
+
+
+def is_restored(survey: Survey) -> bool:
+    """Whether a backup brought a node's keys and a git that has deployed to a machine that never pulled."""
+    return bool(survey.one("restored") and survey.one("root") and not survey.one("undone"))
+
+
+def ssh_address(survey: Survey) -> tuple[str, str]:
+    """The name or address and the port that its host stands for, by the user's ssh configuration."""
+    if survey.host == HERE:
+        return survey.one("address"), "22"
+    settings = ssh_settings(survey.host)
+    return settings.get("hostname", survey.host.rpartition("@")[2]), settings.get("port", "22")
+
+
+def obstacles(first: FirstMachine, survey: Survey, dns: bool) -> Iterator[Obstacle]:
+    """All that keeps the mesh from beginning; `dns`: a name that leads elsewhere does."""
+    yield from machine_obstacles(survey)
+    yield from _taken(first, survey)
+    yield from _left_here(first)
+    yield from _left_there(first, survey)
+    if shutil.which("git") is None and first.host != HERE:
+        yield Obstacle(
+            "git is not installed on this computer", "apt-get install git; on a Mac: xcode-select --install"
+        )
+    leads_to = _addresses(f"any-name.{first.domain}") if dns else set()
+    if leads_to and not leads_to & {*_addresses(first.public), *survey.all("address")}:
+        yield Obstacle(
+            f"*.{first.domain} resolves to {', '.join(sorted(leads_to))} instead of {first.public}",
+            "change the DNS record; if a proxy or router forwards the traffic, pass --no-dns-check",
+        )
+
+
+def _taken(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
+    for port in _WEB:
+        if f"{port:04X}" in survey.all("listens") and not survey.one("root"):
+            yield Obstacle(
+                f"port {port} is already in use", f"find the process and stop it: ss -ltnp sport {port}"
+            )
+    if (home := survey.one("git-home")) not in ("", GIT_HOME):
+        yield Obstacle(
+            f"the machine already has a `git` account, with home directory {home}",
+            "set it up manually: docs/how-to/manual-setup.md",
+        )
+    if survey.one("user") != "0":
+        return
+    if not survey.needs_gitmesh() and survey.release() != __version__:
+        what = (
+            f"{PROGRAM} on the machine does not run gitmesh {__version__} for every user: "
+            f"{survey.one('gitmesh')}"
+        )
+        yield Obstacle(what, f"on the machine: rm {PROGRAM}")
+    if first.host != HERE and not survey.one("key"):
+        what = "the root user's authorized_keys has no key without options, so no key would get push access"
+        yield Obstacle(what, shlex.join(["ssh-copy-id", "-f", first.host]))
+
+
+def _left_here(first: FirstMachine) -> Iterator[Obstacle]:
+    mesh, other = first.written(), "pass a different --folder"
+    if mesh is None:
+        if first.folder.exists() and (not first.folder.is_dir() or any(first.folder.iterdir())):
+            yield Obstacle(f"{first.folder} exists and is not an empty directory", other)
+        if first.keys.is_dir() and any(first.keys.iterdir()):
+            what = f"{first.keys} contains the keys of an earlier mesh, which is not in {first.folder}"
+            yield Obstacle(
+                what, f"pass that mesh's --folder, or for a new mesh run: {_aside(str(first.keys))}"
+            )
+    elif mesh.origin != first.origin:
+        yield Obstacle(f"{first.folder} already contains the mesh for {mesh.domain} at {mesh.origin}", other)
+    elif first.node not in mesh.nodes:
+        way = "pass this machine's current node name with --node"  # a backup may be older than a rename
+        yield Obstacle(f"{first.folder} has no node `{first.node}`", way)
+
+
+def _left_there(first: FirstMachine, survey: Survey) -> Iterator[Obstacle]:
+    """What is of another mesh than that in the folder, or of this one's earlier life."""
+    ours = root_digest(first.folder) if (first.folder / ROOT_FILE).exists() else ""
+    if ours and ours == (survey.one("root") or survey.one("undone")):
+        edited = filter(None, ("mesh.yaml", first.mail_to_change()))
+        if first.other_domain() and survey.one("main") and not is_level_with_origin(first.folder, *edited):
+            what = f"cannot change the domain while {first.folder} differs from origin's main"
+            yield Obstacle(what, "run `git status` in that directory, then commit, pull and push")
+        return
+    if survey.one("root"):
+        undo = ["gitmesh", "start", first.domain, first.host, "--name", mesh_name(survey), "--undo"]
+        yield Obstacle(
+            f"the machine is already a node of the mesh at {survey.one('origin')}, which is not in "
+            f"{first.folder}",
+            f"pass that mesh's --folder to continue with it, or uninstall it: {shlex.join(undo)}",
+        )
+        return
+    mesh = first.written()
+    if mesh is not None and first.node in mesh.nodes and mesh.nodes[first.node].keys is not None:
+        what = f"the mesh in {first.folder} is already set up, and this machine is not its node"
+        yield Obstacle(
+            what, f"to restore the node, see {_RESTORE}; for a new mesh, pass a different --folder"
+        )
+    # Keys without a root in the folder may be this mesh's own, of a run that was interrupted.
+    keys = survey.one("undone") or (survey.one("keys") and mesh is None)
+    left = {first.repo: survey.one("main"), "/var/lib/mesh": survey.one("data"), f"/{ETC}": keys}
+    if paths := [path for path, found in left.items() if found]:
+        back = "to resume that mesh, pass its --folder; " if survey.one("undone") else ""
+        yield Obstacle(
+            f"an earlier mesh left its data or its keys in {', '.join(paths)}",
+            f"{back}for a new mesh, run on the machine: {' && '.join(map(_aside, paths))}",
+        )
+
+
+def _aside(path: str) -> str:
+    return f"mv {shlex.quote(path)} {shlex.quote(path)}.$(date +%s)"
+
+
+def mesh_name(survey: Survey) -> str:
+    """The name of the mesh whose node the machine is, by its repository; empty where it is none."""
+    return survey.one("origin").rpartition("/")[2].removesuffix(".git")
+
+
+def warnings(first: FirstMachine, survey: Survey) -> Iterator[str]:
+    """What does not keep the mesh from beginning, and may keep people from its sites."""
+    if not _addresses(f"any-name.{first.domain}"):
+        where = "in your router or in /etc/hosts" if first.is_local else "at your DNS provider"
+        yield (
+            f"*.{first.domain} does not resolve yet: point it, or each site's name, to {first.public} {where}"
+        )
+    if (old := first.other_domain()) and (mesh := first.written()):
+        yield f"the mesh's domain changes from {old} to {first.domain}; its name stays `{first.name}`"
+        for id_, assignment in mesh.assignments.items():
+            for key, value in assignment.values.items():
+                if key.endswith(".name") and isinstance(value, str) and value.endswith(f".{old}"):
+                    rename = ["gitmesh", "set", id_, key, value.removesuffix(old) + first.domain]
+                    yield (
+                        f"{value} keeps its name; to rename it, run this command, then commit and push: "
+                        f"{shlex.join(rename)}"
+                    )
+    if first.is_local:
+        yield (
+            "local domains use Caddy's own certificate authority: browsers warn of an unknown issuer until "
+            "you trust that authority"
+        )
+    for port in _WEB:
+        if first.host != HERE and not _gets_through(first.public, port):
+            yield f"port {port} of {first.public} is unreachable from this computer: open it in the firewall"
+    if beside := survey.all("beside"):
+        yield f"{', '.join(beside)} may block container ports: run `gitmesh doctor` on the node after setup"
+
+
+def _addresses(name: str) -> set[str]:
+    with suppress(OSError, UnicodeError):
+        return {str(each[4][0]) for each in socket.getaddrinfo(name, None)}
+    return set()
+
+
+def _gets_through(host: str, port: int) -> bool:
+    """A refusal comes from the machine itself, where nothing listens yet; a firewall is silent."""
+    try:
+        socket.create_connection((host, port), timeout=4).close()
+    except OSError as wrong:
+        return isinstance(wrong, ConnectionRefusedError)
+    return True
+
+
+def check_undo(survey: Survey, name: str) -> None:
+    """Raise CommandError where the machine is not one that the mesh `name` began on."""
+    if survey.one("user") != "0":
+        raise CommandError("you are not the root user on the machine; nothing was changed")
+    if survey.one("origin") and not survey.one("origin").endswith(bare_repo(name)):
+        message = f"the machine is a node of another mesh, at {survey.one('origin')}; nothing was changed"
+        raise CommandError(message, "pass that mesh's --name, or run on the machine: gitmesh leave")

@@ -1,0 +1,113 @@
+"""What `gitmesh node add` and `replace` write of a node on the mesh's own WireGuard: address and endpoint."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import subprocess
+from ipaddress import IPv4Network
+from pathlib import Path
+
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.nodes.ssh_forward import HERE, needs_ssh, ssh_settings
+from gitmesh.core.model.format_versions import FIRST, V0_2, can_read, raise_release_fix
+from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.core.model.wireguard import endpoint_at, free_address, free_network, network_of, port_of
+from gitmesh.core.resolve.grants import is_private
+from gitmesh.host.node.routes import ROUTES, routes_in
+from gitmesh.host.node.wireguard import INTERFACE
+
+
+def joins_wireguard(mesh: Mesh, name: str, address: str | None) -> bool:
+    """Whether the node is to be on it; `address` is the one that was said. Raises UsageError where the mesh
+    has a network of its own and none was, and CommandError where its nodes could not be told."""
+    if name in mesh.nodes:
+        return mesh.nodes[name].wireguard
+    if any(each.wireguard for each in mesh.nodes.values()):
+        return True
+    if address is not None:
+        return False
+    if other := next(iter(mesh.nodes.values()), None):
+        raise UsageError(
+            f"the mesh uses your own private network (`{other.name}` is {other.address}), so gitmesh does "
+            "not set up WireGuard\n"
+            f"pass the address of `{name}` in that network with --address"
+        )
+    if not can_read(mesh.gitmesh or FIRST, V0_2):
+        raise CommandError(
+            "the node needs a private address\n"
+            f"pass --address, or set `gitmesh: '{V0_2}'` in mesh.yaml to use WireGuard",
+            raise_release_fix(mesh.gitmesh, "this").command,
+        )
+    return True
+
+
+def wireguard_entries(
+    mesh: Mesh, name: str, host: str | None, address: str | None = None, public: str | None = None
+) -> dict[str, Json]:
+    """`address` and `wireguard` of the node's file, for the machine that ssh reaches as `host`, if any.
+    What was said stands. Raises CommandError."""
+    there = mesh.nodes.get(name)
+    routes = [] if host is None else _routes_of(host)
+    address = address or _address(mesh, name, routes)
+    network = network_of(address)
+    if network and (clash := next(filter(network.overlaps, routes), None)):
+        raise CommandError(
+            f"{host} has a route to {clash}, which overlaps the mesh's WireGuard network {network}; nothing "
+            "was written\n"
+            "move the machine's network to a different address range"
+        )
+    before = there.endpoint if there else None
+    if before and there and there.keys is None:  # somebody wrote it for this very machine
+        return {"address": address}
+    at = _reached_at(host, public or (there.public if there else None))
+    return {"address": address, "wireguard": {"endpoint": endpoint_at(at, port_of(before))} if at else {}}
+
+
+def public_entry(mesh: Mesh, name: str, host: str | None) -> dict[str, Json]:
+    """`public` of the node's file, where it has none or only the address of its endpoint: the host that ssh
+    reaches, unless that may be of a private network that the mesh was given."""
+    there = mesh.nodes.get(name)
+    if there and there.public:
+        is_a_name = re.search(r"[a-z]", there.public) and ":" not in there.public
+        if is_a_name or there.endpoint != endpoint_at(there.public, port_of(there.endpoint)):
+            return {}
+    at = _reached_at(host, None)
+    on_wireguard = any(each.wireguard for each in mesh.nodes.values())
+    return {"public": at} if at and (on_wireguard or not is_private(at)) else {}
+
+
+def _address(mesh: Mesh, name: str, routes: list[IPv4Network]) -> str:
+    """The one that the node has, else the next. The first machine decides the network."""
+    there, others = mesh.nodes.get(name), [each for each in mesh.nodes.values() if each.name != name]
+    if there is not None and (others or there.keys is not None):
+        return there.address
+    networks = (network_of(each.address) for each in others if each.wireguard)
+    network = next(filter(None, networks), None) or free_network(routes)
+    address = network and free_address(network, {each.address for each in others})
+    if not address:
+        raise CommandError(f"no private address is free for `{name}`", f"gitmesh node add {name} --address …")
+    return address
+
+
+def _routes_of(host: str) -> list[IPv4Network]:
+    """But for that of the mesh itself, which a machine has that was this node before."""
+    if host == HERE:
+        return routes_in(Path(ROUTES).read_text(), but=INTERFACE)
+    with needs_ssh():
+        done = subprocess.run(
+            ["ssh", "-n", "--", host, f"cat {ROUTES}"], stdout=subprocess.PIPE, text=True, check=False
+        )
+    if done.returncode:
+        raise CommandError(
+            f"cannot connect to {host} over SSH; nothing was written", shlex.join(["ssh", host])
+        )
+    return routes_in(done.stdout, but=INTERFACE)
+
+
+def _reached_at(host: str | None, public: str | None) -> str | None:
+    """Where other nodes call the machine: where ssh does, unless that is private and it has a public name."""
+    found = None if host is None or host == HERE else ssh_settings(host).get("hostname")
+    if found is None or found in ("localhost", "::1") or found.startswith("127."):
+        return public
+    return public if public and is_private(found) else found

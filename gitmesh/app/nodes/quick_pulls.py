@@ -1,0 +1,42 @@
+"""While a person waits, nodes pull every few seconds, by that person's ssh; else their timers do it."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from gitmesh.app.nodes.ssh_forward import HERE, Route, route_to
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.host.node.enrolment import SERVICE
+
+# systemd refuses a sixth start in ten seconds. `echo` ends it once nobody listens.
+_PULLS = (
+    f'[ "$(id -u)" = 0 ] && for _ in $(seq 100); do sleep 3; echo || exit; systemctl start {SERVICE}; done'
+)
+_UNASKED = ("-o", "BatchMode=yes", "-o", "ConnectTimeout=10")
+
+
+def routes_awaited(resolution: Resolution, id_: str, repo: Path) -> set[Route]:
+    """To the nodes that an assignment waits for: its own, its providers', the vault's, and that of git, which
+    lets a new node in."""
+    providers = [each.by for (of, _), each in resolution.bindings.items() if of == id_ and "@" in each.by]
+    holders = [each for seat, each in resolution.holders.items() if seat in ("mesh-vault", "mesh-git")]
+    return {route_to(node, repo) for node in set(map(node_of, (id_, *providers, *holders)))}
+
+
+@contextmanager
+def quick_pulls(routes: set[Route]) -> Iterator[None]:
+    """Inside, for five minutes at most. A host that refuses is left to its timer."""
+    with ExitStack() as running:
+        for route in routes if shutil.which("ssh") else routes & {Route(HERE)}:
+            command = ["sh", "-c", _PULLS] if route.host == HERE else [*route.ssh(*_UNASKED), _PULLS]
+            nowhere = subprocess.DEVNULL
+            pulls = running.enter_context(
+                subprocess.Popen(command, stdin=nowhere, stdout=nowhere, stderr=nowhere)
+            )
+            running.callback(pulls.terminate)
+        yield

@@ -1,0 +1,60 @@
+"""The mesh's credentials for registries of images, for whoever is root on the vault's node."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import suppress
+from functools import partial
+
+import click
+from msgspec.structs import replace
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.declaration import SecretHole, holes
+from gitmesh.core.model.mesh import Mesh
+from gitmesh.images.registry import RegistryWithLogin
+from gitmesh.repo.git.run import RepoError
+from gitmesh.trust.secret import Secret
+
+
+def with_logins(checkout: Checkout) -> Mesh:
+    """Its mesh, in which a registry with a `credential` asks the vault for that when it needs it, once."""
+    known: dict[str, Secret | None] = {}
+    turn = threading.Lock()
+
+    def login(host: str) -> Secret | None:
+        with turn:
+            if host not in known:
+                known[host] = _from_vault(checkout, host)
+            return known[host]
+
+    registries = {
+        host: RegistryWithLogin(each.mirror, each.credential, login=partial(login, host))
+        for host, each in checkout.mesh.registries.items()
+        if each.credential is not None
+    }
+    return replace(checkout.mesh, registries={**checkout.mesh.registries, **registries})
+
+
+def _from_vault(checkout: Checkout, host: str) -> Secret | None:
+    """Only what is deployed counts, or a branch with another `mirror` would get the password."""
+    # Here, since most registries need no login.
+    from gitmesh.app.nodes.mesh_status import fetch_published
+    from gitmesh.app.nodes.site import read_secret
+    from gitmesh.app.nodes.ssh_forward import route_to
+
+    with suppress(CommandError, RepoError):
+        published = fetch_published(checkout.folder, None)
+        for declaration in published.declarations().values():
+            deployed = declaration.registries.get(host)
+            if deployed is None or deployed.mirror != checkout.mesh.registries[host].mirror:
+                continue
+            for hole in holes(deployed.credential or ""):
+                if isinstance(hole, SecretHole):
+                    vault = published.head.trusted.root.roles.vault.node
+                    click.echo(
+                        f"requesting the registry login for {host} from the vault on {vault}", err=True
+                    )
+                    return read_secret(route_to(vault, checkout.folder), hole.secret)
+    return None

@@ -1,0 +1,86 @@
+"""`gitmesh node add --on HOST`: a machine is enrolled from a clone, over the ssh that reaches it anyway."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import subprocess
+import sys
+
+import click
+
+from gitmesh.app.errors import CommandError, RefusedError
+from gitmesh.app.keys.first_keys import root_digest
+from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_line
+from gitmesh.app.nodes.bare_machine import bring_up
+from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.nodes.ssh_forward import HERE, needs_ssh
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.clone import remember_host
+from gitmesh.app.workspace.save_edits import edit_errors, write
+from gitmesh.repo.yaml.edit import put
+from gitmesh.trust.enrolment import Token, fingerprint, from_line, next_epoch, open_enrolment
+from gitmesh.trust.errors import VerificationError
+
+
+def enrol_on(checkout: Checkout, file: NodeFile, host: str) -> None:
+    """Let the machine that ssh reaches as `host` make the node's keys, and write their public halves into the
+    node's file. Nobody has to compare them: ssh knows which machine it is, and the token goes nowhere else.
+    A bare Debian gets its packages and gitmesh first.
+
+    Raises CommandError, RefusedError, OSError.
+    """
+    sha256 = root_digest(checkout.folder)
+    token = Token.generate(file.name)
+    after = file.put({"enrol": token.key.public_text}).check(checkout)
+    if host != HERE:
+        bring_up(host)
+    # Who works as root on a node reaches git already; a node's own account may write its own refs alone.
+    account = ("--no-account",) if host == HERE else ()
+    words = enrol_line(after, file.name, sha256, ("--token", "-", "--print", *account))
+    blob = _enrolled(host, shlex.split(words), token)
+    epoch = next_epoch(after.mesh.nodes[file.name].keys)
+    try:
+        keys = open_enrolment(from_line(blob), after.mesh.id, file.name, token.key.public_text, epoch)
+    except VerificationError as wrong:
+        raise RefusedError(f"the enrolment of {file.name} failed verification: {wrong.message}") from None
+    node = after.mesh.nodes[file.name]
+    check_keys_are_new(node, keys)
+    file = file.with_keys(keys, node)
+    if arch := _architecture(host):
+        with edit_errors(file.path):
+            file = NodeFile(file.name, put(file.blob, ["machine", "arch"], arch))
+    enrolled = file.check(checkout).mesh.nodes[file.name].keys
+    write(checkout, {file.path: file.blob})
+    if host != HERE and enrolled is not None:
+        remember_host(checkout.folder, enrolled.sign, host)
+    click.echo(
+        f"wrote {file.path} with the node's keys, fingerprint {fingerprint(after.mesh.id, file.name, keys)}"
+    )
+    if node.wireguard:
+        called = (
+            f"other nodes connect to {node.endpoint} over UDP"
+            if node.endpoint
+            else "it has no endpoint, so it connects to the other nodes"
+        )
+        click.echo(f"the node's WireGuard address is {node.address}; {called}")
+
+
+def _architecture(host: str) -> str:
+    """For `gitmesh image`. Empty where the machine does not say, which is no reason to lose its enrolment."""
+    try:
+        last = ShellStep(host, "uname -m").run().strip().rpartition("\n")[2]  # a login may print more
+    except CommandError:
+        return ""
+    return last if re.fullmatch(r"[a-z0-9_]{1,32}", last) else ""
+
+
+def _enrolled(host: str, words: list[str], token: Token) -> bytes:
+    """What `gitmesh enrol` prints there. Raises CommandError; why it failed was said on standard error."""
+    command = [sys.executable, "-m", *words] if host == HERE else ["ssh", "--", host, shlex.join(words)]
+    with needs_ssh():
+        done = subprocess.run(command, input=token.text.reveal() + b"\n", stdout=subprocess.PIPE, check=False)
+    if done.returncode:
+        where = "this machine" if host == HERE else host
+        raise CommandError(f"enrolment failed on {where} (exit {done.returncode}); nothing was written")
+    return done.stdout

@@ -1,0 +1,115 @@
+"""An assignment as its visitors meet it: whether its address answers, and with what they sign in first."""
+
+from __future__ import annotations
+
+import http.client
+import socket
+import ssl
+import subprocess
+import sys
+
+from msgspec import Struct
+
+from gitmesh.app.nodes.ssh_forward import HERE, Route, as_root
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.core.resolve.uniqueness import normalise_name
+from gitmesh.trust.secret import Secret
+
+ADMIN = "admin"
+"""What a module calls the secret of its first administrator, and that user."""
+_LOCAL = (".localhost", ".local", ".internal", ".home.arpa")
+"""No public authority certifies such names, and Caddy does so itself."""
+_SECONDS = 10
+
+
+class Visit(Struct, frozen=True):
+    """What one request found. `lacks` is empty where the site answers; `untrusted`: with a certificate that
+    this machine does not trust; `unnamed`: only at its edge's address, since its name leads nowhere."""
+
+    lacks: str = ""
+    untrusted: bool = False
+    unnamed: bool = False
+
+
+class Site(Struct, frozen=True):
+    """A public `name`, served by the assignment `edge`, whose node is at `address`."""
+
+    name: str
+    edge: str
+    address: str
+
+    @classmethod
+    def of(cls, resolution: Resolution, id_: str) -> Site | None:
+        """That of an assignment's route `web`, else of its first; None where it has none."""
+        values = resolution.mesh.assignments[id_].values
+        routes = {
+            name: each.by
+            for (consumer, name), each in resolution.bindings.items()
+            if consumer == id_ and each.requirement.contract == "route" and f"{name}.name" in values
+        }
+        if not routes:
+            return None
+        route = "web" if "web" in routes else next(iter(routes))
+        node = resolution.mesh.nodes[node_of(routes[route])]
+        return cls(str(normalise_name(values[f"{route}.name"])), routes[route], node.public or node.address)
+
+    @property
+    def url(self) -> str:
+        """What people open."""
+        return f"https://{self.name}"
+
+    def visit(self, *, untrusted: bool = False, unnamed: bool = False) -> Visit:
+        """Ask for its first page. A local name may be `untrusted` and `unnamed`; nothing secret is sent."""
+        local = self.name.endswith(_LOCAL)
+        try:
+            code = self._status(self.address if unnamed else self.name, verified=not untrusted)
+        except socket.gaierror:
+            if local and not unnamed:
+                return self.visit(untrusted=untrusted, unnamed=True)
+            return Visit(f"{self.name} does not resolve: point it to {node_of(self.edge)} in DNS")
+        except ssl.SSLCertVerificationError as wrong:
+            if local:
+                return self.visit(untrusted=True, unnamed=unnamed)
+            return Visit(f"{self.url} has no valid certificate: {wrong.verify_message}")
+        except ssl.SSLError:
+            return Visit(f"{self.url} has no certificate yet")
+        except (OSError, http.client.HTTPException) as wrong:
+            return Visit(f"{self.url} is not responding: {wrong}")
+        return Visit(f"{self.url} responds with HTTP {code}" if code >= 500 else "", untrusted, unnamed)
+
+    def _status(self, host: str, *, verified: bool) -> int:
+        context = ssl.create_default_context()
+        if not verified:
+            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        connection = http.client.HTTPConnection(self.name)
+        with (
+            socket.create_connection((host, 443), _SECONDS) as plain,
+            context.wrap_socket(plain, server_hostname=self.name) as connection.sock,
+        ):
+            connection.request("GET", "/", headers={"Connection": "close"})
+            with connection.getresponse() as response:
+                return response.status
+
+
+def first_login(resolution: Resolution, id_: str) -> tuple[str | None, str | None]:
+    """The first user of an assignment and the id of the secret, each None where there is none. A secret
+    that the software stores is a user's password; one that it reads at each start is a token."""
+    binding = resolution.bindings.get((id_, ADMIN))
+    if binding is None or binding.requirement.contract != "secret":
+        return None, None
+    return ADMIN if binding.requirement.takes in ("first-start", "apply") else None, f"{id_}.{ADMIN}"
+
+
+def read_secret(route: Route, secret: str) -> Secret | None:
+    """What `gitmesh reveal --now` shows there; None where it shows nothing. Nobody is asked anything."""
+    words = ["--now", "--stdout", "--", secret]
+    options = ("-o", "BatchMode=yes", "-o", f"ConnectTimeout={_SECONDS}")
+    command = [*route.ssh(*options), as_root(["reveal", *words])]
+    if route.host == HERE:
+        command = [sys.executable, "-m", "gitmesh", "reveal", f"--on={HERE}", *words]
+    try:
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=60, check=False)
+    except (FileNotFoundError, subprocess.TimeoutExpired):
+        return None
+    return Secret(done.stdout) if done.returncode == 0 and done.stdout else None

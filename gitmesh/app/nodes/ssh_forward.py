@@ -1,0 +1,322 @@
+"""Commands that work on a node, typed anywhere: away from it they run there, by the operator's own ssh."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import cache
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, NoReturn
+from urllib.parse import urlsplit
+
+import click
+from msgspec import Struct
+
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.cli import completers
+from gitmesh.cli.options import Command, credentials_option, repo_option
+from gitmesh.core.model.ids import module_of, node_of
+
+if TYPE_CHECKING:
+    from gitmesh.app.workspace.checkout import Checkout
+    from gitmesh.core.model.declaration import Declaration
+    from gitmesh.core.model.mesh import Node
+
+HERE = "."
+"""The host that is this machine itself."""
+_AS_ROOT = '[ "$(id -u)" = 0 ] || set -- sudo "$@"; exec "$@"'
+"""Debian has no sudo where root signs in itself."""
+_SSH_FAILED, _NOT_FOUND = 255, 127
+"""Exit codes: ssh's own, and a shell's for a command that is not there."""
+_PLAIN_HOST = re.compile(r"\w[\w.:-]*|::[0-9a-f:]+", re.ASCII)
+"""What a node's file may say to ssh, which gives a jump to a shell."""
+
+on_option = click.option(
+    "--on", metavar="HOST", help="SSH destination of the node. Default: detected automatically."
+)
+hidden_root_option = click.option(
+    "--root", type=click.Path(path_type=Path, file_okay=False), default="/", hidden=True
+)
+container_option = click.option("--container", metavar="NAME", help="Select only this container or job.")
+
+
+def assignment_options(command: Command) -> Command:
+    """The argument and the options of a command that is about one assignment on its node."""
+    name = click.argument("name", shell_complete=completers.assignments_and_modules)
+    for each in (hidden_root_option, credentials_option, repo_option, on_option, container_option, name):
+        command = each(command)
+    return command
+
+
+class Route(Struct, frozen=True):
+    """How ssh reaches a machine: as `host`, which may be `HERE`, and through the host `jump` if any."""
+
+    host: str
+    jump: str = ""
+
+    def ssh(self, *options: str) -> list[str]:
+        """The command, up to what is to run there."""
+        return ["ssh", *options, *(("-J", self.jump) if self.jump else ()), "--", self.host]
+
+    @property
+    def typed(self) -> str:
+        """The same as a person types it."""
+        return shlex.join(word for word in self.ssh() if word != "--")
+
+
+class Target(Struct, frozen=True):
+    """An assignment, or a module of which its node knows the assignment, and the way to that node."""
+
+    name: str
+    route: Route
+
+    @classmethod
+    def of(cls, name: str, on: str | None, root: Path, repo: Path | None, credentials: Path | None) -> Target:
+        """Where `name` runs. A module alone is looked up in what is deployed now, unless this is a node and
+        no clone. Raises CommandError and `RepoError`."""
+        if on is not None or root != Path("/"):
+            return cls(name, Route(on or HERE))
+        if "@" not in name and not (this_node(root) and repo is None and not in_a_clone()):
+            from gitmesh.app.nodes.mesh_status import fetch_published
+
+            name = one_of(name, list(fetch_published(repo, credentials).record.assignments))
+        elif "@" in name and (repo or in_a_clone()):
+            _check_node(node_of(name), repo)
+        return cls(name, route_to(node_of(name), repo) if "@" in name else Route(HERE))
+
+    def go_there(self, command: str, *more: str | None) -> None:
+        """Unless it is here, run the command on its node and end as that does. None is left out."""
+        if self.route.host != HERE:
+            run_on(self.route, [command, *filter(None, more), "--", self.name])
+
+
+def _check_node(node: str, repo: Path | None) -> None:
+    """Raise UsageError for what looks like a misspelt node; any other may only be newer than this clone."""
+    from gitmesh.app.workspace.checkout import open_mesh
+
+    nodes = list(open_mesh(repo).mesh.nodes)
+    if node not in nodes and (hint := did_you_mean(node, nodes)):
+        raise UsageError(
+            f"unknown node `{node}`{hint}", f"gitmesh … --on {node}  # if the node is not in this clone yet"
+        )
+
+
+def this_node(root: Path) -> str:
+    """The node that this machine is; empty where it is none, or only root may know."""
+    from gitmesh.host.node.installation import NotEnrolledError, read_installation
+
+    try:
+        return read_installation(root).node
+    except (NotEnrolledError, OSError):
+        return ""
+
+
+def route_to(node: str, repo: Path | None) -> Route:
+    """How a node is reached where nobody says otherwise, from the clone at `repo` or around the current
+    folder. Where nothing is known of it, that is by its name. Raises CommandError and `RepoError`."""
+    from gitmesh.app.workspace.checkout import open_mesh
+
+    if node == this_node(Path("/")):
+        return Route(HERE)
+    checkout = open_mesh(repo) if repo or in_a_clone() else None
+    if checkout is None or node not in checkout.mesh.nodes:
+        return Route(node)
+    target = checkout.mesh.nodes[node]
+    if host := _direct_host(target, checkout):
+        return Route(host)
+    doors = (
+        each
+        for each in checkout.mesh.nodes.values()
+        if each.state != "revoked" and (each.public or each.endpoint or _has_git(each, checkout))
+    )
+    jump = next(filter(None, (_direct_host(each, checkout) for each in doors)), None)
+    address = _root_at(target.address)
+    return Route(address, jump) if address and jump else Route(node)
+
+
+def _direct_host(node: Node, checkout: Checkout) -> str | None:
+    """The user's own word, then what worked for this very machine, then what the mesh says of it."""
+    from gitmesh.app.workspace.clone import remembered_host
+
+    settings = ssh_settings(node.name)
+    if settings.get("hostname", node.name) != node.name:
+        return node.name
+    if node.keys and (host := remembered_host(checkout.folder, node.keys.sign)):
+        return host
+    if "proxyjump" in settings or "proxycommand" in settings:
+        return node.name
+    with suppress(OSError, UnicodeError):
+        socket.getaddrinfo(node.name, None)
+        return node.name
+    endpoint = (node.endpoint or "").rpartition(":")[0].strip("[]")
+    of_git = _git_host(checkout) if _has_git(node, checkout) else None
+    return of_git or _root_at(node.public) or _root_at(endpoint)
+
+
+def _has_git(node: Node, checkout: Checkout) -> bool:
+    assignments = (each for each in checkout.mesh.assignments.values() if each.node == node.name)
+    return any("mesh-git" in each.holds for each in assignments)
+
+
+def _git_host(checkout: Checkout) -> str | None:
+    """Where this clone reaches git by ssh, with the port."""
+    from gitmesh.app.workspace.clone import origin_of
+
+    origin = origin_of(checkout.folder) or ""
+    with suppress(ValueError):
+        url = urlsplit(origin if "://" in origin else f"ssh://{origin.partition(':')[0]}")
+        if url.scheme == "ssh":
+            return _root_at(url.hostname, url.port)
+    return None
+
+
+def _root_at(host: str | None, port: int | None = None) -> str | None:
+    """In a form that ssh takes both as a host and as a jump."""
+    if not host or not _PLAIN_HOST.fullmatch(host):
+        return None
+    if ":" in host:
+        return f"ssh://root@[{host}]:{port}" if port else f"ssh://root@[{host}]"
+    return f"ssh://root@{host}:{port}" if port else f"root@{host}"
+
+
+def ssh_settings(host: str) -> dict[str, str]:
+    """What the user's ssh configuration says of a host, by lowercase keyword; nothing without ssh."""
+    try:
+        done = subprocess.run(
+            ["ssh", "-G", "--", host], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
+        )
+    except FileNotFoundError:
+        return {}
+    return dict(line.partition(" ")[::2] for line in done.stdout.splitlines())
+
+
+def printed_ssh(repo: Path | None) -> Callable[[str], str]:
+    """For a node, what a person types before a command for root there. Each is looked up once."""
+
+    @cache
+    def ssh(node: str) -> str:
+        route = route_to(node, repo)
+        if route.host == HERE:
+            return "sudo sh -c" if os.geteuid() else "sh -c"
+        # A node's bare name may stand for a user who has sudo, which can't ask in a pipe.
+        return (Route(f"root@{node}") if route.host == node else route).typed
+
+    return ssh
+
+
+def with_route(text: str, node: str, repo: Path | None) -> str:
+    """`text`, in which `ssh NODE COMMAND` goes the way that leads there."""
+    by_name = f"ssh {node} "
+    route = route_to(node, repo) if by_name in text else Route(HERE)
+    return text if route.host == HERE else text.replace(by_name, f"{route.typed} ")
+
+
+def in_a_clone() -> bool:
+    """Whether the current folder lies in a mesh repo."""
+    return any((each / "mesh.yaml").is_file() for each in (Path(), *Path().resolve().parents))
+
+
+def one_of(name: str, assignments: Sequence[str], where: str = "") -> str:
+    """The one of these assignments that `name` means. Raises UsageError."""
+    found = [each for each in assignments if name in (each, module_of(each))]
+    if not found:
+        known = [*assignments, *(module_of(each) for each in assignments)]
+        hint = did_you_mean(name, known) or f"; for another node, pass {name.partition('@')[0]}@NODE" * bool(
+            where
+        )
+        raise UsageError(f"no service named `{name}` is deployed{where}{hint}", "gitmesh status")
+    if found[1:]:
+        from gitmesh.report.wording import join_with_and
+
+        raise UsageError(f"{name} runs on several nodes\nspecify one of {join_with_and(sorted(found))}")
+    return found[0]
+
+
+def as_root(arguments: Sequence[str]) -> str:
+    """The line of shell that runs this command of gitmesh as root, on the machine that reads it."""
+    command, *rest = arguments
+    return shlex.join(["sh", "-c", _AS_ROOT, "sh", "gitmesh", *command.split(), f"--on={HERE}", *rest])
+
+
+def run_on(route: Route, arguments: Sequence[str], reads: IO[bytes] | None = None) -> NoReturn:
+    """Run gitmesh as root on another machine, and end as it does. It `reads` that file, or else what this one
+    would. Raises CommandError."""
+    host, command, there = route.host, arguments[0], as_root(arguments)
+    # With a terminal sudo can ask, and Ctrl-C ends what follows a log. A pipe gets the bytes as they are.
+    terminal = ["-t", "-o", "LogLevel=ERROR"] if (reads or sys.stdin).isatty() and sys.stdout.isatty() else []
+    with needs_ssh():
+        code = subprocess.run([*route.ssh(*terminal), there], stdin=reads, check=False).returncode
+    if code == _SSH_FAILED:
+        raise CommandError(f"cannot connect to {host} over SSH", f"gitmesh {command} … --on USER@ADDRESS")
+    if code == _NOT_FOUND:
+        raise CommandError(
+            f"gitmesh or sudo is not installed on {host}", f"gitmesh {command} … --on root@ADDRESS"
+        )
+    sys.exit(code)
+
+
+@contextmanager
+def needs_ssh() -> Iterator[None]:
+    """Inside, a program that is not there is ssh, and a CommandError says how to get it."""
+    try:
+        yield
+    except FileNotFoundError:
+        raise CommandError("ssh is not installed on this machine", "apt-get install openssh-client") from None
+
+
+@contextmanager
+def node_errors(command: str) -> Iterator[None]:
+    """Inside, what is wrong with this machine as a node is a CommandError."""
+    from gitmesh.host.node.home import DamagedStateError
+    from gitmesh.host.node.installation import NotEnrolledError
+    from gitmesh.host.node.programs import ContainerError
+    from gitmesh.trust.keys import InvalidKeyError
+
+    try:
+        yield
+    except PermissionError as wrong:
+        raise CommandError(
+            f"{wrong.filename}: only the root user can access this path", f"sudo gitmesh {command} …"
+        ) from None
+    except (NotEnrolledError, DamagedStateError, InvalidKeyError, ContainerError) as wrong:
+        raise CommandError(str(wrong), "sudo gitmesh doctor") from None
+
+
+def local_declaration(root: Path) -> Declaration:
+    """What this node accepted last. Raises as `node_errors` expects."""
+    from gitmesh.fsops import RootDir
+    from gitmesh.host.node.installation import read_installation
+    from gitmesh.host.node.state import StateStore
+    from gitmesh.trust.declaration_bytes import read_declaration
+
+    node = read_installation(root).node
+    with RootDir(root) as files:
+        blob = (StateStore(files).accepted() or {}).get("declaration.json")
+    if blob is None:
+        raise CommandError(f"{node} has not accepted a deploy yet", "sudo gitmesh pull")
+    return read_declaration(blob)
+
+
+def local_assignment(root: Path, name: str) -> tuple[Declaration, str]:
+    """That declaration, and the assignment of it that `name` means."""
+    declaration, node = local_declaration(root), this_node(root)
+    if node_of(name) not in ("", node):
+        raise UsageError(f"{name} does not run on this machine, which is {node}")
+    return declaration, one_of(name, list(declaration.assignments), f" to {node}")
+
+
+def select_containers(container: str | None, id_: str, names: Sequence[str]) -> Sequence[str]:
+    """The containers or jobs among `names` that --container means. Raises UsageError."""
+    if not names:
+        raise UsageError(
+            f"{id_} has no container because it runs as part of `gitmesh pull`", "journalctl --unit gitmesh"
+        )
+    if container is not None and container not in names:
+        raise UsageError(f"{id_} has no container or job `{container}`; available: {', '.join(names)}")
+    return names if container is None else [container]

@@ -1,0 +1,100 @@
+"""What the commands share that work on the machine that they are typed on."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.log import announce_lock_wait
+
+if TYPE_CHECKING:
+    from gitmesh.host.pull.pull_result import PullResult
+
+
+root_option = click.option(
+    "--root",
+    type=click.Path(path_type=Path, file_okay=False),
+    default=Path("/"),
+    show_default=True,
+    help="Use this directory instead of / for node files.",
+)
+
+
+def needs_root_error(wrong: PermissionError, command: str) -> CommandError:
+    """What to say where only root may write."""
+    return CommandError(
+        f"{wrong.filename}: {wrong.strerror}\n"
+        "run the command as the root user, or pass another directory with --root",
+        f"sudo {command}",
+    )
+
+
+def file_error(wrong: OSError, root: Path, command: str | None = None) -> CommandError:
+    """What to say where something below `root` can't be read or written."""
+    return CommandError(f"{wrong.filename or root}: {wrong.strerror}", command)
+
+
+def repin_root_hint(root: Path, wrong: Exception) -> str | None:
+    """What tells a machine another first root, where origin has not the one that it was told."""
+    from gitmesh.host.node.installation import NODE_FILE
+    from gitmesh.trust.envelope import DocumentKind
+    from gitmesh.trust.errors import VerificationError, VerificationReason
+
+    if (
+        not isinstance(wrong, VerificationError)
+        or wrong.why is not VerificationReason.DIGEST
+        or wrong.document != DocumentKind.ROOT
+    ):
+        return None
+    file = shlex.quote(str(root / NODE_FILE))
+    return f"sudo sed -i \"s/^root_sha256: .*/root_sha256: 'HEX'/\" {file}"
+
+
+def _now() -> int:
+    return int(time.time())
+
+
+def pull_once(
+    root: Path, retry: bool = False, ending: Collection[str] = (), timed: bool = False
+) -> PullResult:
+    """One pull of the node whose files are below `root`, after another one that is at work there. Raises
+    CommandError, and `VerificationError` or `RepoError` where nothing was ever accepted that it could go on
+    with."""
+    from gitmesh.fsops import exclusive_lock
+    from gitmesh.host.node.home import HOME, BusyError, DamagedStateError
+    from gitmesh.host.node.installation import NotEnrolledError, read_installation
+    from gitmesh.host.node.programs import ContainerError
+    from gitmesh.host.pull.pipeline import pull as pull_node
+    from gitmesh.host.runtimes.takeover import UnknownContainerError
+    from gitmesh.trust.keys import InvalidKeyError
+    from gitmesh.vault.sops import SopsEncryptError, SopsReadError
+
+    try:
+        while True:
+            with suppress(BusyError):
+                return pull_node(read_installation(root), _now(), retry, ending, _now, timed)
+            with exclusive_lock(root / HOME, announce_lock_wait):
+                pass
+    except NotEnrolledError as wrong:
+        raise CommandError(str(wrong), "gitmesh enrol NODE --origin URL --root-sha256 HEX") from None
+    except InvalidKeyError as wrong:
+        raise CommandError(wrong.message, wrong.fix) from None
+    except DamagedStateError as wrong:
+        raise CommandError(f"{wrong}\n{wrong.way_out}") from None
+    except UnknownContainerError as wrong:
+        raise UsageError(str(wrong)) from None
+    except ContainerError as wrong:
+        raise CommandError(str(wrong)) from None
+    except (SopsReadError, SopsEncryptError) as wrong:
+        raise CommandError(f"the vault's store: {wrong}") from None
+    except PermissionError as wrong:
+        raise needs_root_error(wrong, "gitmesh pull") from None
+    except OSError as wrong:
+        raise file_error(wrong, root) from None

@@ -1,0 +1,199 @@
+"""What main says that no deploy has published, and why not: the first half of "where is my change?"."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.keys.exposure import open_exposures, removed_person_keys
+from gitmesh.app.keys.forced_rotations import received_by_node
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.clone import ever_removed, open_origin, pushed_at, uncommitted
+from gitmesh.core.model.condition import MAIN, Condition, Reason, escalate_overdue
+from gitmesh.core.model.refusal import Code
+from gitmesh.deploy.agenda import Agenda, Reviewer, UnsignableError
+from gitmesh.deploy.blockers import find_blocker, held_approval, held_by_nodes
+from gitmesh.deploy.content import SIGNED, content
+from gitmesh.deploy.irreversible import slice_in
+from gitmesh.deploy.remote_state import Origin, RemoteState, describe_pending_root, newest_root
+from gitmesh.repo.git.log import commits
+from gitmesh.repo.git.transport import RepoError
+from gitmesh.report.wording import pluralize
+from gitmesh.trust.anchor import root_chain
+from gitmesh.trust.errors import VerificationError
+from gitmesh.trust.succession import NEXT
+from gitmesh.trust.verify import Head
+
+_UNKNOWN = (CommandError, VerificationError, RepoError, OSError)
+"""Why a look at main may give no answer."""
+
+
+def check_unpublished(
+    checkout: Checkout, credentials: Path | None, head: Head, tip: str, revoked: Sequence[str], now: int
+) -> tuple[list[str], list[Condition], list[str]]:
+    """Return warnings, the conditions of main, and the warnings that those conditions make redundant.
+    `tip` is main's commit. The clone may be behind it or ahead of it.
+
+    Main itself is looked at only where something may be the matter with it. Where that can't be done the
+    nodes' reports are shown all the same, as in a clone that can't be written; `gitmesh approve` says what is
+    wrong.
+    """
+    mine, published = newest_root(checkout.files).root.version, head.trusted.root.version
+    root = [f"trust root {mine} is on main but is not deployed yet"] if mine > published else []
+    warnings, conditions = [_unsigned(checkout), *root], list[Condition]()
+    redundant: list[str] = []
+    if tip != head.approval.source.commit or revoked or mine != published or _some_went(checkout, tip):
+        with suppress(*_UNKNOWN):
+            origin = open_origin(checkout.folder, None, credentials, now, restored=False)
+            with origin.in_turn():
+                main = origin.look(readers=False)
+            agenda = _agenda(origin, main) if main.commit != head.approval.source.commit else None
+            # A root that only lives longer needs a deploy, and nobody's approval.
+            if agenda is not None and (agenda.all or agenda.refused):
+                root = root if main.published.trusted.root.version == mine else []
+            warnings = [_unsigned(replace(checkout, files=main.tree.files)), *_signing(agenda), *root]
+            if mine > main.trusted.root.version:
+                warnings = [
+                    f"trust root {mine} is in this clone but not on main: git add -A, commit and push"
+                ]
+            # What a revoked node received can't be told of a main that is refused, and that has to be said.
+            with suppress(*_UNKNOWN):
+                warnings += _not_put_out(checkout, main, revoked)
+            warnings += _still_trusted(main, revoked)
+            conditions = _ahead(checkout.folder, origin, main, head, agenda)
+            redundant = [
+                warning
+                for warning, problem in _signing(agenda).items()
+                if any(problem in each.message for each in conditions)
+            ]
+            warnings += open_exposures(main)
+    return list(filter(None, [*warnings, *_uncommitted(checkout)])), conditions, redundant
+
+
+def _some_went(checkout: Checkout, tip: str) -> bool:
+    """Whether a person's key or a node may have been taken out; a clone without main's `tip` can't tell."""
+    keys = removed_person_keys([each.root for each in root_chain(checkout.files)])
+    return bool(keys) or ever_removed(checkout.folder, tip, "nodes/*.yaml")
+
+
+def _agenda(origin: Origin, main: RemoteState) -> Agenda | None:
+    """What operators have to sign; None where a merge approves."""
+    if main.trusted.root.roles.merges:
+        return None
+    try:
+        return Reviewer(origin).look()
+    except UnsignableError as refused:
+        return Agenda(main, "", (), refused=refused)
+
+
+def _unsigned(checkout: Checkout) -> str:
+    """The change of who is trusted that waits to be signed; empty where none does."""
+    waits = describe_pending_root(checkout.files)
+    return f"{waits}: gitmesh trust sign --key FILE" if waits else ""
+
+
+def _uncommitted(checkout: Checkout) -> list[str]:
+    found = []
+    if checkout.mesh.rotations and uncommitted(checkout.folder, "rotations.yaml", "rotations.d"):
+        found.append("this clone has rotation requests that are not committed")
+    if NEXT in checkout.files and uncommitted(checkout.folder, NEXT):
+        found.append(f"{NEXT} is not committed, so other operators cannot sign it")
+    return [f"{each}: git add -A, commit and push" for each in found]
+
+
+def _signing(agenda: Agenda | None) -> dict[str, str]:
+    """Map each warning about missing or impossible signatures to the problem that it quotes."""
+    if agenda is not None and agenda.all:
+        return {f"{wanting}: gitmesh approve": wanting} if (wanting := _wanting(agenda)) else {}
+    if agenda is not None and isinstance(refused := agenda.refused, UnsignableError):
+        return {f"{refused.message}: {refused.command}": refused.message}
+    return {}
+
+
+def _wanting(agenda: Agenda) -> str:
+    return ", ".join(
+        f"approval {each.approval.seq} needs {pluralize(each.wanting, 'more signature')}"
+        for each in agenda.all
+        if each.wanting
+    )
+
+
+def _still_trusted(main: RemoteState, revoked: Sequence[str]) -> list[str]:
+    """The nodes that main revokes, and that are not among those `revoked` in what is deployed."""
+    return [
+        f"{name} is revoked on main, but its keys and passwords work until the revocation is deployed"
+        for name, node in main.mesh.nodes.items()
+        if node.state == "revoked" and name not in revoked and slice_in(main.seen.files, name)
+    ]
+
+
+def _not_put_out(checkout: Checkout, main: RemoteState, revoked: Sequence[str]) -> list[str]:
+    """Where main takes back a root or a revoke, or leaves `revoked` nodes secrets that work. The clone can't
+    tell: it may hold the very file that was not committed."""
+    for each in main.refused:
+        if each.code is Code.ROOT_BAD:
+            ways = [answer.text for answer in each.answers[:1]]
+            return [f"main is not deployed, and nodes keep their current trust root: {each.message}", *ways]
+    awaited = None if main.refused else find_blocker(main)
+    if awaited is not None and awaited.refused:
+        return [f"main is not deployed: {awaited.message}"]
+    there = replace(checkout, files=main.tree.files, mesh=main.mesh, refused=main.refused, record=main.record)
+    return [
+        f"main does not rotate the secrets that {name} received ({', '.join(kept)}); if that machine may be "
+        f"compromised, commit every file that this command writes: gitmesh node revoke {name}"
+        for name, node in main.mesh.nodes.items()
+        if name in revoked and node.state == "revoked" and (kept := received_by_node(there, name).made)
+    ]
+
+
+def _ahead(
+    folder: Path, origin: Origin, main: RemoteState, head: Head, agenda: Agenda | None
+) -> list[Condition]:
+    """Why main is ahead of what is deployed; nothing where it says the same, whatever its commits changed."""
+    if main.commit == head.approval.source.commit:
+        return []
+    new, now = commits(main.cache, head.approval.source.commit, main.commit), origin.now
+    ahead = f"is {pluralize(len(new), 'commit')} ahead" if new else "differs from the deployed commit"
+    if main.head is not None and main.head.approval.seq > head.approval.seq:
+        # It came between two fetches. The nodes were held against `head`, so "well" would be of the old one.
+        return [Condition(MAIN, Reason.AWAITS_DEPLOY, f"{ahead} and was deployed a moment ago", since=now)]
+    # A commit may be pushed long after it was made. Only the clone that pushed it knows when.
+    since = min(now, max([pushed_at(folder, main.commit), *(each.when for each in new[:1])]))
+
+    if agenda is not None and agenda.all and not agenda.all[0].wanting:
+        # The controller could do nothing before the last signature, however long operators took.
+        since = min(now, max([since, *(each.when for each in commits(main.cache, "", agenda.over)[:1])]))
+
+    def conditions(reason: Reason, more: str) -> list[Condition]:
+        # What came before the approval that stands did not wait behind it. A refusal is older than renewals.
+        began = since if reason is Reason.MAIN_REFUSED else min(now, max(since, head.approval.issued))
+        return [escalate_overdue(Condition(MAIN, reason, f"{ahead} and {more}", since=began), now)]
+
+    resolution, refusals = main.resolve()
+    if refusals:
+        more = f" (and {pluralize(len(refusals) - 1, 'more refusal')})" if refusals[1:] else ""
+        return conditions(
+            Reason.MAIN_REFUSED, f"does not resolve: {refusals[0].subject}: {refusals[0].message}{more}"
+        )
+    if awaited := find_blocker(main):
+        reason = Reason.MAIN_REFUSED if awaited.refused else Reason.AWAITS_APPROVAL
+        return conditions(reason, f"is not deployed: {awaited.message}: {awaited.command}")
+    if agenda is not None and any(each.wanting for each in agenda.all[:1]):
+        return conditions(Reason.AWAITS_APPROVAL, f"is not approved: {_wanting(agenda)}")
+    if agenda is not None and isinstance(refused := agenda.refused, UnsignableError):
+        return conditions(Reason.MAIN_REFUSED, f"cannot be approved: {refused.message}: {refused.command}")
+    published = {path: blob for path, blob in main.seen.files.items() if path not in SIGNED}
+    files = content(resolution, main.tree.files)
+    if not (agenda.all if agenda else published != {**files, **main.roots}):
+        return []
+    with origin.in_turn():
+        hold = held_by_nodes(origin, main, resolution.formats, files)
+        for first in agenda.wait[:1] if agenda else ():
+            hold = hold or held_approval(origin, main.mesh, first.there, first.resolution, first.files)
+    if hold is not None:
+        return conditions(Reason.AWAITS_DEPLOY, f"is held back: {hold.message}")
+    return conditions(Reason.AWAITS_DEPLOY, "has valid changes that are not deployed yet")

@@ -1,0 +1,40 @@
+"""That origin has less than a clone saw there. Where nodes came back from one snapshot with it, as in a mesh
+of one machine, no report tells of that: the clone alone knows."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from gitmesh.app.workspace.clone import committed_text, seen_at_origin
+from gitmesh.repo.git.log import is_ancestor
+from gitmesh.trust.document_bytes import from_payload
+from gitmesh.trust.documents import Deploy
+from gitmesh.trust.envelope import DocumentKind, read_unverified
+from gitmesh.trust.errors import RESTORED, VerificationError
+
+
+def went_back(folder: Path, branch: str, deploy: Deploy, main: str) -> list[str]:
+    """A warning where origin, which has `deploy` on `branch` and the commit `main`, lacks what it had."""
+    seen, commit = _deploy_seen(folder, branch), seen_at_origin(folder, "main")
+    if seen is not None and seen.seq >= deploy.seq and seen != deploy:
+        lacks = f"deploy {seen.seq}"
+    elif commit not in (None, main) and is_ancestor(folder, main, str(commit)):
+        lacks = f"commit {commit:.12} of main"
+    else:
+        return []
+    return [
+        f"origin no longer has {lacks}, which this clone saw earlier. If origin was restored from a backup "
+        f"or snapshot, do not push yet: newer services would start with no data and new keys. See {RESTORED}"
+    ]
+
+
+def _deploy_seen(folder: Path, branch: str) -> Deploy | None:
+    """It is not verified: a forged one costs a warning."""
+    commit = seen_at_origin(folder, branch)
+    if commit is None:
+        return None
+    try:
+        signed = committed_text(folder, commit, "deploy.json").encode()
+        return from_payload(Deploy, read_unverified(signed, DocumentKind.DEPLOY).payload)
+    except VerificationError:
+        return None

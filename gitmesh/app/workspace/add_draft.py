@@ -1,0 +1,137 @@
+"""What `gitmesh add` is to commit: a module, the node that takes it, and its assignment. Writes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+
+import click
+from msgspec import Struct
+
+from gitmesh.app.errors import RefusedError, UsageError, did_you_mean
+from gitmesh.app.workspace.assignment_draft import known_node, name_routes
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.shipped import contract_paths, shipped_files, shipped_modules
+from gitmesh.cli.commands.assign import Wishes, assignable_module, complete_assignment, draft_assignment
+from gitmesh.core.model.mesh import Module, Node
+from gitmesh.core.model.refusal import Code, Refusal
+from gitmesh.report.terminal import render
+
+_ASKED = (Code.VALUE_MISSING, Code.AMBIGUOUS_PROVIDER)
+"""What a person answers, on whichever node."""
+
+
+class Addition(Struct, frozen=True):
+    """The module `name` for the mesh whose last commit is `head`, and whose files lie there as `tree`.
+    `asked`: a person is there; `say` tells them. Its methods raise CommandError."""
+
+    name: str
+    head: Checkout
+    tree: Checkout
+    wishes: Wishes
+    asked: bool
+    say: Callable[[str], None]
+
+    def drafted(self, node: str | None) -> tuple[str, Checkout]:
+        """The node, and the last commit with this addition and no other change, which resolves."""
+        base = self._with_module()
+        module = assignable_module(base, self.name)
+        node = self._node(base, module, node)
+        id_, path = f"{self.name}@{node}", f"assignments/{node}/{self.name}.yaml"
+        base = base.with_files({path: self.tree.files.get(path, base.files.get(path))})
+        if id_ not in self.head.mesh.assignments or self.wishes != Wishes():
+            draft, _ = draft_assignment(base, module, node, self.wishes)
+            for note in complete_assignment(draft, module, id_, self.asked):
+                self.say(note)
+            base = draft.after()
+        if refusals := base.resolve()[1]:
+            raise self._refused(base, id_, refusals)
+        return node, base
+
+    def _with_module(self) -> Checkout:
+        """The last commit with the module as it lies there, else as it is shipped."""
+        own = {path: blob for path, blob in self.tree.files.items() if path.startswith(self._folder)}
+        if own or self.name in self.head.mesh.modules:
+            gone = dict.fromkeys(path for path in self.head.files if own and path.startswith(self._folder))
+            new = set(contract_paths(self.tree.mesh.modules.get(self.name))) - self.head.files.keys()
+            return self.head.with_files({**gone, **own, **{path: self.tree.files.get(path) for path in new}})
+        if self.name in shipped_modules():
+            self.say(f"the mesh has no `{self.name}` yet, so the bundled module will be added")
+            return self.head.with_files(shipped_files(self.head, self.name))
+        if self.name in self.tree.mesh.modules:
+            raise UsageError(f"`{self.name}` belongs to a catalogue that is not committed", "git status")
+        known = sorted({*self.tree.mesh.modules, *shipped_modules()})
+        hint = did_you_mean(self.name, known)
+        raise UsageError(
+            f"unknown module `{self.name}`{hint}\navailable modules: {', '.join(known)}",
+            "gitmesh import compose FILE  # for any other application",
+        )
+
+    @property
+    def _folder(self) -> str:
+        return f"modules/{self.name}/"
+
+    def _node(self, base: Checkout, module: Module, wish: str | None) -> str:
+        """The node that `wish` names, the one that has it already, or one that can take it."""
+        nodes = base.mesh.nodes
+        has = sorted(each.node for each in self.tree.assignments_of(self.name))
+        if wish is None and has[1:]:
+            raise UsageError(
+                f"{self.name} is already assigned to {', '.join(has)}\nselect a node with --node"
+            )
+        node = wish or next(iter(has or (nodes if len(nodes) == 1 else ())), None)
+        if node is None:
+            return self._choose({name: self._why_not(base, module, nodes[name]) for name in sorted(nodes)})
+        known_node(base.mesh, node)
+        if node in nodes and (why := _absent(nodes[node])):
+            raise RefusedError(f"{node} cannot run {self.name}: {why}", f"gitmesh status {node}")
+        return node
+
+    def _why_not(self, base: Checkout, module: Module, node: Node) -> str:
+        """Empty where the node could take it."""
+        if why := _absent(node):
+            return why
+        draft, _ = draft_assignment(base, module, node.name, self.wishes)
+        name_routes(draft, f"{self.name}@{node.name}")
+        refusals = (each for each in draft.after().resolve()[1] if each.code not in _ASKED)
+        return next((f"{each.subject}: {each.message}" for each in refusals), "")
+
+    def _choose(self, why_not: Mapping[str, str]) -> str:
+        able, width = [node for node, why in why_not.items() if not why], max(map(len, why_not), default=0)
+        table = "".join(
+            f"\n  {node:<{width}}  " + (f"unsuitable: {why}" if why else "suitable")
+            for node, why in why_not.items()
+        )
+        if not able:
+            answers = f"gitmesh add {self.name} --node NODE  # shows the fixes for that node"
+            raise RefusedError(f"no node can run {self.name}:{table}", answers)
+        if able[1:] and not self.asked:
+            command = f"gitmesh add {self.name} --node {able[0]}"
+            raise UsageError(f"several nodes can run {self.name}:{table}", command)
+        self.say(f"nodes for {self.name}:{table}")
+        return str(click.prompt("Node", able[0], type=click.Choice(able))) if able[1:] else able[0]
+
+    def _refused(self, after: Checkout, id_: str, refusals: Sequence[Refusal]) -> RefusedError:
+        """With the options that give what is missing: `gitmesh set` has no file to edit yet."""
+        mine = [e for e in refusals if e.code is Code.VALUE_MISSING and e.subject.startswith(f"{id_}.")]
+        flags = "".join(f" --set {each.subject.removeprefix(f'{id_}.')}=VALUE" for each in mine)
+        again = f"gitmesh add {self.name} --node {id_.partition('@')[2]}{flags}" if mine else None
+        if len(mine) == len(refusals):
+            lines = [f"{each.subject}: {each.message}" for each in mine]
+            return RefusedError("\n".join((*lines, "nothing was written")), again)
+        report = render(refusals, after.files, colour=False, effect="the service cannot be added").rstrip()
+        report += "\n`gitmesh add` accepts --set, --pin, --place, --use, --hold and --grant, like `assign`"
+        if others := changed_paths(self.head, self.tree) - changed_paths(self.head, after):
+            report += f"\nuncommitted changes were ignored: {', '.join(sorted(others))}"
+        return RefusedError(f"the mesh would not resolve:\n\n{report}", again)
+
+
+def _absent(node: Node) -> str:
+    """Why a node takes nothing at all; empty where it does."""
+    if node.state != "active":
+        return f"the node is {node.state}"
+    return "the node has not enrolled" if node.keys is None else ""
+
+
+def changed_paths(before: Checkout, after: Checkout) -> set[str]:
+    """The files that differ."""
+    return {path for path in {*before.files, *after.files} if before.files.get(path) != after.files.get(path)}

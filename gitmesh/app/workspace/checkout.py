@@ -1,0 +1,198 @@
+"""A mesh repo as a command finds it: its files, its mesh, and the record it is resolved with."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+import click
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.app.errors import CommandError
+from gitmesh.cli.output.terminal import colourful
+from gitmesh.core.model.mesh import Assignment, Mesh
+from gitmesh.core.model.record import EMPTY, Record
+from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
+from gitmesh.core.resolve.resolver import Resolution, resolve
+from gitmesh.repo.git.approved_commit import approved_commit, fetch_deployed
+from gitmesh.repo.git.last_record import last_record
+from gitmesh.repo.git.tree import open_staged, open_tree, unmerged
+from gitmesh.repo.load.commit import load
+from gitmesh.repo.yaml.cache import Cache
+from gitmesh.repo.yaml.git_artifacts import unmerged_refusal
+
+_REPORTED = "gitmesh.reported_unreadable_files"
+
+
+class Checkout(Struct, frozen=True):
+    """One commit of a mesh repo (None: its working tree) in `folder`.
+
+    `refused` is what its files alone are refused for; `where` says which record it was given.
+    """
+
+    folder: Path
+    files: Mapping[str, bytes]
+    commit: str | None
+    mesh: Mesh
+    refused: tuple[Refusal, ...]
+    record: Record
+    where: str
+    warnings: tuple[Refusal, ...] = ()
+    """Of files that are ignored, and may have been meant to count."""
+    on_branch: Mapping[str, bytes | None] = {}
+    """Where `files` are merged with main: what the branch itself has of those that main has changed."""
+    fetch_failed: bool = False
+    """Whether `fetched` could not reach origin, so that `record` may be outdated."""
+
+    def resolve(self) -> tuple[Resolution, tuple[Refusal, ...]]:
+        """The resolution, and everything that the commit is refused for."""
+        resolution = resolve(self.mesh, self.record)
+        # Without mesh.yaml's release, domain and choices, the rest would be refused for their defaults.
+        found = () if "mesh.yaml" in self.mesh.broken else resolution.refusals
+        return resolution, sort_refusals([*self.refused, *found])
+
+    def deployed(self) -> str | None:
+        """The commit that the nodes run, as last fetched; None before the first deploy."""
+        return None if self.record is EMPTY else approved_commit(self.folder, self.mesh.branch)
+
+    def fetched(self, otherwise: str = "") -> Checkout:
+        """The same with the record that origin has now: a clone does not hear of the deploy that follows its
+        push. Where origin does not answer, `where` ends with `otherwise`."""
+        folder, mesh = self.folder, self.mesh
+        if "mesh.yaml" in mesh.broken or not _has_origin(folder):
+            return self
+        if not fetch_deployed(folder, mesh.branch):
+            return replace(self, where=self.where + otherwise, fetch_failed=True)
+        record, where = last_record(folder, mesh.branch, mesh.id)
+        return replace(self, record=record, where=where)
+
+    def with_settings(self) -> Checkout:
+        """The same, for a command that writes by what mesh.yaml says. Raises CommandError if it is
+        refused."""
+        if "mesh.yaml" in self.mesh.broken:
+            raise CommandError("mesh.yaml is invalid; nothing was written", "gitmesh check")
+        return self
+
+    def assignments_of(self, module: str) -> list[Assignment]:
+        """The assignments of a module, on whichever node."""
+        return [each for each in self.mesh.assignments.values() if each.module == module]
+
+    def differing(self, changes: Mapping[str, bytes | None]) -> dict[str, bytes | None]:
+        """Those of `changes` that its files do not say already."""
+        return {path: blob for path, blob in changes.items() if self.files.get(path) != blob}
+
+    def with_files(self, changes: Mapping[str, bytes | None]) -> Checkout:
+        """The same with some files changed or added, and without those that are None."""
+        changed = {**self.files, **changes}
+        files = {path: blob for path, blob in changed.items() if blob is not None}
+        mesh, refused = load(files)
+        return replace(self, files=files, commit=None, mesh=mesh, refused=tuple(refused))
+
+
+def open_mesh(
+    repo: Path | None, revision: str | None = None, *, staged: bool = False, quiet: bool = False
+) -> Checkout:
+    """The mesh repo at `repo`, or around the current folder: as of `revision`, as its index has it where
+    `staged`, else as it lies there. Raises CommandError, RepoError.
+
+    Working-tree files that cannot be loaded are reported on stderr. A command that prints all refusals itself
+    passes `quiet`.
+    """
+    folder = _top(repo, revision)
+    tree = open_staged(folder) if staged else open_tree(folder, revision)
+    cache = Cache.of(folder)
+    mesh, refused = load(tree.files, cache, tree.refusals)
+    cache.keep()
+    record, where = last_record(folder, mesh.branch, mesh.id)
+    if record is EMPTY:
+        where += _unchecked(folder, mesh, tree.files)
+    if revision is None and not staged:
+        unmarked = tree.files.keys() - {each.at.file for each in refused if each.code is Code.FILE_CONFLICT}
+        refused = [*refused, *map(unmerged_refusal, unmerged(folder, unmarked))]
+    refusals = (*tree.refusals, *refused)
+    checkout = Checkout(
+        folder=folder,
+        files=tree.files,
+        commit=tree.commit,
+        mesh=mesh,
+        refused=refusals,
+        record=record,
+        where=where,
+        warnings=tree.warnings,
+    )
+    if revision is None and not quiet:
+        report_unreadable_files(checkout)
+    return checkout
+
+
+def report_unreadable_files(checkout: Checkout) -> None:
+    """Print why the loader left files out of the mesh, once per command. The command continues, because it
+    may be the one that repairs the file, or be needed during an outage."""
+    ctx = click.get_current_context(silent=True)
+    if not checkout.mesh.broken or ctx is None or ctx.resilient_parsing or ctx.meta.get(_REPORTED):
+        return
+    from gitmesh.report.terminal import render  # imported late to keep startup fast
+
+    ctx.meta[_REPORTED] = True
+    refusals, colour = sort_refusals([*checkout.refused]), colourful(sys.stderr)
+    click.echo(render(refusals, checkout.files, colour=colour, effect="results may be incomplete"), err=True)
+
+
+def _unchecked(folder: Path, mesh: Mesh, files: Mapping[str, bytes]) -> str:
+    """What goes unseen without the record, in a clone of a mesh that may have been deployed. A clone of one
+    branch, as CI makes one, does not get it by a plain `git fetch`."""
+    if "trust/1.root.json" not in files or not _has_origin(folder):
+        return ""
+    fetch = shlex.join(("git", "fetch", "origin", f"{mesh.branch}:refs/remotes/origin/{mesh.branch}"))
+    return (
+        "; if the mesh is already deployed, moves, renames and upgrades are not checked until you run "
+        f"`{fetch}`"
+    )
+
+
+def _has_origin(folder: Path) -> bool:
+    from gitmesh.app.workspace.clone import origin_of  # here, since most checks do without
+
+    return (folder / ".git").exists() and origin_of(folder) is not None
+
+
+def mesh_around() -> Path | None:
+    """The nearest folder with a mesh.yaml, from the current one upward."""
+    return _first_mesh((Path(), *Path().resolve().parents))
+
+
+def _first_mesh(folders: Iterable[Path]) -> Path | None:
+    return next((each for each in folders if (each / "mesh.yaml").is_file()), None)
+
+
+def _top(repo: Path | None, revision: str | None) -> Path:
+    """`repo`, or the nearest folder with a mesh.yaml; in a bare repo only a commit has one."""
+    folders = (Path(), *Path().resolve().parents) if repo is None else (repo,)
+    if found := _first_mesh(folders):
+        return found
+    if revision is not None:
+        return folders[0]
+    for folder in folders:
+        for other in sorted(folder.glob("[Mm]esh.y*ml")):
+            if other.name != "mesh.yaml":
+                mend = shlex.join(("mv", str(other), str(folder / "mesh.yaml")))
+                raise CommandError(f"{other} must be named mesh.yaml", mend)
+        if (folder / "approval.json").is_file():
+            raise CommandError(
+                "this is the deploy branch, which only `gitmesh deploy` writes", "git switch main"
+            )
+    above = " or its parent directories" if repo is None else ""
+    raise CommandError(f"no mesh.yaml in {folders[0].resolve()}{above}", f"{_typed()} --repo FOLDER")
+
+
+def _typed() -> str:
+    """The command at hand, with `…` for its arguments; `check` where it takes no --repo."""
+    ctx = click.get_current_context(silent=True)
+    if ctx is None or "repo" not in ctx.params:
+        return "gitmesh check"
+    names = ctx.command_path.removeprefix(ctx.find_root().command_path)
+    arguments = (each for each in ctx.command.params if isinstance(each, click.Argument))
+    return f"gitmesh{names}{' …' if any(ctx.params[str(each.name)] for each in arguments) else ''}"

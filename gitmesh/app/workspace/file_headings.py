@@ -1,0 +1,60 @@
+"""Which headings (`repo.yaml.headings`) a file gets: one for each thing that a command could write into
+it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from gitmesh.app.workspace.assignment_draft import AssignmentDraft, is_pinnable
+from gitmesh.app.workspace.save_edits import edit_errors
+from gitmesh.core.model.format_versions import release_to_record
+from gitmesh.core.model.mesh import Mesh, Module, ProviderKind
+from gitmesh.core.resolve.assignment_schema import is_handed, value_schemas
+from gitmesh.core.resolve.grants import possible_grants
+from gitmesh.core.resolve.next_record import with_content
+from gitmesh.repo.load.assignments import PLACED
+from gitmesh.repo.yaml.edit import with_headings
+
+
+def add_assignment_headings(draft: AssignmentDraft, module: Module) -> None:
+    """Give an assignment's file the headings that it lacks. Raises Failure as `AssignmentDraft.put` does."""
+    mesh, requires = draft.checkout.mesh, module.requires.values()
+    placed = (each for each in requires if each.kind is ProviderKind.HOST and each.contract in PLACED)
+    once = {"as": "identity to keep after a move"}
+    if with_content(module, mesh.contracts):
+        once |= {"moved": "data that was copied to its new location", "fresh": "data that starts empty"}
+    sections = {
+        ("holds",): dict.fromkeys(module.seats, "seat"),
+        ("pins",): {each.name: each.contract for each in requires if is_pinnable(each)},
+        ("uses",): {each.name: "optional" for each in requires if each.optional},
+        ("values",): _values(mesh, module),
+        ("place",): {each.name: each.contract for each in placed},
+        ("grants",): dict.fromkeys(possible_grants(module), "grant"),
+        (): once,
+    }
+    _head(draft, {keys: names for keys, names in sections.items() if names})
+
+
+def add_values_headings(draft: AssignmentDraft, module: Module) -> None:
+    """The same for the values that many assignments of `module` share, with the labels of their nodes."""
+    mesh = draft.checkout.mesh
+    values = {key: about for key, about in _values(mesh, module).items() if "." not in key}
+    on = {each.node for each in draft.checkout.assignments_of(module.name)}
+    labels = sorted({label for node in mesh.nodes.values() if node.name in on for label in node.labels})
+    _head(draft, {("mesh",): values, **{("labels", label): values for label in labels}})
+
+
+def _head(draft: AssignmentDraft, sections: Mapping[tuple[str, ...], Mapping[str, str]]) -> None:
+    if release_to_record(draft.checkout.mesh.gitmesh):  # the first release refuses a section that is empty
+        with edit_errors(draft.path):
+            for keys, names in sections.items():
+                draft.blob = with_headings(draft.blob, keys, names)
+
+
+def _values(mesh: Mesh, module: Module) -> dict[str, str]:
+    found = {}
+    for key, schema in value_schemas(mesh, module).items():
+        handed = is_handed(module.requires[key.partition(".")[0]])
+        kind = schema.get("format") or schema.get("type")
+        found[key] = "name of a handed secret" if handed else kind if isinstance(kind, str) else "value"
+    return found

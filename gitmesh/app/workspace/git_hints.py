@@ -1,0 +1,261 @@
+"""What git adds to the answers of a check: which files were there before, and who had a name first."""
+
+from __future__ import annotations
+
+import fnmatch
+import re
+import shlex
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from gitmesh.app.workspace.behind_main import catch_up
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.core.model.mesh import Mesh
+from gitmesh.core.model.record import EMPTY
+from gitmesh.core.model.refusal import At, Code, Cost, Drop, Fix, Put, Refusal, sort_refusals
+from gitmesh.core.resolve.public_names import default_names
+from gitmesh.core.resolve.resolver import resolve
+from gitmesh.repo.git.log import untracked
+from gitmesh.repo.git.path_grammar import PathMeaning, Shape, classify_path
+from gitmesh.repo.git.run import RepoError
+from gitmesh.repo.git.tree import Tree, ignored, open_tree, unadded
+from gitmesh.repo.load.commit import load
+
+_NAME = re.compile(rb"(?m)^module:.*")
+_HELD = {Code.NAME_HELD, Code.PLACE_HELD, Code.PORT_HELD, Code.IDENTITY_HELD}
+"""Where two claim one thing, and it matters who came first."""
+_TRIED = 8
+"""So many changed files are taken back on trial: each costs a resolution of the mesh."""
+
+
+def with_history(checkout: Checkout, refusals: tuple[Refusal, ...]) -> tuple[Refusal, ...]:
+    """The refusals of `checkout`, answered with what its last commits, the deployed one and main tell."""
+    held = {each.code for each in refusals} & _HELD
+    earlier = _earlier(checkout) if held or any(each.missing for each in refusals) else []
+    if held and earlier:
+        resolution = resolve(checkout.mesh, checkout.record, _undisputed(checkout, earlier))
+        refusals = sort_refusals([*checkout.refused, *resolution.refusals])
+    answered = (_with_usual_name(_moving(each, checkout), checkout) for each in refusals)
+    return tuple(_for_branch(_restoring(each, checkout.files, earlier), checkout) for each in answered)
+
+
+def _undisputed(checkout: Checkout, earlier: Sequence[Tree]) -> Mesh:
+    """Main, which may be deployed by now; where two claim one thing there too, an `earlier` mesh."""
+    trees = list(earlier)
+    with suppress(RepoError):
+        trees.insert(0, open_tree(checkout.folder, "refs/remotes/origin/main"))
+    for tree in trees:
+        mesh = load(tree.files)[0]
+        if _HELD.isdisjoint(each.code for each in resolve(mesh, checkout.record).refusals):
+            break
+    return mesh
+
+
+def _moving(refusal: Refusal, checkout: Checkout) -> Refusal:
+    """A misnamed file is most often a new one, which `git mv` does not take."""
+    command = next((each.command for each in refusal.answers if each.command), "")
+    if (
+        checkout.commit
+        or not command.startswith("git mv ")
+        or not untracked(checkout.folder, [refusal.at.file])
+    ):
+        return refusal
+    plain = command.removeprefix("git ")
+    answers = (replace(each, command=plain) if each.command == command else each for each in refusal.answers)
+    return replace(refusal, answers=tuple(answers))
+
+
+def _with_usual_name(refusal: Refusal, checkout: Checkout) -> Refusal:
+    """With the name that `assign` would have written. What was deployed has a name that people know."""
+    id_, _, key = refusal.subject.partition(".")
+    assignment = checkout.mesh.assignments.get(id_)
+    if refusal.code is not Code.VALUE_MISSING or assignment is None or id_ in checkout.record.assignments:
+        return refusal
+    name = default_names(checkout.mesh, assignment).get(key)
+    if name is None:
+        return refusal
+    usual = Fix("use the default name", f"gitmesh set {id_} {key} {name}")
+    return replace(refusal, answers=(usual, *refusal.answers))
+
+
+def _earlier(checkout: Checkout) -> list[Tree]:
+    """What the files were before, the newest first, as far as the repository has it."""
+    last = checkout.commit or "HEAD"
+    trees = []
+    for choices in (
+        (last, f"{last}^"),
+        (checkout.deployed() or "origin/main",),
+    ):
+        with suppress(RepoError):
+            other = (
+                tree for each in choices if (tree := open_tree(checkout.folder, each)).files != checkout.files
+            )
+            if found := next(other, None):
+                trees.append(found)
+    return trees
+
+
+def _restoring(refusal: Refusal, files: Mapping[str, bytes], earlier: Sequence[Tree]) -> Refusal:
+    """With the answer that brings back what was removed. A renamed file would be there twice."""
+    for tree in earlier if refusal.missing else ():
+        if refusal.code is Code.MODULE_UNKNOWN and (names := _renamed_module(refusal, files, tree.files)):
+            rest = (each for each in refusal.answers if not (each.command or "").startswith("gitmesh move"))
+            move = Fix(f"the module was renamed to `{names[1]}`", shlex.join(("gitmesh", "move", *names)))
+            return replace(refusal, answers=(move, *rest))
+        renamed = {files[path] for path in files.keys() - tree.files.keys() if files[path]}
+        if refusal.code is Code.MODULE_UNKNOWN:
+            renamed = set()  # a module comes back whole, whichever other has a file like one of its own
+        gone = sorted(
+            path
+            for path in tree.files.keys() - files.keys()
+            if any(fnmatch.fnmatchcase(path, each) for each in refusal.missing)
+            and tree.files[path] not in renamed
+        )
+        if gone:
+            # A module that was there is not misspelt, and another in its place would be another service.
+            guess = refusal.code is Code.MODULE_UNKNOWN
+            rest = (each for each in refusal.answers if not (guess and each.is_spelling_guess))
+            return replace(refusal, answers=(Fix("restore the removed files", _restore(tree, *gone)), *rest))
+    return refusal
+
+
+def _renamed_module(
+    refusal: Refusal, files: Mapping[str, bytes], earlier: Mapping[str, bytes]
+) -> tuple[str, str] | None:
+    """The old and the new name of a missing module, where one new folder has its definition, but for the
+    line with its name."""
+
+    def by_content(there: Mapping[str, bytes], paths: Iterable[str]) -> dict[bytes, str]:
+        definitions = fnmatch.filter(paths, "modules/*/module.yaml")
+        return {_NAME.sub(b"", there[each]): each.split("/")[1] for each in definitions}
+
+    old = by_content(earlier, fnmatch.filter(earlier.keys() - files.keys(), refusal.missing[0]))
+    new = by_content(files, files.keys() - earlier.keys())
+    pairs = {(old[each], new[each]) for each in old.keys() & new.keys()}
+    return pairs.pop() if len(pairs) == 1 else None
+
+
+def _restore(tree: Tree, *paths: str) -> str:
+    return shlex.join(("git", "restore", f"--source={str(tree.commit)[:12]}", "--", *paths))
+
+
+def with_way_back(checkout: Checkout, refusals: Sequence[Refusal]) -> tuple[Refusal, ...]:
+    """With a last answer for each that a change of one file has brought: that file as it was, where a trial
+    shows that this ends the refusal and brings no other. What is deployed is not taken back."""
+    earlier, files = _earlier(checkout), checkout.files
+    if checkout.deployed() not in (None, *(each.commit for each in earlier)):
+        return tuple(refusals)
+    changed = [
+        (number, path)
+        for number, tree in enumerate(earlier)
+        for path in sorted(tree.files.keys() & files.keys())
+        if tree.files[path] != files[path] != earlier[-1].files.get(path)
+    ]
+    named = {each.at.file for each in refusals}
+    changed = sorted(changed, key=lambda each: each[1] not in named)[:_TRIED]
+    known = set(map(_identity, checkout.resolve()[1]))
+
+    @cache
+    def left(number: int, path: str) -> set[tuple[Code, str]]:
+        trial = checkout.with_files({path: earlier[number].files[path]})
+        return set(map(_identity, trial.resolve()[1]))
+
+    def answered(refusal: Refusal) -> Refusal:
+        key = _identity(refusal)
+        # In a merge the file as it was lacks all of the other side.
+        for number, path in changed if key in known and refusal.code is not Code.FILE_CONFLICT else ():
+            if left(number, path) <= known - {key}:
+                command = _restore(earlier[number], path)
+                back = Fix(f"revert all changes to {path}", command, cost=Cost.DISCARDS_TEXT)
+                return replace(refusal, answers=(*refusal.answers, back))
+        return refusal
+
+    return tuple(map(answered, refusals))
+
+
+def _identity(refusal: Refusal) -> tuple[Code, str]:
+    """Of two that claim one thing, a trial may blame the other one: it does not ask git who came first."""
+    return refusal.code, "" if refusal.code in _HELD else refusal.subject
+
+
+def _for_branch(refusal: Refusal, checkout: Checkout) -> Refusal:
+    """A refusal of the files as merged with main. What the branch lacks can't be mended in it, nor what only
+    main has removed be brought back."""
+    differ = {path for path, blob in checkout.on_branch.items() if blob != checkout.files.get(path)}
+    edits = (edit for each in refusal.answers for edit in each.edits if isinstance(edit, Put | Drop))
+    is_removed = any(fnmatch.filter(differ - checkout.files.keys(), each) for each in refusal.missing)
+    if not is_removed and differ.isdisjoint({refusal.at.file, *(each.at.file for each in edits if each.at)}):
+        return refusal
+    rebase = catch_up(checkout.folder, checkout.on_branch)
+
+    def later(answer: Fix) -> Fix:
+        # gitmesh's own commands say so when they come too early; git would restore what is still there.
+        is_gits = (answer.command or "").startswith("git ")
+        return replace(
+            answer, edits=(), command=f"{rebase} && {answer.command}" if is_gits else answer.command
+        )
+
+    return replace(refusal, answers=(Fix("rebase onto main first", rebase), *map(later, refusal.answers)))
+
+
+def irreversible_refusals(checkout: Checkout, *, merged: bool) -> tuple[Refusal, ...]:
+    """What files that resolve are refused for all the same, since they undo what no deploy takes back.
+    `merged`: they are a branch's, together with what was deployed since it left main."""
+    deployed = checkout.deployed()
+    if deployed is None:
+        return ()
+    from gitmesh.deploy.irreversible import find_reversals  # it loads what reads signed documents
+
+    tip = None if merged else checkout.commit or "HEAD"
+    return find_reversals(checkout.folder, deployed, tip, checkout.mesh, checkout.files)
+
+
+def ignored_by_git(checkout: Checkout) -> Iterator[Refusal]:
+    """A warning for each file that counts as it lies there, and that `git add -A` passes over."""
+    for path in _read_among(checkout, ignored(checkout.folder)):
+        add = Fix("add the file if it contains no secrets", shlex.join(("git", "add", "-f", path)))
+        message = "git ignores this file, so it would not be committed or deployed"
+        yield Refusal(Code.FILE_MISSING, path, message, At(path, shown=False), answers=(add,))
+
+
+def not_added(checkout: Checkout) -> Iterator[Refusal]:
+    """A warning of the new files that count: of a move, `git commit -a` takes the removal alone. That harms
+    nothing before the first deploy."""
+    if checkout.commit is not None or checkout.record is EMPTY:
+        return
+    if (paths := _read_among(checkout, unadded(checkout.folder))) and checkout.deployed():
+        more = f" (along with {len(paths) - 1} more)" if paths[1:] else ""
+        message = f"this file is part of the mesh but is untracked{more}, so `git commit -a` would omit it"
+        add = Fix("add the untracked files if they contain no plaintext secrets", _add(checkout, paths))
+        yield Refusal(Code.FILE_MISSING, paths[0], message, At(paths[0], shown=False), answers=(add,))
+
+
+def add_command(checkout: Checkout, written: Iterable[str] = ()) -> str:
+    """What stages an edit, and nothing that only lies about and may hold a secret. In a mesh that is just
+    begun everything is new. What was `written` counts also beside a module that is still refused."""
+    new = [] if checkout.record is EMPTY else unadded(checkout.folder)
+    read = sorted({*_read_among(checkout, new), *{*written}.intersection(new)})
+    return "git add -A" if len(read) == len(new) else f"git add -u && {_add(checkout, read)}"
+
+
+def _add(checkout: Checkout, paths: Iterable[str]) -> str:
+    is_below = checkout.folder.resolve() in Path.cwd().parents
+    return shlex.join(("git", "add", *(f":/{each}" if is_below else each for each in paths)))
+
+
+def _read_among(checkout: Checkout, paths: Iterable[str]) -> list[str]:
+    """Without what only lies beside a module, such as a copy of a `.env`."""
+    named = {
+        f"{folder}/{name}"
+        for each in checkout.mesh.modules.values()
+        for folder in (each.at.file.rpartition("/")[0], f"modules/{each.name}")
+        for name in (*each.sources, "imported.yaml")
+    }
+    there = sorted(checkout.files.keys() & paths)
+    return [
+        each for each in there if each in named or classify_path(each, Shape.FILE) is not PathMeaning.SOURCE
+    ]

@@ -1,0 +1,102 @@
+"""What `check` and `plan` warn of in a mesh that resolves."""
+
+from __future__ import annotations
+
+import sys
+import time
+from contextlib import suppress
+
+import click
+
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.git_hints import not_added
+from gitmesh.catalogue.literals import MeshLiterals, given_names, literal_warnings, written_out
+from gitmesh.cli.output.terminal import colourful
+from gitmesh.core.definition.commands import command_flaws
+from gitmesh.core.definition.containers import unpublished_upstreams
+from gitmesh.core.definition.image_changes import image_flaws
+from gitmesh.core.definition.podman_limits import podman_warnings
+from gitmesh.core.definition.provides import provision_warnings
+from gitmesh.core.definition.unused import consumed_fields, needed_yet_unused
+from gitmesh.core.model.refusal import At, Code, Fix, Refusal, relocate_refusal
+from gitmesh.core.resolve.checks import unread_handed_warnings
+from gitmesh.core.resolve.grants import name_server_warnings, own_folder_warnings, public_address_warnings
+from gitmesh.core.resolve.mass_removal import removed_node_warnings
+from gitmesh.core.resolve.requirement_renames import fallen_out_of_use
+from gitmesh.core.resolve.resolver import Resolution
+from gitmesh.core.resolve.undeclared_moves import left_data_warnings, paused_target_warnings
+from gitmesh.repo.git.history import files_at
+from gitmesh.repo.git.log import ever_had
+from gitmesh.repo.git.run import RepoError
+
+
+def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
+    """What looks wrong in the modules that run, and in where they run: no gate runs the lint."""
+    mesh = resolution.mesh
+    given, consumed = MeshLiterals.of(mesh), consumed_fields(mesh.modules.values())
+    names, own = {mesh.name, *mesh.nodes}, given_names(mesh)
+    found = [*public_address_warnings(mesh), *own_folder_warnings(mesh), *name_server_warnings(mesh)]
+    found += removed_node_warnings(mesh, checkout.record)
+    found += left_data_warnings(mesh, checkout.record)
+    found += paused_target_warnings(mesh, checkout.record, int(time.time()))
+    found += fallen_out_of_use(mesh, checkout.record)
+    found += unread_handed_warnings(mesh, resolution.secrets)
+    found += map(_replay_warning, replayed_handed(checkout))
+    found += not_added(checkout)
+    for name in {each.module for each in mesh.assignments.values()}:
+        module = mesh.modules[name]
+        found += [
+            *provision_warnings(module),
+            *needed_yet_unused(module, consumed),
+            *unpublished_upstreams(module),
+            *podman_warnings(module),
+        ]
+        found += [each.refusal for each in (*image_flaws(module), *command_flaws(module)) if not each.sure]
+        if module.at.file.startswith("modules/"):
+            written = list(written_out(module, names, own))
+            told = {each.at.of_value() for each in written}
+            found += [*written, *(each for each in literal_warnings(module, given) if each.at not in told)]
+    return [relocate_refusal(each, mesh.dropped_in) for each in found]
+
+
+def tell_warnings(checkout: Checkout, warnings: tuple[Refusal, ...]) -> None:
+    """Print them to stderr."""
+    if warnings:
+        from gitmesh.report.terminal import render_warnings
+
+        click.echo(
+            render_warnings(warnings, checkout.files, colour=colourful(sys.stderr)), nl=False, err=True
+        )
+
+
+def replayed_handed(checkout: Checkout) -> dict[str, bytes]:
+    """The handed files that are as an earlier deploy had them, each with what the last one has. The vault
+    takes none a second time (G6)."""
+    paths = [f"handed/{name}.yaml" for name in checkout.mesh.handed]
+    branch = f"refs/remotes/origin/{checkout.mesh.branch}"
+    with suppress(RepoError):
+        if deployed := paths and checkout.deployed():
+            blobs = files_at(checkout.folder, [f"{deployed}:{path}" for path in paths])
+            return {
+                path: blob
+                for path, blob in zip(paths, blobs, strict=True)
+                if blob
+                and blob != checkout.files[path]
+                and ever_had(checkout.folder, branch, checkout.files[path])
+            }
+    return {}
+
+
+def _replay_warning(path: str) -> Refusal:
+    name = path.removeprefix("handed/").removesuffix(".yaml")
+    return Refusal(
+        Code.HANDED_MISSING,
+        name,
+        "the vault will keep its current value, because this file is from an earlier deploy and is never "
+        "imported twice",
+        At(path, shown=False),
+        answers=(
+            Fix("supply the earlier value again", f"gitmesh hand {name}"),
+            Fix("if you no longer have the value, see docs/how-to/rotate-secrets.md"),
+        ),
+    )

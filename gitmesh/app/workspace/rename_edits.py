@@ -1,0 +1,146 @@
+"""Assignments under other names, in every file that names them: moved, of a renamed module or node (G8).
+
+The files may have been renamed already, by hand: what is missing is written then.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from gitmesh.app.workspace.assignment_draft import AssignmentDraft, is_pinnable, readable_node
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.request_edits import rename_in_requests, with_entries
+from gitmesh.app.workspace.save_edits import edit_errors
+from gitmesh.core.model.identity import identity_of
+from gitmesh.core.model.ids import module_of, node_of
+from gitmesh.core.model.mesh import Assignment, Json, Module
+from gitmesh.core.model.record import AssignmentRecord
+from gitmesh.core.resolve.assignment_schema import is_handed
+from gitmesh.core.resolve.bindings import default_place
+from gitmesh.repo.yaml.edit import put
+
+Changes = dict[str, bytes | None]
+
+
+def assignment_renames(checkout: Checkout, renamed: Callable[[str], str]) -> dict[str, str]:
+    """By its old name the new one, as `renamed` gives it, of each assignment that stands or stood."""
+    known = sorted({*checkout.mesh.assignments, *checkout.record.assignments})
+    names = {old: renamed(old) for old in known}
+    mesh = checkout.mesh.assignments
+    return {old: new for old, new in names.items() if new != old and (old in mesh or new in mesh)}
+
+
+def rename_in_files(
+    checkout: Checkout, names: Mapping[str, str], nodes: Mapping[str, str] | None = None
+) -> Changes:
+    """What each file will hold once the assignments have their new names, by the old ones: theirs, those of
+    their consumers, the mesh's choices and what was asked of their secrets. `nodes` are renamed with them.
+    Raises Failure."""
+    edited = _RepoEdit(checkout)
+    for old, new in names.items():
+        if _has_to_say(checkout, old, new):
+            edited.assignment(old, new, node_of(new) in (node_of(old), (nodes or {}).get(node_of(old))))
+    edited.pins(names)
+    edited.sources(names, nodes or {})
+    chosen = checkout.mesh.choose.items()
+    edited.changes |= with_entries(
+        checkout, "choose", {(key,): names[by] for key, by in chosen if by in names}
+    )
+    return {**edited.changes, **rename_in_requests(checkout, names, nodes or {})}
+
+
+def _has_to_say(checkout: Checkout, old: str, new: str) -> bool:
+    """Whether an assignment has a file of its own, or one that a spread makes has data to keep."""
+    standing, kept = checkout.mesh.assignments.get(old), checkout.record.of(old)
+    standing = standing or checkout.mesh.assignments[new]
+    return standing.spread is None or bool(kept.places or kept.resources)
+
+
+class _RepoEdit:
+    """The files of a mesh repo while they are edited."""
+
+    def __init__(self, checkout: Checkout) -> None:
+        self.checkout = checkout
+        self.changes: Changes = {}
+
+    def put(self, path: str, keys: list[str], value: Json) -> None:
+        """Set the value at `keys`. Raises Failure where the file can't be edited by program."""
+        blob = self.changes.get(path, self.checkout.files.get(path))
+        with edit_errors(path):
+            self.changes[path] = put(blob or b"", keys, value)
+
+    def assignment(self, old: str, new: str, same_machine: bool) -> None:
+        """Let the file of an assignment be that of the new one, which keeps its identity and says so (B14).
+        On its own machine its directories stay where they are, and so does what it says of their data."""
+        mesh, kept = self.checkout.mesh, self.checkout.record.of(old)
+        path = _path(new)
+        before = AssignmentDraft.of(self.checkout, *(old if old in mesh.assignments else new).split("@"))
+        if before.path != path and before.path in self.checkout.files:
+            self.changes[before.path] = None
+        standing = mesh.assignments.get(old) or mesh.assignments[new]
+        module = mesh.modules.get(module_of(new)) or mesh.modules.get(standing.module)
+        if not same_machine:
+            _drop_earlier_move(before, standing, kept, module)
+        before.put(["as"], kept.as_ or identity_of(standing, None))
+        self.changes[path] = before.blob
+        for name, requirement in module.requires.items() if module is not None else ():
+            # A handed value is encrypted under its name, which the new assignment goes on reading.
+            handed = f"{old}.{name}"
+            if is_handed(requirement) and handed in mesh.handed and name not in standing.values:
+                self.put(path, ["values", name], handed)
+            if requirement.contract == "directory" and name not in standing.place and _stays(old, new):
+                old_module, _, node = old.partition("@")
+                usual = default_place(readable_node(mesh, node), old_module, requirement)
+                self.put(path, ["place", name], kept.places.get(name, usual))
+
+    def pins(self, names: Mapping[str, str]) -> None:
+        """Let the consumers say that they follow. One without a pin has to say it too, since a rule might
+        choose another."""
+        bindings = self.checkout.resolve()[0].bindings
+        for (id_, name), binding in sorted(bindings.items(), key=lambda item: item[0]):
+            if binding.by in names and id_ != binding.by and is_pinnable(binding.requirement):
+                self.put(self._file_of(id_, names), ["pins", name], names[binding.by])
+        for id_, each in self.checkout.mesh.assignments.items():
+            for name, provider in each.pins.items():
+                if provider in names:
+                    self.put(self._file_of(id_, names), ["pins", name], names[provider])
+
+    def sources(self, names: Mapping[str, str], nodes: Mapping[str, str]) -> None:
+        """Let each `from` call its machine by the new name."""
+        for id_, each in self.checkout.mesh.assignments.items():
+            for name, source in each.from_.items():
+                if source.node in nodes:
+                    self.put(self._file_of(id_, names), ["from", name, "node"], nodes[source.node])
+
+    def _file_of(self, id_: str, names: Mapping[str, str]) -> str:
+        return _path(names[id_]) if id_ in names else self.checkout.mesh.assignments[id_].at.file
+
+
+def _drop_earlier_move(
+    draft: AssignmentDraft, standing: Assignment, kept: AssignmentRecord, module: Module | None
+) -> None:
+    """Take out what is no longer so on another machine. A database that is said to be at its provider stays
+    there, and that word has still to count unless it was deployed."""
+    requires = {} if module is None else module.requires
+    stay = [
+        name
+        for name in (() if isinstance(standing.moved, bool) else standing.moved)
+        if name in requires and requires[name].contract != "directory" and not kept.has_moved(name)
+    ]
+    for name in standing.from_.keys() - standing.awaited.keys() - set(stay):
+        draft.drop(["from", name])
+    if stay:
+        draft.put(["moved"], stay)
+    else:
+        draft.drop(["moved"])
+
+
+def _path(id_: str) -> str:
+    module, _, node = id_.partition("@")
+    return f"assignments/{node}/{module}.yaml"
+
+
+def _stays(old: str, new: str) -> bool:
+    """Whether only its module is called otherwise: its directories would follow that name."""
+    module, _, node = old.partition("@")
+    return module_of(new) != module and node_of(new) == node

@@ -1,0 +1,229 @@
+"""How every editing command ends: it writes all of its files, then says what it did and what is left."""
+
+from __future__ import annotations
+
+import signal
+import stat
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import click
+from msgspec.structs import replace
+
+from gitmesh.app.errors import CommandError, ConcurrentEditError
+from gitmesh.app.log import announce_lock_wait
+from gitmesh.app.signals import handling_signals
+from gitmesh.app.workspace.behind_main import changes_on_branch
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.clear_passwords import AS_HANDED, passwords_in_clear
+from gitmesh.app.workspace.git_hints import add_command, with_history
+from gitmesh.cli.output.refusals import refusals_text
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.record import EMPTY
+from gitmesh.core.model.refusal import Refusal
+from gitmesh.core.resolve.grants import own_folder_warnings
+from gitmesh.core.resolve.undeclared_moves import left_data_warnings, paused_target_warnings
+from gitmesh.fsops import RootDir, exclusive_lock
+from gitmesh.repo.git.log import unignored
+from gitmesh.repo.git.tree import open_tree
+from gitmesh.repo.load.earlier_names import without_duplicate_pins
+from gitmesh.repo.yaml.edit import UneditableError
+from gitmesh.report import json as as_json
+from gitmesh.report.edit_result import edit_result_json
+from gitmesh.report.safe import safe
+
+Changes = Mapping[str, bytes | None]
+"""What each file will hold; None: it will be gone."""
+AS_SECRET = f"{AS_HANDED}, and supply it with `gitmesh hand`"
+
+
+def save_and_check(
+    checkout: Checkout,
+    changes: Changes,
+    about: Sequence[str],
+    form: str,
+    notes: Sequence[str] = (),
+    besides: Mapping[str, Json] | None = None,
+) -> None:
+    """Write `changes`, say so, and say what the assignments `about` and their modules are still
+    refused for, and what else is refused since this edit.
+
+    `notes` are what a person should know besides, `besides` are further keys for a program. Raises OSError.
+    """
+    changes = {path: blob and _deduplicated(checkout, path, blob) for path, blob in changes.items()}
+    actions = file_actions(checkout, changes)
+    real = checkout.differing(changes)
+    after = checkout.with_files(real) if real else checkout
+    notes = [*notes, *_warnings(after, real)]
+    after.with_settings()  # an edit that repairs mesh.yaml is allowed
+    write(checkout, real)
+    rest = _left(checkout, after, set(changes), about)
+    anyway = {each.message for each in _refusals(replace(after, record=EMPTY))} if rest else set()
+    if any(each.message not in anyway for each in rest):
+        notes = [*notes, f"the refusals depend on the record ({after.where}); to update it: git fetch"]
+    if form == "json":
+        result = edit_result_json(actions, rest, after.files, notes if real else ())
+        click.echo(as_json.dump({**result, **(besides or {})}))
+        return
+    for path, action in actions:
+        click.echo(_line(path, action))
+    if not real:
+        return
+    for note in notes:
+        click.echo(f"  {note}")
+    if rest:
+        click.echo("\nstill to fix:\n")
+        click.echo(refusals_text(rest, after.files))
+    click.echo(next_step(after, actions))
+
+
+def _warnings(after: Checkout, changes: Changes) -> Iterator[str]:
+    """Of the files that are written: passwords among the values, places that are the machine's, a
+    beginning beside data that was left, and a move that can't arrive."""
+    mesh = after.mesh
+    for each in (
+        *passwords_in_clear(mesh),
+        *own_folder_warnings(mesh),
+        *left_data_warnings(mesh, after.record),
+        *paused_target_warnings(mesh, after.record, int(time.time())),
+    ):
+        if each.at.file in changes:
+            answer = ": ".join(filter(None, (each.answers[0].text, each.answers[0].command)))
+            yield f"warning: {each.message}; {answer}"
+
+
+def exposed_inputs(checkout: Checkout, inputs: Iterable[Path]) -> list[str]:
+    """A warning for those files, from which secrets were read, that the next step would commit."""
+    found = [
+        str(each) for each in dict.fromkeys(inputs) if each.is_file() and unignored(checkout.folder, each)
+    ]
+    how = "before `git add`, move each file out of the mesh repository or list it in .gitignore"
+    return [safe(f"warning: {', '.join(found)} may contain plaintext secrets: {how}")] if found else []
+
+
+def next_step(after: Checkout, actions: Sequence[tuple[str, str]]) -> str:
+    """The last line after an edit. `git diff` and `git commit -a` pass over a new file until it is added."""
+    added = [path for path, action in actions if action == "added"]
+    if not added:
+        return "next: git diff, gitmesh check"
+    return safe(f"next: {add_command(after, added)}, git diff --staged, gitmesh check")
+
+
+@contextmanager
+def edit_errors(path: str) -> Iterator[None]:
+    """Raise CommandError where the file `path` can't be edited by program: it is refused itself, or written
+    in a way that leaves no place."""
+    try:
+        yield
+    except UneditableError as wrong:
+        raise CommandError(f"{path}: {wrong}", "gitmesh check") from wrong
+
+
+def _deduplicated(checkout: Checkout, path: str, blob: bytes) -> bytes:
+    with edit_errors(path):
+        return without_duplicate_pins(path, blob, checkout.mesh.modules)
+
+
+def file_actions(checkout: Checkout, changes: Changes) -> list[tuple[str, str]]:
+    """Each path with what becomes of it, in the words of `report.edit_result.ACTIONS`."""
+    return [(path, _action(checkout.files.get(path), blob)) for path, blob in changes.items()]
+
+
+def _action(before: bytes | None, blob: bytes | None) -> str:
+    if blob is None:
+        return "unchanged" if before is None else "removed"
+    if before is None:
+        return "added"
+    return "unchanged" if before == blob else "changed"
+
+
+def _line(path: str, action: str) -> str:
+    if action == "unchanged":
+        return f"{path} is already up to date; nothing was written"
+    return f"{'removed' if action == 'removed' else 'wrote'} {path}"
+
+
+def write(checkout: Checkout, changes: Changes) -> None:
+    """Write the files that stay, then remove those that go: at no moment is less said than before.
+
+    An edit is whole or not there: Ctrl-C waits for the few files, and an error puts them back. Raises
+    OSError, `ConcurrentEditError` where somebody else has changed one of them since it was read, and
+    CommandError where main has, and this branch is behind it.
+    """
+    changes, before = changes_on_branch(checkout, changes), {**checkout.files, **checkout.on_branch}
+    with (
+        exclusive_lock(checkout.folder, announce_lock_wait),
+        _uninterrupted(),
+        RootDir(checkout.folder) as root,
+    ):
+        _check_same(root, before, changes)
+        done: list[str] = []
+        try:
+            for path in sorted(changes, key=lambda each: changes[each] is None):
+                _put(root, path, changes[path])
+                done.append(path)
+        except OSError:
+            for path in reversed(done):
+                with suppress(OSError):  # the first error is the one to tell
+                    _put(root, path, before.get(path))
+            raise
+
+
+def _put(root: RootDir, path: str, blob: bytes | None) -> None:
+    if blob is not None:
+        found = root.stat(path)
+        root.write(path, blob, 0o644 if found is None else stat.S_IMODE(found.st_mode))
+        return
+    root.remove(path)
+    folder = path.rpartition("/")[0]
+    with suppress(OSError):  # an empty folder says nothing
+        while folder and root.remove_directory(folder):
+            folder = folder.rpartition("/")[0]
+
+
+def _check_same(root: RootDir, read: Changes, changes: Changes) -> None:
+    for path in changes:
+        current = root.read_if_there(path)
+        # Looked at again in the way that it was read, which may know a file by other bytes, or not at all.
+        before = read.get(path)
+        if current != before and open_tree(root.path).files.get(path) != before:
+            raise ConcurrentEditError(path)
+
+
+@contextmanager
+def _uninterrupted() -> Iterator[None]:
+    """Signals that end a command are kept until the end. A mask would hold in this thread alone."""
+    came: list[int] = []
+    try:
+        with handling_signals((signal.SIGINT, signal.SIGTERM), lambda number, _: came.append(number)):
+            yield
+    finally:
+        for number in came:
+            signal.raise_signal(number)
+
+
+def _refusals(checkout: Checkout) -> tuple[Refusal, ...]:
+    """As `check` says them: of two that claim one name, it is git that knows who had it first."""
+    return with_history(checkout, checkout.resolve()[1])
+
+
+def _left(before: Checkout, after: Checkout, paths: set[str], about: Sequence[str]) -> list[Refusal]:
+    """What is refused after an edit, without what was before it and concerns others."""
+    refusals = _refusals(after)
+    others = {each for each in refusals if not _is_about(each, paths, about)}
+    known = {(each.code, each.subject) for each in _refusals(before)} if others else set()
+    return [each for each in refusals if each not in others or (each.code, each.subject) not in known]
+
+
+def _is_about(refusal: Refusal, paths: set[str], about: Sequence[str]) -> bool:
+    return refusal.at.file in paths or any(
+        f"{refusal.subject}.".startswith(f"{id_}.") or is_of_module(refusal, module_of(id_)) for id_ in about
+    )
+
+
+def is_of_module(refusal: Refusal, module: str) -> bool:
+    """Whether it stands in the module's folder, which may be a vendored one."""
+    return f"/modules/{module}/" in f"/{refusal.at.file}/"

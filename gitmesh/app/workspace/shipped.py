@@ -1,0 +1,38 @@
+"""The modules that gitmesh ships, for a mesh that lacks one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from gitmesh.assets import asset
+
+if TYPE_CHECKING:
+    from gitmesh.app.workspace.checkout import Checkout
+    from gitmesh.core.model.mesh import Module
+
+
+def shipped_modules() -> list[str]:
+    """Their names."""
+    return sorted(each.name for each in (asset("mesh-repo-template") / "modules").iterdir())
+
+
+def shipped_files(checkout: Checkout, name: str) -> dict[str, bytes]:
+    """By path, the files of the shipped module `name`, and those of its contracts that the mesh lacks."""
+    template = asset("mesh-repo-template")
+
+    def read(found: Iterable[Path]) -> dict[str, bytes]:
+        return {each.relative_to(template).as_posix(): each.read_bytes() for each in found if each.is_file()}
+
+    own = read((template / "modules" / name).rglob("*"))
+    lacking = read(each for each in template.glob("contracts/*") if each.stem not in checkout.mesh.contracts)
+    lacking = {path: blob for path, blob in lacking.items() if path not in checkout.files}
+    module = checkout.with_files(own | lacking).mesh.modules.get(name)
+    return own | {path: lacking[path] for path in contract_paths(module) if path in lacking}
+
+
+def contract_paths(module: Module | None) -> list[str]:
+    """Where a mesh has its own contracts of those that `module` requires or provides."""
+    names = [*(each.contract for each in module.requires.values()), *module.provides] if module else []
+    return [f"contracts/{name}.yaml" for name in names]

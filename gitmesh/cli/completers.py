@@ -1,0 +1,195 @@
+"""What a shell completes in the editing commands: names of the mesh repo that the command would edit."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+import click
+
+from gitmesh.core.contract.builtin import contract_of
+from gitmesh.core.model.condition import Reason
+from gitmesh.core.model.ids import module_of
+from gitmesh.core.model.mesh import Mesh, Module, ProviderKind
+from gitmesh.core.model.record import Record
+from gitmesh.core.model.refusal import Code
+from gitmesh.repo.load.assignments import PLACED
+
+Names = Callable[[Mesh, click.Context], Iterable[str]]
+Completer = Callable[[click.Context, click.Parameter, str], list[str]]
+
+
+def _completing(names: Names) -> Completer:
+    """A callback for click that offers the `names` of the working tree beginning with what was typed."""
+
+    def complete(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+        try:
+            from gitmesh.app.workspace.checkout import open_mesh
+
+            mesh = open_mesh(ctx.params.get("repo")).mesh
+            return sorted({name for name in names(mesh, ctx) if name.startswith(incomplete)})
+        except Exception:  # a mesh repo that does not load offers nothing: Tab is no place for an error
+            return []
+
+    return complete
+
+
+def _module(mesh: Mesh, ctx: click.Context) -> Module:
+    """The module that the command line speaks of so far."""
+    name = ctx.params.get("module") or module_of(ctx.params["assignment"])
+    return mesh.modules[name]
+
+
+@_completing
+def modules(mesh: Mesh, _: click.Context) -> Iterable[str]:
+    return mesh.modules
+
+
+@_completing
+def addable(mesh: Mesh, _: click.Context) -> Iterable[str]:
+    from gitmesh.app.workspace.shipped import shipped_modules
+
+    return (*mesh.modules, *shipped_modules())
+
+
+@_completing
+def nodes(mesh: Mesh, _: click.Context) -> Iterable[str]:
+    return mesh.nodes
+
+
+@_completing
+def assigned_modules(mesh: Mesh, _: click.Context) -> Iterable[str]:
+    return (each.module for each in mesh.assignments.values())
+
+
+@_completing
+def assigned_nodes(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
+    return (each.node for each in mesh.assignments.values() if each.module == ctx.params["module"])
+
+
+@_completing
+def assignments(mesh: Mesh, _: click.Context) -> Iterable[str]:
+    return mesh.assignments
+
+
+@_completing
+def assignments_and_modules(mesh: Mesh, _: click.Context) -> Iterable[str]:
+    return (*mesh.assignments, *mesh.modules)
+
+
+@_completing
+def anything(mesh: Mesh, _: click.Context) -> Iterable[str]:
+    return (*mesh.nodes, *mesh.assignments, *mesh.modules)
+
+
+@_completing
+def placeable(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
+    """Host requirements that an assignment may place."""
+    requires = _module(mesh, ctx).requires
+    return (
+        name for name, each in requires.items() if each.kind is ProviderKind.HOST and each.contract in PLACED
+    )
+
+
+@_completing
+def pinnable(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
+    """Requirements that a provider of the mesh answers; a shared secret is the vault's, and takes no pin."""
+    requires = _module(mesh, ctx).requires
+    return (
+        name
+        for name, each in requires.items()
+        if each.kind is ProviderKind.MODULE and each.contract != "secret"
+    )
+
+
+@_completing
+def providers(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
+    """Assignments of modules that provide what the requirement asks."""
+    return _providing(mesh, _module(mesh, ctx).requires[ctx.params["requirement"]].contract)
+
+
+@_completing
+def contracts(mesh: Mesh, _: click.Context) -> Iterable[str]:
+    """Contracts that some module of the mesh provides."""
+    return (name for module in mesh.modules.values() for name in module.provides if name != "secret")
+
+
+@_completing
+def contract_providers(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
+    return _providing(mesh, ctx.params["contract"])
+
+
+def _providing(mesh: Mesh, contract: str) -> Iterable[str]:
+    return (
+        each.id
+        for each in mesh.assignments.values()
+        if each.module in mesh.modules and contract in mesh.modules[each.module].provides
+    )
+
+
+@_completing
+def keys(mesh: Mesh, ctx: click.Context) -> Iterable[str]:
+    """Operator requirements, and the asks that an operator answers."""
+    for name, each in _module(mesh, ctx).requires.items():
+        if each.kind is ProviderKind.OPERATOR:
+            yield name
+        elif each.contract in mesh.contracts:
+            asks = mesh.contracts[each.contract].asks
+            yield from (f"{name}.{ask}" for ask, asked in asks.items() if asked.from_operator)
+
+
+@_completing
+def _requirements(mesh: Mesh, _: click.Context) -> Iterable[str]:
+    """Each requirement of each assignment, as `explain` takes it."""
+    for each in mesh.assignments.values():
+        module = mesh.modules.get(each.module)
+        yield from (f"{each.id}.{name}" for name in (module.requires if module is not None else ()))
+
+
+@_completing
+def _fields(mesh: Mesh, _: click.Context) -> Iterable[str]:
+    """Each field of each requirement of each assignment."""
+    for each in mesh.assignments.values():
+        module = mesh.modules.get(each.module)
+        for requirement in module.requires.values() if module is not None else ():
+            contract = contract_of(requirement, mesh.contracts)
+            yield from (
+                f"{each.id}.{requirement.name}.{name}" for name in (contract.fields if contract else ())
+            )
+
+
+@_completing
+def handed(mesh: Mesh, _: click.Context) -> Iterable[str]:
+    """The names under which operators hand over values: those asked for, and those handed over before."""
+    from gitmesh.core.resolve.resolver import resolve
+
+    asked = (each.handed for each in resolve(mesh, Record()).secrets.values())
+    return {*(each for each in asked if each is not None), *mesh.handed}
+
+
+@_completing
+def secrets(mesh: Mesh, _: click.Context) -> Iterable[str]:
+    """The id of every secret of the mesh."""
+    from gitmesh.core.resolve.resolver import resolve
+
+    return resolve(mesh, Record()).secrets
+
+
+def explain_topics(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Codes of refusals; assignments, and after a dot their requirements, and after another the fields."""
+    parts = (assignments, _requirements, _fields)
+    named = parts[min(incomplete.count("."), 2)](ctx, param, incomplete)
+    return [each.value for each in (*Code, *Reason) if each.value.startswith(incomplete)] + named
+
+
+def revisions(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
+    """Branches, tags and HEAD of the mesh repo."""
+    from gitmesh.repo.git.run import environment, in_repository
+
+    where = in_repository(Path(ctx.params.get("repo") or "."))
+    asked = ("for-each-ref", "--format=%(refname:short)", "refs/heads", "refs/remotes", "refs/tags")
+    done = subprocess.run(
+        [*where, *asked], env=environment(None), capture_output=True, text=True, check=False
+    )
+    return [name for name in ("HEAD", *done.stdout.split()) if name.startswith(incomplete)]

@@ -1,0 +1,16 @@
+"""Exit after Ctrl-C or a closed pipe. An idle pull uses this module, so it must not import Click."""
+
+import os
+import sys
+from typing import NoReturn
+
+
+def exit_interrupted() -> NoReturn:
+    print("interrupted", file=sys.stderr)
+    sys.exit(130)
+
+
+def exit_broken_pipe() -> NoReturn:
+    """Exit with standard output redirected, because Python would flush into the broken pipe again."""
+    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+    sys.exit(1)

@@ -1,0 +1,50 @@
+"""Options that several commands share."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import click
+
+from gitmesh.app.errors import UsageError
+
+Command = Callable[..., Any]
+
+repo_option = click.option(
+    "--repo",
+    type=click.Path(path_type=Path, exists=True, file_okay=False),
+    help="Path to the mesh repository. Default: the repository that contains the current directory.",
+)
+
+credentials_option = click.option(
+    "--credentials",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    help="File in git-credential-store format, for an HTTPS origin.",
+)
+
+restored_option = click.option(
+    "--restored",
+    is_flag=True,
+    help="Confirm that origin was restored from a backup: republish missing deploys, or continue with "
+    "higher deploy numbers.",
+)
+
+
+def make_format_option(*forms: str, help_: str = "Output format.") -> Callable[[Command], Command]:
+    """`--format`, which is one of `forms`, the first unless said; `help_` is its help."""
+    choice = click.Choice(forms)
+    return click.option("--format", "form", type=choice, default=forms[0], show_default=True, help=help_)
+
+
+format_option = make_format_option("text", "json")
+
+
+def module_alone(ctx: click.Context, _: click.Parameter, module: str) -> str:
+    """For MODULE before NODE, where one may type an assignment as most other commands take it."""
+    if "@" in (module or "") and not ctx.resilient_parsing:
+        command = f"gitmesh {ctx.info_name} {shlex.join(module.split('@', 1))}"
+        raise UsageError("this command takes MODULE and NODE as separate arguments", command)
+    return module

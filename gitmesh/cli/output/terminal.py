@@ -1,0 +1,71 @@
+"""Print the application layer's errors and warnings, and detect colour support."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import IO, Any
+
+import click
+
+from gitmesh.app.errors import CommandError, UsageError, expected_errors, hide_private_keys
+from gitmesh.app.log import logger
+
+
+def colourful(stream: IO[Any]) -> bool:
+    """Return whether `stream` is a terminal and neither NO_COLOR nor TERM=dumb is set."""
+    return stream.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
+
+
+def print_error(error: CommandError) -> None:
+    """Print an error and its fix on standard error.
+
+    Control characters are escaped, because a remote, a file name or a server may have supplied the text (F6).
+    """
+    from gitmesh.report.safe import safe  # imported late to keep startup fast
+
+    fix = "" if error.command is None else f"\n  try: {error.command}"
+    for line in f"{error.word}: {error.message}{fix}".split("\n"):
+        click.echo(safe(line), err=True)
+
+
+class CommandFailure(click.ClickException):
+    """A `CommandError` in the form that Click prints and turns into an exit code."""
+
+    def __init__(self, error: CommandError) -> None:
+        super().__init__(error.message)
+        self.error = error
+        self.exit_code = error.exit_code  # type: ignore[misc]  # Click reads it from the instance
+
+    def show(self, file: IO[Any] | None = None) -> None:
+        print_error(self.error)
+
+
+@contextmanager
+def command_errors() -> Iterator[None]:
+    """Apply `expected_errors`, and hide private keys that Click's usage errors would repeat."""
+    try:
+        with expected_errors():
+            yield
+    except click.UsageError as error:
+        message = error.format_message()
+        if hide_private_keys(message) != message:
+            raise UsageError(message) from None
+        raise
+
+
+class _EchoHandler(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        click.echo(record.getMessage(), err=True)
+
+
+@contextmanager
+def printing_warnings() -> Iterator[None]:
+    """Print the application layer's log records on standard error while the block runs."""
+    logger.addHandler(handler := _EchoHandler())
+    try:
+        yield
+    finally:
+        logger.removeHandler(handler)
