@@ -21,7 +21,8 @@ from gitmesh import __version__
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.assets import asset
 from gitmesh.cli import main as frame
-from gitmesh.cli.main import COMMANDS, cli, colourful, main
+from gitmesh.cli.main import COMMANDS, cli, main
+from gitmesh.cli.output.terminal import colourful
 from gitmesh.repo.git.transport import RepoError
 
 NAMES = [name for commands in COMMANDS.values() for name in commands]
