@@ -15,7 +15,7 @@ from msgspec import Struct
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.own_wheel import WHEEL, own_constraints, own_wheel
-from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
+from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback, run_steps
 from gitmesh.app.nodes.ssh_forward import HERE
 from gitmesh.core.model.format_versions import numbers
 from gitmesh.host.node.home import HOME
@@ -207,17 +207,17 @@ def installation_steps(survey: Survey) -> Iterator[ShellStep]:
         )
 
 
-def bring_up(host: str) -> None:
+def bring_up(host: str, on_step: StepCallback) -> None:
     """Give the machine that ssh reaches as `host` Debian's packages and this gitmesh, unless it has one.
     Raises CommandError, before anything is changed where something is in the way."""
     if not _lacks_gitmesh(host):
         return
     survey = Survey.of(host)
     refuse_obstacles(list(machine_obstacles(survey)))
-    run_steps(installation_steps(survey))
+    run_steps(installation_steps(survey), on_step)
 
 
-def upgrade(survey: Survey) -> None:
+def upgrade(survey: Survey, on_step: StepCallback) -> None:
     """Give a node this gitmesh, and the units that go with it. Raises CommandError."""
     if survey.all("gitmesh") and not survey.all("wheel"):
         message = f"{PROGRAM} on the node was installed manually; nothing was changed"
@@ -225,7 +225,7 @@ def upgrade(survey: Survey) -> None:
             message, f"upgrade it manually, or run `rm {PROGRAM}` on the node and repeat this command"
         )
     refuse_obstacles(list(machine_obstacles(survey)))
-    run_steps([*installation_steps(survey), ShellStep(survey.host, "gitmesh enrol --timer")])
+    run_steps([*installation_steps(survey), ShellStep(survey.host, "gitmesh enrol --timer")], on_step)
 
 
 def _lacks_gitmesh(host: str) -> bool:

@@ -7,12 +7,12 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-import click
 from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.keys.exposed_credentials import find_exposed_credentials
+from gitmesh.app.log import logger
 from gitmesh.app.nodes.missing_inputs import find_missing_inputs, index_of
 from gitmesh.app.nodes.unpublished import check_unpublished
 from gitmesh.app.nodes.went_back import went_back
@@ -153,9 +153,7 @@ def fetch_published(repo: Path | None, credentials: Path | None) -> PublishedMes
             branch = remote_branch_files(checkout.folder, checkout.mesh.branch)
             if branch is None:
                 raise
-            click.echo(
-                safe(f"warning: {wrong.message}; using the state that this clone last fetched"), err=True
-            )
+            logger.warning(safe(f"warning: {wrong.message}; using the state that this clone last fetched"))
             return _verified(checkout, branch, "", {})
     except VerificationError as wrong:
         raise CommandError(f"the current deploy failed verification: {wrong}", "gitmesh status") from None

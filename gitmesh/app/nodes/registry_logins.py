@@ -6,10 +6,10 @@ import threading
 from contextlib import suppress
 from functools import partial
 
-import click
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
+from gitmesh.app.log import logger
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.core.model.declaration import SecretHole, holes
 from gitmesh.core.model.mesh import Mesh
@@ -53,8 +53,6 @@ def _from_vault(checkout: Checkout, host: str) -> Secret | None:
             for hole in holes(deployed.credential or ""):
                 if isinstance(hole, SecretHole):
                     vault = published.head.trusted.root.roles.vault.node
-                    click.echo(
-                        f"requesting the registry login for {host} from the vault on {vault}", err=True
-                    )
+                    logger.warning("requesting the registry login for %s from the vault on %s", host, vault)
                     return read_secret(route_to(vault, checkout.folder), hole.secret)
     return None

@@ -7,23 +7,32 @@ import shlex
 import subprocess
 import sys
 
-import click
+from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, RefusedError
 from gitmesh.app.keys.first_keys import root_digest
 from gitmesh.app.keys.node_token import NodeFile, check_keys_are_new, enrol_line
 from gitmesh.app.nodes.bare_machine import bring_up
-from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.nodes.shell_steps import ShellStep, StepCallback
 from gitmesh.app.nodes.ssh_forward import HERE, needs_ssh
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.clone import remember_host
 from gitmesh.app.workspace.save_edits import edit_errors, write
+from gitmesh.core.model.mesh import Node
 from gitmesh.repo.yaml.edit import put
 from gitmesh.trust.enrolment import Token, fingerprint, from_line, next_epoch, open_enrolment
 from gitmesh.trust.errors import VerificationError
 
 
-def enrol_on(checkout: Checkout, file: NodeFile, host: str) -> None:
+class RemoteEnrolment(Struct, frozen=True):
+    """An enrolled node, the path of its node file, and the fingerprint of its new keys."""
+
+    node: Node
+    path: str
+    fingerprint: str
+
+
+def enrol_on(checkout: Checkout, file: NodeFile, host: str, on_step: StepCallback) -> RemoteEnrolment:
     """Let the machine that ssh reaches as `host` make the node's keys, and write their public halves into the
     node's file. Nobody has to compare them: ssh knows which machine it is, and the token goes nowhere else.
     A bare Debian gets its packages and gitmesh first.
@@ -34,7 +43,7 @@ def enrol_on(checkout: Checkout, file: NodeFile, host: str) -> None:
     token = Token.generate(file.name)
     after = file.put({"enrol": token.key.public_text}).check(checkout)
     if host != HERE:
-        bring_up(host)
+        bring_up(host, on_step)
     # Who works as root on a node reaches git already; a node's own account may write its own refs alone.
     account = ("--no-account",) if host == HERE else ()
     words = enrol_line(after, file.name, sha256, ("--token", "-", "--print", *account))
@@ -54,16 +63,7 @@ def enrol_on(checkout: Checkout, file: NodeFile, host: str) -> None:
     write(checkout, {file.path: file.blob})
     if host != HERE and enrolled is not None:
         remember_host(checkout.folder, enrolled.sign, host)
-    click.echo(
-        f"wrote {file.path} with the node's keys, fingerprint {fingerprint(after.mesh.id, file.name, keys)}"
-    )
-    if node.wireguard:
-        called = (
-            f"other nodes connect to {node.endpoint} over UDP"
-            if node.endpoint
-            else "it has no endpoint, so it connects to the other nodes"
-        )
-        click.echo(f"the node's WireGuard address is {node.address}; {called}")
+    return RemoteEnrolment(node, file.path, fingerprint(after.mesh.id, file.name, keys))
 
 
 def _architecture(host: str) -> str:

@@ -8,12 +8,10 @@ import sys
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-import click
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.nodes.ssh_forward import HERE, needs_ssh
-from gitmesh.report.safe import safe
 
 _BY_KEY = ("-o", "PasswordAuthentication=no", "-o", "KbdInteractiveAuthentication=no")
 """git and the next commands sign in without anybody to ask for a password."""
@@ -30,14 +28,6 @@ class ShellStep(Struct, frozen=True):
     script: str
     given: Callable[[], bytes] = bytes
     purpose: str = ""
-
-    def show(self) -> None:
-        """Print it behind the prompt of its place."""
-        if self.purpose:
-            click.secho(f"\n{safe(self.purpose)}", bold=True)
-        prompt = f"{self.place.name}$" if isinstance(self.place, Path) else f"{self.place}#"
-        for line in self.script.splitlines():
-            click.echo(safe(f"{prompt.removeprefix(HERE)} {line}"))
 
     def run(self) -> str:
         """What it prints. Raises CommandError, with the last that it said."""
@@ -62,8 +52,12 @@ class ShellStep(Struct, frozen=True):
         return ["ssh", *_BY_KEY, "-o", "ConnectTimeout=20", "--", self.place, shlex.join(words)]
 
 
-def run_steps(steps: Iterable[ShellStep]) -> None:
+StepCallback = Callable[[ShellStep], None]
+"""A function that receives each step just before it runs."""
+
+
+def run_steps(steps: Iterable[ShellStep], on_step: StepCallback) -> None:
     """Show and run each, until one fails. Raises CommandError."""
     for step in steps:
-        step.show()
+        on_step(step)
         step.run()

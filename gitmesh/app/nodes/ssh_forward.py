@@ -12,15 +12,12 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, NoReturn
+from typing import IO, TYPE_CHECKING
 from urllib.parse import urlsplit
 
-import click
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean
-from gitmesh.cli import completers
-from gitmesh.cli.options import Command, credentials_option, repo_option
 from gitmesh.core.model.ids import module_of, node_of
 
 if TYPE_CHECKING:
@@ -36,22 +33,6 @@ _SSH_FAILED, _NOT_FOUND = 255, 127
 """Exit codes: ssh's own, and a shell's for a command that is not there."""
 _PLAIN_HOST = re.compile(r"\w[\w.:-]*|::[0-9a-f:]+", re.ASCII)
 """What a node's file may say to ssh, which gives a jump to a shell."""
-
-on_option = click.option(
-    "--on", metavar="HOST", help="SSH destination of the node. Default: detected automatically."
-)
-hidden_root_option = click.option(
-    "--root", type=click.Path(path_type=Path, file_okay=False), default="/", hidden=True
-)
-container_option = click.option("--container", metavar="NAME", help="Select only this container or job.")
-
-
-def assignment_options(command: Command) -> Command:
-    """The argument and the options of a command that is about one assignment on its node."""
-    name = click.argument("name", shell_complete=completers.assignments_and_modules)
-    for each in (hidden_root_option, credentials_option, repo_option, on_option, container_option, name):
-        command = each(command)
-    return command
 
 
 class Route(Struct, frozen=True):
@@ -89,11 +70,6 @@ class Target(Struct, frozen=True):
         elif "@" in name and (repo or in_a_clone()):
             _check_node(node_of(name), repo)
         return cls(name, route_to(node_of(name), repo) if "@" in name else Route(HERE))
-
-    def go_there(self, command: str, *more: str | None) -> None:
-        """Unless it is here, run the command on its node and end as that does. None is left out."""
-        if self.route.host != HERE:
-            run_on(self.route, [command, *filter(None, more), "--", self.name])
 
 
 def _check_node(node: str, repo: Path | None) -> None:
@@ -244,7 +220,7 @@ def as_root(arguments: Sequence[str]) -> str:
     return shlex.join(["sh", "-c", _AS_ROOT, "sh", "gitmesh", *command.split(), f"--on={HERE}", *rest])
 
 
-def run_on(route: Route, arguments: Sequence[str], reads: IO[bytes] | None = None) -> NoReturn:
+def run_remote(route: Route, arguments: Sequence[str], reads: IO[bytes] | None = None) -> int:
     """Run gitmesh as root on another machine, and end as it does. It `reads` that file, or else what this one
     would. Raises CommandError."""
     host, command, there = route.host, arguments[0], as_root(arguments)
@@ -258,7 +234,7 @@ def run_on(route: Route, arguments: Sequence[str], reads: IO[bytes] | None = Non
         raise CommandError(
             f"gitmesh or sudo is not installed on {host}", f"gitmesh {command} … --on root@ADDRESS"
         )
-    sys.exit(code)
+    return code
 
 
 @contextmanager

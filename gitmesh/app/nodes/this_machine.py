@@ -9,22 +9,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import click
-
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.log import announce_lock_wait
 
 if TYPE_CHECKING:
     from gitmesh.host.pull.pull_result import PullResult
-
-
-root_option = click.option(
-    "--root",
-    type=click.Path(path_type=Path, file_okay=False),
-    default=Path("/"),
-    show_default=True,
-    help="Use this directory instead of / for node files.",
-)
 
 
 def needs_root_error(wrong: PermissionError, command: str) -> CommandError:

@@ -9,7 +9,8 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.this_machine import file_error, root_option
+from gitmesh.app.nodes.this_machine import file_error
+from gitmesh.cli.node_options import root_option
 from gitmesh.host.node.home import BusyError, DamagedStateError
 from gitmesh.host.node.installation import NotEnrolledError, read_installation
 from gitmesh.host.pull.boot import boot as fill_secrets

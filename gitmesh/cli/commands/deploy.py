@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.first_keys import CONTROLLER_KEY
 from gitmesh.app.log import announce_lock_wait
-from gitmesh.app.nodes.this_machine import root_option
 from gitmesh.app.workspace.clone import access_from
+from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import credentials_option, format_option, restored_option
 from gitmesh.cli.output.approval import invalid_deploy_error
 from gitmesh.cli.output.json_errors import report_errors_as

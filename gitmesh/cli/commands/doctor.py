@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.this_machine import root_option
+from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import format_option
 
 

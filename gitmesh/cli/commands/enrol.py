@@ -15,9 +15,10 @@ from gitmesh import fsops
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.keys.first_keys import check_unclaimed, install, node_path, publish_keys, root_digest
 from gitmesh.app.keys.node_token import is_name
-from gitmesh.app.nodes.this_machine import needs_root_error, pull_once, repin_root_hint, root_option
+from gitmesh.app.nodes.this_machine import needs_root_error, pull_once, repin_root_hint
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.clone import scratch_repo
+from gitmesh.cli.node_options import root_option
 from gitmesh.cli.output.pull_output import as_text
 from gitmesh.core.model.mesh import Keys
 from gitmesh.fsops import RootDir

@@ -20,8 +20,9 @@ from gitmesh.app.keys.first_keys import (
 )
 from gitmesh.app.keys.node_token import enrol_line
 from gitmesh.app.nodes.shell_steps import ShellStep
-from gitmesh.app.nodes.this_machine import needs_root_error, root_option
+from gitmesh.app.nodes.this_machine import needs_root_error
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import repo_option
 from gitmesh.trust.documents import VaultRole
 from gitmesh.trust.people import with_names

@@ -10,7 +10,8 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.nodes.this_machine import needs_root_error, root_option
+from gitmesh.app.nodes.this_machine import needs_root_error
+from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import format_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line

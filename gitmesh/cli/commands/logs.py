@@ -10,13 +10,9 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.ssh_forward import (
-    Target,
-    assignment_options,
-    local_assignment,
-    node_errors,
-    select_containers,
-)
+from gitmesh.app.nodes.ssh_forward import Target, local_assignment, node_errors, select_containers
+from gitmesh.cli.forwarding import forward_if_remote
+from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option
 
 _LINES = 100
@@ -55,7 +51,7 @@ def logs(
 
     target = Target.of(name, on, root, repo, credentials)
     given = (container and f"--container={container}", since and f"--since={since}", "--follow" * follow)
-    target.go_there("logs", *given, f"--format={form}")
+    forward_if_remote(target, "logs", *given, f"--format={form}")
     with node_errors("logs"):
         declaration, id_ = local_assignment(root, target.name)
     spec, owned = declaration.assignments[id_], MeshOwner(declaration.mesh, declaration.name)

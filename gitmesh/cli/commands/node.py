@@ -32,6 +32,7 @@ from gitmesh.cli.commands.node_adopt import adopt_node
 from gitmesh.cli.commands.node_rename import rename_node
 from gitmesh.cli.commands.node_state import pause, replace, resume, revoke
 from gitmesh.cli.options import credentials_option, repo_option
+from gitmesh.cli.output.node_setup import print_enrolment, print_step
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model.mesh import Json, Node
 from gitmesh.repo.git.objects import MalformedCommitError, read_file
@@ -101,7 +102,7 @@ def add(
     if host is None:
         issue_token(checkout, file, token_file)
         return
-    enrol_on(checkout, file, host)
+    print_enrolment(enrol_on(checkout, file, host, print_step))
     _offer_push(checkout.folder.resolve(), file)
 
 
@@ -110,7 +111,7 @@ def _upgraded(checkout: Checkout, name: str, host: str) -> bool:
     survey = Survey.of(host)
     if (survey.one("node"), survey.one("root")) != (name, root_digest(checkout.folder)):
         return False
-    upgrade(survey)
+    upgrade(survey, print_step)
     click.echo(f"{name} is already a node and now has this version of gitmesh")
     return True
 
@@ -119,7 +120,7 @@ def _offer_push(folder: Path, file: NodeFile) -> None:
     """Commit the node's file alone and push it, if a person agrees; a script commits for itself."""
     lines = f"git add {file.path} && git commit -qm 'Add the node {file.name}' {file.path} && git push -q"
     if is_interactive() and is_level_with_origin(folder) and click.confirm("Commit and push?", default=True):
-        run_steps([ShellStep(folder, lines)])
+        run_steps([ShellStep(folder, lines)], print_step)
         click.echo(f"next: gitmesh add MODULE --node {file.name}")
     else:
         click.echo(f"next: {lines}")

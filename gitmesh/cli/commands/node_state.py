@@ -16,16 +16,19 @@ from gitmesh.app.keys.next_root import without_vault_on
 from gitmesh.app.keys.node_token import NodeFile, enrol_on_option, issue_token, token_file_option
 from gitmesh.app.nodes.private_network import public_entry, wireguard_entries
 from gitmesh.app.nodes.remote_enrol import enrol_on
-from gitmesh.app.nodes.ssh_forward import Target, local_assignment, node_errors, on_option
-from gitmesh.app.nodes.this_machine import needs_root_error, root_option
+from gitmesh.app.nodes.ssh_forward import Target, local_assignment, node_errors
+from gitmesh.app.nodes.this_machine import needs_root_error
 from gitmesh.app.workspace.assignment_draft import readable_node
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.clone import stage_with_rotations
 from gitmesh.app.workspace.save_edits import save_and_check, write
 from gitmesh.cli import completers
+from gitmesh.cli.forwarding import forward_if_remote
+from gitmesh.cli.node_options import on_option, root_option
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.output.node_setup import print_enrolment, print_step
 from gitmesh.core.model.ids import node_of
 from gitmesh.core.model.mesh import Node
 from gitmesh.fsops import RootDir
@@ -73,7 +76,9 @@ def pause(
     """
     if name is not None and "@" in name:
         ends = _end(until)
-        Target.of(name, on, root, repo, None).go_there("node pause", f"--reason={reason}", f"--until={until}")
+        forward_if_remote(
+            Target.of(name, on, root, repo, None), "node pause", f"--reason={reason}", f"--until={until}"
+        )
         with node_errors("node pause"), RootDir(root) as files:
             id_ = local_assignment(root, name)[1]
             pause_assignment(files, id_, ReportedPause(reason, ends, here=True), int(time.time()))
@@ -140,7 +145,7 @@ def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form
     systemctl.
     """
     if name is not None and "@" in name:
-        Target.of(name, on, root, repo, None).go_there("node resume")
+        forward_if_remote(Target.of(name, on, root, repo, None), "node resume")
         with node_errors("node resume"):
             declaration, id_ = local_assignment(root, name)
             if why := resume_assignment(read_installation(root), declaration, id_, int(time.time())):
@@ -272,7 +277,9 @@ def replace(name: str, host: str | None, token_file: Path | None, repo: Path | N
         issue_token(checkout, file, token_file)
     else:
         entries = wireguard_entries(checkout.mesh, name, host) if node.wireguard else {}
-        enrol_on(checkout, file.put(entries | public_entry(checkout.mesh, name, host)), host)
+        print_enrolment(
+            enrol_on(checkout, file.put(entries | public_entry(checkout.mesh, name, host)), host, print_step)
+        )
         click.echo("next: commit and push this change")
     aside = host is None and token_file is None  # standard output has the token
     if node.state != "revoked":

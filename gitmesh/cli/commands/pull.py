@@ -14,8 +14,9 @@ import click
 
 from gitmesh import __version__
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.this_machine import pull_once, repin_root_hint, root_option
+from gitmesh.app.nodes.this_machine import pull_once, repin_root_hint
 from gitmesh.app.signals import handling_signals
+from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import make_format_option
 from gitmesh.cli.output import journal
 from gitmesh.cli.output.json_errors import report_errors_as

@@ -10,13 +10,9 @@ import click
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.log import announce_lock_wait
-from gitmesh.app.nodes.ssh_forward import (
-    Target,
-    assignment_options,
-    local_assignment,
-    node_errors,
-    select_containers,
-)
+from gitmesh.app.nodes.ssh_forward import Target, local_assignment, node_errors, select_containers
+from gitmesh.cli.forwarding import forward_if_remote
+from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
@@ -44,7 +40,7 @@ def restart(
 
     with report_errors_as(form):
         target = Target.of(name, on, root, repo, credentials)
-        target.go_there("restart", container and f"--container={container}", f"--format={form}")
+        forward_if_remote(target, "restart", container and f"--container={container}", f"--format={form}")
         with node_errors("restart"), progress_line() as doing:
             declaration, id_ = local_assignment(root, target.name)
             names = select_containers(container, id_, list(declaration.assignments[id_].containers))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -16,6 +17,7 @@ from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.log import announce_lock_wait
 from gitmesh.app.nodes import ssh_forward
 from gitmesh.cli import completers
+from gitmesh.cli.node_options import hidden_root_option, on_option
 from gitmesh.cli.options import credentials_option, format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.progress import progress_line
@@ -32,10 +34,10 @@ _TELLS_AFTER = 15
 @click.argument("name", shell_complete=completers.assignments_and_modules)
 @click.argument("file", type=click.Path(allow_dash=True))
 @click.option("--database", "source", metavar="NAME", help="The database's name in the dump, if it differs.")
-@ssh_forward.on_option
+@on_option
 @repo_option
 @credentials_option
-@ssh_forward.hidden_root_option
+@hidden_root_option
 @format_option
 def restore(
     name: str,
@@ -67,7 +69,7 @@ def restore(
             name, route = database.to, ssh_forward.route_to(database.server.node, repo)
         if route.host != ssh_forward.HERE:
             options = [f"--format={form}", *([f"--database={source}"] if source else [])]
-            ssh_forward.run_on(route, ["restore", *options, "--", name, "-"], backup)
+            sys.exit(ssh_forward.run_remote(route, ["restore", *options, "--", name, "-"], backup))
         with ssh_forward.node_errors("restore"):
             database, restored = _restore_here(root, name, source, backup)
     click.echo(_as_json(database, restored) if form == "json" else _as_text(database, restored))

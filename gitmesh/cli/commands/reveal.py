@@ -16,15 +16,14 @@ from gitmesh.app.errors import CommandError, UsageError, did_you_mean
 from gitmesh.app.nodes.ssh_forward import (
     HERE,
     Route,
-    hidden_root_option,
     in_a_clone,
     node_errors,
-    on_option,
     route_to,
-    run_on,
+    run_remote,
     this_node,
 )
 from gitmesh.cli import completers
+from gitmesh.cli.node_options import hidden_root_option, on_option
 from gitmesh.cli.options import credentials_option, format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 
@@ -159,7 +158,7 @@ def _at_once(
 
         route = route_to(fetch_published(repo, credentials).head.trusted.root.roles.vault.node, repo)
     if route.host != HERE:
-        run_on(route, ["reveal", *options, *["--stdout"] * stdout, "--", name])
+        sys.exit(run_remote(route, ["reveal", *options, *["--stdout"] * stdout, "--", name]))
     try:
         with node_errors("reveal"), RootDir(root) as files:
             value = value_in_use(root, StateStore(files).accepted() or {}, name, back)

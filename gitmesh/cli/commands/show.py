@@ -9,13 +9,9 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import CommandError
-from gitmesh.app.nodes.ssh_forward import (
-    Target,
-    assignment_options,
-    local_assignment,
-    node_errors,
-    select_containers,
-)
+from gitmesh.app.nodes.ssh_forward import Target, local_assignment, node_errors, select_containers
+from gitmesh.cli.forwarding import forward_if_remote
+from gitmesh.cli.node_options import assignment_options
 from gitmesh.cli.options import format_option
 from gitmesh.cli.output.json_errors import report_errors_as
 
@@ -49,7 +45,7 @@ def show(
 
     with report_errors_as(form):
         target = Target.of(name, on, root, repo, credentials)
-        target.go_there("show", container and f"--container={container}", f"--format={form}")
+        forward_if_remote(target, "show", container and f"--container={container}", f"--format={form}")
         with node_errors("show"):
             _, id_ = local_assignment(root, target.name)
             with RootDir(root) as files:

@@ -28,6 +28,7 @@ from gitmesh.app.nodes.preflight import (
 from gitmesh.app.nodes.quick_pulls import quick_pulls
 from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
 from gitmesh.app.nodes.ssh_forward import HERE, Route
+from gitmesh.cli.output.node_setup import print_step
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model.ids import NAME
 from gitmesh.report.safe import safe
@@ -228,11 +229,11 @@ def _asked_copy() -> Path | None:
 def _do(steps: Sequence[ShellStep], dry_run: bool) -> None:
     if dry_run:
         for step in steps:
-            step.show()
+            print_step(step)
         return
     again = shlex.join(["gitmesh", *sys.argv[1:]])
     try:
-        run_steps(steps)
+        run_steps(steps, print_step)
     except CommandError as wrong:
         raise CommandError(
             wrong.message, wrong.command or f"{again}  # continues from the failed step"

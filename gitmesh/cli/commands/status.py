@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import sys
-import time
 from collections.abc import Sequence
 from pathlib import Path
 from time import sleep
@@ -12,14 +11,12 @@ from typing import TYPE_CHECKING, NoReturn
 
 import click
 
-from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.cli import completers
 from gitmesh.cli.options import credentials_option, format_option, repo_option
-from gitmesh.core.model.ids import module_of
 
 if TYPE_CHECKING:
     from gitmesh.report.overview import Overview
-    from gitmesh.report.status import MeshStatus
 
 _PAUSE = 10
 """Seconds between two looks of --watch. Each is two connections to git, and nodes report once a minute."""
@@ -62,14 +59,22 @@ def status(
     is resolved.
     """
     from gitmesh.app.nodes.ssh_forward import printed_ssh
+    from gitmesh.app.status import expiry_error, filter_status, read_status
     from gitmesh.report.overview import as_json, render
 
     shown, ssh = "", printed_ssh(repo)
     while True:
-        found = _look(repo, credentials, form, memory)
+        try:
+            found = read_status(repo, credentials)
+        except CommandError as wrong:
+            _notify(repo, wrong, memory)
+            _fail(wrong, form)
         _notify(repo, found, memory)
-        stale = _stale(found.status) if found.status.stale else None
-        found = _about(found, names, form) if names else found
+        stale = expiry_error(found.status) if found.status.stale else None
+        try:
+            found = filter_status(found, names) if names else found
+        except UsageError as wrong:
+            _fail(wrong, form)
         text = render(found, ssh)
         if (news := render(found.without_ages(), ssh) if watch else text) != shown:
             document = json.dumps(as_json(found) | (_error(stale) if stale else {})) + "\n"
@@ -82,74 +87,17 @@ def status(
         sleep(_PAUSE)
 
 
-def _look(repo: Path | None, credentials: Path | None, form: str, memory: Path | None) -> Overview:
-    from gitmesh.app.nodes.mesh_status import collect_status
-    from gitmesh.repo.git.transport import RepoError
-    from gitmesh.report.overview import Overview
-    from gitmesh.trust.errors import VerificationError
+def _notify(repo: Path | None, result: Overview | CommandError, history: Path | None) -> None:
+    """Notify the webhooks if --notify gave a `history` file, and print delivery errors."""
+    from gitmesh.app.status import notify_webhooks
 
-    try:
-        return Overview.of(collect_status(repo, credentials))
-    except CommandError as wrong:
-        _fail(wrong, form, repo, memory)
-    except RepoError as wrong:
-        _fail(CommandError(wrong.message, wrong.command), form, repo, memory)
-    except VerificationError as wrong:
-        stale = f"stale: {wrong}; the nodes keep running their last accepted deployment"
-        _fail(StaleError(stale, "gitmesh deploy"), form, repo, memory)
+    if history is not None:
+        for failure in notify_webhooks(repo, result, history):
+            click.echo(failure, err=True)
 
 
-def _about(found: Overview, names: Sequence[str], form: str) -> Overview:
-    nodes = found.status.nodes
-    ids = [id_ for node in nodes for id_ in node.assignments]
-    known = [*(node.node for node in nodes), *ids, *(module_of(each) for each in ids)]
-    for name in names:
-        if name not in known:
-            message = f"no deployed node, module or assignment is named `{name}`{did_you_mean(name, known)}"
-            _fail(UsageError(message, "gitmesh status"), form, None, None)
-    return found.about(names)
-
-
-def _stale(found: MeshStatus) -> StaleError:
-    """What has expired and who renews it, or the clock by which it only seems so."""
-    from gitmesh.report.expiry import expired
-
-    expiry = expired(found.expiries, found.now)
-    command = expiry.command if expiry else None
-    if not found.clock:
-        return StaleError(found.stale, command)
-    return StaleError(
-        f"{found.stale}; {found.clock}\n  if the clock is correct, run: {command}",
-        "sudo timedatectl set-ntp true",
-    )
-
-
-class StaleError(CommandError):
-    """What stands on origin does not count, or counts no more."""
-
-    exit_code = 75
-
-
-def _notify(repo: Path | None, found: Overview | CommandError, memory: Path | None) -> None:
-    """Tell the mesh's webhooks, where `memory` is given; who was not told is named on standard error."""
-    from gitmesh.app.nodes.mesh_status import open_readable
-
-    if memory is None:
-        return
-    from gitmesh.app.nodes.notify import notify  # here, since only a timer tells anybody
-    from gitmesh.report.notices import problems_in, unreadable
-
-    mesh = open_readable(repo).mesh
-    if not mesh.notify:
-        raise CommandError("mesh.yaml lists no webhooks under `notify`", "gitmesh schema mesh")
-    seen = unreadable(found.message) if isinstance(found, CommandError) else problems_in(found)
-    for wrong in notify(mesh.name, mesh.notify, seen, memory, int(time.time())):
-        click.echo(wrong, err=True)
-
-
-def _fail(failure: CommandError, form: str, repo: Path | None, memory: Path | None) -> NoReturn:
+def _fail(failure: CommandError, form: str) -> NoReturn:
     """End with the failure's exit code; for programs the reason is on standard output."""
-    _notify(repo, failure, memory)
     if form != "json":
         raise failure
     click.echo(json.dumps({"v": 1} | _error(failure)))

@@ -11,9 +11,10 @@ import click
 
 from gitmesh import fsops
 from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.nodes.this_machine import file_error, root_option
+from gitmesh.app.nodes.this_machine import file_error
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.app.workspace.clone import access_from, fetch_files
+from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.deploy.remote_state import newest_root

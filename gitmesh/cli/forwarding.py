@@ -1,0 +1,13 @@
+"""Forward a command to the node that it concerns."""
+
+from __future__ import annotations
+
+import sys
+
+from gitmesh.app.nodes.ssh_forward import HERE, Target, run_remote
+
+
+def forward_if_remote(target: Target, command: str, *options: str | None) -> None:
+    """If `target` is on another machine, run the command there and exit. Empty options are omitted."""
+    if target.route.host != HERE:
+        sys.exit(run_remote(target.route, [command, *filter(None, options), "--", target.name]))
