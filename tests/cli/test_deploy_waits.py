@@ -14,7 +14,7 @@ from typing import NoReturn
 import pytest
 
 from gitmesh import fsops
-from gitmesh.cli.commands import deploy as controller
+from gitmesh.app.keys import controller
 from tests.cli.begun import gitmesh
 from tests.world import DAY, World
 
@@ -129,7 +129,7 @@ def test_a_machine_that_has_just_booted_waits_until_its_clock_is_set(
     right = time.time()
     times, answers = [right + 400 * DAY, right], [True, False]
     with_clock(monkeypatch, lambda _: times.pop(0), lambda: times[0])
-    monkeypatch.setattr("gitmesh.cli.commands.deploy.may_be_set_yet", lambda: answers.pop(0))
+    monkeypatch.setattr("gitmesh.app.keys.controller.may_be_set_yet", lambda: answers.pop(0))
     code, said = deploy(world)
     assert code == 0 and "waiting: this machine has just booted" in said
     world.now = int(right)

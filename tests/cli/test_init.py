@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner, Result
 
-from gitmesh.cli.commands.init import InitOptions, mesh_files
+from gitmesh.app.keys.new_mesh import InitOptions, mesh_files
 from gitmesh.cli.main import cli
 from gitmesh.trust.keys import SigningKey
 from gitmesh.trust.root import open_root

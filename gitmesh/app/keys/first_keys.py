@@ -6,7 +6,6 @@ import shlex
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-import click
 from msgspec import Struct, field
 
 from gitmesh import fsops
@@ -15,7 +14,6 @@ from gitmesh.app.keys.key_file import key_text
 from gitmesh.app.keys.next_root import signer_of
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.clone import removed_roots
-from gitmesh.cli.output.prompts import confirm
 from gitmesh.core.model.mesh import Keys, Mesh
 from gitmesh.core.resolve.seats import assign_seats
 from gitmesh.host.node.home import ETC, DamagedStateError
@@ -87,8 +85,10 @@ def run_genesis(
     root: Path,
     root_key: Path | None,
     now: int,
+    *,
     operators: Operators | None = None,
     named: Mapping[str, bytes] | None = None,
+    confirm_reset: Callable[[Sequence[str]], bool] = lambda secrets: False,
 ) -> GenesisResult:
     """Make the mesh's keys below `root` and its first root in the clone; `named` are the files that say whose
     keys it names. Raises CommandError.
@@ -103,8 +103,8 @@ def run_genesis(
     signer = None if root_key is None else signer_of(root_key)
     earlier = [each.root for each in removed_roots(checkout.folder)]
     without_store = bool(earlier) and not _has_store(root)
-    if without_store and checkout.record.assignments:
-        _agree_to_new_secrets(checkout)
+    if without_store and checkout.record.assignments and not confirm_reset(_data_bound_secrets(checkout)):
+        raise CommandError("nothing was written")
     making = _KeyMaker(root, removed_keys(earlier))
     sign, seal = making.key(f"{KEYS}/sign", SigningKey), making.key(f"{KEYS}/seal", SealingKey)
     age, recovery = making.key(f"{KEYS}/age", AgeKey), making.key(RECOVERY_KEY, AgeKey)
@@ -184,30 +184,10 @@ def _has_store(root: Path) -> bool:
     return is_recovered(root) or (place is not None and (place / STATE).exists())
 
 
-def _agree_to_new_secrets(checkout: Checkout) -> None:
-    """Ask before a mesh that was deployed gives up its secrets; the answer may come through a pipe. Raises
-    CommandError, and UsageError where none comes."""
+def _data_bound_secrets(checkout: Checkout) -> list[str]:
+    """Return the generated secrets whose current values existing data or servers depend on."""
     secrets = checkout.resolve()[0].secrets.values()
-    bound = sorted(each.id for each in secrets if each.takes in ("never", "apply") and each.kind == "made")
-    lines = [
-        "The vault's store is not on this machine. A new vault regenerates every secret and overwrites the "
-        "old vault's backup.",
-        *([f"Existing data or servers still need the old values of: {', '.join(bound)}"] if bound else []),
-        "To keep the existing secrets, answer no, then:",
-        "  if the vault runs on another machine, run genesis there",
-        "  or, with the recovery key and a fresh clone: sudo gitmesh vault recover --key FILE --repo CLONE",
-        "If the store and the recovery key are both lost, answer yes and supply the old values: "
-        "docs/how-to/reset-trust.md",
-    ]
-    click.echo("\n".join(lines), err=True)
-    message = (
-        "cannot ask for confirmation without a terminal; nothing was written\n"
-        "run the command in a terminal (ssh -t), or pipe `y` to it"
-    )
-    if not confirm(
-        "Reset trust without the existing secrets?", UsageError(message, "echo y | sudo gitmesh genesis")
-    ):
-        raise CommandError("nothing was written")
+    return sorted(each.id for each in secrets if each.takes in ("never", "apply") and each.kind == "made")
 
 
 def _refuse_again(folder: Path) -> None:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import click
-
 from gitmesh.app.errors import UsageError
+from gitmesh.app.log import logger
 from gitmesh.trust.keys import InvalidKeyError, raw_sign
 from gitmesh.trust.people import canonical_key
 from gitmesh.trust.sshsig import SshKey
@@ -37,7 +36,7 @@ def key_text(path: Path, *, only: bool = False) -> str:
                 f"{path} contains {count} keys\n"
                 "pass each intended key as a quoted argument instead of the file"
             )
-        click.echo(f"{path} contains {count} keys; using only the first", err=True)
+        logger.warning("%s contains %d keys; using only the first", path, count)
     return text
 
 

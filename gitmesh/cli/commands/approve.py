@@ -6,36 +6,37 @@ import contextlib
 import json
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 
 import click
 
-from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.errors import UsageError
 from gitmesh.app.keys.approval_review import included_commits, review_text
+from gitmesh.app.keys.approvals import (
+    list_approvals,
+    load_approval_signer,
+    people_on_main,
+    sign_approvals,
+    trust_root_notices,
+    wait_for_nodes,
+)
 from gitmesh.app.workspace.clone import open_origin
 from gitmesh.cli.options import credentials_option, format_option, repo_option, restored_option
-from gitmesh.cli.output.approval import describe_keys, invalid_deploy_error, key_ids, spelled_keys
+from gitmesh.cli.output.approval import describe_keys, key_ids, spelled_keys
 from gitmesh.cli.output.progress import progress_line
 from gitmesh.cli.output.prompts import confirm
 from gitmesh.cli.output.refusals import end_refused
 from gitmesh.core.model.mesh import Json
-from gitmesh.deploy.agenda import Proposal, Reviewer, UnresolvedMainError, UnsignableError
-from gitmesh.deploy.approve import AlreadyApprovedError, Operator
+from gitmesh.deploy.agenda import Proposal, UnresolvedMainError
+from gitmesh.deploy.approve import Operator
 from gitmesh.deploy.pending import PendingApproval
-from gitmesh.deploy.remote_state import Origin, describe_pending_root, newest_root
-from gitmesh.deploy.reports import Acknowledgements, fetch_acknowledgements
-from gitmesh.repo.git.transport import PushRaceError, RemoteError, RepoError
-from gitmesh.repo.git.tree import open_tree
+from gitmesh.deploy.remote_state import Origin
+from gitmesh.deploy.reports import Acknowledgements
 from gitmesh.report.safe import safe
 from gitmesh.report.wording import in_utc
-from gitmesh.trust.errors import VerificationError
-from gitmesh.trust.keys import Signer
 from gitmesh.trust.people import People
-from gitmesh.trust.ssh_sign import any_signer
 
-_PAUSE = 5
-"""Seconds between two looks while nodes are waited for."""
 _PATIENCE = 15
 """Minutes that a person who was asked waits, unless told otherwise: time for a deploy and some pulls."""
 _LISTED = 5
@@ -100,7 +101,7 @@ def approve(
     """
     if form == "json" and not yes and key is not None:
         raise UsageError("signing with --format json requires --yes", "gitmesh approve --yes --format json")
-    signer = None if key is None else _signer(key)
+    signer = None if key is None else load_approval_signer(key)
     seen = open_origin(repo, origin, credentials, int(time.time()), restored)
     if signer is None:
         _show(seen, form)
@@ -108,7 +109,7 @@ def approve(
     signed, is_approved = _approve(Operator(seen, signer, renew, anew), yes, form)
     if form != "json":
         # Before the wait, which may be interrupted: it is signed.
-        for line in _result_lines(signed, is_approved, _people(seen)):
+        for line in _result_lines(signed, is_approved, people_on_main(seen)):
             click.echo(line)
         _show_root(seen)
     minutes = waits(wait, attended=not yes and sys.stdout.isatty())
@@ -136,13 +137,6 @@ def waits(minutes: int | None, *, attended: bool) -> int | None:
     return _PATIENCE if minutes is None and attended else minutes
 
 
-def _signer(key: Path) -> Signer:
-    try:
-        return any_signer(key)
-    except FileNotFoundError:
-        raise UsageError(f"{key} does not exist", "gitmesh approve --key FILE") from None
-
-
 def _approve(operator: Operator, yes: bool, form: str) -> tuple[tuple[PendingApproval, ...], bool]:
     """What waits now, this operator's signature with it, and whether it stood before. Raises CommandError;
     ends for a refused main."""
@@ -152,14 +146,17 @@ def _approve(operator: Operator, yes: bool, form: str) -> tuple[tuple[PendingApp
             click.echo(review_text(proposal), nl=False)
         return yes or _agrees(proposal.approval.seq)
 
-    with _command_errors(operator.origin.url, form):
-        try:
-            signed = operator.approve(agreed)
-        except AlreadyApprovedError as nothing:
-            return (nothing.standing,), True
-    if not signed:
-        raise CommandError("nothing was signed")
-    return signed, False
+    with _exit_if_unresolved(form):
+        return sign_approvals(operator, agreed)
+
+
+@contextlib.contextmanager
+def _exit_if_unresolved(form: str) -> Iterator[None]:
+    """Print the refusals and exit with code 3 if the block finds that main is invalid."""
+    try:
+        yield
+    except UnresolvedMainError as wrong:
+        end_refused(wrong.refusals, wrong.files, form, "nothing is signed", record="origin's")
 
 
 def _agrees(seq: int) -> bool:
@@ -171,33 +168,10 @@ def _agrees(seq: int) -> bool:
     return confirm(f"Sign approval {seq}?", unanswered)
 
 
-@contextlib.contextmanager
-def _command_errors(url: str, form: str) -> Iterator[None]:
-    """What keeps an approval from being signed or read, as a CommandError; ends for a refused main."""
-    try:
-        yield
-    except UnresolvedMainError as wrong:
-        end_refused(wrong.refusals, wrong.files, form, "nothing is signed", record="origin's")
-    except UnsignableError as wrong:
-        raise RefusedError(wrong.message, wrong.command) from None
-    except PushRaceError:
-        raise CommandError(
-            "your signature could not be pushed because another operator pushed first on every attempt",
-            "gitmesh approve --key FILE",
-        ) from None
-    except VerificationError as wrong:
-        raise invalid_deploy_error(wrong, url, "gitmesh approve --restored --key FILE") from None
-
-
-# --- what waits ------------------------------------------------------------------------------------------
-
-
 def _show(origin: Origin, form: str) -> None:
     """What waits, for whom and since when."""
-    with _command_errors(origin.url, form):
-        found = Reviewer(origin).look()
-        if found.refused is not None and not found.all:
-            raise found.refused
+    with _exit_if_unresolved(form):
+        found = list_approvals(origin)
     if form == "json":
         click.echo(json.dumps({"v": 1, "waits": [_waiting_json(each) for each in found.all]}))
         return
@@ -208,7 +182,7 @@ def _show(origin: Origin, form: str) -> None:
         if not root:
             click.echo("no pending approvals: main is already approved")
         return
-    people = _people(origin)
+    people = people_on_main(origin)
     for each in found.all:
         for line in _waiting(each, people):
             click.echo(line)
@@ -217,24 +191,11 @@ def _show(origin: Origin, form: str) -> None:
 
 def _show_root(origin: Origin) -> bool:
     """Say that main's root has expired or that the next waits, which no approval mends; whether it is so."""
-    files = open_tree(origin.cache, "refs/heads/main").files
-    waits = describe_pending_root(files)
-    lines = list(filter(None, [_expired_root(files, origin.now), waits]))
+    lines, is_pending = trust_root_notices(origin)
     if lines:
         click.echo("\n".join(lines))
-        click.echo(f"  try: git pull && gitmesh trust {'sign' if waits else 'renew'} --key FILE")
+        click.echo(f"  try: git pull && gitmesh trust {'sign' if is_pending else 'renew'} --key FILE")
     return bool(lines)
-
-
-def _expired_root(files: Mapping[str, bytes], now: int) -> str:
-    with contextlib.suppress(VerificationError, RepoError):  # `gitmesh check` says what is wrong with it
-        root = newest_root(files).root
-        if root.expires <= now:
-            return (
-                f"trust root {root.version} has expired, so no approval can be published until the next "
-                "trust root is on main"
-            )
-    return ""
 
 
 def _waiting(each: Proposal, people: People) -> Iterator[str]:
@@ -263,9 +224,6 @@ def _waiting_json(each: Proposal) -> dict[str, Json]:
     }
 
 
-# --- what is said after ----------------------------------------------------------------------------------
-
-
 def _result_lines(signed: tuple[PendingApproval, ...], is_approved: bool, people: People) -> Iterator[str]:
     for each in signed:
         number, count = each.approval.seq, f"{len(each.signers)} of {each.role.threshold}"
@@ -281,11 +239,6 @@ def _result_lines(signed: tuple[PendingApproval, ...], is_approved: bool, people
         else:
             yield f"{each.wanting} more of these operators must sign with `gitmesh approve --key FILE`:"
             yield from (f"  {people.describe(name)}" for name in spelled_keys(each.missing))
-
-
-def _people(origin: Origin) -> People:
-    """Whose key is whose, as main says that was fetched last."""
-    return People.read(open_tree(origin.cache, "refs/heads/main").files)
 
 
 def _as_json(
@@ -311,23 +264,14 @@ def _pending_json(each: PendingApproval) -> dict[str, Json]:
     }
 
 
-# --- nodes -----------------------------------------------------------------------------------------------
-
-
 def _wait(origin: Origin, signed: PendingApproval, minutes: int) -> Acknowledgements:
     """Look until every node has reported the approval's deploy, for so many minutes."""
-    until = time.monotonic() + minutes * 60
-    with progress_line() as say:
-        try:
-            found = fetch_acknowledgements(origin, signed.approval)
-            while (not found.seq or found.missing) and time.monotonic() < until:
-                say(f"waiting for {', '.join(found.missing) or 'the controller'}")
-                time.sleep(_PAUSE)
-                with contextlib.suppress(RemoteError):  # a network that is gone for a moment ends no wait
-                    found = fetch_acknowledgements(origin, signed.approval, found.seq)
-        except VerificationError as wrong:
-            raise invalid_deploy_error(wrong, origin.url, "gitmesh approve --restored --key FILE") from None
-    return found
+    with progress_line() as show:
+
+        def show_missing(reports: Acknowledgements) -> None:
+            show(f"waiting for {', '.join(reports.missing) or 'the controller'}")
+
+        return wait_for_nodes(origin, signed, minutes, show_missing)
 
 
 def _heard(found: Acknowledgements) -> Iterator[str]:

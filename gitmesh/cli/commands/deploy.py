@@ -4,34 +4,21 @@ from __future__ import annotations
 
 import json
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import click
-from msgspec.structs import replace
 
-from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.keys.first_keys import CONTROLLER_KEY
-from gitmesh.app.log import announce_lock_wait
-from gitmesh.app.workspace.clone import access_from
+from gitmesh.app.errors import CommandError
+from gitmesh.app.keys.controller import load_controller, run_deploy
 from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import credentials_option, format_option, restored_option
-from gitmesh.cli.output.approval import invalid_deploy_error
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.refusals import refusals_text
-from gitmesh.deploy.clock import may_be_set_yet
 from gitmesh.deploy.pending import expiry_warning
 from gitmesh.deploy.remote_state import describe_pending_root
-from gitmesh.deploy.run import ClockNotSetError, Controller, DeployResult
-from gitmesh.host.node.installation import NotEnrolledError, read_installation
-from gitmesh.repo.git.transport import PushRaceError
+from gitmesh.deploy.run import DeployResult
 from gitmesh.trust.documents import node_ref
-from gitmesh.trust.errors import VerificationError
-from gitmesh.trust.keys import SigningKey, read_key
-
-AGAIN = 15
-"""So many seconds lie between two deploys of one that waits for a rollout."""
 
 
 @click.command(
@@ -82,45 +69,10 @@ def deploy(
     been healthy there for the configured time, the next deploy releases it to the other nodes.
     """
     with report_errors_as(form):
-        key = key or root / CONTROLLER_KEY
-        try:
-            url = read_installation(root).origin if origin is None else origin
-            signing = read_key(key, SigningKey)
-        except NotEnrolledError as wrong:
-            raise CommandError(
-                f"no --origin was given, and {wrong}", "gitmesh deploy --origin URL --key FILE"
-            ) from None
-        except FileNotFoundError:
-            raise CommandError(
-                f"the controller key {key} does not exist\n"
-                "genesis created the key on the node that holds `mesh-vault`; if it is lost, see "
-                "docs/how-to/lost-keys.md",
-                "gitmesh deploy --key FILE",
-            ) from None
-        if not url:
-            raise UsageError("--origin is empty", "gitmesh deploy --origin URL")
-        cache = cache or root / "var/lib/gitmesh/controller.git"
-        try:
-            access = access_from(Path(), credentials)
-            now = int(time.time())
-            controller = Controller(
-                cache=cache,
-                origin=url,
-                key=signing,
-                now=now,
-                access=access,
-                restored=restored,
-                on_wait=announce_lock_wait,
-                unset=may_be_set_yet,
-            )
-            done = _deployed(controller, 60 * (wait or 0))
-        except PushRaceError:
-            raise CommandError(
-                "the deploy could not be pushed because another deploy was pushed first on every attempt",
-                "gitmesh deploy",
-            ) from None
-        except VerificationError as wrong:
-            raise invalid_deploy_error(wrong, url, "gitmesh deploy --restored") from None
+        controller = load_controller(
+            root, origin=origin, key=key, cache=cache, credentials=credentials, restored=restored
+        )
+        done = run_deploy(controller, 60 * (wait or 0))
     if form == "json":
         document = {
             "v": 1,
@@ -140,7 +92,7 @@ def deploy(
         if done.refusals:
             click.echo(refusals_text(done.refusals, done.files), nl=False)
         click.echo(_result_line(done.seq, done.pushed, bool(done.refusals)))
-        for line in _operators(done, now):
+        for line in _operators(done, controller.now):
             click.echo(line)
         if done.rollout is not None:
             first = ", ".join(done.rollout.first)
@@ -155,23 +107,6 @@ def deploy(
     if done.unheard is not None:
         message = f"the next step needs the node reports, which cannot be read: {done.unheard.message}"
         raise CommandError(message, done.unheard.command)
-
-
-def _deployed(controller: Controller, most: float) -> DeployResult:
-    """What a deploy did and, while a rollout is on its way, those after it for `most` seconds. Raises as
-    `Controller.deploy` does."""
-    until, pushed = time.monotonic() + most, dict[str, None]()
-    while True:
-        try:
-            done = controller.deploy()
-        except ClockNotSetError as wrong:
-            click.echo(f"waiting: {wrong.message}", err=True)
-        else:
-            pushed |= dict.fromkeys(done.pushed)
-            if done.rollout is None or done.unheard is not None or time.monotonic() + AGAIN > until:
-                return replace(done, pushed=tuple(pushed))
-        time.sleep(AGAIN)
-        controller = replace(controller, now=int(time.time()), restored=False)
 
 
 def _operators(done: DeployResult, now: int) -> Iterator[str]:

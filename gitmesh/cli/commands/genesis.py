@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import json
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
-from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.errors import UsageError
 from gitmesh.app.keys.first_keys import (
-    CONTROLLER_KEY,
     TOKEN_FILE,
     GenesisResult,
     operator_keys,
@@ -19,12 +18,12 @@ from gitmesh.app.keys.first_keys import (
     run_genesis_from_afar,
 )
 from gitmesh.app.keys.node_token import enrol_line
-from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.app.nodes.remote_genesis import generate_remote_keys
 from gitmesh.app.nodes.this_machine import needs_root_error
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.cli.node_options import root_option
 from gitmesh.cli.options import repo_option
-from gitmesh.trust.documents import VaultRole
+from gitmesh.cli.output.prompts import confirm
 from gitmesh.trust.people import with_names
 
 
@@ -105,7 +104,15 @@ def genesis(
     public = [] if root_key is None else [root_key, root_key.with_name(f"{root_key.name}.pub")]
     named = with_names(checkout.files, [*operators, *filter(Path.is_file, public)])
     try:
-        begun = run_genesis(checkout, root, root_key, int(time.time()), who, named)
+        begun = run_genesis(
+            checkout,
+            root,
+            root_key,
+            int(time.time()),
+            operators=who,
+            named=named,
+            confirm_reset=_confirm_new_secrets,
+        )
     except PermissionError as wrong:
         raise needs_root_error(wrong, "gitmesh genesis") from None
     _tell_begun(checkout.folder, root, begun, made_root=who is None and root_key is None)
@@ -119,7 +126,9 @@ def genesis(
 
 
 def _from_afar(checkout: Checkout, host: str, keys: Path) -> None:
-    genesis = run_genesis_from_afar(checkout, keys, int(time.time()), lambda node: _public_halves(host, node))
+    genesis = run_genesis_from_afar(
+        checkout, keys, int(time.time()), lambda node: generate_remote_keys(host, node)
+    )
     click.echo(f"the vault keys and the controller key are on {genesis.node}; created on this machine:")
     _list_files(genesis)
     click.echo(f"Keep a second copy of {keys} elsewhere.\nnext: gitmesh node add {genesis.node} --on {host}")
@@ -128,17 +137,6 @@ def _from_afar(checkout: Checkout, host: str, keys: Path) -> None:
 def _list_files(begun: GenesisResult) -> None:
     for path, what in begun.files.items():
         click.echo(f"  {path}  {what}{' (already existed)' if path in begun.kept else ''}")
-
-
-def _public_halves(host: str, node: str) -> tuple[VaultRole, str]:
-    """Of the vault's keys and the controller's, which are made there. Raises CommandError."""
-    asked = f"gitmesh vault keys --format json\ngitmesh trust key /{CONTROLLER_KEY} --format json"
-    try:
-        vault, controller = map(json.loads, ShellStep(host, asked).run().splitlines()[-2:])
-        sign, seal, age = (str(vault[each]) for each in ("sign", "seal", "age"))
-        return VaultRole(sign, seal, age, 1, node), str(controller["key"])
-    except (ValueError, KeyError, TypeError):
-        raise CommandError(f"{host} did not return public keys; nothing was written") from None
 
 
 def _tell_begun(folder: Path, root: Path, begun: GenesisResult, made_root: bool) -> None:
@@ -170,3 +168,25 @@ def _tell_begun(folder: Path, root: Path, begun: GenesisResult, made_root: bool)
             f"{enrol_line(open_mesh(folder), begun.node, begun.sha256, token)}\n"
             f"then, in a clone: gitmesh node accept {begun.node}"
         )
+
+
+def _confirm_new_secrets(bound: Sequence[str]) -> bool:
+    """Ask before a mesh that was deployed gives up its secrets; the answer may come through a pipe. Raises
+    CommandError, and UsageError where none comes."""
+    lines = [
+        "The vault's store is not on this machine. A new vault regenerates every secret and overwrites the "
+        "old vault's backup.",
+        *([f"Existing data or servers still need the old values of: {', '.join(bound)}"] if bound else []),
+        "To keep the existing secrets, answer no, then:",
+        "  if the vault runs on another machine, run genesis there",
+        "  or, with the recovery key and a fresh clone: sudo gitmesh vault recover --key FILE --repo CLONE",
+        "If the store and the recovery key are both lost, answer yes and supply the old values: "
+        "docs/how-to/reset-trust.md",
+    ]
+    click.echo("\n".join(lines), err=True)
+    message = (
+        "cannot ask for confirmation without a terminal; nothing was written\n"
+        "run the command in a terminal (ssh -t), or pipe `y` to it"
+    )
+    unanswered = UsageError(message, "echo y | sudo gitmesh genesis")
+    return confirm("Reset trust without the existing secrets?", unanswered)

@@ -4,25 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from gitmesh.app.errors import CommandError
-from gitmesh.repo.git.transport import without_credentials
-from gitmesh.trust.errors import RESTORED, VerificationError, VerificationReason
 from gitmesh.trust.keys import Algorithm, PublicKey
 from gitmesh.trust.people import People, display_key
 from gitmesh.trust.sshsig import VerifyingKey
-
-
-def invalid_deploy_error(wrong: VerificationError, url: str, restored: str) -> CommandError:
-    """What stands on the origin `url` as a failure; the command `restored` goes on from an older state."""
-    if wrong.why in (VerificationReason.ROLLBACK, VerificationReason.EQUIVOCATION):
-        return CommandError(
-            f"the state of {without_credentials(url)} conflicts with the state seen earlier: {wrong}\n"
-            f"run the following command only if origin was restored from a backup (see {RESTORED})",
-            restored,
-        )
-    return CommandError(
-        f"the deploy on {without_credentials(url)} failed verification for this mesh: {wrong}"
-    )
 
 
 def key_ids(keys: Iterable[VerifyingKey]) -> list[str]:

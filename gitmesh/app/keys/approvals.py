@@ -1,0 +1,124 @@
+"""List and sign pending approvals, and wait for nodes to report the deployment."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.deploy.agenda import Agenda, Proposal, Reviewer, UnsignableError
+from gitmesh.deploy.approve import AlreadyApprovedError, Operator
+from gitmesh.deploy.pending import PendingApproval
+from gitmesh.deploy.remote_state import Origin, describe_pending_root, newest_root
+from gitmesh.deploy.reports import Acknowledgements, fetch_acknowledgements
+from gitmesh.repo.git.transport import PushRaceError, RemoteError, RepoError, without_credentials
+from gitmesh.repo.git.tree import open_tree
+from gitmesh.trust.errors import RESTORED, VerificationError, VerificationReason
+from gitmesh.trust.keys import Signer
+from gitmesh.trust.people import People
+from gitmesh.trust.ssh_sign import any_signer
+
+_POLL_SECONDS = 5
+"""Seconds between two looks while nodes are waited for."""
+
+
+def load_approval_signer(key: Path) -> Signer:
+    try:
+        return any_signer(key)
+    except FileNotFoundError:
+        raise UsageError(f"{key} does not exist", "gitmesh approve --key FILE") from None
+
+
+def list_approvals(origin: Origin) -> Agenda:
+    """Return the pending approvals. Raise UnresolvedMainError if there are none and main is invalid."""
+    with _approval_errors(origin.url):
+        agenda = Reviewer(origin).look()
+        if agenda.refused is not None and not agenda.all:
+            raise agenda.refused
+    return agenda
+
+
+def sign_approvals(
+    operator: Operator, confirm: Callable[[Proposal], bool]
+) -> tuple[tuple[PendingApproval, ...], bool]:
+    """Sign the proposals that `confirm` accepts. Return the approvals and whether they are already deployed.
+
+    Raises UnresolvedMainError if main is invalid, and CommandError if nothing was signed.
+    """
+    with _approval_errors(operator.origin.url):
+        try:
+            signed = operator.approve(confirm)
+        except AlreadyApprovedError as error:
+            return (error.standing,), True
+    if not signed:
+        raise CommandError("nothing was signed")
+    return signed, False
+
+
+def wait_for_nodes(
+    origin: Origin, signed: PendingApproval, minutes: int, on_wait: Callable[[Acknowledgements], None]
+) -> Acknowledgements:
+    """Poll for up to `minutes`, until every node has reported the deployment of this approval."""
+    deadline = time.monotonic() + minutes * 60
+    with _approval_errors(origin.url):
+        reports = fetch_acknowledgements(origin, signed.approval)
+        while (not reports.seq or reports.missing) and time.monotonic() < deadline:
+            on_wait(reports)
+            time.sleep(_POLL_SECONDS)
+            with contextlib.suppress(RemoteError):  # keep waiting through a brief network outage
+                reports = fetch_acknowledgements(origin, signed.approval, reports.seq)
+    return reports
+
+
+def trust_root_notices(origin: Origin) -> tuple[list[str], bool]:
+    """Return notices about an expired or pending trust root on main, and whether one is pending."""
+    files = open_tree(origin.cache, "refs/heads/main").files
+    pending = describe_pending_root(files)
+    return list(filter(None, [_describe_expired_root(files, origin.now), pending])), bool(pending)
+
+
+def _describe_expired_root(files: Mapping[str, bytes], now: int) -> str:
+    with contextlib.suppress(VerificationError, RepoError):  # `gitmesh check` says what is wrong with it
+        root = newest_root(files).root
+        if root.expires <= now:
+            return (
+                f"trust root {root.version} has expired, so no approval can be published until the next "
+                "trust root is on main"
+            )
+    return ""
+
+
+def people_on_main(origin: Origin) -> People:
+    """Whose key is whose, as main says that was fetched last."""
+    return People.read(open_tree(origin.cache, "refs/heads/main").files)
+
+
+@contextlib.contextmanager
+def _approval_errors(url: str) -> Iterator[None]:
+    """What keeps an approval from being signed or read, as a CommandError; ends for a refused main."""
+    try:
+        yield
+    except UnsignableError as wrong:
+        raise RefusedError(wrong.message, wrong.command) from None
+    except PushRaceError:
+        raise CommandError(
+            "your signature could not be pushed because another operator pushed first on every attempt",
+            "gitmesh approve --key FILE",
+        ) from None
+    except VerificationError as wrong:
+        raise invalid_deploy_error(wrong, url, "gitmesh approve --restored --key FILE") from None
+
+
+def invalid_deploy_error(wrong: VerificationError, url: str, restored: str) -> CommandError:
+    """What stands on the origin `url` as a failure; the command `restored` goes on from an older state."""
+    if wrong.why in (VerificationReason.ROLLBACK, VerificationReason.EQUIVOCATION):
+        return CommandError(
+            f"the state of {without_credentials(url)} conflicts with the state seen earlier: {wrong}\n"
+            f"run the following command only if origin was restored from a backup (see {RESTORED})",
+            restored,
+        )
+    return CommandError(
+        f"the deploy on {without_credentials(url)} failed verification for this mesh: {wrong}"
+    )

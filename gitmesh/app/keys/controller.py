@@ -1,0 +1,86 @@
+"""Load the controller's key and run deployments with it."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.keys.approvals import invalid_deploy_error
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY
+from gitmesh.app.log import announce_lock_wait, logger
+from gitmesh.app.workspace.clone import access_from
+from gitmesh.deploy.clock import may_be_set_yet
+from gitmesh.deploy.run import ClockNotSetError, Controller, DeployResult
+from gitmesh.host.node.installation import NotEnrolledError, read_installation
+from gitmesh.repo.git.transport import PushRaceError
+from gitmesh.trust.errors import VerificationError
+from gitmesh.trust.keys import SigningKey, read_key
+
+_RETRY_SECONDS = 15
+"""So many seconds lie between two deploys of one that waits for a rollout."""
+
+
+def load_controller(
+    root: Path,
+    *,
+    origin: str | None,
+    key: Path | None,
+    cache: Path | None,
+    credentials: Path | None,
+    restored: bool,
+) -> Controller:
+    """Return a controller. The origin, key and cache default to those of the node under `root`."""
+    key = key or root / CONTROLLER_KEY
+    try:
+        url = read_installation(root).origin if origin is None else origin
+        signing = read_key(key, SigningKey)
+    except NotEnrolledError as wrong:
+        raise CommandError(
+            f"no --origin was given, and {wrong}", "gitmesh deploy --origin URL --key FILE"
+        ) from None
+    except FileNotFoundError:
+        raise CommandError(
+            f"the controller key {key} does not exist\n"
+            "genesis created the key on the node that holds `mesh-vault`; if it is lost, see "
+            "docs/how-to/lost-keys.md",
+            "gitmesh deploy --key FILE",
+        ) from None
+    if not url:
+        raise UsageError("--origin is empty", "gitmesh deploy --origin URL")
+    return Controller(
+        cache=cache or root / "var/lib/gitmesh/controller.git",
+        origin=url,
+        key=signing,
+        now=int(time.time()),
+        access=access_from(Path(), credentials),
+        restored=restored,
+        on_wait=announce_lock_wait,
+        unset=may_be_set_yet,
+    )
+
+
+def run_deploy(controller: Controller, wait_seconds: float) -> DeployResult:
+    """What a deploy did and, while a rollout is on its way, those after it for `most` seconds. Raises as
+    `Controller.deploy` does."""
+    until, pushed = time.monotonic() + wait_seconds, dict[str, None]()
+    while True:
+        try:
+            done = controller.deploy()
+        except ClockNotSetError as wrong:
+            logger.warning("waiting: %s", wrong.message)
+        except PushRaceError:
+            raise CommandError(
+                "the deploy could not be pushed because another deploy was pushed first on every attempt",
+                "gitmesh deploy",
+            ) from None
+        except VerificationError as wrong:
+            raise invalid_deploy_error(wrong, controller.origin, "gitmesh deploy --restored") from None
+        else:
+            pushed |= dict.fromkeys(done.pushed)
+            if done.rollout is None or done.unheard is not None or time.monotonic() + _RETRY_SECONDS > until:
+                return replace(done, pushed=tuple(pushed))
+        time.sleep(_RETRY_SECONDS)
+        controller = replace(controller, now=int(time.time()), restored=False)

@@ -1,0 +1,159 @@
+"""Generate, validate and write the files of a new mesh repository."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from msgspec import Struct
+from nacl.utils import random
+
+from gitmesh import __version__, fsops
+from gitmesh.app.errors import RefusedError
+from gitmesh.assets import asset
+from gitmesh.core.model.record import EMPTY
+from gitmesh.core.model.refusal import Refusal, sort_refusals
+from gitmesh.core.model.wireguard import free_address, free_network
+from gitmesh.core.resolve.resolver import resolve
+from gitmesh.repo.load.commit import load
+from gitmesh.repo.yaml.edit import render
+from gitmesh.trust.people import with_names
+
+REQUIREMENTS = ".github/requirements.txt"
+_TEMPLATE_FOLDERS = ("contracts", "modules", ".vscode")
+_TEMPLATE_FILES = (".gitattributes", ".gitignore", ".pre-commit-config.yaml")
+
+
+class InitOptions(Struct, frozen=True):
+    """What a new mesh is to be. `operators` are the files of the public keys of those who approve; without
+    any, a merge does. Without an `address` the node is on the mesh's own WireGuard."""
+
+    name: str
+    domain: str
+    origin: str
+    mailbox: str
+    forge: str
+    node: str
+    address: str | None
+    operators: tuple[Path, ...] = ()
+    threshold: int | None = None
+
+
+class InvalidNewMeshError(RefusedError):
+    """A new mesh that would not resolve, with its refusals and the files that they refer to."""
+
+    def __init__(self, refusals: Sequence[Refusal], files: Mapping[str, bytes]) -> None:
+        super().__init__("nothing was written: the mesh would not resolve")
+        self.refusals, self.files = refusals, files
+
+
+def create_mesh(folder: Path, options: InitOptions) -> None:
+    """Write a new mesh to `folder`. Raise InvalidNewMeshError, before writing, if it does not resolve."""
+    files = mesh_files(options)
+    visible = {path: blob for path, blob in files.items() if not path.startswith(".")}
+    mesh, refused = load(visible)
+    if refusals := sort_refusals([*refused, *resolve(mesh, EMPTY).refusals]):
+        raise InvalidNewMeshError(refusals, visible)
+    for path, blob in files.items():
+        file = folder / path
+        if not file.parent.exists():
+            fsops.make_directory(file.parent)
+        fsops.write(file, blob, 0o644)
+
+
+def mesh_files(options: InitOptions) -> dict[str, bytes]:
+    """The files of the new mesh by path: the shipped definitions, and what was answered."""
+    template = asset("mesh-repo-template")
+    parts = [*_TEMPLATE_FOLDERS, *([".github"] if options.forge == "github" else [])]
+    found = [each for part in parts for each in sorted((template / part).rglob("*")) if each.is_file()]
+    found += [template / name for name in _TEMPLATE_FILES]
+    files = {each.relative_to(template).as_posix(): each.read_bytes() for each in found}
+    if REQUIREMENTS in files:
+        files[REQUIREMENTS] = _pin_installed_gitmesh(files[REQUIREMENTS])
+    files["README.md"] = _render_readme(options).encode()
+    files[f"nodes/{options.node}.yaml"] = _render_node_yaml(options).encode()
+    # At a forge the workflow is the controller: the key that deploys stands in CI's environment.
+    for name in ("gitmesh-vault.yaml", *(["gitmesh-controller.yaml"] if options.forge == "bare" else [])):
+        files[f"assignments/{options.node}/{name}"] = (template / "assignments/delphi" / name).read_bytes()
+    files |= with_names(files, options.operators)
+    # Last, since a folder without it is no mesh repo yet.
+    files["mesh.yaml"] = _render_mesh_yaml(options).encode()
+    return files
+
+
+def _pin_installed_gitmesh(requirements: bytes) -> bytes:
+    """What CI installs: the commit that runs here, where pip had it from a git repository; else what the
+    template has, for a person to fill in."""
+    from importlib.metadata import PackageNotFoundError, distribution
+
+    try:
+        source = json.loads(distribution("gitmesh").read_text("direct_url.json") or "{}")
+    except PackageNotFoundError:
+        return requirements
+    if source.get("vcs_info", {}).get("vcs") != "git":
+        return requirements
+    comment, _, _ = requirements.partition(b"gitmesh @ ")
+    return comment + f"gitmesh @ git+{source['url']}@{source['vcs_info']['commit_id']}\n".encode()
+
+
+def _render_mesh_yaml(options: InitOptions) -> str:
+    return (
+        "# Mesh-wide settings. Never change the id: every signed document contains it.\n"
+        f"mesh: {options.name}\nid: {render(random(16).hex())}\n\n"
+        "# Nodes read origin and write only to mailbox.\n"
+        "# On a forge, disable Actions and other CI in the mailbox: a node could push a workflow.\n"
+        f"origin: {render(options.origin)}\nmailbox: {render(options.mailbox)}\n\n"
+        "# The gitmesh release that nodes run. Raise it after upgrading them to enable newer features.\n"
+        f"gitmesh: {render(__version__)}\n\n"
+        f"domain: {render(options.domain)}\n"
+    )
+
+
+def _render_node_yaml(options: InitOptions) -> str:
+    ports = "ports: {from: 31000, to: 31999}\n"
+    if options.address is not None:
+        return f"address: {render(options.address)}\n{ports}"
+    # `gitmesh node add --on` takes another network where the machine has a use for this one.
+    network = free_network(())
+    assert network is not None
+    return f"address: {render(free_address(network, ()))}\nwireguard: {{}}\n{ports}"
+
+
+def _render_readme(options: InitOptions) -> str:
+    gate = (
+        "`.github/workflows/check.yml` checks pull requests, and `deploy.yml` deploys them once merged."
+        if options.forge == "github"
+        else "The repository's hooks check and deploy each push to main (see gitmesh's "
+        "docs/how-to/bare-repository.md)."
+    )
+    who = (
+        "Merging a change approves it, so anyone with the controller key can deploy."
+        if not options.operators
+        else "After a merge, operators approve the change by signing it with `gitmesh approve`."
+    )
+    return f"""\
+# {options.name}
+
+A mesh of machines, described in this repository and run by gitmesh.
+
+| Path | Contents |
+|---|---|
+| `mesh.yaml` | Mesh name, repository URLs and domain |
+| `nodes/<node>.yaml` | A machine's address, port range and public keys |
+| `modules/<module>/module.yaml` | A service's containers and requirements, independent of any node |
+| `contracts/<contract>.yaml` | The interface between consumers and providers |
+| `assignments/<node>/<module>.yaml` | The settings of one module on one node |
+| `trust/<N>.root.json` | Trusted keys and their roles |
+| `trust/<name>.pub` | An operator's public keys |
+
+This repository stores no secrets in plain text. {gate} {who}
+
+```sh
+gitmesh add MODULE --node NODE              # add a service: plan, commit and push
+gitmesh node add NODE --on root@HOST        # add a machine, such as a fresh Debian server
+gitmesh check                               # validate the mesh and suggest fixes
+gitmesh plan                                # preview the changes on every node
+gitmesh status                              # show running, waiting and failed services
+```
+"""

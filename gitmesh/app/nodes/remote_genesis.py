@@ -1,0 +1,21 @@
+"""Generate the vault and controller keys on a remote node, for `gitmesh genesis --on`."""
+
+from __future__ import annotations
+
+import json
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.keys.first_keys import CONTROLLER_KEY
+from gitmesh.app.nodes.shell_steps import ShellStep
+from gitmesh.trust.documents import VaultRole
+
+
+def generate_remote_keys(host: str, node: str) -> tuple[VaultRole, str]:
+    """Of the vault's keys and the controller's, which are made there. Raises CommandError."""
+    asked = f"gitmesh vault keys --format json\ngitmesh trust key /{CONTROLLER_KEY} --format json"
+    try:
+        vault, controller = map(json.loads, ShellStep(host, asked).run().splitlines()[-2:])
+        sign, seal, age = (str(vault[each]) for each in ("sign", "seal", "age"))
+        return VaultRole(sign, seal, age, 1, node), str(controller["key"])
+    except (ValueError, KeyError, TypeError):
+        raise CommandError(f"{host} did not return public keys; nothing was written") from None

@@ -1,0 +1,234 @@
+"""Inspect the vault's store on this machine, and recover it from the mailbox backup (C9)."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+from msgspec import Struct
+
+from gitmesh import fsops
+from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.app.log import logger
+from gitmesh.app.nodes.this_machine import file_error
+from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.clone import access_from, fetch_files
+from gitmesh.deploy.remote_state import newest_root
+from gitmesh.host.node.home import CACHE, HOME, DamagedStateError
+from gitmesh.host.node.installation import Installation, NotEnrolledError, read_installation
+from gitmesh.host.node.state import StateStore
+from gitmesh.repo.git.objects import read_files
+from gitmesh.repo.git.transport import fetch, init_bare, without_credentials
+from gitmesh.report.wording import in_utc
+from gitmesh.trust.counters import Counters
+from gitmesh.trust.document_bytes import read_slice
+from gitmesh.trust.documents import FRESH_REF, Root, VaultRole
+from gitmesh.trust.errors import VerificationError
+from gitmesh.trust.keys import AgeKey, read_key
+from gitmesh.trust.root import TrustedRoot, open_root, pinned_root
+from gitmesh.trust.verify import walk_roots
+from gitmesh.vault.approved_secrets import all_roots, roots_of, store_location, vault_signers
+from gitmesh.vault.backup import RECOVERED, RecoveryResult, number_of, open_backup, recover
+from gitmesh.vault.keys import PublicHalves, make_keys
+from gitmesh.vault.mailbox import BACKUP
+from gitmesh.vault.run import KEYS
+from gitmesh.vault.sops import SopsEncryptError, SopsReadError
+from gitmesh.vault.state import VaultState
+from gitmesh.vault.status import SecretStatus, secret_statuses
+from gitmesh.vault.store import RECOVER, Store
+
+
+class VaultRecovery(Struct, frozen=True):
+    """A restored backup, this machine's vault keys, and whether the trust root lists those keys."""
+
+    backup: RecoveryResult
+    keys: PublicHalves
+    is_trusted: bool
+
+
+def recover_store(root: Path, key_file: Path, repo: Path | None, mailbox: str | None) -> VaultRecovery:
+    """Restore the mailbox backup under `root`, using the recovery key in `key_file`."""
+    try:
+        recovery = read_key(key_file, AgeKey).public_text
+        roots, trusted, url = _load_roots_and_mailbox(repo, root, mailbox)
+        # Also one that a later root took out: a vault that was lost before it ran under that root saved
+        # nothing that another opens.
+        if not any(recovery in each.root.recovery.age for each in all_roots(roots, trusted)):
+            raise CommandError(
+                f"the key in {key_file} ({recovery}) is not a recovery key of trust root "
+                f"{trusted.root.version}",
+                "gitmesh trust show",
+            )
+        files = _fetch_backup(root, url)
+        mesh, signers = trusted.root.mesh, vault_signers(roots, trusted)
+        _check_store_not_newer(root, files, mesh, signers)
+        _warn_if_not_vault_node(root, trusted.root)
+        vault_keys = make_keys(root)
+        recipients = (vault_keys.age, *trusted.root.recovery.age)
+        backup = recover(files, mesh, signers, key_file, root / KEYS / "age", recipients, root)
+    except FileNotFoundError as wrong:
+        raise UsageError(f"{wrong.filename} does not exist") from None
+    except VerificationError as wrong:
+        raise CommandError(f"the backup failed verification: {wrong.message}") from None
+    except (SopsReadError, SopsEncryptError) as wrong:
+        raise _decryption_error(str(wrong), recovery, trusted.root) from None
+    except OSError as wrong:
+        raise file_error(wrong, root, "sudo gitmesh vault recover …") from None
+    is_trusted = keys_by_name(trusted.root.roles.vault) == keys_by_name(vault_keys)
+    return VaultRecovery(backup, vault_keys, is_trusted)
+
+
+def read_vault_status(root: Path) -> tuple[tuple[SecretStatus, ...], VaultState]:
+    """Return each secret's status and the vault's state after its last run. Raises CommandError."""
+    try:
+        return _read_store_status(root)
+    except SopsReadError as wrong:
+        raise CommandError(str(wrong), f"sudo {RECOVER}") from None
+    except OSError as wrong:
+        raise file_error(wrong, root, "sudo gitmesh vault status") from None
+
+
+def _read_store_status(root: Path) -> tuple[tuple[SecretStatus, ...], VaultState]:
+    if not root.is_dir():
+        raise CommandError(f"{root} is not a folder", "pass the node's root directory as --root")
+    place, files = _locate_store(root)
+    if place is None:
+        raise CommandError(
+            "no vault runs on this node: its approved declaration has no vault store", "gitmesh pull"
+        )
+    try:
+        mine = read_slice(files.get("slice.json", b""))
+    except VerificationError as wrong:
+        raise CommandError(wrong.message, "gitmesh pull") from None
+    store = Store(place, root / KEYS / "age", ())
+    kept = store.read_state()
+    if damaged := store.damaged():
+        raise SopsReadError("; ".join(damaged.values()))
+    if not kept and store.nodes():
+        raise SopsReadError("the vault's state is missing or empty")
+    state = VaultState.from_json(kept) if kept else VaultState()
+    return secret_statuses(mine.secrets, state), state
+
+
+def keys_by_name(of: PublicHalves | VaultRole) -> dict[str, str]:
+    return {"sign": of.sign, "seal": of.seal, "age": of.age}
+
+
+def _locate_store(root: Path) -> tuple[Path | None, Mapping[str, bytes]]:
+    """Where this node's vault has its store, None where none runs here, and what is approved for the node."""
+    if not root.is_dir():
+        return None, {}
+    with fsops.RootDir(root) as folder:
+        files = StateStore(folder).accepted() or {}
+    return store_location(root, files), files
+
+
+def _check_store_not_newer(
+    root: Path, files: Mapping[str, bytes], mesh: str, signers: Collection[bytes]
+) -> None:
+    """Refuse to bring back an older store than the one that this node's vault has. Raises CommandError,
+    `VerificationError`, `SopsReadError` and OSError."""
+    backup = open_backup(files, mesh, signers)
+    try:
+        place, _ = _locate_store(root)
+    except DamagedStateError:
+        return  # the pull mends that, and looks again
+    if place is None:
+        return
+    store = Store(place, root / KEYS / "age", ())
+    mine = number_of(store)
+    # Of a newer store the pull replaces only the files that do not open.
+    if mine.seq <= backup.seq or not (root / KEYS / "age").exists() or store.damaged():
+        return
+    here, there = (f"{each.seq} of {in_utc(each.issued)}" for each in (mine, backup))
+    raise CommandError(
+        f"the store in {place} was kept because it is newer (backup {here}) than the mailbox's copy (backup "
+        f"{there})\n  the next pull backs it up to the mailbox again",
+        "sudo gitmesh pull",
+    )
+
+
+def _decryption_error(why: str, recovery: str, root: Root) -> CommandError:
+    message = f"the backup could not be decrypted: {why}"
+    if recovery in root.recovery.age:
+        return CommandError(message)
+    other = f"trust root {root.version} no longer lists this recovery key\n  use a current recovery key"
+    return CommandError(f"{message}; {other}", "gitmesh trust show")
+
+
+def _warn_if_not_vault_node(root: Path, trusted: Root) -> None:
+    """Say it, before anything is written, where this node is not the one that the vault runs on."""
+    try:
+        node = read_installation(root).node
+    except NotEnrolledError:
+        return
+    named = trusted.roles.vault.node
+    if node != named:
+        message = (
+            f"warning: restoring every secret of the mesh to {node}, although trust root {trusted.version} "
+            f"names {named} as the vault's node"
+        )
+        logger.warning("%s\n  to remove the secrets again, run: %s", message, remove_recovered_command(root))
+
+
+def remove_recovered_command(root: Path) -> str:
+    """The command that removes a store that was brought back."""
+    return f"sudo rm -r {shlex.quote(str(root / RECOVERED))}"
+
+
+def _load_roots_and_mailbox(
+    repo: Path | None, root: Path, mailbox: str | None
+) -> tuple[Mapping[int, bytes], TrustedRoot, str]:
+    """The roots by version, the newest of them, and the mailbox's URL. Raises CommandError, UsageError,
+    VerificationError and RepoError."""
+    try:
+        installation = read_installation(root)
+    except NotEnrolledError as wrong:
+        if repo is None:
+            command = "gitmesh vault recover --key RECOVERY.age --repo CLONE"
+            raise CommandError(
+                f"--repo is required to read the trust roots, because {wrong}", command
+            ) from None
+    else:
+        mailbox = mailbox or installation.mailbox
+        if repo is None:
+            return *_fetch_pinned_roots(installation), mailbox
+    checkout = open_mesh(repo)
+    url = mailbox or checkout.mesh.mailbox
+    if not url:
+        raise UsageError(
+            "mesh.yaml defines no mailbox, and --mailbox was not passed",
+            "gitmesh vault recover --mailbox URL …",
+        )
+    return roots_of(checkout.files), newest_root(checkout.files), url
+
+
+def _fetch_pinned_roots(installation: Installation) -> tuple[Mapping[int, bytes], TrustedRoot]:
+    """The roots on origin, from the one that this node was given by hand."""
+    cache = installation.root / CACHE
+    cache.parent.mkdir(parents=True, exist_ok=True)
+    init_bare(cache)
+    commit = fetch(cache, installation.origin, [FRESH_REF], access=installation.access()).get(FRESH_REF)
+    roots = {} if commit is None else roots_of(read_files(cache, commit))
+    first = pinned_root(roots.get(1, b""), installation.root_sha256)
+    trusted, _, _ = walk_roots(first, roots, Counters(root_version=1))
+    before = installation.root / HOME / "trust/root.json"
+    if before.exists() and (seen := open_root(before.read_bytes()).root.version) > trusted.root.version:
+        raise CommandError(
+            f"origin has trust root {trusted.root.version}, but this node has already "
+            f"accepted trust root {seen}"
+        )
+    return roots, trusted
+
+
+def _fetch_backup(root: Path, url: str) -> dict[str, bytes]:
+    """The files of the backup in the mailbox at `url`. Raises CommandError, RepoError."""
+    try:
+        access = read_installation(root).access()
+    except NotEnrolledError:
+        access = access_from(Path(), None)
+    files = fetch_files(url, BACKUP, access)
+    if files is None:
+        raise CommandError(f"{without_credentials(url)} has no {BACKUP}")
+    return files
