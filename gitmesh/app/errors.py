@@ -42,6 +42,10 @@ class RefusedError(CommandError):
     word = "refused"
 
 
+class MeshNotFoundError(CommandError):
+    """No mesh.yaml was found."""
+
+
 class ConcurrentEditError(Exception):
     """Somebody else changed a file that was to be edited. Nothing was written, and it begins anew."""
 

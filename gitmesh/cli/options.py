@@ -12,9 +12,28 @@ import click
 from gitmesh.app.errors import UsageError
 
 Command = Callable[..., Any]
+_REPO_CONTEXT = "gitmesh.repo_context"
+
+
+def remember_repo_context(ctx: click.Context, _: click.Parameter, repo: Path | None) -> Path | None:
+    """Keep the command's context for `repo_hint`: Click has left it when an error reaches the root group."""
+    ctx.meta[_REPO_CONTEXT] = ctx
+    return repo
+
+
+def repo_hint() -> str | None:
+    """Return the running command with `--repo FOLDER` appended, or None if it has no such option."""
+    ctx = click.get_current_context().meta.get(_REPO_CONTEXT)
+    if ctx is None:
+        return None
+    names = ctx.command_path.removeprefix(ctx.find_root().command_path)
+    arguments = (ctx.params[each.name] for each in ctx.command.params if isinstance(each, click.Argument))
+    return f"gitmesh{names}{' …' if any(arguments) else ''} --repo FOLDER"
+
 
 repo_option = click.option(
     "--repo",
+    callback=remember_repo_context,
     type=click.Path(path_type=Path, exists=True, file_okay=False),
     help="Path to the mesh repository. Default: the repository that contains the current directory.",
 )

@@ -23,6 +23,7 @@ from gitmesh.app.workspace.clone import (
 )
 from gitmesh.app.workspace.save_edits import Changes, write
 from gitmesh.cli.options import Command, format_option, repo_option
+from gitmesh.cli.output.edits import print_staged
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.core.model.refusal import Code
 from gitmesh.deploy.blockers import NAME_VAULT, describe_lost_vault
@@ -196,7 +197,8 @@ def sign_and_write(
         click.echo(json.dumps(document))
     else:
         _say_written(waits, chain.people, files, left, unasked=asks and not sys.stdin.isatty())
-    stage_with_rotations(checkout.folder, [waits.path, *files], form)
+    if stage_with_rotations(checkout.folder, [waits.path, *files]):
+        print_staged(form)
 
 
 def _signed(chain: RootChain, waits: PendingRoot, signing: Sequence[Signer], asks: bool) -> PendingRoot:
@@ -399,7 +401,8 @@ def _say_unchanged(checkout: Checkout, chain: RootChain, form: str, beside: Chan
     new = checkout.differing(beside or {})
     if new:
         write(checkout, new)
-        stage_with_rotations(checkout.folder, new, form)
+        if stage_with_rotations(checkout.folder, new):
+            print_staged(form)
     if form == "json":
         click.echo(json.dumps({"v": 1, "wrote": next(iter(new), None), "lacks": []}))
         return

@@ -8,10 +8,11 @@ import click
 from msgspec import Struct
 
 from gitmesh.app.errors import RefusedError, UsageError, did_you_mean
+from gitmesh.app.workspace.assign import Wishes, assignable_module, complete_assignment, draft_assignment
 from gitmesh.app.workspace.assignment_draft import known_node, name_routes
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.shipped import contract_paths, shipped_files, shipped_modules
-from gitmesh.cli.commands.assign import Wishes, assignable_module, complete_assignment, draft_assignment
+from gitmesh.cli.assign_options import TerminalPrompter
 from gitmesh.core.model.mesh import Module, Node
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.report.terminal import render
@@ -40,7 +41,7 @@ class Addition(Struct, frozen=True):
         base = base.with_files({path: self.tree.files.get(path, base.files.get(path))})
         if id_ not in self.head.mesh.assignments or self.wishes != Wishes():
             draft, _ = draft_assignment(base, module, node, self.wishes)
-            for note in complete_assignment(draft, module, id_, self.asked):
+            for note in complete_assignment(draft, module, id_, TerminalPrompter() if self.asked else None):
                 self.say(note)
             base = draft.after()
         if refusals := base.resolve()[1]:

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean, not_found_error, unknown_name_error
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import edit_errors, save_and_check
+from gitmesh.app.workspace.save_edits import Edit, edit_errors
 from gitmesh.core.contract.values import check_value
 from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, Node, ProviderKind, Requirement, Schema
 from gitmesh.core.resolve.assignment_schema import is_handed, value_schemas
@@ -297,12 +297,7 @@ def parse_value(mesh: Mesh, module: Module, key: str, text: str) -> Json:
     Raises UsageError, which does not repeat a secret that somebody gives in place of its name (C10).
     """
     schema = _schema(mesh, module, key)
-    if key in module.requires and is_handed(module.requires[key]) and text not in mesh.handed:
-        raise UsageError(
-            f"`{key}` is a secret, so it takes the name of a handed secret, not the value; available: "
-            f"{_list(sorted(mesh.handed)) or 'none'}",
-            f"gitmesh hand {module.name}@NODE.{key}",
-        )
+    _check_handed_name(mesh, module, key, text)
     if text == "VALUE":
         raise UsageError(
             "VALUE is a placeholder\n"
@@ -320,10 +315,26 @@ def parse_value(mesh: Mesh, module: Module, key: str, text: str) -> Json:
             refusals[0].answers[0].text if refusals and refusals[0].answers else "pass a single scalar value"
         )
         raise UsageError(f"cannot parse the value of `{key}`\n{hint}")
-    wrong = check_value(schema, value)
+    return validate_value(mesh, module, key, value)
+
+
+def validate_value(mesh: Mesh, module: Module, key: str, value: Json) -> Json:
+    """Return `value` if it is valid for the setting `key`. Raises UsageError otherwise."""
+    _check_handed_name(mesh, module, key, value)
+    wrong = check_value(_schema(mesh, module, key), value)
     if wrong is not None:
         raise UsageError(f"invalid value for `{key}`: {wrong}")
     return value
+
+
+def _check_handed_name(mesh: Mesh, module: Module, key: str, value: Json) -> None:
+    """Raise UsageError if `key` takes the name of a handed secret and `value` is not such a name."""
+    if key in module.requires and is_handed(module.requires[key]) and str(value) not in mesh.handed:
+        raise UsageError(
+            f"`{key}` is a secret, so it takes the name of a handed secret, not the value; available: "
+            f"{_list(sorted(mesh.handed)) or 'none'}",
+            f"gitmesh hand {module.name}@NODE.{key}",
+        )
 
 
 def _schema(mesh: Mesh, module: Module, key: str) -> Schema:
@@ -381,6 +392,6 @@ def open_assignment(checkout: Checkout, id_: str) -> tuple[AssignmentDraft, Modu
     return AssignmentDraft.of(checkout, assignment.module, assignment.node), module
 
 
-def save_draft(draft: AssignmentDraft, id_: str, form: str, notes: Sequence[str] = ()) -> None:
-    all_notes = [*spread_notes(draft, id_), *notes]
-    save_and_check(draft.checkout, {draft.path: draft.blob}, [id_], form, all_notes)
+def draft_edit(draft: AssignmentDraft, id_: str, notes: Sequence[str] = ()) -> Edit:
+    """Return the edit that writes the draft of the assignment `id_`."""
+    return Edit(draft.checkout, {draft.path: draft.blob}, [id_], [*spread_notes(draft, id_), *notes])

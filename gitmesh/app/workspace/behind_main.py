@@ -10,10 +10,10 @@ import shlex
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-import click
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError
+from gitmesh.app.log import logger
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.repo.git.log import fork_point, untracked
 from gitmesh.repo.git.merge import MergeConflictError, merge_file
@@ -33,12 +33,11 @@ def open_to_edit(repo: Path | None, *, fetch: bool = False, quiet: bool = False)
         own = own.fetched(f"; {_UNHEARD}")
     checkout = merge_with_deployed(own)
     if own.fetch_failed:
-        click.echo(f"warning: {_UNHEARD}, so this clone may be missing recent deploys: git fetch", err=True)
+        logger.warning(f"warning: {_UNHEARD}, so this clone may be missing recent deploys: git fetch")
     if checkout.on_branch:
         command = catch_up(checkout.folder, checkout.on_branch)
-        click.echo(
-            safe(f"warning: this branch is behind main and is treated as if merged with it: {command}"),
-            err=True,
+        logger.warning(
+            safe(f"warning: this branch is behind main and is treated as if merged with it: {command}")
         )
     return checkout
 

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import shlex
-import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-import click
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.app.errors import CommandError
-from gitmesh.cli.output.terminal import colourful
+from gitmesh.app.errors import CommandError, MeshNotFoundError
+from gitmesh.app.log import UNREADABLE, logger
 from gitmesh.core.model.mesh import Assignment, Mesh
 from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
@@ -23,8 +21,6 @@ from gitmesh.repo.git.tree import open_staged, open_tree, unmerged
 from gitmesh.repo.load.commit import load
 from gitmesh.repo.yaml.cache import Cache
 from gitmesh.repo.yaml.git_artifacts import unmerged_refusal
-
-_REPORTED = "gitmesh.reported_unreadable_files"
 
 
 class Checkout(Struct, frozen=True):
@@ -131,14 +127,9 @@ def open_mesh(
 def report_unreadable_files(checkout: Checkout) -> None:
     """Print why the loader left files out of the mesh, once per command. The command continues, because it
     may be the one that repairs the file, or be needed during an outage."""
-    ctx = click.get_current_context(silent=True)
-    if not checkout.mesh.broken or ctx is None or ctx.resilient_parsing or ctx.meta.get(_REPORTED):
-        return
-    from gitmesh.report.terminal import render  # imported late to keep startup fast
-
-    ctx.meta[_REPORTED] = True
-    refusals, colour = sort_refusals([*checkout.refused]), colourful(sys.stderr)
-    click.echo(render(refusals, checkout.files, colour=colour, effect="results may be incomplete"), err=True)
+    if checkout.mesh.broken:
+        names = ", ".join(sorted(checkout.mesh.broken))
+        logger.warning("cannot load %s; results may be incomplete", names, extra={UNREADABLE: checkout})
 
 
 def _unchecked(folder: Path, mesh: Mesh, files: Mapping[str, bytes]) -> str:
@@ -154,7 +145,7 @@ def _unchecked(folder: Path, mesh: Mesh, files: Mapping[str, bytes]) -> str:
 
 
 def _has_origin(folder: Path) -> bool:
-    from gitmesh.app.workspace.clone import origin_of  # here, since most checks do without
+    from gitmesh.app.workspace.local_git import origin_of  # here, since most checks do without
 
     return (folder / ".git").exists() and origin_of(folder) is not None
 
@@ -185,14 +176,4 @@ def _top(repo: Path | None, revision: str | None) -> Path:
                 "this is the deploy branch, which only `gitmesh deploy` writes", "git switch main"
             )
     above = " or its parent directories" if repo is None else ""
-    raise CommandError(f"no mesh.yaml in {folders[0].resolve()}{above}", f"{_typed()} --repo FOLDER")
-
-
-def _typed() -> str:
-    """The command at hand, with `…` for its arguments; `check` where it takes no --repo."""
-    ctx = click.get_current_context(silent=True)
-    if ctx is None or "repo" not in ctx.params:
-        return "gitmesh check"
-    names = ctx.command_path.removeprefix(ctx.find_root().command_path)
-    arguments = (each for each in ctx.command.params if isinstance(each, click.Argument))
-    return f"gitmesh{names}{' …' if any(ctx.params[str(each.name)] for each in arguments) else ''}"
+    raise MeshNotFoundError(f"no mesh.yaml in {folders[0].resolve()}{above}", "gitmesh check --repo FOLDER")

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from contextlib import suppress
-
-import click
 
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.git_hints import not_added
 from gitmesh.catalogue.literals import MeshLiterals, given_names, literal_warnings, written_out
-from gitmesh.cli.output.terminal import colourful
 from gitmesh.core.definition.commands import command_flaws
 from gitmesh.core.definition.containers import unpublished_upstreams
 from gitmesh.core.definition.image_changes import image_flaws
@@ -57,16 +53,6 @@ def mesh_warnings(checkout: Checkout, resolution: Resolution) -> list[Refusal]:
             told = {each.at.of_value() for each in written}
             found += [*written, *(each for each in literal_warnings(module, given) if each.at not in told)]
     return [relocate_refusal(each, mesh.dropped_in) for each in found]
-
-
-def tell_warnings(checkout: Checkout, warnings: tuple[Refusal, ...]) -> None:
-    """Print them to stderr."""
-    if warnings:
-        from gitmesh.report.terminal import render_warnings
-
-        click.echo(
-            render_warnings(warnings, checkout.files, colour=colourful(sys.stderr)), nl=False, err=True
-        )
 
 
 def replayed_handed(checkout: Checkout) -> dict[str, bytes]:

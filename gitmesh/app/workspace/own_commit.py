@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from gitmesh.app.errors import CommandError
 from gitmesh.app.workspace.behind_main import REBASE
-from gitmesh.app.workspace.clone import origin_of
+from gitmesh.app.workspace.local_git import origin_of
 from gitmesh.core.model.frozen_text import ADD_COMMIT_PREFIX
 from gitmesh.repo.git.run import without_credentials
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-import click
+from msgspec import Struct
 from msgspec.structs import replace
 
 from gitmesh.app.errors import CommandError, ConcurrentEditError
@@ -19,9 +19,7 @@ from gitmesh.app.workspace.behind_main import changes_on_branch
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.clear_passwords import AS_HANDED, passwords_in_clear
 from gitmesh.app.workspace.git_hints import add_command, with_history
-from gitmesh.cli.output.refusals import refusals_text
 from gitmesh.core.model.ids import module_of
-from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.record import EMPTY
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.grants import own_folder_warnings
@@ -31,8 +29,6 @@ from gitmesh.repo.git.log import unignored
 from gitmesh.repo.git.tree import open_tree
 from gitmesh.repo.load.earlier_names import without_duplicate_pins
 from gitmesh.repo.yaml.edit import UneditableError
-from gitmesh.report import json as as_json
-from gitmesh.report.edit_result import edit_result_json
 from gitmesh.report.safe import safe
 
 Changes = Mapping[str, bytes | None]
@@ -40,44 +36,49 @@ Changes = Mapping[str, bytes | None]
 AS_SECRET = f"{AS_HANDED}, and supply it with `gitmesh hand`"
 
 
-def save_and_check(
-    checkout: Checkout,
-    changes: Changes,
-    about: Sequence[str],
-    form: str,
-    notes: Sequence[str] = (),
-    besides: Mapping[str, Json] | None = None,
-) -> None:
-    """Write `changes`, say so, and say what the assignments `about` and their modules are still
-    refused for, and what else is refused since this edit.
+class Edit(Struct, frozen=True):
+    """Changes to the files of `checkout` that are not written yet."""
 
-    `notes` are what a person should know besides, `besides` are further keys for a program. Raises OSError.
-    """
-    changes = {path: blob and _deduplicated(checkout, path, blob) for path, blob in changes.items()}
+    checkout: Checkout
+    changes: Changes
+    about: Sequence[str] = ()
+    """The edited assignments. Refusals of these and their modules are reported even if they are not new."""
+    notes: Sequence[str] = ()
+    """Remarks and remaining manual steps for the operator."""
+
+    def final_changes(self) -> Changes:
+        """Return `changes` as they will be written, without duplicate pins."""
+        return {
+            path: blob and _deduplicated(self.checkout, path, blob) for path, blob in self.changes.items()
+        }
+
+
+class SavedEdit(Struct, frozen=True, kw_only=True):
+    """The result of `save_edit`. `written` is False if the files were already up to date."""
+
+    after: Checkout
+    written: bool
+    actions: Sequence[tuple[str, str]]
+    refusals: Sequence[Refusal]
+    notes: Sequence[str]
+
+
+def save_edit(edit: Edit) -> SavedEdit:
+    """Write an edit and find the refusals that it caused or left unfixed. Raises the errors of `write`."""
+    checkout, changes = edit.checkout, edit.final_changes()
     actions = file_actions(checkout, changes)
     real = checkout.differing(changes)
     after = checkout.with_files(real) if real else checkout
-    notes = [*notes, *_warnings(after, real)]
+    notes = [*edit.notes, *_warnings(after, real)]
     after.with_settings()  # an edit that repairs mesh.yaml is allowed
     write(checkout, real)
-    rest = _left(checkout, after, set(changes), about)
+    rest = _left(checkout, after, set(changes), edit.about)
     anyway = {each.message for each in _refusals(replace(after, record=EMPTY))} if rest else set()
     if any(each.message not in anyway for each in rest):
         notes = [*notes, f"the refusals depend on the record ({after.where}); to update it: git fetch"]
-    if form == "json":
-        result = edit_result_json(actions, rest, after.files, notes if real else ())
-        click.echo(as_json.dump({**result, **(besides or {})}))
-        return
-    for path, action in actions:
-        click.echo(_line(path, action))
-    if not real:
-        return
-    for note in notes:
-        click.echo(f"  {note}")
-    if rest:
-        click.echo("\nstill to fix:\n")
-        click.echo(refusals_text(rest, after.files))
-    click.echo(next_step(after, actions))
+    return SavedEdit(
+        after=after, written=bool(real), actions=actions, refusals=rest, notes=notes if real else ()
+    )
 
 
 def _warnings(after: Checkout, changes: Changes) -> Iterator[str]:
@@ -138,12 +139,6 @@ def _action(before: bytes | None, blob: bytes | None) -> str:
     if before is None:
         return "added"
     return "unchanged" if before == blob else "changed"
-
-
-def _line(path: str, action: str) -> str:
-    if action == "unchanged":
-        return f"{path} is already up to date; nothing was written"
-    return f"{'removed' if action == 'removed' else 'wrote'} {path}"
 
 
 def write(checkout: Checkout, changes: Changes) -> None:

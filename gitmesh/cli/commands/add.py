@@ -18,11 +18,12 @@ from gitmesh.app.nodes.quick_pulls import quick_pulls, routes_awaited
 from gitmesh.app.nodes.site import Site, Visit, first_login, read_secret
 from gitmesh.app.nodes.ssh_forward import Route, route_to
 from gitmesh.app.workspace.add_draft import Addition, changed_paths
+from gitmesh.app.workspace.assign import Wishes
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.own_commit import OwnCommit
 from gitmesh.app.workspace.save_edits import write
 from gitmesh.cli import completers
-from gitmesh.cli.commands.assign import Wishes, wish_options
+from gitmesh.cli.assign_options import wish_options
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive

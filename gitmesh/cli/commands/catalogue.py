@@ -14,7 +14,7 @@ from gitmesh.app.errors import CommandError, RefusedError, UsageError, unknown_n
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, mesh_around
 from gitmesh.app.workspace.clear_passwords import passwords_in_clear
-from gitmesh.app.workspace.save_edits import edit_errors, save_and_check, write
+from gitmesh.app.workspace.save_edits import Edit, edit_errors, write
 from gitmesh.catalogue.lint import DEFINITIONS, Exemption, LintResult
 from gitmesh.catalogue.lint import lint as linted
 from gitmesh.catalogue.retired import retired_uses
@@ -30,6 +30,7 @@ from gitmesh.catalogue.vendor import (
     with_pin,
 )
 from gitmesh.cli.options import make_format_option, repo_option
+from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.cli.output.refusals import end_refused, refusals_text
@@ -236,7 +237,7 @@ def remove(name: str, form: str, repo: Path | None) -> None:
                 f"`{name}` is still used, and removing it would break these files:{users}\n"
                 "nothing was removed; change these files first"
             )
-        save_and_check(checkout, changes, [], form)
+        save_and_print(Edit(checkout, changes), form)
 
 
 def _outcome(

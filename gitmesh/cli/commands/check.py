@@ -47,7 +47,7 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
     """
     from gitmesh.app.workspace.checkout import open_mesh
     from gitmesh.app.workspace.clear_passwords import passwords_in_clear
-    from gitmesh.app.workspace.mesh_warnings import mesh_warnings, tell_warnings
+    from gitmesh.app.workspace.mesh_warnings import mesh_warnings
 
     if staged and revision is not None:
         raise UsageError("--staged and --revision cannot be used together", "gitmesh check --staged")
@@ -76,8 +76,10 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
         click.echo(_refused(checkout, refusals, warnings, form), nl=False)
     else:
         click.echo(_resolved(checkout, resolution, warnings, form), nl=False)
-    if form != "json":
-        tell_warnings(checkout, warnings)
+    if warnings and form != "json":
+        from gitmesh.cli.output.refusals import print_warnings
+
+        print_warnings(warnings, checkout.files)
     if refusals:
         sys.exit(3)
 

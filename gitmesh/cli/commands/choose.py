@@ -10,9 +10,10 @@ from gitmesh.app.errors import CommandError, unknown_name_error
 from gitmesh.app.workspace.assignment_draft import check_provider
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.request_edits import with_entries
-from gitmesh.app.workspace.save_edits import save_and_check
+from gitmesh.app.workspace.save_edits import Edit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 
 
@@ -35,4 +36,4 @@ def choose(contract: str, provider: str, repo: Path | None, form: str) -> None:
         check_provider(mesh, contract, provider)
         if "mesh.yaml" not in checkout.files:
             raise CommandError("mesh.yaml is missing or invalid", "gitmesh check")
-        save_and_check(checkout, with_entries(checkout, "choose", {(contract,): provider}), [], form)
+        save_and_print(Edit(checkout, with_entries(checkout, "choose", {(contract,): provider})), form)

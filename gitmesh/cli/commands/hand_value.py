@@ -14,7 +14,8 @@ from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_m
 from gitmesh.app.keys.leavers import current_roots, recipients
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.save_edits import save_and_check
+from gitmesh.app.workspace.save_edits import Edit
+from gitmesh.cli.output.edits import save_and_print
 from gitmesh.composefile.secret_affixes import AmbiguousAffixError, strip_affixes, texts_of
 from gitmesh.core.compose.declarations import compose
 from gitmesh.core.model.declaration import has_embedded_secret
@@ -56,7 +57,7 @@ def hand_over(
         *left_out,
         f"git add {path} && git commit  # the vault reads the value after the next deploy",
     )
-    save_and_check(checkout, changes, sorted(readers), form, notes)
+    save_and_print(Edit(checkout, changes, sorted(readers), notes), form)
 
 
 def _replacing(checkout: Checkout, readers: Mapping[str, ResolvedSecret]) -> list[str]:

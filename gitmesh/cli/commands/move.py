@@ -16,9 +16,10 @@ from gitmesh.app.workspace.assignment_draft import (
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.rename_edits import Changes, assignment_renames, rename_in_files
-from gitmesh.app.workspace.save_edits import edit_errors, save_and_check
+from gitmesh.app.workspace.save_edits import Edit, edit_errors
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.core.model.ids import module_of, node_of
 from gitmesh.core.model.mesh import Json, ProviderKind
@@ -51,8 +52,9 @@ def move(assignment: str, to: str, repo: Path | None, form: str) -> None:
         new = to if "@" in to else f"{assignment.partition('@')[0]}@{to}"
         _check_move(checkout, assignment, new)
         changes = rename_in_files(checkout, {assignment: new})
-        save_and_check(
-            checkout, changes, [new], form, _to_do(checkout, checkout.with_files(changes), assignment, new)
+        save_and_print(
+            Edit(checkout, changes, [new], _to_do(checkout, checkout.with_files(changes), assignment, new)),
+            form,
         )
 
 
@@ -123,12 +125,14 @@ def _rename_module(checkout: Checkout, old: str, new: str, form: str) -> None:
         changes |= {values: None, f"values/{new}.yaml": checkout.files[values]}
     if not changes:
         raise UsageError(f"no file refers to a module named `{old}`{did_you_mean(old, list(mesh.modules))}")
-    save_and_check(
-        before,
-        changes,
-        list(names.values()),
+    save_and_print(
+        Edit(
+            before,
+            changes,
+            list(names.values()),
+            ["the module's identities, databases and directories are unchanged"],
+        ),
         form,
-        ["the module's identities, databases and directories are unchanged"],
     )
 
 

@@ -41,9 +41,10 @@ from gitmesh.app.workspace.assignment_draft import (
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.file_headings import add_assignment_headings
-from gitmesh.app.workspace.save_edits import AS_SECRET, edit_errors, exposed_inputs, save_and_check
+from gitmesh.app.workspace.save_edits import AS_SECRET, Edit, edit_errors, exposed_inputs
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.composefile.reimport import KEPT
 from gitmesh.composefile.sensitive import holds_password
@@ -112,7 +113,7 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
     checkout = checkout.with_files(modules)
     if any(each not in checkout.mesh.modules for each in matches.values()):
         _tell(found, form)
-        save_and_check(before, modules, [], form, besides=found)
+        save_and_print(Edit(before, modules), form, found)
         if form == "json":
             sys.exit(1)
         raise CommandError(
@@ -155,7 +156,7 @@ def _adopt(checkout: Checkout, name: str, source: Path | None, pairs: Iterable[s
     notes = list(_next(resolution.mesh, name, adopted, found["take_over"]))
     if source is not None:
         notes += exposed_inputs(checkout, [Path("/dev/stdin").resolve() if source == Path("-") else source])
-    save_and_check(before, modules | files, list(drafts), form, notes, found)
+    save_and_print(Edit(before, modules | files, list(drafts), notes), form, found)
 
 
 # --- what runs -----------------------------------------------------------------------------------------

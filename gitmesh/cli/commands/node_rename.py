@@ -14,8 +14,9 @@ from gitmesh.app.workspace.assignment_draft import known_node
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.rename_edits import Changes, assignment_renames, rename_in_files
-from gitmesh.app.workspace.save_edits import edit_errors, save_and_check
+from gitmesh.app.workspace.save_edits import Edit, edit_errors
 from gitmesh.cli import completers
+from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.core.model.ids import node_of, renamed_id
 from gitmesh.core.model.record import Record
@@ -57,7 +58,7 @@ def rename_node(old: str, new: str, keys: tuple[Path, ...], yes: bool, repo: Pat
             root, notes = with_vault_renamed(checkout.with_files(changes), old, new, keys, yes, form)
             changes |= root
         notes.append(f"after this is deployed, run on the node: sudo gitmesh enrol {new} --renamed")
-        save_and_check(checkout, changes, list(names.values()), form, notes)
+        save_and_print(Edit(checkout, changes, list(names.values()), notes), form)
 
 
 def _node_file(checkout: Checkout, old: str, new: str) -> Changes:

@@ -22,11 +22,12 @@ from gitmesh.app.workspace.assignment_draft import readable_node
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.app.workspace.clone import stage_with_rotations
-from gitmesh.app.workspace.save_edits import save_and_check, write
+from gitmesh.app.workspace.save_edits import Edit, write
 from gitmesh.cli import completers
 from gitmesh.cli.forwarding import forward_if_remote
 from gitmesh.cli.node_options import on_option, root_option
 from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.edits import print_staged, save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.node_setup import print_enrolment, print_step
 from gitmesh.core.model.ids import node_of
@@ -101,7 +102,7 @@ def pause(
             if parse_time(until) <= time.time()
             else []
         )
-        save_and_check(checkout, {file.path: file.blob}, [], form, over)
+        save_and_print(Edit(checkout, {file.path: file.blob}, [], over), form)
 
 
 def _end(until: str) -> int:
@@ -163,7 +164,7 @@ def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form
         if node.state == "revoked":
             raise RefusedError(f"`{name}` is revoked and needs new keys", f"gitmesh node replace {name}")
         file = file.drop("state")
-        save_and_check(checkout, {file.path: file.blob}, [], form)
+        save_and_print(Edit(checkout, {file.path: file.blob}), form)
         if node.state != "paused" and form != "json":
             click.echo(f"if the node was paused locally, run: sudo gitmesh node resume  # on {name}")
 
@@ -198,8 +199,9 @@ def revoke(name: str, repo: Path | None, form: str) -> None:
             file = file.put({"state": "revoked"}).drop("enrol")
         root, notes = without_vault_on(checkout, name)
         changes = {file.path: file.blob, **request_rotations(checkout, exposure), **root}
-        save_and_check(checkout, changes, [], form, [*_next_steps(checkout, name, exposure), *notes])
-        stage_with_rotations(checkout.folder, changes, form)
+        save_and_print(Edit(checkout, changes, [], [*_next_steps(checkout, name, exposure), *notes]), form)
+        if stage_with_rotations(checkout.folder, changes):
+            print_staged(form)
 
 
 def _is_removed(checkout: Checkout, name: str) -> bool:
@@ -217,8 +219,9 @@ def _ask_after(checkout: Checkout, name: str, form: str) -> None:
         for note in notes:
             click.echo(f"  {note}")
         return
-    save_and_check(checkout, changes, [], form, notes)
-    stage_with_rotations(checkout.folder, changes, form)
+    save_and_print(Edit(checkout, changes, [], notes), form)
+    if stage_with_rotations(checkout.folder, changes):
+        print_staged(form)
 
 
 def _next_steps(checkout: Checkout, name: str, exposure: Exposure) -> Iterator[str]:

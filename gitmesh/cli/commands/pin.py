@@ -15,9 +15,10 @@ from gitmesh.app.workspace.assignment_draft import (
     spread_notes,
 )
 from gitmesh.app.workspace.behind_main import open_to_edit
-from gitmesh.app.workspace.save_edits import save_and_check
+from gitmesh.app.workspace.save_edits import Edit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 
 
@@ -74,7 +75,7 @@ def pin(
                     )
         notes += [note for id_, draft in drafts.items() for note in spread_notes(draft, id_)]
         changes = {draft.path: draft.blob for draft in drafts.values()}
-        save_and_check(checkout, changes, list(drafts), form, notes)
+        save_and_print(Edit(checkout, changes, list(drafts), notes), form)
 
 
 def _id_and_name(text: str) -> tuple[str, str]:

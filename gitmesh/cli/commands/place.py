@@ -8,14 +8,15 @@ import click
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.assignment_draft import (
+    draft_edit,
     open_assignment,
     parse_place,
     placeable_requirement,
-    save_draft,
 )
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 
 
@@ -51,4 +52,4 @@ def place(
             recorded = checkout.record.of(assignment).places.get(requirement)
             if recorded is not None and recorded.rstrip("/") != placed:
                 draft.drop_spent(assignment, requirement)
-        save_draft(draft, assignment, form)
+        save_and_print(draft_edit(draft, assignment), form)

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.cli.completers import revisions
 from gitmesh.cli.options import make_format_option, repo_option
-from gitmesh.cli.output.terminal import colourful
+from gitmesh.cli.output.terminal import colourful, command_errors
 from gitmesh.core.model.refusal import CANNOT_RUN, Refusal, sort_refusals
 
 if TYPE_CHECKING:
@@ -53,7 +53,6 @@ def plan(
 
     Exits with 0 on success, 3 if BASE or HEAD is refused, and 1 if either cannot be read.
     """
-    from gitmesh.app.workspace.mesh_warnings import tell_warnings
     from gitmesh.cli.output.progress import progress_line
     from gitmesh.repo.git.transport import RepoError
     from gitmesh.report import json as refusal_json
@@ -64,7 +63,7 @@ def plan(
             "BASE or HEAD was passed both as an argument and as an option", "gitmesh plan BASE HEAD"
         )
     try:
-        with progress_line() as say:
+        with command_errors(), progress_line() as say:
             old, new, planned, warnings = _planned(repo, before or base, after or head, say)
     except (RepoError, CommandError) as error:
         if form != "json":
@@ -86,8 +85,10 @@ def plan(
             click.echo(faces.as_tree(planned, old.where, shutil.get_terminal_size().columns), nl=False)
         case _:
             click.echo(faces.as_text(planned, old.where), nl=False)
-    if form != "json":
-        tell_warnings(new, warnings)
+    if warnings and form != "json":
+        from gitmesh.cli.output.refusals import print_warnings
+
+        print_warnings(warnings, new.files)
 
 
 def _planned(

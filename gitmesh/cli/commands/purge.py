@@ -10,8 +10,9 @@ from gitmesh.app.errors import CommandError, RefusedError, UsageError
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.request_edits import with_entries
-from gitmesh.app.workspace.save_edits import save_and_check
+from gitmesh.app.workspace.save_edits import Edit
 from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model.frozen_text import is_unrecorded_resource
@@ -64,7 +65,7 @@ def purge(orphans: tuple[str, ...], done: bool, yes: bool, repo: Path | None, fo
                     if purge_warning(checkout.record, known[each]):
                         click.echo(f"warning: {each}: {_describe(known[each], checkout.record)}", err=True)
         changes = with_entries(checkout, "purges", {(each,): None if done else True for each in orphans})
-        save_and_check(checkout, changes or {"purges.yaml": checkout.files.get("purges.yaml")}, [], form)
+        save_and_print(Edit(checkout, changes or {"purges.yaml": checkout.files.get("purges.yaml")}), form)
 
 
 def _nameless(lines: list[str]) -> UsageError:

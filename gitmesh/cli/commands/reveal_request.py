@@ -9,7 +9,8 @@ from gitmesh.app.keys.leavers import check_stays, current_roots
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.clone import access_from, fetch_files, root_of
 from gitmesh.app.workspace.request_edits import with_entries
-from gitmesh.app.workspace.save_edits import save_and_check
+from gitmesh.app.workspace.save_edits import Edit
+from gitmesh.cli.output.edits import save_and_print
 from gitmesh.trust.documents import Root
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import AgeKey, InvalidKeyError, raw_sign
@@ -31,7 +32,7 @@ def ask(checkout: Checkout, name: str, to: str | None, form: str) -> None:
         f"once this is deployed and the vault has run: gitmesh reveal {name} --open --key FILE",
         f"after reading the secret: gitmesh reveal {name} --done",
     )
-    save_and_check(checkout, with_entries(checkout, "reveals", {(name,): key}), [name], form, notes)
+    save_and_print(Edit(checkout, with_entries(checkout, "reveals", {(name,): key}), [name], notes), form)
 
 
 def take_out(checkout: Checkout, name: str, form: str) -> None:
@@ -39,7 +40,7 @@ def take_out(checkout: Checkout, name: str, form: str) -> None:
     reveals = checkout.mesh.reveals
     if name not in reveals:
         raise UsageError(f"there is no request to reveal `{name}`{did_you_mean(name, sorted(reveals))}")
-    save_and_check(checkout, with_entries(checkout, "reveals", {(name,): None}), [name], form)
+    save_and_print(Edit(checkout, with_entries(checkout, "reveals", {(name,): None}), [name]), form)
 
 
 def _key(root: Root, people: People, to: str | None) -> str:

@@ -176,6 +176,7 @@ def _confirm(silent: Mapping[str, list[str]], form: str) -> None:
 
 def _finish(checkout: Checkout, edits: Mapping[Keys, Json], chosen: list[str], form: str, note: str) -> None:
     from gitmesh.app.workspace.request_edits import with_entries
-    from gitmesh.app.workspace.save_edits import save_and_check
+    from gitmesh.app.workspace.save_edits import Edit
+    from gitmesh.cli.output.edits import save_and_print
 
-    save_and_check(checkout, with_entries(checkout, "rotations", edits), chosen, form, [note])
+    save_and_print(Edit(checkout, with_entries(checkout, "rotations", edits), chosen, [note]), form)

@@ -10,16 +10,17 @@ from gitmesh.app.errors import UsageError, did_you_mean, not_found_error
 from gitmesh.app.workspace.assignment_draft import (
     AssignmentDraft,
     check_key,
+    draft_edit,
     known_module,
     open_assignment,
     parse_value,
-    save_draft,
 )
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.file_headings import add_values_headings
-from gitmesh.app.workspace.save_edits import save_and_check
+from gitmesh.app.workspace.save_edits import Edit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.repo.load.assignments import without_empty_sections
 from gitmesh.repo.yaml.document import read
@@ -75,7 +76,7 @@ def set_value(
             draft.drop(["values", key])
         else:
             draft.put(["values", key], parse_value(checkout.mesh, module, key, value))
-        save_draft(draft, assignment, form)
+        save_and_print(draft_edit(draft, assignment), form)
 
 
 def _set_shared(
@@ -108,4 +109,4 @@ def _set_shared(
         if value is not None or without_empty_sections("values", read(path, draft.blob)[0])
         else None
     )
-    save_and_check(checkout, {path: blob}, touched, form)
+    save_and_print(Edit(checkout, {path: blob}, touched), form)

@@ -11,9 +11,10 @@ from gitmesh.app.workspace.assignment_draft import known_assignment
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.request_edits import rename_in_requests
-from gitmesh.app.workspace.save_edits import save_and_check
+from gitmesh.app.workspace.save_edits import Edit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, module_alone, repo_option
+from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.prompts import is_interactive
 from gitmesh.core.model.mesh import Mesh
@@ -44,7 +45,7 @@ def unassign(module: str, node: str, yes: bool, repo: Path | None, form: str) ->
         if is_interactive() and form == "text" and not yes:
             click.confirm(f"Remove {path}?", abort=True)
         changes = {path: None, **rename_in_requests(checkout, {f"{module}@{node}": None})}
-        save_and_check(checkout, changes, [], form, [f"the data of {module}@{node} stays on {node}"])
+        save_and_print(Edit(checkout, changes, [], [f"the data of {module}@{node} stays on {node}"]), form)
 
 
 def _refuse_consumers(checkout: Checkout, id_: str) -> None:

@@ -11,7 +11,7 @@ import click
 from gitmesh.cli.output.terminal import colourful
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.report import json as as_json
-from gitmesh.report.terminal import DEPLOYS, render
+from gitmesh.report.terminal import DEPLOYS, render, render_warnings
 
 
 def refusals_text(refusals: Iterable[Refusal], files: Mapping[str, bytes], effect: str = DEPLOYS) -> str:
@@ -34,3 +34,8 @@ def end_refused(
     else:
         click.echo(refusals_text(refusals, files, effect), nl=False)
     sys.exit(3)
+
+
+def print_warnings(warnings: tuple[Refusal, ...], files: Mapping[str, bytes]) -> None:
+    """Print warnings with their source lines on standard error."""
+    click.echo(render_warnings(warnings, files, colour=colourful(sys.stderr)), nl=False, err=True)

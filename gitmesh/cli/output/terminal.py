@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import logging
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import IO, Any
 
 import click
 
-from gitmesh.app.errors import CommandError, UsageError, expected_errors, hide_private_keys
-from gitmesh.app.log import logger
+from gitmesh.app.errors import CommandError, MeshNotFoundError, UsageError, expected_errors, hide_private_keys
+from gitmesh.app.log import UNREADABLE, logger
+from gitmesh.cli.options import repo_hint
 
 
 def colourful(stream: IO[Any]) -> bool:
@@ -45,10 +47,12 @@ class CommandFailure(click.ClickException):
 
 @contextmanager
 def command_errors() -> Iterator[None]:
-    """Apply `expected_errors`, and hide private keys that Click's usage errors would repeat."""
+    """Apply `expected_errors`, adapt the --repo hint, and hide private keys in Click's usage errors."""
     try:
         with expected_errors():
             yield
+    except MeshNotFoundError as error:
+        raise CommandError(error.message, repo_hint() or error.command) from None
     except click.UsageError as error:
         message = error.format_message()
         if hide_private_keys(message) != message:
@@ -57,8 +61,22 @@ def command_errors() -> Iterator[None]:
 
 
 class _EchoHandler(logging.Handler):
+    """Prints log records. Unreadable files are shown with their refusals, once per command."""
+
+    reported_unreadable = False
+
     def emit(self, record: logging.LogRecord) -> None:
-        click.echo(record.getMessage(), err=True)
+        checkout = getattr(record, UNREADABLE, None)
+        if checkout is None:
+            click.echo(record.getMessage(), err=True)
+        elif not self.reported_unreadable:
+            from gitmesh.core.model.refusal import sort_refusals  # imported late to keep startup fast
+            from gitmesh.report.terminal import render
+
+            self.reported_unreadable = True
+            refusals, colour = sort_refusals([*checkout.refused]), colourful(sys.stderr)
+            text = render(refusals, checkout.files, colour=colour, effect="results may be incomplete")
+            click.echo(text, err=True)
 
 
 @contextmanager

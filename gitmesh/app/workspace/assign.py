@@ -1,0 +1,343 @@
+"""Create or edit an assignment from the options of `assign` and `add`."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NoReturn, Protocol
+
+from msgspec import Struct
+
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.workspace.assignment_draft import (
+    AssignmentDraft,
+    check_grant,
+    check_pin,
+    check_seat,
+    draft_edit,
+    known_module,
+    known_node,
+    known_requirement,
+    name_routes,
+    parse_place,
+    parse_value,
+    pin_all,
+    readable_node,
+    validate_value,
+)
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.file_headings import add_assignment_headings
+from gitmesh.app.workspace.save_edits import Edit, is_of_module
+from gitmesh.catalogue.image_facts import image_warnings
+from gitmesh.core.model.format_versions import V0_2, can_read, raise_release_fix
+from gitmesh.core.model.identity import make_identity
+from gitmesh.core.model.mesh import Json, Module
+from gitmesh.core.model.refusal import Code, Refusal, sort_refusals
+from gitmesh.core.resolve.assignment_schema import value_schemas
+from gitmesh.core.resolve.bindings import default_place
+from gitmesh.core.resolve.next_record import is_fixed_secret, with_content
+from gitmesh.core.resolve.orphans import orphans_of, reclaim_settings
+from gitmesh.core.resolve.public_names import default_names
+from gitmesh.core.resolve.uniqueness import normalise_name
+from gitmesh.report.terminal import render
+
+
+class Wishes(Struct, frozen=True):
+    """What a command line says of an assignment, as it was typed."""
+
+    pins: tuple[str, ...] = ()
+    values: tuple[str, ...] = ()
+    places: tuple[str, ...] = ()
+    uses: tuple[str, ...] = ()
+    seats: tuple[str, ...] = ()
+    grants: tuple[str, ...] = ()
+    fresh: tuple[str, ...] = ()
+    moved: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        if both := sorted({*self.moved} & {*self.fresh}):
+            raise UsageError(f"--moved and --fresh cannot both be used for `{both[0]}`")
+
+
+class AssignPrompter(Protocol):
+    """Asks the operator for the choices and values that an assignment lacks."""
+
+    def choose_provider(self, requirement: str, candidates: Mapping[str, str]) -> str:
+        """Return one of `candidates`, which maps provider IDs to descriptions."""
+
+    def ask_value(self, key: str, rejected: UsageError | None) -> str:
+        """Return the text of a value, or "" to skip it. `rejected` is the error of the previous attempt."""
+
+
+def assign_module(
+    checkout: Checkout,
+    name: str,
+    node: str,
+    wishes: Wishes,
+    *,
+    prompter: AssignPrompter | None = None,
+    typed_values: Mapping[str, Json] | None = None,
+) -> tuple[Edit, list[str]]:
+    """Return the edit that assigns a module to a node, and the notes that apply even if no file changes."""
+    module, id_ = assignable_module(checkout, name), f"{name}@{node}"
+    draft, fresh_notes = draft_assignment(checkout, module, node, wishes, typed_values)
+    notes = complete_assignment(draft, module, id_, prompter)
+    if wishes.fresh:
+        _check_counted(draft, id_, wishes.fresh)
+    return draft_edit(draft, id_, [*fresh_notes, *notes]), fresh_notes
+
+
+def draft_assignment(
+    checkout: Checkout,
+    module: Module,
+    node: str,
+    wishes: Wishes,
+    typed_values: Mapping[str, Json] | None = None,
+) -> tuple[AssignmentDraft, list[str]]:
+    """The assignment's file with what `wishes` say, and what is left to do for data that begins anew.
+    Nobody is asked. Raises CommandError."""
+    known_node(checkout.mesh, node)
+    draft = AssignmentDraft.of(checkout, module.name, node)
+    id_, is_new = f"{module.name}@{node}", not draft.blob
+    # Headings touch a whole file, and would let what an option changes conflict with every other branch.
+    if is_new or draft.spread or (wishes == Wishes() and not typed_values):
+        add_assignment_headings(draft, module)
+    if wishes.moved and id_ not in checkout.mesh.assignments:
+        _check_not_elsewhere(checkout, module.name, node, wishes.moved)
+    if is_new and not wishes.fresh:
+        _go_on(draft, module, node, wishes.uses)
+    for use in wishes.uses:
+        _check_optional(module, use)
+        draft.add("uses", use)
+    for seat in wishes.seats:
+        check_seat(checkout.mesh, module, seat)
+        draft.add("holds", seat)
+    for grant in wishes.grants:
+        check_grant(module, grant)
+        draft.add("grants", grant)
+    again = [note for name in wishes.fresh for note in _begin_anew(draft, module, node, name)]
+    for name in wishes.moved:
+        _check_has_content(draft, module, name)
+        if is_fixed_secret(module.requires[name]):
+            raise UsageError(f"`{name}` is a secret, and secrets move automatically\nomit --moved {name}")
+        draft.add("moved", name)
+    for each in wishes.pins:
+        name, provider = _pair(each, "--pin", "REQUIREMENT=PROVIDER")
+        check_pin(checkout.mesh, module, name, provider)
+        draft.put(["pins", name], provider)
+    _put_values(draft, module, id_, wishes.values, typed_values or {})
+    for each in wishes.places:
+        name, where = _pair(each, "--place", "REQUIREMENT=PATH|NUMBER")
+        draft.put(["place", name], parse_place(module, name, where))
+    return draft, again
+
+
+def complete_assignment(
+    draft: AssignmentDraft, module: Module, id_: str, prompter: AssignPrompter | None
+) -> list[str]:
+    """Name its routes, and pin who answers; a person who can be `asked` makes choices and gives values.
+    Returns what they should know besides. Raises RefusedError for a choice that stays open."""
+    named = name_routes(draft, id_)
+    _choose_all(draft, id_, prompter)
+    if prompter:
+        _ask_values(draft, module, id_, prompter)
+    pin_all(draft, id_)
+    return [
+        *named,
+        *(
+            f"warning: {each.message}; for details, run gitmesh catalogue lint"
+            for each in image_warnings(module)
+        ),
+    ]
+
+
+def assignable_module(checkout: Checkout, module: str) -> Module:
+    """The module of that name. Raises CommandError, with what its own files are refused for."""
+    own = [each for each in checkout.refused if is_of_module(each, module)]
+    if own and module not in checkout.mesh.modules:
+        report = render(
+            sort_refusals(own), checkout.files, colour=False, effect="the module cannot be assigned"
+        )
+        raise CommandError(f"module `{module}` is invalid:\n\n{report.rstrip()}", "gitmesh check")
+    return known_module(checkout.mesh, module)
+
+
+def _put_values(
+    draft: AssignmentDraft, module: Module, id_: str, texts: Sequence[str], typed: Mapping[str, Json]
+) -> None:
+    """Validate and write values, given as KEY=VALUE `texts` or as `typed` Python values."""
+    mesh = draft.checkout.mesh
+    pairs = (_pair(each, "--set", "KEY=VALUE", may_be_empty=True) for each in texts)
+    values = [(key, text, parse_value(mesh, module, key, text)) for key, text in pairs]
+    values += [(key, str(value), validate_value(mesh, module, key, value)) for key, value in typed.items()]
+    for key, _, value in values:
+        draft.put(["values", key], value)
+    _check_names_stay(draft.checkout, module, id_, values)
+
+
+def _check_names_stay(
+    checkout: Checkout, module: Module, id_: str, values: Sequence[tuple[str, str, Json]]
+) -> None:
+    """Refuse another public name for what is assigned already: whoever asks that of `assign` most often
+    wants a second one, and would rename the first. A default that was never deployed is nobody's yet."""
+    mesh = checkout.mesh
+    if id_ not in mesh.assignments:
+        return
+    defaults = {} if id_ in checkout.record.assignments else default_names(mesh, mesh.assignments[id_])
+    has = {key: value for key, value in mesh.assignments[id_].values.items() if value != defaults.get(key)}
+    for key, text, value in values:
+        name, _, ask = key.partition(".")
+        contract = mesh.contracts.get(module.requires[name].contract)
+        if contract is None or ask not in contract.unique or key not in has:
+            continue
+        if normalise_name(has[key]) != normalise_name(value):
+            raise RefusedError(
+                f"{id_} already exists as `{has[key]}`, and a module can run only once per node; nothing "
+                "was written\n"
+                "assign a second instance to another node, or change the public name of this one",
+                shlex.join(("gitmesh", "set", id_, key, text)),
+            )
+
+
+def _check_not_elsewhere(checkout: Checkout, module: str, node: str, moved: Sequence[str]) -> None:
+    """Refuse `--moved` for a node that has no such assignment while another has: it would add one."""
+    others = checkout.assignments_of(module)
+    if others and not orphans_of(checkout.record.orphans, f"{module}@{node}"):
+        raise UsageError(
+            f"--moved does not apply because {module}@{node} does not exist; nothing was written\n"
+            "use `gitmesh move` to move the service, or omit --moved to add another instance\n"
+            f"if you meant {others[0].id}:",
+            shlex.join(("gitmesh", "assign", module, others[0].node, *(f"--moved={each}" for each in moved))),
+        )
+
+
+def _go_on(draft: AssignmentDraft, module: Module, node: str, uses: Collection[str]) -> None:
+    """Let an assignment that comes back have what it had (G8)."""
+    has = {name: each for name, each in module.requires.items() if name in uses or not each.optional}
+    left = orphans_of(draft.checkout.record.orphans, f"{module.name}@{node}")
+    machine = readable_node(draft.checkout.mesh, node)
+    usual = [default_place(machine, module.name, each) for each in has.values()]
+    kept = {name: each for name, each in left.items() if name in has}
+    for key, value in reclaim_settings(module, kept, make_identity(module.name, node), usual).items():
+        draft.put_each(key, value)
+
+
+def _check_has_content(draft: AssignmentDraft, module: Module, name: str) -> None:
+    """Raise UsageError where a requirement has no data of its own."""
+    able = with_content(module, draft.checkout.mesh.contracts)
+    known_requirement(module, name)
+    if name not in able:
+        raise UsageError(
+            f"`{name}` stores no data\n"
+            f"requirements of `{module.name}` that store data: {', '.join(able) or 'none'}"
+        )
+
+
+def _begin_anew(draft: AssignmentDraft, module: Module, node: str, name: str) -> list[str]:
+    """Say that the data of a requirement begins anew, which counts once (G8): what a deploy has counted is
+    taken out first. Returns what is left to do then."""
+    _check_has_content(draft, module, name)
+    id_ = f"{module.name}@{node}"
+    standing = draft.checkout.mesh.assignments.get(id_)
+    if name in draft.checkout.record.of(id_).fresh:
+        draft.drop_spent(id_, name)
+        command = f"gitmesh assign {module.name} {node} --fresh {name}"
+        return [
+            f"removed the already used `fresh` entry for `{name}`; deploy this change, then run: {command}"
+        ]
+    if standing is None or not standing.begins_anew(name):
+        draft.add("fresh", name)
+    elif (
+        standing.fresh is True
+        and is_fixed_secret(module.requires[name])
+        and draft.checkout.record.of(id_).as_
+    ):
+        # `true` speaks of its beginning, and of no secret since.
+        draft.put(["fresh"], [name])
+    else:
+        return [
+            f"`fresh` is already set for `{name}` and applies with the next deploy; if it was already "
+            "deployed, run git fetch and repeat this command"
+        ]
+    return []
+
+
+def _check_counted(draft: AssignmentDraft, id_: str, fresh: Sequence[str]) -> None:
+    """Refuse to say that data begins anew where it is, in formats that can't count it: no node would hear."""
+    resolution, _ = draft.after().resolve()
+    if can_read(resolution.formats, V0_2):
+        return
+    kept, new = draft.checkout.record.of(id_), resolution.record.of(id_)
+    for name in fresh:
+        had = kept.places.get(name) or kept.providers.get(name)
+        if had is not None and had == (new.places.get(name) or new.providers.get(name)):
+            first = raise_release_fix(draft.checkout.mesh.gitmesh, "run this command again")
+            message = (
+                f"the release set in mesh.yaml cannot reset `{name}` of {id_} in place\nfirst {first.text}"
+            )
+            raise CommandError(message, first.command)
+
+
+def _check_optional(module: Module, name: str) -> None:
+    if not known_requirement(module, name).optional:
+        raise UsageError(f"`{name}` is not optional: `{module.name}` always uses it")
+
+
+def _pair(text: str, option: str, form: str, *, may_be_empty: bool = False) -> tuple[str, str]:
+    left, equals, right = text.partition("=")
+    if not (left and equals and (right or may_be_empty)):
+        raise UsageError(f"{option} expects {form}")
+    return left, right
+
+
+def _choose_all(draft: AssignmentDraft, id_: str, prompter: AssignPrompter | None) -> None:
+    """Ask for every choice that is a person's, and pin each (B4). Raises RefusedError if nobody is
+    `asked`."""
+    _, refusals = draft.after().resolve()
+    mine = [each for each in refusals if each.subject == id_ or each.subject.startswith(f"{id_}.")]
+    open_choices = {
+        each.subject.removeprefix(f"{id_}."): _candidates(each)
+        for each in mine
+        if each.code is Code.AMBIGUOUS_PROVIDER
+    }
+    for requirement, candidates in open_choices.items():
+        if prompter is None:
+            _refuse_choices(id_, open_choices, _open_values(mine, id_))
+        draft.put(["pins", requirement], prompter.choose_provider(requirement, candidates))
+
+
+def _open_values(refusals: Iterable[Refusal], id_: str) -> list[str]:
+    """The keys that the assignment gives no value for."""
+    return [each.subject.removeprefix(f"{id_}.") for each in refusals if each.code is Code.VALUE_MISSING]
+
+
+def _ask_values(draft: AssignmentDraft, module: Module, id_: str, prompter: AssignPrompter) -> None:
+    """Ask for each value that is missing; an empty answer leaves it, to be said as still to answer (B5)."""
+    after = draft.after()
+    known = value_schemas(after.mesh, module)
+    mine = [each for each in after.resolve()[1] if each.subject.startswith(f"{id_}.")]
+    for key in _open_values(mine, id_):
+        rejected = None
+        while key in known and (text := prompter.ask_value(key, rejected)):
+            try:
+                draft.put(["values", key], parse_value(after.mesh, module, key, text))
+                break
+            except UsageError as wrong:
+                rejected = wrong
+
+
+def _candidates(refusal: Refusal) -> dict[str, str]:
+    """Who could answer, the holder of a fitting seat first, with the words of the refusal's own answer."""
+    return {fix.option.provider: fix.option.label for fix in refusal.answers if fix.option}
+
+
+def _refuse_choices(
+    id_: str, open_choices: dict[str, dict[str, str]], open_values: Sequence[str]
+) -> NoReturn:
+    lines = []
+    for requirement, candidates in open_choices.items():
+        lines.append(f"{id_}.{requirement}: {len(candidates)} providers are available; choose one with")
+        lines += [f"  --pin {requirement}={provider}    {label}" for provider, label in candidates.items()]
+    for key in open_values:
+        lines += [f"{id_}.{key}: the value is missing; set it with", f"  --set {key}=VALUE"]
+    raise RefusedError("\n".join((*lines, "nothing was written")))

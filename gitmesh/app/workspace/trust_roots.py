@@ -1,0 +1,113 @@
+"""Read the trust roots in a clone and compare them with the roots seen at origin."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.workspace.local_git import committed_text, git_output, state_folder
+from gitmesh.trust.errors import VerificationError
+
+if TYPE_CHECKING:
+    from gitmesh.app.workspace.checkout import Checkout
+    from gitmesh.trust.root import TrustedRoot
+
+
+def root_of(checkout: Checkout) -> TrustedRoot:
+    """The newest root in a clone, which goes on from what was seen there before. Raises CommandError."""
+    from gitmesh.trust.succession import NEXT
+
+    found = roots_in(checkout)
+    if not found and NEXT in checkout.files:
+        raise CommandError(f"{NEXT} does not have enough signatures yet", "gitmesh trust sign --key FILE")
+    if not found:
+        raise CommandError("main has no trust/1.root.json: genesis has not run yet", "gitmesh genesis")
+    return found[-1]
+
+
+def roots_in(checkout: Checkout, *, keep: bool = True) -> tuple[TrustedRoot, ...]:
+    """The roots in a clone, from the first on; `keep`: remember the first one for the next time. Raises
+    CommandError where they do not go on from what was seen there before."""
+    from gitmesh.trust.anchor import Anchor, root_chain
+
+    own = state_folder(checkout.folder)
+    try:
+        chain = root_chain(checkout.files)
+        if own is not None:
+            anchor = Anchor(own / "origin.roots.json")
+            (anchor.begin if keep else anchor.check)(chain)
+    except VerificationError as wrong:
+        raise CommandError(f"trust/: {wrong.message}", "gitmesh check") from None
+    return chain
+
+
+def removed_roots(folder: Path) -> list[TrustedRoot]:
+    """The roots that a clone had before they were removed for a new beginning, as far as they can be read."""
+    from gitmesh.trust.root import open_root
+
+    removal = git_output(folder, "rev-list", "-1", "HEAD", "--", "trust/1.root.json")
+    if removal is None:
+        return []
+    commit = "HEAD" if git_output(folder, "cat-file", "-t", "HEAD:trust/1.root.json") else f"{removal}^"
+    roots: list[TrustedRoot] = []
+    with suppress(VerificationError):
+        while text := committed_text(folder, commit, f"trust/{len(roots) + 1}.root.json"):
+            roots.append(open_root(text.encode()))
+    return roots
+
+
+def check_not_behind(checkout: Checkout, version: int) -> None:
+    """Raise CommandError where origin or a commit had a newer root than the clone's `version`: a second one
+    under its number would count nowhere."""
+    from gitmesh.app.workspace.git_hints import irreversible_refusals
+
+    path = f"trust/{version + 1}.root.json"
+    reverted = any(each.subject == path for each in irreversible_refusals(checkout, merged=False))
+    if reverted or _origin_had(checkout, version + 1):
+        raise CommandError(
+            f"this clone is missing {path}, which was already pushed to origin\n"
+            "a trust change cannot be reverted; undo it with another `gitmesh trust` command\n"
+            f"if a commit removed the file, restore it: git checkout $(git rev-list -1 HEAD -- {path})^ -- "
+            f"{path}",
+            "git pull",
+        )
+
+
+def root_warnings(checkout: Checkout, version: int) -> list[str]:
+    """Why nodes may go by another root than the clone's newest, `version`. Origin is not asked."""
+    removal = git_output(checkout.folder, "rev-list", "-1", "HEAD", "--", f"trust/{version + 1}.root.json")
+    if _origin_had(checkout, version + 1) or (removal and _has_root(checkout, f"{removal}^", version + 1)):
+        return [
+            f"this clone is missing trust root {version + 1}; if it was deployed, nodes keep using it even "
+            "after a revert: git pull && gitmesh status"
+        ]
+    if _deployed(checkout, 1) and not _deployed(checkout, version):
+        return [
+            f"trust root {version} is not deployed as of the last fetch, so it is not in effect yet: "
+            "gitmesh status"
+        ]
+    return []
+
+
+def _origin_had(checkout: Checkout, version: int) -> bool:
+    from gitmesh.trust.anchor import Anchor
+
+    own = state_folder(checkout.folder)
+    if own is None:
+        return False
+    return Anchor(own / "origin.roots.json").count() >= version or _deployed(checkout, version)
+
+
+def _deployed(checkout: Checkout, version: int) -> bool:
+    """Whether the deploy branch, as last fetched, has that root."""
+    return _has_root(checkout, f"refs/remotes/origin/{checkout.mesh.branch}", version)
+
+
+def _has_root(checkout: Checkout, commit: str, version: int) -> bool:
+    """Whether `commit` has that root, and the mesh has not begun anew since."""
+    first = "trust/1.root.json"
+    if git_output(checkout.folder, "cat-file", "-t", f"{commit}:trust/{version}.root.json") is None:
+        return False
+    return committed_text(checkout.folder, commit, first) == checkout.files[first].decode().strip()

@@ -1,0 +1,43 @@
+"""The options and prompts that `assign` and `add` share."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import click
+
+from gitmesh.app.errors import UsageError
+from gitmesh.cli.options import Command
+from gitmesh.cli.output.terminal import print_error
+
+_OPTIONS = (
+    ("--pin", "pins", "REQUIREMENT=PROVIDER", "Choose the provider for a requirement."),
+    ("--set", "values", "KEY=VALUE", "Set a configuration value."),
+    ("--place", "places", "REQUIREMENT=PATH|NUMBER", "Set the host path or port number of a requirement."),
+    ("--use", "uses", "REQUIREMENT", "Enable an optional requirement."),
+    ("--hold", "seats", "SEAT", "Give the assignment a seat (a mesh-wide role)."),
+    ("--grant", "grants", "GRANT", "Grant a privilege, such as host networking."),
+)
+
+
+def wish_options(command: Command) -> Command:
+    """The options that `assign` and `add` share, each under its name in `Wishes`."""
+    for option, name, metavar, help_ in reversed(_OPTIONS):
+        command = click.option(option, name, multiple=True, metavar=metavar, help=help_)(command)
+    return command
+
+
+class TerminalPrompter:
+    """An `AssignPrompter` that asks in the terminal."""
+
+    def choose_provider(self, requirement: str, candidates: Mapping[str, str]) -> str:
+        click.echo(f"Which provider should satisfy `{requirement}`?")
+        for number, label in enumerate(candidates.values(), 1):
+            click.echo(f"  {number}  {label}")
+        chosen = click.prompt("Number", type=click.IntRange(1, len(candidates)))
+        return list(candidates)[chosen - 1]
+
+    def ask_value(self, key: str, rejected: UsageError | None) -> str:
+        if rejected:
+            print_error(rejected)
+        return str(click.prompt(f"Value of `{key}` (leave empty to skip)", default="", show_default=False))

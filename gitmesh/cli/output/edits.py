@@ -1,0 +1,42 @@
+"""Print the result of a command that edits the mesh repository."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import click
+
+from gitmesh.app.workspace.save_edits import Edit, next_step, save_edit
+from gitmesh.cli.output.refusals import refusals_text
+from gitmesh.core.model.mesh import Json
+from gitmesh.report import json as as_json
+from gitmesh.report.edit_result import edit_result_json
+
+
+def save_and_print(edit: Edit, form: str, extra_json: Mapping[str, Json] | None = None) -> None:
+    """Save an edit, then print the written files, notes, remaining refusals and next step."""
+    saved = save_edit(edit)
+    if form == "json":
+        result = edit_result_json(saved.actions, saved.refusals, saved.after.files, saved.notes)
+        click.echo(as_json.dump({**result, **(extra_json or {})}))
+        return
+    for path, action in saved.actions:
+        if action == "unchanged":
+            click.echo(f"{path} is already up to date; nothing was written")
+        else:
+            click.echo(f"{'removed' if action == 'removed' else 'wrote'} {path}")
+    if not saved.written:
+        return
+    for note in saved.notes:
+        click.echo(f"  {note}")
+    if saved.refusals:
+        click.echo("\nstill to fix:\n")
+        click.echo(refusals_text(saved.refusals, saved.after.files))
+    click.echo(next_step(saved.after, saved.actions))
+
+
+def print_staged(form: str) -> None:
+    """Report that `stage_with_rotations` staged the changed files."""
+    if form == "text":
+        click.echo("staged the changed files, which must be committed together: git diff --staged")
+        click.echo("to undo all uncommitted changes: git stash")
