@@ -13,7 +13,7 @@ from gitmesh.app.errors import CommandError, UsageError, did_you_mean, not_found
 from gitmesh.app.keys.key_file import key_text
 from gitmesh.app.keys.next_root import signer_of
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clone import removed_roots
+from gitmesh.app.workspace.trust_roots import removed_roots
 from gitmesh.core.model.mesh import Keys, Mesh
 from gitmesh.core.resolve.seats import assign_seats
 from gitmesh.host.node.home import ETC, DamagedStateError
@@ -411,3 +411,13 @@ def make_private(folder: Path) -> None:
     """A folder of keys, closed to others; those above it are made as they usually are."""
     if not folder.exists():
         fsops.make_directory(folder, 0o700)
+
+
+def ensure_signing_key(file: Path) -> tuple[str, bool]:
+    """Generate a signing key in `file` unless it exists. Return the public key and whether it is new."""
+    if file.exists():
+        return read_key(file, SigningKey).public_text, False
+    key = SigningKey.generate()
+    make_private(file.absolute().parent)
+    write_key(file, key)
+    return key.public_text, True

@@ -5,7 +5,8 @@ from __future__ import annotations
 from gitmesh.app.errors import RefusedError
 from gitmesh.app.keys.next_root import RootChain, load_root_chain
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clone import check_not_behind, root_of, versions_since
+from gitmesh.app.workspace.local_git import versions_since
+from gitmesh.app.workspace.trust_roots import check_not_behind, root_of
 from gitmesh.deploy.blockers import NAME_VAULT
 from gitmesh.deploy.secret_history import keys_of
 from gitmesh.repo.yaml import document
@@ -24,7 +25,7 @@ def recipients(checkout: Checkout, chain: RootChain) -> tuple[tuple[str, ...], l
     are left out. Raises Failure, and RefusedError where the vault itself goes."""
     root = chain.chain[-1].root
     # What it adds is nobody's word before it is signed.
-    following = root if chain.waits is None else chain.waits.root
+    following = root if chain.pending is None else chain.pending.root
     vault = root.roles.vault
     if following.roles.vault.age != vault.age:
         raise RefusedError(
@@ -44,11 +45,11 @@ def recipients(checkout: Checkout, chain: RootChain) -> tuple[tuple[str, ...], l
 
 def check_vault_stays(checkout: Checkout, chain: RootChain, otherwise: str, renamed: str = "") -> None:
     """Raise RefusedError, saying what would happen `otherwise`, where the vault's machine was put out and no
-    root, not even one that waits, names another vault. `renamed` is what its file may be called already."""
+    root, not even one that pending, names another vault. `renamed` is what its file may be called already."""
     if chain.newest is None:
         return
     vault = chain.newest.root.roles.vault
-    replaced = chain.waits is not None and chain.waits.root.roles.vault.age != vault.age
+    replaced = chain.pending is not None and chain.pending.root.roles.vault.age != vault.age
     if not replaced and _is_put_out(checkout, chain, renamed):
         raise RefusedError(
             f"the trust root still names the revoked or replaced machine {vault.node} as the vault, and "
@@ -80,10 +81,10 @@ def _is_put_out(checkout: Checkout, chain: RootChain, renamed: str) -> bool:
 
 
 def check_stays(chain: RootChain, key: str) -> None:
-    """Raise RefusedError where the root that waits takes a person's `key` out."""
-    if chain.waits is not None and key not in keys_of(chain.waits.root):
+    """Raise RefusedError where the root that pending takes a person's `key` out."""
+    if chain.pending is not None and key not in keys_of(chain.pending.root):
         raise RefusedError(
             f"cannot reveal secrets to {chain.people.describe(key)} because pending trust root "
-            f"{chain.waits.root.version} removes that key",
+            f"{chain.pending.root.version} removes that key",
             "gitmesh trust show",
         )

@@ -8,7 +8,7 @@ import click
 
 from gitmesh.app.errors import UsageError
 from gitmesh.app.keys.leavers import check_vault_stays
-from gitmesh.app.keys.next_root import load_root_chain, signing_options, with_vault_renamed
+from gitmesh.app.keys.next_root import load_root_chain, with_vault_renamed
 from gitmesh.app.keys.node_token import NodeFile, check_name
 from gitmesh.app.workspace.assignment_draft import known_node
 from gitmesh.app.workspace.behind_main import open_to_edit
@@ -18,6 +18,7 @@ from gitmesh.app.workspace.save_edits import Edit, edit_errors
 from gitmesh.cli import completers
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
+from gitmesh.cli.trust_options import root_signing, signing_options
 from gitmesh.core.model.ids import node_of, renamed_id
 from gitmesh.core.model.record import Record
 from gitmesh.repo.yaml.edit import put
@@ -55,7 +56,9 @@ def rename_node(old: str, new: str, keys: tuple[Path, ...], yes: bool, repo: Pat
         if old in (checkout.mesh.vault, checkout.mesh.next_vault):
             otherwise = "renaming the node would make its keys trusted again"
             check_vault_stays(checkout, load_root_chain(checkout), otherwise, new)
-            root, notes = with_vault_renamed(checkout.with_files(changes), old, new, keys, yes, form)
+            root, notes = with_vault_renamed(
+                checkout.with_files(changes), old, new, root_signing(keys, yes, form)
+            )
             changes |= root
         notes.append(f"after this is deployed, run on the node: sudo gitmesh enrol {new} --renamed")
         save_and_print(Edit(checkout, changes, list(names.values()), notes), form)

@@ -3,61 +3,65 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 
 import click
-from msgspec.structs import replace
 
-from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.keys.first_keys import make_private
-from gitmesh.app.keys.forced_rotations import (
-    manual_steps,
-    received_by_old_vault,
-    request_rotations,
-    stolen_key_advice,
+from gitmesh.app.errors import UsageError
+from gitmesh.app.keys.first_keys import ensure_signing_key
+from gitmesh.app.keys.next_root import RootEdit, change_root, load_root_chain, sign_pending_root
+from gitmesh.app.keys.operator_edits import add_operator, plan_join, remove_operator
+from gitmesh.app.keys.role_edits import (
+    approve_by_merge,
+    check_recovery_keys,
+    edit_approvers,
+    edit_recovery_keys,
+    edit_root_keys,
+    replace_controller_key,
+    replace_vault,
+    require_release,
 )
-from gitmesh.app.keys.key_file import check_public, read_public_key
-from gitmesh.app.keys.next_root import (
-    as_json,
-    change_root,
-    change_root_in,
-    load_root_chain,
-    show_missing_signatures,
-    show_root,
-    sign_and_write,
-    signing_options,
-    with_roles,
-)
-from gitmesh.app.workspace.assignment_draft import known_node
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.clone import root_warnings
+from gitmesh.app.workspace.trust_roots import root_warnings
 from gitmesh.cli import completers
-from gitmesh.cli.commands.trust_people import join, leave
-from gitmesh.cli.options import format_option, repo_option
+from gitmesh.cli.options import Command, format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.core.model.codec import DecodeError, decode
-from gitmesh.trust.documents import Role, Roles, Root, VaultRole
-from gitmesh.trust.errors import VerificationError
-from gitmesh.trust.fields import Release
-from gitmesh.trust.keys import (
-    InvalidKeyError,
-    SigningKey,
-    is_age_recipient,
-    raw_seal,
-    raw_sign,
-    read_key,
-    write_key,
+from gitmesh.cli.output.trust_root import (
+    print_missing_signatures,
+    print_root,
+    print_root_update,
+    root_chain_json,
 )
-from gitmesh.trust.people import display_key, is_person_key
-from gitmesh.trust.root import check_root
+from gitmesh.cli.trust_options import root_signing, signing_options
+from gitmesh.trust.people import display_key, people_file
 
-_LONGEST = 64 << 10
-"""So much of what a vault said of its keys is read, in characters."""
-_NAMED = 5
-"""So many handed values are named."""
+_MAX_VAULT_KEYS_CHARS = 64 << 10
 
-KEY_FILE = click.Path(path_type=Path, dir_okay=False, exists=True)
+
+def _role_options(command: Command) -> Command:
+    """Add the options that change a role's keys and threshold."""
+    key_file = click.Path(path_type=Path, dir_okay=False, exists=True)
+    add = click.option(
+        "--add", "added", multiple=True, type=key_file, help="Add the public key in this file."
+    )
+    remove = click.option(
+        "--remove",
+        "removed",
+        multiple=True,
+        metavar="KEY",
+        help="Remove a key, given as a file, public key or fingerprint.",
+    )
+    threshold = click.option("--threshold", type=click.IntRange(1), help="The number of signatures required.")
+    return add(remove(threshold(command)))
+
+
+def _apply(checkout: Checkout, edit: RootEdit | None, keys: Sequence[Path], yes: bool, form: str) -> None:
+    """Apply and sign `edit`, or sign the pending trust root if it is None, and print the result."""
+    signing = root_signing(keys, yes, form)
+    update = sign_pending_root(checkout, signing) if edit is None else change_root(checkout, edit, signing)
+    print_root_update(update, form, unconfirmed=bool(keys) and not yes and not sys.stdin.isatty())
 
 
 @click.group(
@@ -72,8 +76,60 @@ def trust() -> None:
     """
 
 
-trust.add_command(join)
-trust.add_command(leave)
+@trust.command(epilog="Example: gitmesh trust join carol carol.pub --key ~/.ssh/id_ed25519")
+@click.argument("name")
+@click.argument("given", metavar="KEY...", nargs=-1, required=True)
+@signing_options
+def join(
+    name: str, given: tuple[str, ...], keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str
+) -> None:
+    """Add an operator or replace an operator's keys.
+
+    An SSH public KEY, given as a file or as text, lets NAME sign trust roots, and also approvals if the mesh
+    requires operator approval. An age recipient (age1…) lets NAME decrypt the vault's store for recovery.
+
+    New keys replace NAME's previous keys of the same kind. Ownership is recorded in trust/NAME.pub.
+
+    If KEY is already in the trust root without an owner, records NAME as its owner and replaces no key. In
+    that case, KEY can be a fingerprint.
+    """
+    with report_errors_as(form):
+        if not people_file(name):
+            raise UsageError(f"{name}: a name may contain only a-z, 0-9 and `-`")
+        checkout = open_mesh(repo)
+        change = plan_join(checkout, name, given)
+        if change.other_names and form == "text":
+            others = ", ".join(change.other_names)
+            click.echo(
+                f"{name} is a new operator. To replace an existing operator's key, use their name: {others}"
+            )
+        if change.replaced and form == "text":
+            click.echo(f"this replaces {name}'s key {', '.join(map(display_key, change.replaced))}")
+        _apply(checkout, add_operator(checkout, change), keys, yes, form)
+
+
+@trust.command(epilog="Example: gitmesh trust leave carol --key ~/.ssh/id_ed25519")
+@click.argument("name")
+@click.option(
+    "--threshold",
+    type=click.IntRange(1),
+    help="The number of signatures required from the remaining operators.",
+)
+@signing_options
+def leave(
+    name: str, threshold: int | None, keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str
+) -> None:
+    """Remove an operator's keys from the trust root.
+
+    NAME can no longer approve deployments, sign trust roots or decrypt the vault's store. Approvals that fall
+    below the threshold without NAME must be signed again.
+
+    Requests new values in rotations.d/ for every secret ever revealed to NAME, and lists anything that you
+    must change yourself.
+    """
+    with report_errors_as(form):
+        checkout = open_mesh(repo)
+        _apply(checkout, remove_operator(checkout, name, threshold), keys, yes, form)
 
 
 @trust.command(epilog="Example: gitmesh trust show --format json")
@@ -86,33 +142,25 @@ def show(repo: Path | None, form: str) -> None:
         chain = load_root_chain(checkout, keep=False)
         doubts = root_warnings(checkout, len(chain.chain)) if chain.chain else []
         if form == "json":
-            click.echo(json.dumps(as_json(chain, doubts)))
+            click.echo(json.dumps(root_chain_json(chain, doubts)))
             return
         for each in doubts:
             click.echo(f"warning: {each}")
         if chain.newest is None:
-            following = "gitmesh genesis" if chain.waits is None else "gitmesh trust sign --key FILE"
+            following = "gitmesh genesis" if chain.pending is None else "gitmesh trust sign --key FILE"
             click.echo(f"this mesh has no trust root yet; next: {following}")
         else:
-            show_root(chain.newest.root, chain.people)
+            print_root(chain.newest.root, chain.people)
             click.echo(f"  first trust root's sha256: {chain.chain[0].digest}")
-        if chain.waits is not None:
-            click.echo(f"trust root {chain.waits.root.version} is waiting for signatures:")
-            show_missing_signatures(chain.waits, chain.people)
+        if chain.pending is not None:
+            click.echo(f"trust root {chain.pending.root.version} is waiting for signatures:")
+            print_missing_signatures(chain.pending, chain.people)
 
 
 @trust.command(
     epilog="Example: gitmesh trust approvers --add alice.pub --add bob.pub --threshold 2 --key root.key"
 )
-@click.option("--add", "added", multiple=True, type=KEY_FILE, help="Add the public key in this file.")
-@click.option(
-    "--remove",
-    "removed",
-    multiple=True,
-    metavar="KEY",
-    help="Remove a key, given as a file, public key or fingerprint.",
-)
-@click.option("--threshold", type=click.IntRange(1), help="The number of signatures required.")
+@_role_options
 @click.option("--merge", is_flag=True, help="Return to approval by merge, signed with the controller key.")
 @click.option(
     "--roots-stay",
@@ -140,39 +188,15 @@ def approvers(
     root keys, with the same threshold. Root keys that belong to no person are also removed, because their
     holder could sign twice.
     """
-
-    def edit(root: Root) -> Root:
-        roles = root.roles
-        if merge:
-            return with_roles(root, approver=Role(roles.deployer.keys, 1))
-        # A merge that still approved beside the operators would make their signatures worth nothing.
-        kept = roles.approver.keys
-        if roles.merges:
-            kept = () if added else tuple(each for each in roles.root.keys if is_person_key(each))
-        role = _changed(kept, added, removed, threshold or roles.approver.threshold, "approvers")
-        if set(role.keys) & set(roles.deployer.keys):
-            raise UsageError(
-                "the controller key signs automatically, so it cannot be an operator's key",
-                "gitmesh trust approvers --merge",
-            )
-        signs = roles.root if roots_stay else _no_one_alone(roles, role)
-        return with_roles(root, approver=role, root=signs)
-
     if merge and (added or removed or threshold or roots_stay):
         raise UsageError("--merge cannot be combined with --add, --remove, --threshold or --roots-stay")
-    change_root(repo, keys, yes, form, edit, added=added)
+    edit = approve_by_merge() if merge else edit_approvers(added, removed, threshold, roots_stay)
+    with report_errors_as(form):
+        _apply(open_mesh(repo), edit, keys, yes, form)
 
 
 @trust.command(epilog="Example: gitmesh trust roots --add carol.pub --threshold 2 --key root.key")
-@click.option("--add", "added", multiple=True, type=KEY_FILE, help="Add the public key in this file.")
-@click.option(
-    "--remove",
-    "removed",
-    multiple=True,
-    metavar="KEY",
-    help="Remove a key, given as a file, public key or fingerprint.",
-)
-@click.option("--threshold", type=click.IntRange(1), help="The number of signatures required.")
+@_role_options
 @signing_options
 def roots(
     added: tuple[Path, ...],
@@ -184,13 +208,8 @@ def roots(
     form: str,
 ) -> None:
     """Change the root keys or their signature threshold."""
-
-    def edit(root: Root) -> Root:
-        before = root.roles.root
-        role = _changed(before.keys, added, removed, threshold or before.threshold, "roots")
-        return with_roles(root, root=role)
-
-    change_root(repo, keys, yes, form, edit, added=added)
+    with report_errors_as(form):
+        _apply(open_mesh(repo), edit_root_keys(added, removed, threshold), keys, yes, form)
 
 
 @trust.command(epilog="Example: gitmesh trust deployer --set ed25519:… --key root.key")
@@ -202,21 +221,9 @@ def deployer(public: str, keys: tuple[Path, ...], yes: bool, repo: Path | None, 
     Generate the new key with `gitmesh trust key`. If the mesh uses approval by merge, the new key also signs
     approvals.
     """
-    try:
-        raw_sign(public)
-    except InvalidKeyError as wrong:
-        message = (
-            f"--set: {wrong.message}\n"
-            "  `gitmesh trust key` prints the controller's public key, and generates the key if needed"
-        )
-        raise UsageError(message, "sudo gitmesh trust key /etc/gitmesh/controller/deploy.key") from None
-
-    def edit(root: Root) -> Root:
-        roles = root.roles
-        approver = Role((public,), 1) if roles.merges else roles.approver
-        return with_roles(root, deployer=replace(roles.deployer, keys=(public,)), approver=approver)
-
-    change_root(repo, keys, yes, form, edit)
+    edit = replace_controller_key(public)
+    with report_errors_as(form):
+        _apply(open_mesh(repo), edit, keys, yes, form)
 
 
 @trust.command("key", epilog="Example: gitmesh trust key /etc/gitmesh/controller/deploy.key")
@@ -229,15 +236,11 @@ def make_key(file: Path, form: str) -> None:
     FILE already exists, reports that and prints its public key instead.
     """
     with report_errors_as(form):
-        there = file.exists()
-        found = read_key(file, SigningKey) if there else SigningKey.generate()
-        if not there:
-            make_private(file.absolute().parent)
-            write_key(file, found)
-        if there and form == "text":
+        public, is_new = ensure_signing_key(file)
+        if not is_new and form == "text":
             click.echo(f"{file} already exists, so no key was generated; its public key is:", err=True)
-        document = json.dumps({"v": 1, "key": found.public_text, "made": not there})
-        click.echo(document if form == "json" else found.public_text)
+        document = json.dumps({"v": 1, "key": public, "made": is_new})
+        click.echo(document if form == "json" else public)
 
 
 @trust.command(epilog="Example: gitmesh trust vault --node sparta --public vault.json --key root.key")
@@ -261,18 +264,13 @@ def vault(
     again.
     """
 
-    def edit(root: Root) -> Root:
-        epoch = root.roles.vault.epoch + 1
-        return with_roles(root, vault=_vault_role(keys_file, node, epoch))
+    def read_keys() -> str:
+        with click.open_file(str(keys_file), encoding="utf-8") as file:
+            return str(file.read(_MAX_VAULT_KEYS_CHARS))
 
     with report_errors_as(form):
         checkout = open_mesh(repo)
-        known_node(checkout.mesh, node)
-        exposure = received_by_old_vault(checkout)
-        left = [*manual_steps(exposure), *_to_hand_anew(checkout)]
-        change_root_in(
-            checkout, keys, yes, form, edit, beside=request_rotations(checkout, exposure), left=left
-        )
+        _apply(checkout, replace_vault(checkout, node, keys_file, read_keys), keys, yes, form)
 
 
 @trust.command(epilog="Example: gitmesh trust recovery --add age1… --remove age1… --key root.key")
@@ -292,27 +290,10 @@ def recovery(
     Recovery keys can decrypt the vault's store. If you remove one, the output includes the command that
     rotates every secret that the key could read.
     """
-    check_public(*added, *removed)
-    for each in added:
-        if not is_age_recipient(each):
-            raise UsageError("--add takes an age recipient, age1…", "age-keygen -y FILE")
-
-    def edit(root: Root) -> Root:
-        before = root.recovery.age
-        for each in removed:
-            if each not in before:
-                raise UsageError(f"{each} is not a recovery key", "gitmesh trust show")
-        after = tuple(dict.fromkeys(each for each in (*before, *added) if each not in removed))
-        if not after:
-            raise UsageError(
-                "cannot remove the last recovery key, because a lost vault could never be recovered"
-            )
-        return replace(root, recovery=replace(root.recovery, age=after))
-
+    check_recovery_keys(added, removed)
     with report_errors_as(form):
         checkout = open_mesh(repo)
-        left = stolen_key_advice(checkout, removed) if removed else []
-        change_root_in(checkout, keys, yes, form, edit, left=left)
+        _apply(checkout, edit_recovery_keys(checkout, added, removed), keys, yes, form)
 
 
 @trust.command(epilog="Example: gitmesh trust client 0.2.0 --key root.key")
@@ -324,27 +305,17 @@ def client(release: str, keys: tuple[Path, ...], yes: bool, repo: Path | None, f
     Upgrade the nodes, vault and controller first. Any that run a version older than RELEASE reject new
     deployments and report the reason.
     """
-    try:
-        decode(Release, release, "RELEASE", strict=True)
-    except DecodeError as wrong:
-        raise UsageError(str(wrong)) from None
-
-    def edit(root: Root) -> Root:
-        after = replace(root, min_client=release)
-        try:
-            check_root(after, root.issued)
-        except VerificationError as wrong:
-            raise UsageError(wrong.detail) from None
-        return after
-
-    change_root(repo, keys, yes, form, edit)
+    edit = require_release(release)
+    with report_errors_as(form):
+        _apply(open_mesh(repo), edit, keys, yes, form)
 
 
 @trust.command(epilog="Example: gitmesh trust renew --key root.key")
 @signing_options
 def renew(keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str) -> None:
     """Renew the trust root for another five years."""
-    change_root(repo, keys, yes, form, lambda root: root, renews=True)
+    with report_errors_as(form):
+        _apply(open_mesh(repo), RootEdit(lambda root: root, renews=True), keys, yes, form)
 
 
 @trust.command(epilog="Example: gitmesh trust sign --key ~/.ssh/id_ed25519")
@@ -357,81 +328,4 @@ def sign(keys: tuple[Path, ...], yes: bool, repo: Path | None, form: str) -> Non
     with report_errors_as(form):
         if not keys:
             raise UsageError("--key is required to sign", "gitmesh trust sign --key ~/.ssh/id_ed25519")
-        checkout = open_mesh(repo)
-        chain = load_root_chain(checkout)
-        if chain.waits is None:
-            raise CommandError(
-                "this clone has no pending trust root to sign", "git pull && gitmesh trust show"
-            )
-        sign_and_write(checkout, chain, chain.waits, keys, yes, form)
-
-
-# --- roles ---------------------------------------------------------------------------------------------
-
-
-def _no_one_alone(roles: Roles, approver: Role) -> Role:
-    """Who signs roots once more than one has to approve, so that nobody undoes that alone."""
-    root = roles.root
-    if approver.threshold > root.threshold == 1:
-        return approver
-    if approver.threshold == 1 or roles.approver.threshold > 1:
-        return root
-    theirs = tuple(key for key in root.keys if is_person_key(key))
-    return replace(root, keys=theirs) if len(theirs) >= root.threshold else approver
-
-
-def _changed(
-    before: Sequence[str], added: Sequence[Path], removed: Sequence[str], threshold: int, command: str
-) -> Role:
-    """The role with keys added and removed. Raises UsageError."""
-    keys = list(before)
-    for each in removed:
-        keys.remove(_named(keys, each, command))
-    keys += [key for path in added if (key := read_public_key(path)) not in keys]
-    if len(keys) < threshold:
-        # Fewer who have to sign would be another mesh than was asked for.
-        raise UsageError(
-            f"the threshold ({threshold}) exceeds the number of keys ({len(keys)})\n"
-            "  add more operators first",
-            "gitmesh trust join NAME FILE",
-        )
-    return Role(tuple(keys), threshold)
-
-
-def _named(keys: Sequence[str], given: str, command: str) -> str:
-    """The key of a role that `given` names: by itself, its fingerprint or its file. Raises UsageError."""
-    check_public(given)
-    line = read_public_key(Path(given)) if Path(given).is_file() else " ".join(given.split()[:2])
-    for key in keys:
-        if line in (key, display_key(key)):
-            return key
-    raise UsageError(f"{given}: the {command} have no such key", "gitmesh trust show")
-
-
-def _to_hand_anew(checkout: Checkout) -> tuple[str, ...]:
-    """What the vault before this one alone can open: of it the new one has what was taken until then."""
-    names = sorted(checkout.mesh.handed)
-    if not names:
-        return ()
-    which = names[0] if len(names) == 1 else "NAME"
-    of = f" ({', '.join(names[:_NAMED])}{' …' * (len(names) > _NAMED)})" if len(names) > 1 else ""
-    return (
-        "the new vault has only the handed secrets that the old vault imported; if another service needs "
-        f"one, supply it again after this is deployed: gitmesh hand {which}{of}",
-    )
-
-
-def _vault_role(path: Path, node: str, epoch: int) -> VaultRole:
-    """The role from what `gitmesh vault keys --format json` printed. Raises UsageError."""
-    try:
-        with click.open_file(str(path), encoding="utf-8") as file:
-            value = json.loads(file.read(_LONGEST))
-        found = value.get("keys", value)
-        role = VaultRole(str(found["sign"]), str(found["seal"]), str(found["age"]), epoch, node)
-        raw_sign(role.sign)
-        raw_seal(role.seal)
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError, InvalidKeyError):
-        raise UsageError(f"{path} is not the output of `gitmesh vault keys --format json`") from None
-    if not is_age_recipient(role.age):
-        raise UsageError(f"{path}: `age` is not a valid age recipient")
-    return role
+        _apply(open_mesh(repo), None, keys, yes, form)
