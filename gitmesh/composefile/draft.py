@@ -7,36 +7,46 @@ from collections.abc import Collection, Iterable, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gitmesh.composefile.choices import EMPTY_PASSWORDS, FOLDERS, OWN_KEY, entry_of, section
-from gitmesh.composefile.database_passwords import separate_superuser_passwords, with_required_passwords
-from gitmesh.composefile.health import known_page, put_health
-from gitmesh.composefile.keys import DRAFTED, NEEDLESS, REFUSED, TAKES, is_usual, put_known_name
-from gitmesh.composefile.layout import format_document
-from gitmesh.composefile.ledger import Disposition, DraftedAs, Ledger, UnsupportedValueError
-from gitmesh.composefile.leftovers import ask_of_leftovers
-from gitmesh.composefile.load import Project
-from gitmesh.composefile.mount_sources import put_mounts, reader_of
-from gitmesh.composefile.names import NameAllocator, choose_names
-from gitmesh.composefile.once import find_once, is_awaited
-from gitmesh.composefile.options import ALWAYS_RESTARTS, OF_PARTS, OF_SECTIONS, KnownOptions, unknown_options
-from gitmesh.composefile.order import name_jobs, put_order
-from gitmesh.composefile.ports import note_dropped_names, port_numbers, put_ports
-from gitmesh.composefile.public import PublicService
-from gitmesh.composefile.routes import find_routes
-from gitmesh.composefile.scene import (
+from gitmesh.composefile.analyse.analysis import (
     IMAGE_NAME,
     ImportContext,
     container_names,
     host_names,
     image_of,
 )
-from gitmesh.composefile.secret_requirements import put_secrets
-from gitmesh.composefile.sensitive import collect_secrets, find_suspected_secrets
-from gitmesh.composefile.unset import as_written, drop_unset_settings, without_invalid_paths
-from gitmesh.composefile.untold import outside_logins
-from gitmesh.composefile.validation import schema_problem
-from gitmesh.composefile.value import ComposeValue, unset_variables
-from gitmesh.composefile.variables import (
+from gitmesh.composefile.analyse.jobs import find_once, is_awaited
+from gitmesh.composefile.analyse.provided_servers import find_servers
+from gitmesh.composefile.analyse.public_services import PublicService
+from gitmesh.composefile.analyse.routes import find_routes
+from gitmesh.composefile.analyse.unset_variables import as_written, drop_unset_settings, without_invalid_paths
+from gitmesh.composefile.common.ledger import Disposition, DraftedAs, Ledger, UnsupportedValueError
+from gitmesh.composefile.common.module_schema import schema_problem
+from gitmesh.composefile.common.previous_import import EMPTY_PASSWORDS, FOLDERS, OWN_KEY, entry_of, section
+from gitmesh.composefile.common.requirement_names import NameAllocator, choose_names
+from gitmesh.composefile.common.value import ComposeValue, unset_variables
+from gitmesh.composefile.common.words import (
+    ends_as_secret,
+    looks_generated,
+    may_hold_login,
+    to_module_name,
+)
+from gitmesh.composefile.emit.dependencies import name_jobs, put_order
+from gitmesh.composefile.emit.health import known_page, put_health
+from gitmesh.composefile.emit.module_yaml import format_document
+from gitmesh.composefile.emit.mounts import put_mounts, reader_of
+from gitmesh.composefile.emit.ports import note_dropped_names, port_numbers, put_ports
+from gitmesh.composefile.emit.review_notes import ask_of_leftovers
+from gitmesh.composefile.emit.secret_requirements import put_secrets
+from gitmesh.composefile.emit.service_keys import DRAFTED, NEEDLESS, REFUSED, TAKES, is_usual, put_known_name
+from gitmesh.composefile.emit.unknown_options import (
+    ALWAYS_RESTARTS,
+    OF_PARTS,
+    OF_SECTIONS,
+    KnownOptions,
+    unknown_options,
+)
+from gitmesh.composefile.emit.unshared_logins import outside_logins
+from gitmesh.composefile.emit.variables import (
     COPIED,
     FILED,
     command_becomes,
@@ -46,12 +56,11 @@ from gitmesh.composefile.variables import (
     put_variables,
     with_secrets_named,
 )
-from gitmesh.composefile.wiring import find_servers
-from gitmesh.composefile.words import (
-    ends_as_secret,
-    looks_generated,
-    may_hold_login,
-    to_module_name,
+from gitmesh.composefile.read.load import Project
+from gitmesh.composefile.secrets.collect import collect_secrets, find_suspected_secrets
+from gitmesh.composefile.secrets.database_passwords import (
+    separate_superuser_passwords,
+    with_required_passwords,
 )
 from gitmesh.core.adopt.data_checks import names_data_outside
 from gitmesh.core.model.format_versions import FIRST, V0_2, can_read

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.cli.main import cli
-from gitmesh.composefile.from_containers import project_of
+from gitmesh.composefile.read.from_containers import project_of
 from gitmesh.core.adopt.inspect_output import parse_inspect_output
 from gitmesh.images.registry import RemoteImage
 from tests.cli import test_adopt_imported, test_import_asks

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from gitmesh.app.workspace.checkout import open_mesh
 from gitmesh.assets import asset
-from gitmesh.composefile.from_containers import project_of
+from gitmesh.composefile.read.from_containers import project_of
 from gitmesh.core.adopt.assignment import adopt as adoption
 from gitmesh.core.adopt.inspect_output import parse_inspect_output
 from gitmesh.images.registry import RemoteImage

@@ -13,9 +13,9 @@ from click.testing import Result
 
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
 from gitmesh.assets import asset
+from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import ModuleDraft, draft
-from gitmesh.composefile.ledger import Disposition
-from gitmesh.composefile.load import load
+from gitmesh.composefile.read.load import load
 from gitmesh.images.registry import RemoteImage
 from tests.cli.begun import gitmesh
 
@@ -56,7 +56,7 @@ def staying(of: ModuleDraft) -> str:
 
 def refused(of: ModuleDraft, **assignment: Any) -> list[str]:
     """What the mesh is refused for with the module on athens."""
-    from gitmesh.composefile.layout import format_document
+    from gitmesh.composefile.emit.module_yaml import format_document
     from gitmesh.repo.yaml.edit import put
 
     blob = b""

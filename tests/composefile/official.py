@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from gitmesh.composefile.load import Project
-from gitmesh.composefile.value import ComposeValue, plain, scalar_text
+from gitmesh.composefile.common.value import ComposeValue, plain, scalar_text
+from gitmesh.composefile.read.load import Project
 from tests.real import PROJECT
 
 PROGRAM = shutil.which("docker-compose", path=PROJECT / ".venv/forge/bin")

@@ -7,8 +7,8 @@ from copy import deepcopy
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.composefile.carry_over import note_edits
-from gitmesh.composefile.ledger import Disposition, Ledger
+from gitmesh.composefile.common.ledger import Disposition, Ledger
+from gitmesh.composefile.reconcile.carry_over import note_edits
 from tests.composefile.drafts import drafted, said
 from tests.composefile.test_homelab import project
 

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from gitmesh.composefile.ledger import Disposition
+from gitmesh.composefile.common.ledger import Disposition
 from tests.composefile.drafts import drafted, refused, staying
 from tests.composefile.test_corpus import routed
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.composefile.carry_over import carry_over
+from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft
-from gitmesh.composefile.ledger import Disposition
-from gitmesh.composefile.load import load
+from gitmesh.composefile.read.load import load
+from gitmesh.composefile.reconcile.carry_over import carry_over
 from tests.composefile.drafts import Everything, drafted, said, template
 from tests.composefile.test_homelab import project
 from tests.composefile.test_makers import with_image

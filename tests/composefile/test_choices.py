@@ -2,10 +2,10 @@
 
 import pytest
 
-from gitmesh.composefile.carry_over import carry_over
+from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft
-from gitmesh.composefile.ledger import Disposition
-from gitmesh.composefile.load import load
+from gitmesh.composefile.read.load import load
+from gitmesh.composefile.reconcile.carry_over import carry_over
 from tests.composefile.drafts import Everything, drafted, said, template
 
 URL = "app: {image: 'ex/app:1', environment: {DATABASE_URL: 'postgres://u:GMCANARY1@db/d'}}"

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from gitmesh.composefile.ledger import Disposition, Topic
-from gitmesh.composefile.load import load
+from gitmesh.composefile.common.ledger import Disposition, Topic
+from gitmesh.composefile.read.load import load
 from tests.composefile.drafts import drafted, refused, said
 from tests.composefile.official import PROGRAM, official
 from tests.real import require

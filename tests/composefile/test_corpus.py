@@ -13,15 +13,15 @@ from pathlib import Path
 import pytest
 
 from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.composefile.analyse.analysis import container_names
+from gitmesh.composefile.common.ledger import Disposition
+from gitmesh.composefile.common.value import UNSET
+from gitmesh.composefile.common.words import to_module_name
 from gitmesh.composefile.draft import ModuleDraft, draft
-from gitmesh.composefile.layout import format_document
-from gitmesh.composefile.ledger import Disposition
-from gitmesh.composefile.load import Project, load
-from gitmesh.composefile.mounts import CLOCK
-from gitmesh.composefile.reimport import initial_files
-from gitmesh.composefile.scene import container_names
-from gitmesh.composefile.value import UNSET
-from gitmesh.composefile.words import to_module_name
+from gitmesh.composefile.emit.module_yaml import format_document
+from gitmesh.composefile.read.load import Project, load
+from gitmesh.composefile.read.mount_kinds import CLOCK
+from gitmesh.composefile.reconcile.merge_edits import initial_files
 from gitmesh.core.model.mesh import Json
 from gitmesh.core.model.refusal import Code, Refusal
 from gitmesh.repo.yaml.document import read

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.composefile.substrings import SubstringDict
+from gitmesh.composefile.common.substrings import SubstringDict
 from tests.composefile.drafts import run_import
 
 pytestmark = pytest.mark.integration

@@ -2,10 +2,10 @@
 
 import pytest
 
+from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft
-from gitmesh.composefile.ledger import Disposition
-from gitmesh.composefile.load import load
-from gitmesh.composefile.reimport import kept, previous_draft
+from gitmesh.composefile.read.load import load
+from gitmesh.composefile.reconcile.merge_edits import kept, previous_draft
 from tests.composefile.drafts import Everything, drafted, said, template
 from tests.composefile.test_homelab import project
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from gitmesh.composefile.draft import draft
-from gitmesh.composefile.keys import REFUSED
-from gitmesh.composefile.layout import format_document
-from gitmesh.composefile.load import load
+from gitmesh.composefile.emit.module_yaml import format_document
+from gitmesh.composefile.emit.service_keys import REFUSED
+from gitmesh.composefile.read.load import load
 from tests.composefile.drafts import Everything, template
 from tests.real import PROJECT
 

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from gitmesh.composefile.ledger import Disposition
+from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.images.registry import RemoteImage
 from tests.composefile.drafts import DIGEST, Everything, drafted, refused
 

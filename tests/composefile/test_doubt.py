@@ -6,8 +6,8 @@ import re
 
 import pytest
 
-from gitmesh.composefile.layout import format_document
-from gitmesh.composefile.ledger import Disposition
+from gitmesh.composefile.common.ledger import Disposition
+from gitmesh.composefile.emit.module_yaml import format_document
 from tests.composefile.drafts import drafted, refused, said, staying
 from tests.composefile.test_homelab import project
 

@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from gitmesh.composefile.check import part_keys
+from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft
-from gitmesh.composefile.keys import DRAFTED, NEEDLESS, REFUSED, TAKES
-from gitmesh.composefile.layout import format_document
-from gitmesh.composefile.ledger import Disposition
-from gitmesh.composefile.load import load
+from gitmesh.composefile.emit.module_yaml import format_document
+from gitmesh.composefile.emit.service_keys import DRAFTED, NEEDLESS, REFUSED, TAKES
+from gitmesh.composefile.read.load import load
+from gitmesh.composefile.read.schema import part_keys
 from gitmesh.images.registry import RemoteImage
 from tests.composefile.drafts import DIGEST, Everything, drafted, refused, said, template
 

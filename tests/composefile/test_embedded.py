@@ -8,7 +8,7 @@ from subprocess import check_output
 
 import pytest
 
-from gitmesh.composefile.ledger import Disposition
+from gitmesh.composefile.common.ledger import Disposition
 from tests.composefile.drafts import drafted, said
 from tests.composefile.test_homelab import project
 

@@ -7,11 +7,11 @@ from base64 import b64encode
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.composefile.common.ledger import Disposition
+from gitmesh.composefile.common.words import drawn_words
 from gitmesh.composefile.draft import draft
-from gitmesh.composefile.ledger import Disposition
-from gitmesh.composefile.load import load
-from gitmesh.composefile.reimport import initial_files, reimport_files
-from gitmesh.composefile.words import drawn_words
+from gitmesh.composefile.read.load import load
+from gitmesh.composefile.reconcile.merge_edits import initial_files, reimport_files
 from tests.composefile.drafts import Everything, drafted, refused, said, template
 
 NAMED = {"web.name": "a.example.net"}

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gitmesh.composefile.ledger import Disposition
+from gitmesh.composefile.common.ledger import Disposition
 from tests.composefile.drafts import drafted, refused, said, staying
 
 DB = "db: {image: 'postgres:17', environment: {POSTGRES_USER: u, POSTGRES_PASSWORD: GMCANARY1, "

@@ -7,10 +7,10 @@ import subprocess
 import pytest
 
 from gitmesh import __version__
+from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft
-from gitmesh.composefile.layout import format_document
-from gitmesh.composefile.ledger import Disposition
-from gitmesh.composefile.load import load
+from gitmesh.composefile.emit.module_yaml import format_document
+from gitmesh.composefile.read.load import load
 from gitmesh.images.registry import RemoteImage
 from tests.composefile.drafts import DIGEST, drafted, refused, said, template
 

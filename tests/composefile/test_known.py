@@ -3,10 +3,10 @@
 import pytest
 
 from gitmesh.catalogue.image_facts import image_warnings
+from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft
-from gitmesh.composefile.layout import format_document
-from gitmesh.composefile.ledger import Disposition
-from gitmesh.composefile.load import load
+from gitmesh.composefile.emit.module_yaml import format_document
+from gitmesh.composefile.read.load import load
 from gitmesh.core.compose.declarations import compose
 from gitmesh.images.registry import RemoteImage, full_image_name
 from tests.composefile.drafts import DIGEST, drafted, refused, said, template

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from gitmesh.composefile.ledger import Disposition
+from gitmesh.composefile.common.ledger import Disposition
 from tests.composefile.drafts import drafted
 from tests.composefile.test_draft import folder
 

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from gitmesh.composefile.layout import format_document
+from gitmesh.composefile.emit.module_yaml import format_document
 from tests.composefile.drafts import drafted
 from tests.composefile.test_embedded import filled, is_hidden
 from tests.composefile.test_homelab import project

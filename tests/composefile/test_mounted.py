@@ -7,8 +7,8 @@ from hashlib import sha384
 
 import pytest
 
-from gitmesh.composefile.layout import format_document
-from gitmesh.composefile.ledger import Disposition
+from gitmesh.composefile.common.ledger import Disposition
+from gitmesh.composefile.emit.module_yaml import format_document
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import put
 from tests.composefile.drafts import drafted, refused, said

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gitmesh.composefile.draft import draft
-from gitmesh.composefile.load import load
+from gitmesh.composefile.read.load import load
 from tests.composefile.drafts import Everything, drafted, template
 from tests.composefile.test_draft import folder
 from tests.composefile.test_homelab import project

@@ -7,9 +7,9 @@ import json
 import pytest
 from msgspec.structs import replace
 
+from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft
-from gitmesh.composefile.ledger import Disposition
-from gitmesh.composefile.load import load
+from gitmesh.composefile.read.load import load
 from gitmesh.images.registry import RemoteImage
 from tests.composefile.drafts import DIGEST, Everything, drafted, refused, said, template
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from gitmesh.composefile.load import load, usual_files
-from gitmesh.composefile.value import ComposeSyntaxError
+from gitmesh.composefile.common.value import ComposeSyntaxError
+from gitmesh.composefile.read.load import load, usual_files
 from tests.composefile.official import PROGRAM, official, ours
 
 CASES = sorted(each for each in (Path(__file__).parent / "cases").iterdir() if each.is_dir())

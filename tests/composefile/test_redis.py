@@ -2,7 +2,7 @@
 
 import pytest
 
-from gitmesh.composefile.ledger import Disposition
+from gitmesh.composefile.common.ledger import Disposition
 from tests.composefile.drafts import drafted, refused, said
 
 URL = "REDIS_URL: 'redis://:GMCANARY1@redis:6379/2'"

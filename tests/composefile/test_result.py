@@ -8,7 +8,7 @@ import shutil
 import pytest
 
 from gitmesh.assets import asset
-from gitmesh.composefile.ledger import Disposition
+from gitmesh.composefile.common.ledger import Disposition
 from tests.cli.begun import gitmesh
 from tests.composefile.drafts import drafted, run_import, said
 

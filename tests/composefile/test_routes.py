@@ -6,7 +6,7 @@ import shlex
 import pytest
 
 from gitmesh.composefile.draft import draft
-from gitmesh.composefile.load import load
+from gitmesh.composefile.read.load import load
 from tests.cli.begun import gitmesh
 from tests.composefile.drafts import Everything, drafted, run_import, template
 

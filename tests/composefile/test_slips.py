@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.composefile.ledger import Disposition
-from gitmesh.composefile.load import load
+from gitmesh.composefile.common.ledger import Disposition
+from gitmesh.composefile.read.load import load
 from tests.composefile.drafts import drafted
 
 

@@ -12,8 +12,8 @@ from fnmatch import fnmatchcase
 
 import pytest
 
-from gitmesh.composefile.check import schema
-from gitmesh.composefile.ledger import Disposition
+from gitmesh.composefile.common.ledger import Disposition
+from gitmesh.composefile.read.schema import schema
 from tests.composefile.drafts import drafted, refused
 
 pytestmark = pytest.mark.integration

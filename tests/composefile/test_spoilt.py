@@ -5,8 +5,8 @@ from contextlib import suppress
 
 import pytest
 
-from gitmesh.composefile.load import load
-from gitmesh.composefile.value import ComposeSyntaxError
+from gitmesh.composefile.common.value import ComposeSyntaxError
+from gitmesh.composefile.read.load import load
 from tests.composefile.drafts import drafted
 
 SERVICE = {

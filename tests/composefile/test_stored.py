@@ -6,9 +6,9 @@ import subprocess
 
 import pytest
 
+from gitmesh.composefile.common.ledger import Disposition
 from gitmesh.composefile.draft import draft
-from gitmesh.composefile.ledger import Disposition
-from gitmesh.composefile.load import load
+from gitmesh.composefile.read.load import load
 from tests.composefile.drafts import Everything, drafted, refused, said, template
 
 SHOP = """

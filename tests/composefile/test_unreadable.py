@@ -2,8 +2,8 @@
 
 import pytest
 
-from gitmesh.composefile.load import load
-from gitmesh.composefile.value import ComposeSyntaxError
+from gitmesh.composefile.common.value import ComposeSyntaxError
+from gitmesh.composefile.read.load import load
 
 VALID = "services:\n  web:\n    image: a/b:1\n"
 

@@ -2,10 +2,10 @@
 
 import pytest
 
+from gitmesh.composefile.common.ledger import Disposition
+from gitmesh.composefile.common.value import UNSET
 from gitmesh.composefile.draft import draft
-from gitmesh.composefile.ledger import Disposition
-from gitmesh.composefile.load import load
-from gitmesh.composefile.value import UNSET
+from gitmesh.composefile.read.load import load
 from tests.composefile.drafts import Everything, drafted, refused, said, template
 from tests.composefile.test_draft import folder
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from gitmesh.composefile.layout import format_document
-from gitmesh.composefile.ledger import Disposition
+from gitmesh.composefile.common.ledger import Disposition
+from gitmesh.composefile.emit.module_yaml import format_document
 from tests.composefile.drafts import drafted, said
 from tests.composefile.test_homelab import project
 

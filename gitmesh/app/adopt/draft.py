@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 
 from gitmesh.app.adopt.server import contract_of
 from gitmesh.app.errors import CommandError, UsageError
+from gitmesh.composefile.common.ledger import Disposition, Topic, plaintext_warning
+from gitmesh.composefile.common.words import to_module_name
 from gitmesh.composefile.draft import draft
-from gitmesh.composefile.from_containers import project_of
-from gitmesh.composefile.layout import format_document
-from gitmesh.composefile.ledger import Disposition, Topic, plaintext_warning
-from gitmesh.composefile.words import to_module_name
+from gitmesh.composefile.emit.module_yaml import format_document
+from gitmesh.composefile.read.from_containers import project_of
 from gitmesh.core.adopt.assignment import insisted_ports
 from gitmesh.core.adopt.inspect_output import RunningContainer
 from gitmesh.core.model.mesh import Json, Mesh

@@ -14,7 +14,7 @@ from gitmesh.app.adopt.server import (
 from gitmesh.app.errors import UsageError
 from gitmesh.app.workspace.assignment_draft import known_module
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.composefile.reimport import KEPT, previous_project
+from gitmesh.composefile.reconcile.merge_edits import KEPT, previous_project
 from gitmesh.core.adopt.assignment import Adoption
 from gitmesh.core.adopt.data_checks import databases
 from gitmesh.core.adopt.inspect_output import RunningContainer

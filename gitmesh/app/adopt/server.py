@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
-from gitmesh.composefile.redis import CONTRACT
-from gitmesh.composefile.words import LISTS, holds_host, holds_user, says_host
+from gitmesh.composefile.analyse.redis import CONTRACT
+from gitmesh.composefile.common.words import LISTS, holds_host, holds_user, says_host
 from gitmesh.core.adopt.data_checks import databases
 from gitmesh.core.adopt.environment import infer_values
 from gitmesh.core.adopt.inspect_output import RunningContainer

@@ -8,7 +8,7 @@ from functools import cache
 
 from msgspec.structs import replace
 
-from gitmesh.composefile.words import ends_as_secret, is_reference, is_secret
+from gitmesh.composefile.common.words import ends_as_secret, is_reference, is_secret
 from gitmesh.core.definition.checker import module_refusal
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal, sort_refusals
@@ -83,7 +83,7 @@ def _is_password(name: str, text: str) -> bool:
         return True
     if _NAME.fullmatch(text):
         return False
-    from gitmesh.composefile.sensitive import holds_password
+    from gitmesh.composefile.secrets.collect import holds_password
 
     return holds_password(text)
 

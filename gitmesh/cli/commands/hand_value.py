@@ -16,7 +16,7 @@ from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import Edit
 from gitmesh.cli.output.edits import save_and_print
-from gitmesh.composefile.secret_affixes import AmbiguousAffixError, strip_affixes, texts_of
+from gitmesh.composefile.secrets.affixes import AmbiguousAffixError, strip_affixes, texts_of
 from gitmesh.core.compose.declarations import compose
 from gitmesh.core.model.declaration import has_embedded_secret
 from gitmesh.core.model.refusal import Code

@@ -31,7 +31,15 @@ from gitmesh.cli.commands.import_output import (
 )
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.composefile.carry_over import (
+from gitmesh.composefile.analyse.analysis import container_names, image_of
+from gitmesh.composefile.common.ledger import Disposition, ImportAnswer, Ledger, Topic
+from gitmesh.composefile.common.previous_import import section
+from gitmesh.composefile.common.value import ComposeLine, ComposeProblem, ComposeSyntaxError, scalars
+from gitmesh.composefile.common.words import to_module_name
+from gitmesh.composefile.draft import ModuleDraft, draft
+from gitmesh.composefile.emit.module_yaml import UnwritableModuleError
+from gitmesh.composefile.read.load import USUAL, Project, lacking_variables, load, passed_over, usual_files
+from gitmesh.composefile.reconcile.carry_over import (
     RenamedServiceError,
     carry_over,
     lost_route_port,
@@ -42,12 +50,7 @@ from gitmesh.composefile.carry_over import (
     unpublished_ports,
     why_unseen,
 )
-from gitmesh.composefile.choices import section
-from gitmesh.composefile.draft import ModuleDraft, draft
-from gitmesh.composefile.layout import UnwritableModuleError
-from gitmesh.composefile.ledger import Disposition, ImportAnswer, Ledger, Topic
-from gitmesh.composefile.load import USUAL, Project, lacking_variables, load, passed_over, usual_files
-from gitmesh.composefile.reimport import (
+from gitmesh.composefile.reconcile.merge_edits import (
     KEPT,
     ComposeChange,
     initial_files,
@@ -58,9 +61,6 @@ from gitmesh.composefile.reimport import (
     why_unread,
     with_renames,
 )
-from gitmesh.composefile.scene import container_names, image_of
-from gitmesh.composefile.value import ComposeLine, ComposeProblem, ComposeSyntaxError, scalars
-from gitmesh.composefile.words import to_module_name
 from gitmesh.core.model.ids import module_of
 from gitmesh.core.model.mesh import Assignment, Json, Node
 from gitmesh.core.model.refusal import Code

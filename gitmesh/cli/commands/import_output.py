@@ -13,9 +13,9 @@ from msgspec import Struct
 from gitmesh.app.nodes.ssh_forward import with_route
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import file_actions, next_step
-from gitmesh.composefile.ledger import Disposition, Ledger, LedgerEntry, plaintext_warning
-from gitmesh.composefile.reimport import ComposeChange
-from gitmesh.composefile.value import ComposeProblem
+from gitmesh.composefile.common.ledger import Disposition, Ledger, LedgerEntry, plaintext_warning
+from gitmesh.composefile.common.value import ComposeProblem
+from gitmesh.composefile.reconcile.merge_edits import ComposeChange
 from gitmesh.core.model.mesh import Json
 from gitmesh.report import json as as_json
 from gitmesh.report.edit_result import edit_result_json

@@ -46,8 +46,8 @@ from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.composefile.reimport import KEPT
-from gitmesh.composefile.sensitive import holds_password
+from gitmesh.composefile.reconcile.merge_edits import KEPT
+from gitmesh.composefile.secrets.collect import holds_password
 from gitmesh.core.adopt.assignment import Adoption, adopt
 from gitmesh.core.adopt.inspect_output import InspectOutputError, RunningContainer, parse_inspect_output
 from gitmesh.core.adopt.recognize import UnrecognizedContainer, recognize

@@ -1,0 +1,1 @@
+"""Stage 3: decide which services become requirements, get routes or run as jobs."""

@@ -1,0 +1,235 @@
+"""Which service an address in a variable led to. Pure.
+
+The port that a service publishes tells it; else the service that has the address as its own.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+from functools import cache
+
+from msgspec import Struct
+
+from gitmesh.composefile.analyse import proxy
+from gitmesh.composefile.common.texts import replace_matches
+from gitmesh.composefile.common.value import END, UNSET, ComposeValue
+from gitmesh.composefile.common.words import (
+    LISTS,
+    PORTS,
+    holds_public_name,
+    holds_user,
+    is_secret,
+    last_word,
+    names_server,
+    words,
+)
+from gitmesh.core.model.reference import Ref, Text
+
+_MARK = f"{UNSET}[^{END}]*{END}"
+_HOST = rf"(?:[A-Za-z0-9_.<>-]|{_MARK})+"
+_PORT = rf"(?::(?P<port>[0-9]+|{_MARK}))?"
+_URL = re.compile(rf"(?P<scheme>https?|wss?)://(?P<host>{_HOST}){_PORT}(?=$|[/\s\"',;|)])")
+_BARE = re.compile(_HOST)
+_IP = re.compile(r"[0-9.]+|\[?[0-9a-fA-F]*:[0-9a-fA-F:.]*\]?")
+_OF_DOCKER = ("host.docker.internal", "gateway.docker.internal", "172.17.0.1")
+"""By these a container reaches its machine; people never came by one."""
+_PLACES = frozenset(("URL", "URI", "HOST"))
+_OF_OTHERS = frozenset(
+    ("FRONTEND", "BACKEND", "DASHBOARD", "ORIGIN", "ORIGINS", "TRUSTED", "ALLOWED", "CORS")
+)
+"""With one of these a variable may as well have another service's address."""
+_OF_SITES = LISTS["outside"] | _OF_OTHERS | {"DOMAINS"}
+
+
+class Address(Struct, frozen=True):
+    """A host, with its scheme and port where they are said."""
+
+    host: str
+    scheme: str = ""
+    port: str = ""
+
+    @property
+    def number(self) -> str:
+        """The port that a client takes; empty of a bare host."""
+        return self.port or {"http": "80", "ws": "80", "https": "443", "wss": "443"}.get(self.scheme, "")
+
+
+def _address(found: re.Match[str]) -> Address:
+    return Address(found["host"], found["scheme"], found["port"] or "")
+
+
+class Ingress:
+    """How people came to a project's `parts`. `doors` are those that publish a port for HTTP, `inside` the
+    names that services have for each other."""
+
+    def __init__(
+        self, parts: Mapping[str, ComposeValue], doors: Collection[str], inside: Collection[str]
+    ) -> None:
+        self.parts = parts
+        self.published = {
+            port.map["published"].text: (name, port.map["target"].text)
+            for name, part in parts.items()
+            for port in part.under("ports").values()
+            if "published" in port.map and port.text_at("protocol", default="tcp") == "tcp"
+        }
+        internal = {*inside, *_OF_DOCKER}
+        self.spoken = [each for each in _spoken(parts) if each[0].host not in internal]
+        self.proxied: dict[str, set[str]] = {}
+        for name, part in parts.items():
+            for _, host, _ in proxy.names(part):
+                self.proxied.setdefault(host, set()).add(name)
+        self.plainly = set(_spoken(parts, plainly=True))
+        self.own: dict[Address, set[str]] = {}
+        for address, whose in self.spoken:
+            # What publishes no port was reached through another service.
+            if whose in doors:
+                self.own.setdefault(address, set()).add(whose)
+
+    def by_port(self) -> set[str]:
+        """The services whose published port an address of the application has."""
+        numbers = (address.number for address, whose in self.spoken if whose)
+        return {self.published[each][0] for each in numbers if each in self.published}
+
+    def by_name(self) -> set[str]:
+        """The services that have an address as their own which no published port explains."""
+        return {each for at, whose in self.own.items() if at.number not in self.published for each in whose}
+
+    def led_to(self, address: Address, part: str, port: int) -> bool:
+        """Whether an address led to this port of this service."""
+        named = self.proxied.get(address.host)
+        if named and address.port in ("", "80", "443"):
+            return part in named
+        if address.number in self.published:
+            whose, target = self.published[address.number]
+            return whose == part and (target == str(port) or address.number in ("80", "443"))
+        if address.port.isdecimal() and address.port not in ("80", "443", str(port)):
+            # Only a proxy outside the project can have had that port.
+            return (address, part) in self.plainly
+        same = (each for at, each in self.own.items() if (at.host, at.port) == (address.host, address.port))
+        owners = set().union(*same)
+        return not owners or part in owners
+
+    def name_of(self, part: str, port: int) -> str | None:
+        """The host under which variables say that people came to this port of this service; None of a tie."""
+        counted: Counter[str] = Counter()
+        for address, _ in self.spoken:
+            if not _IP.fullmatch(address.host) and self.led_to(address, part, port):
+                counted[address.host] += 1 + 2 * (address.host != "localhost")
+        most = counted.most_common(2)
+        return most[0][0] if most and (len(most) == 1 or most[0][1] > most[1][1]) else None
+
+
+def own_words(part: str, value: ComposeValue) -> frozenset[str]:
+    """The words of a service's name and of its image's."""
+    return words(part) | words(value.text_at("image").rpartition("/")[2])
+
+
+def _is_url(name: str) -> bool:
+    return name.upper().endswith(("URL", "URI"))
+
+
+def _spoken(parts: Mapping[str, ComposeValue], *, plainly: bool = False) -> Iterator[tuple[Address, str]]:
+    """The addresses that variables give the application, each with its service where the variable tells it.
+
+    A variable speaks of the application where its name says so, or says nothing but the application's own:
+    `URL`, `PAPERLESS_URL`. Of others a whole address is taken where it was made with a variable.
+    `plainly`: only of variables that name nothing else, as `OLLAMA_BASE_URL` does.
+    """
+    ours = frozenset().union(*(own_words(*each) for each in parts.items()))
+
+    @cache
+    def service_in(named: frozenset[str]) -> str:
+        # `APP_URL` is anybody's own, also beside a service that is called `app`.
+        return next((each for each in parts if words(each) <= named - {"APP", "SERVER", "WEB"}), "")
+
+    for part, value in parts.items():
+        own = own_words(part, value)
+        for variable, setting in value.under("environment").items():
+            named = words(variable)
+            sure = bool(named & LISTS["outside"]) or not named - own - _PLACES
+            if is_secret(variable, setting.text) or not holds_public_name(variable):  # ROOT_PASSWORD
+                continue
+            if variable == "VIRTUAL_HOST" and UNSET in setting.text and not setting.variables:
+                continue  # only passed on, in case there is a proxy
+            sure = sure and not names_server(variable, own)  # EMAIL_SERVER_HOST
+            rest = named - _PLACES - {"SERVER", "BASE"}
+            sure = sure and (not rest or bool(rest & (ours | LISTS["outside"])))  # TILE_SERVER_URL
+            if plainly and named - own - _PLACES - LISTS["outside"]:
+                continue
+            whose = (service_in(named) or ("" if named & _OF_OTHERS - own else part)) if sure else ""
+            if sure or setting.variables:
+                yield from ((_address(each), whose) for each in _URL.finditer(setting.text))
+            if sure and _BARE.fullmatch(setting.text) and ("." in setting.text or UNSET in setting.text):
+                yield Address(setting.text), whose
+
+
+class RouteTarget(Struct, frozen=True):
+    """The `port` of the `part` that the route `web` leads to, and the `host` that it had."""
+
+    ways: Ingress
+    part: str
+    port: int
+    host: str
+
+    def _is_meant(self, variable: str, address: Address) -> bool:
+        if address.host != "localhost":
+            return address.host == self.host
+        if self.host != "localhost":
+            # In a container that is the container itself, unless it is the application's published address.
+            is_own = any(address == each and whose for each, whose in self.ways.spoken)
+            is_inner = words(variable) & {"INTERNAL", "LOCAL"}
+            if is_inner or not is_own or address.number not in self.ways.published:
+                return False
+        return holds_public_name(variable)
+
+    def _takes_name(self, variable: str) -> bool:
+        """Whether a variable's own name says that a bare host in it is the application's."""
+        own = frozenset().union(*(own_words(*each) for each in self.ways.parts.items()))
+        named = words(variable)
+        if self._is_others(variable):
+            return False
+        return bool(named & _OF_SITES or not named - own - _PLACES)
+
+    def _is_others(self, variable: str) -> bool:
+        own = own_words(self.part, self.ways.parts[self.part])
+        return names_server(variable, own) or holds_user(variable)
+
+    def renamed(self, variable: str, text: Text) -> Text:
+        """A variable's text with the route's answers for the addresses that led here."""
+
+        def address(found: re.Match[str]) -> Text | None:
+            parsed = _address(found)
+            if not self._is_meant(variable, parsed) or not self.ways.led_to(parsed, self.part, self.port):
+                return None
+            return ("wss://", Ref("web", "name")) if parsed.scheme.startswith("ws") else (Ref("web", "url"),)
+
+        def name(found: re.Match[str]) -> Text | None:
+            whose, target = self.ways.published.get(found["port"] or "", (self.part, ""))
+            is_others = whose != self.part and target.isdecimal() and int(target) not in PORTS
+            if is_others or (found["url"] and _URL.match(found.string, found.start())):
+                return None
+            if found["url"]:
+                return (found["url"], Ref("web", "name"), found["rest"])
+            key = re.search(r"([\w.-]+)\W*$", found.string[max(found.start() - 80, 0) : found.start()])
+            is_ours = self._takes_name(variable) if variable else not (key and self._is_others(key[1]))
+            if not is_ours and not self._is_unset_url(variable):
+                return None
+            is_url = self._is_unset_url(variable) or (
+                UNSET in self.host and not found.start() and _is_url(variable)
+            )
+            return (Ref("web", "url" if is_url else "name"), found["rest"])
+
+        text = replace_matches(text, _URL, address)
+        if self.host in ("localhost", ""):
+            return text
+        # Its host, but not in a mailbox, a login, a longer name or an address of another protocol.
+        before = r"(?:(?P<url>(?:https?|wss?)://)|(?<![\w.@-])(?<!://))"
+        bare = re.compile(rf"{before}{re.escape(self.host)}(?![\w@-]|\.\w)(?P<rest>{_PORT})")
+        return replace_matches(text, bare, name)
+
+    def _is_unset_url(self, variable: str) -> bool:
+        """Whether its host is a variable without a value that stood for a whole address: `${APP_URL}`."""
+        is_url = self.host.startswith(UNSET) and _is_url(self.host.removesuffix(END))
+        return is_url and last_word(variable) not in ("HOST", "HOSTNAME", "DOMAIN", "FQDN")

@@ -1,0 +1,312 @@
+"""Which servers of a project become requirements: those whose name, password and data stand nowhere but in
+what is rewritten. A word that is taken for the server by mistake costs a container; one that is missed, a
+service that can't work."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+
+from gitmesh.composefile.analyse.analysis import ImportContext, image_of, short_image
+from gitmesh.composefile.analyse.redis import CONTRACT, RedisServer, redis_logins
+from gitmesh.composefile.analyse.servers import MYSQL, Server, logins_of
+from gitmesh.composefile.analyse.variable_readers import contents
+from gitmesh.composefile.common.ledger import DraftedAs
+from gitmesh.composefile.common.previous_import import OWN_KEY, host_variables, repository_of, section
+from gitmesh.composefile.common.value import ComposeValue, scalars, unset_mark
+from gitmesh.composefile.common.variable_stems import Stems
+from gitmesh.composefile.common.words import any_of, holds_host, is_secret
+from gitmesh.composefile.emit.ports import port_numbers
+from gitmesh.composefile.emit.variables import FILED
+from gitmesh.core.model.image_versions import repository
+from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.core.model.reference import Text
+from gitmesh.images import ImageFacts, facts_of
+
+_SCHEMES = {
+    "postgres-database": "a PostgreSQL database",
+    "mariadb-database": "a MariaDB database",
+    CONTRACT: "a Redis database",
+}
+_TOLD_VERSION = re.compile(r"(?i)(?:^|[_?&;])(?:server|db|database|mysql)_?version=[0-9]")
+_RUN = ("entrypoint", "command", "healthcheck", "post_start", "pre_stop")
+_JOINED = ("network_mode", "pid", "ipc", "volumes_from")
+_SUBCOMMAND = r":[A-Za-z]| (?:upgrade|migrate|push|seed|init)\b"
+"""What follows a word that is a program's: `rails db:migrate`, `flask db upgrade`, `postgres://`."""
+
+
+def find_servers(context: ImportContext, mesh: Mesh) -> None:
+    """Make requirements of the servers that the mesh provides and whose users can be told where theirs is.
+    One that the last import knew stays what it became then."""
+    parts, required = context.project.parts, _required_before(context)
+    for part in sorted(parts, key=lambda each: each not in required):
+        value = parts[part]
+        if OWN_KEY in value.map:
+            _keep(context, part, was_required=part in required)
+        elif part in required and required[part] in mesh.contracts:
+            _require_again(context, mesh, part, required[part])
+        elif why := _choose(context, mesh, part):
+            context.account.take(value.at, part, f"stays a container: {why}")
+
+
+def _choose(context: ImportContext, mesh: Mesh, part: str) -> str:
+    """Let the mesh provide a server; returns why not, and nothing of a service that is none."""
+    value = context.project.parts[part]
+    facts = context.facts(value)
+    if facts is None:
+        official = _official(value)
+        return official and f"only the image {official} is known to be replaceable by a mesh provider"
+    if facts.contract is None or facts.contract not in mesh.contracts:
+        return facts.stays or ""
+    able = sorted(name for name, module in mesh.modules.items() if facts.contract in module.provides)
+    if not able:
+        return f"no module provides `{facts.contract}`"
+    if _was_container(context, part):
+        return "the last import kept this container, and it holds the data"
+    found = _server(context, mesh, part, facts)
+    if any(type(each) is type(found) for each in context.servers.values()):
+        return "the mesh already replaces another server of this kind"
+    wired, why = _wired(context, found)
+    why = found.unfit(value) or why
+    if not why:
+        _require(context, found, facts.contract, wired)
+        if not any(each.module in able for each in mesh.assignments.values()):
+            question = f"the provider `{able[0]}` is not assigned to any node yet"
+            context.account.ask(value.at, part, question, f"gitmesh assign {able[0]} NODE")
+    return why
+
+
+def _server(context: ImportContext, mesh: Mesh, part: str, facts: ImageFacts) -> Server:
+    value, fields = context.project.parts[part], mesh.contracts[facts.contract or ""].fields
+    is_redis = facts.contract == CONTRACT
+    kind = RedisServer if is_redis else Server
+    return kind(
+        part=part,
+        facts=facts,
+        requirement=context.secrets.naming.next(CONTRACT) if is_redis else "database",
+        names=frozenset(context.hosts_of(part)),
+        fields=frozenset(fields),
+        logins=redis_logins(value) if is_redis else logins_of(value.under("environment"), facts),
+    )
+
+
+def _keep(context: ImportContext, part: str, *, was_required: bool) -> None:
+    """A person says that it stays a container. A word that is misspelt means no other."""
+    setting = context.project.parts[part].map[OWN_KEY]
+    if setting.text == "container":
+        context.account.take(setting.at, f"{part}.{OWN_KEY}", "the service stays a container")
+    else:
+        context.account.leave(
+            setting.at,
+            f"{part}.{OWN_KEY}",
+            "the only valid value is `container`; the service stays a container",
+        )
+    if was_required:
+        why = (
+            "the mesh provided this server until now, and the new container starts empty; copy any data "
+            "that you need first"
+        )
+        context.account.ask(setting.at, part, why)
+
+
+def _was_container(context: ImportContext, part: str) -> bool:
+    """Also under another name: a container of its image is no service's any more."""
+    image = repository(image_of(context.project.parts[part]))
+    return any(
+        name == context.names[part] or (name not in context.names.values() and repository_of(each) == image)
+        for name, each in section(context.before, "containers").items()
+    )
+
+
+def _required_before(context: ImportContext) -> dict[str, str]:
+    """The services that the last import made requirements, with their contracts. Each is known by the
+    variables that had its host; where those are gone, by its image."""
+    parts, found = context.project.parts, {}
+    had = {*section(context.before, "containers"), *section(context.before, "jobs")}
+    new = [part for part in parts if context.names[part] not in had]
+    for requirement, entry in section(context.before, "requires").items():
+        if (contract := entry.get("module")) not in _SCHEMES:
+            continue
+        variables = set(host_variables(context.before, requirement))
+        text = " ".join(
+            each.text
+            for part, value in parts.items()
+            for name, each in value.under("environment").items()
+            if name in variables and (context.names[part] in had or not had & {*context.names.values()})
+        )
+        same = [part for part in new if context.contract(parts[part]) == contract]
+        unknown = [part for part in new if context.contract(parts[part]) is None]
+        named = [part for part in (*same, *unknown) if re.search(_as_host(context.hosts_of(part)), text)]
+        for part in (named or [each for each in same if not _was_container(context, each)])[:1]:
+            found[part] = contract
+    return found
+
+
+def _require_again(context: ImportContext, mesh: Mesh, part: str, contract: str) -> None:
+    """Its data is at the mesh's server, whatever the file says now."""
+    value = context.project.parts[part]
+    is_known = context.contract(value) == contract
+    facts = context.facts(value) if is_known else facts_of(f"docker.io/library/{contract.partition('-')[0]}")
+    if facts is None:
+        return
+    found = _server(context, mesh, part, facts)
+    wired, why = _wired(context, found)
+    why = (
+        (found.unfit(value) or why)
+        if is_known
+        else "its image may have features that the mesh's server lacks"
+    )
+    _require(context, found, contract, wired)
+    if why:
+        how = f"fix that in the module, or set `{OWN_KEY}: container` to start an empty server"
+        message = (
+            "the mesh's server stays in use because it has held the data since the last import, although "
+            f"{why}; {how}"
+        )
+        context.account.leave(value.at, part, message)
+
+
+def _require(context: ImportContext, found: Server, contract: str, wired: dict[str, dict[str, Text]]) -> None:
+    """Let the mesh provide the server, and ask about what differs then."""
+    part, value = found.part, context.project.parts[found.part]
+    found.users |= set(wired)
+    for user, texts in wired.items():
+        context.wired.setdefault(user, {}).update(texts)
+    context.servers[part] = found
+    if isinstance(found, RedisServer):
+        context.require(CONTRACT, {"module": contract})
+    else:
+        context.requires[found.requirement] = {"module": contract, **_extensions(context, found)}
+    if value.under("ports"):
+        why = (
+            "the mesh's server has a different port and different logins; check whether external clients "
+            "use this port"
+        )
+        context.account.ask(value.map["ports"].at, f"{part}.ports", f"{port_numbers(value)}: {why}")
+    message = f"`{found.requirement}`: the mesh provides {_SCHEMES.get(contract, contract)}"
+    context.account.take(value.at, part, message, DraftedAs(reads=(found.requirement,)))
+
+
+def _official(part: ComposeValue) -> str:
+    """The server's image whose last name this service's has, as on a mirror; else empty."""
+    name = f"docker.io/library/{repository(image_of(part)).rpartition('/')[2]}"
+    facts = facts_of(name)
+    return name if facts is not None and facts.contract in _SCHEMES else ""
+
+
+def _wired(context: ImportContext, found: Server) -> tuple[dict[str, dict[str, Text]], str]:
+    """By service, the variables of all who use the server, rewritten; and why that is not enough."""
+    wired, whys = {}, []
+    others = [part for part in context.project.parts if part != found.part]
+    for part in others:
+        value = context.project.parts[part]
+        texts, why = found.wired(value, context.facts(value))
+        if texts and not isinstance(found, RedisServer) and (folder := _installation(context, part)):
+            why = f"is installed into {folder} and may store its login there, where gitmesh cannot update it"
+        if why:
+            whys.append(f"`{part}` {why}")
+        if both := sorted(texts.keys() & context.wired.get(part, {}).keys()):
+            whys.append(f"`{both[0]}` of `{part}` also refers to another server")
+        if texts:
+            wired[part] = texts
+            whys += _needs_mysql(found, value)
+    if whys or not wired:
+        return wired, whys[0] if whys else "no other service names this server in an environment variable"
+    for part in others:
+        if where := next(_missing(context, found, part, wired.get(part, {})), ""):
+            return wired, f"{where} of `{part}` refers to this server and would not reach the mesh's server"
+    return wired, ""
+
+
+def _installation(context: ImportContext, part: str) -> str:
+    """The folder that keeps a service's own program or settings, or empty. An installer writes the login
+    there at the first start, and the variables count for nothing afterwards."""
+    value = context.project.parts[part]
+    facts = context.facts(value)
+    if facts is not None and facts.rereads_login:
+        return ""
+    folders = [each.target for each in context.mounted(part) if each.is_written]
+    folders += () if facts is None else facts.content
+    folders += context.config(value).get("Volumes") or ()
+    own = rf"(?:/var/www(?:/html)?|/var/www/(?:.+/)?conf(?:ig)?|/bitnami/{re.escape(short_image(value))})/?"
+    return next((each for each in folders if re.fullmatch(own, each)), "")
+
+
+def _needs_mysql(found: Server, user: ComposeValue) -> Iterator[str]:
+    """Why MariaDB would not do: an application that is told its server's version speaks that dialect."""
+    for name, setting in user.under("environment").items():
+        if MYSQL in found.facts.images and _TOLD_VERSION.search(f"{name}={setting.text}"):
+            yield f"`{name}` specifies a MySQL version, but the mesh's server is MariaDB"
+
+
+def _extensions(context: ImportContext, found: Server) -> dict[str, Json]:
+    known = [context.facts(context.project.parts[each]) for each in found.users]
+    wanted = sorted({name for each in known if each is not None for name in each.extensions})
+    return {"extensions": list(wanted)} if wanted else {}
+
+
+def _missing(context: ImportContext, found: Server, part: str, wired: dict[str, Text]) -> Iterator[str]:
+    """The places of a service that still have the server, once the variables are `wired`."""
+    value = context.project.parts[part]
+    host, password, login = _as_host(found.names), _password(found), _login(found)
+    port = rf"(?<![\w.]){found.facts.port}(?!\w)"
+    stems = Stems(value.under("environment"), wired)
+    for name, setting in value.under("environment").items():
+        if name not in wired and context.secrets.apart(name, setting.text):
+            continue
+        rest = _literal(wired.get(name, (setting.text,)))
+        is_password = rest in found.logins["password"] and is_secret(name, rest)
+        # `DB_TYPE: postgres` is a kind, and `DB_USER: postgres` a user.
+        is_host = (holds_host(name) or rest not in found.names) and re.search(host, rest)
+        has_login = wired and re.search(f"{login}|{port}", rest) and not stems.is_others(name)
+        if is_host or has_login or is_password or re.search(password, rest):
+            yield f"`{name}`"
+    for key in (*_RUN, *_JOINED):
+        words = [each.text for each in scalars(value.map[key])] if key in value.map else []
+        rest = " ".join(_literal(found.rewritten((each,)) if wired else (each,)) for each in words)
+        # `-h db` and `$DB_HOST 5432` get the host alone, and the mesh's server has another port.
+        is_partly = wired and (re.search(f"{login}|{port}", rest) or found.option.search(" ".join(words)))
+        if is_partly or _has_other_login(found, words) or re.search(f"{host}|{password}", rest):
+            yield f"`{key}`"
+    filed = {value.under("environment")[each].text for each in value.under(FILED)}
+    for target, grant in value.under("secrets").items():
+        mark = unset_mark(grant.text_at("source", default=target))
+        if mark in found.logins["password"] - filed:
+            yield "`secrets`"
+    own = [each for each in context.mounted(found.part) if each.is_written]
+    for mount in context.mounted(part):
+        if any(mount.same == each.same or mount.holds(each) or each.holds(mount) for each in own):
+            yield f"the mount {mount.target}"
+    for target, text in contents(context, part):
+        # In a file the name is as often a section's or a key's, or stands in a comment.
+        lines = re.sub(r"(?m)^\s*(?:#.*|\[.*\]\s*$|[\"']?[\w.-]+[\"']?\s*(?::(?![0-9])|=))", " ", text)
+        if re.search(host, lines) or re.search(password, text) or (wired and re.search(port, lines)):
+            yield target
+
+
+def _has_other_login(found: Server, words: Iterable[str]) -> bool:
+    """Whether a command would get the mesh's login or database in the place of another one. What a shell
+    reads from a variable is judged there."""
+    rewritten = (each for each in words if found.rewritten((each,)) != (each,))
+    given = [name for name, values in found.logins.items() if values]
+    return any(not value.startswith("$") for each in rewritten for value in found.others_in(each, given))
+
+
+def _as_host(names: Iterable[str]) -> str:
+    return rf"(?:(?<![\w./-])|(?<=//)|(?<=-h)|(?<=/dev/tcp/)){any_of(names)}(?![\w-]|\.\w|://|{_SUBCOMMAND})"
+
+
+def _password(found: Server) -> str:
+    """One that is a user's or a host's name too is known by its variable alone."""
+    words = found.logins["password"] - found.logins["user"] - found.logins["database"] - found.names
+    return rf"(?:(?<!\w)|(?<=-p)){any_of(words)}(?!\w)"
+
+
+def _login(found: Server) -> str:
+    """An option with its user or database."""
+    words = any_of(found.logins["user"] | found.logins["database"])
+    return rf"""(?<![\w-])(?:-[UudD]\s*|--(?:user|username|dbname|database)[=\s])["']?{words}(?![\w-])"""
+
+
+def _literal(text: Text) -> str:
+    return "\0".join(each for each in text if isinstance(each, str))

@@ -1,0 +1,279 @@
+"""Which service people reach, at which port, and under which name."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.composefile.analyse import proxy
+from gitmesh.composefile.analyse.addresses import Ingress, own_words
+from gitmesh.composefile.common.value import ComposeValue
+from gitmesh.composefile.common.words import PORTS, holds_public_name, is_port, is_worker, words
+
+_USUAL_ENTRANCE = re.compile(r"(?i)(?<![\w-])(?:web|web-?secure|https?)(?![\w-])")
+_AT_HOME = re.compile(r"(?i)\.(?:lan|local|localhost|localdomain|home|internal|fritz\.box|ts\.net)(?:\.|$)")
+_LAN = re.compile(r"(?<![\w.])192\.168\.[0-9]+\.[0-9]+(?![\w/.])|//192\.168\.")
+_FRONTS = frozenset(("FRONTEND", "UI", "NGINX", "PROXY", "GATEWAY", "CADDY", "TRAEFIK", "HAPROXY"))
+"""What stands before another service, whose address may then be its own."""
+_SURELY_WEB = (80, 3000, 8080, 8000)
+"""These come before the port that a health check fetches, which may be one for management."""
+_WEB = (*_SURELY_WEB, 5000, 8888, 9000, 3001, 4000, 5173, 8081, 8090, 1337, 9090, 443, 8443)
+_MOST_PORTS = 20
+
+
+class PublicService(Struct, frozen=True):
+    """A service that people reach, the port that it answers at, and the name; `sure` where the file says
+    the port, and `name` None where it says none. `private`: what tells that it is not for everybody."""
+
+    part: str
+    port: int
+    sure: bool
+    name: str | None
+    private: str = ""
+    rivals: tuple[str, ...] = ()
+    """The services that could be the public one as well."""
+    name_owner: str = ""
+    """Another service that had the same host name and keeps it."""
+
+
+def public_parts(
+    parts: Mapping[str, ComposeValue],
+    stores: Collection[str],
+    used: Collection[str],
+    known: Mapping[str, int],
+    project: str,
+    ways: Ingress,
+) -> list[PublicService]:
+    """Those that a proxy's labels name, else the one that the application's address led to, else the one
+    that no other uses. `used` are those that another one
+    names, `stores` those that only others use, `known` the ports that images are known to answer at."""
+    ranks = {name: _rank(name, part, known.get(name), project) for name, part in parts.items()}
+    # An anchor or an `env_file` tells the proxy the same of several services, and one of them is meant.
+    labelled: dict[frozenset[tuple[str, str]], list[str]] = {}
+    for name, part in parts.items():
+        if name not in stores and _labelled(part):
+            told = frozenset((key, each.text) for _, key, each in proxy.proxy_settings(part))
+            labelled.setdefault(told, []).append(name)
+    if labelled:
+        best = (max(alike, key=ranks.__getitem__) for alike in labelled.values())
+        return [_public(name, parts[name], known.get(name)) for name in best]
+    free = [name for name in parts if name not in stores]
+    alone = [name for name in free if name not in used] or free
+    if not any(_targets(parts[name]) or name in known for name in alone):
+        # A sidecar waits for the application, and answers nobody. Many have its image, or Docker's socket.
+        images = {_image(parts[name]) for name in alone}
+        are_agents = all(_has_socket(parts[name]) for name in alone)
+        alone = (
+            [name for name in free if parts[name].under("ports") and _speaks_http(parts[name], None)]
+            or [name for name in free if _fetched_port(parts[name]) and images == {_image(parts[name])}]
+            or [name for name in free if are_agents and name in known and is_web(known[name])]
+            or alone
+        )
+    if not any(port in _WEB for name in alone for port in _targets(parts[name])):
+        # So does one that answers something else, as a receiver of SNMP traps in the application's image.
+        images = {_image(parts[name]) for name in alone}
+        kin = [name for name in http_entry_points(parts, stores) if _image(parts[name]) in images]
+        alone = [name for name in kin if set(_targets(parts[name])) & set(_SURELY_WEB)] or alone
+    ranked = sorted(alone, key=ranks.__getitem__, reverse=True)
+    if not ranked or not _speaks_http(parts[ranked[0]], known.get(ranked[0])):
+        return []
+    first, open_ = ranked[0], http_entry_points(parts, stores)
+    is_front = own_words(first, parts[first]) & _FRONTS
+    led = ways.by_port() | ways.by_name()
+    reached = ways.by_port() if is_front else led
+    meant = [name for name in open_ if name in reached]
+    if meant and first not in led and (first in open_ or not is_front):
+        first = max(meant, key=ranks.__getitem__)
+    could = [name for name in ranked if not is_worker(name) and any(map(is_web, _targets(parts[name])))]
+    candidates = {*open_, *could}
+    rivals = tuple(name for name in parts if name != first and name in candidates)
+    return [replace(_public(first, parts[first], known.get(first)), rivals=rivals)]
+
+
+def _image(part: ComposeValue) -> str:
+    return part.text_at("image")
+
+
+def http_entry_points(parts: Mapping[str, ComposeValue], stores: Collection[str]) -> list[str]:
+    """The services that people may have come to: each publishes a port for HTTP at a number that stays."""
+    return [
+        name
+        for name, part in parts.items()
+        if name not in stores and not is_worker(name)
+        if any(
+            "published" in each.map and each.map["target"].text in map(str, filter(is_web, _targets(part)))
+            for each in part.under("ports").values()
+        )
+    ]
+
+
+def _labelled(part: ComposeValue) -> bool:
+    labels = {name: value.text for name, value in part.under("labels").items()}
+    by_traefik = any(
+        name.startswith("traefik.http.routers.") and "Host" in text for name, text in labels.items()
+    )
+    others = (name for _, name, _ in proxy.proxy_settings(part))
+    return by_traefik or any(re.fullmatch(r"caddy(?:_[0-9]+)?|VIRTUAL_HOST\w*", each) for each in others)
+
+
+def was_public(part: ComposeValue) -> bool:
+    """Whether a proxy had it under a name of the internet, and at no entrance of its own."""
+    names = (name for _, name, _ in proxy.names(part))
+    return not _is_hidden(part) and any("." in each and not is_local_name(each) for each in names)
+
+
+def is_local_name(name: str) -> bool:
+    """Whether a host's name is none of the internet."""
+    return _AT_HOME.search(name) is not None
+
+
+def _is_hidden(part: ComposeValue) -> bool:
+    return any(
+        (name.lower().endswith(".entrypoints") and not _USUAL_ENTRANCE.search(value.text))
+        or (name == "traefik.enable" and value.text == "false")
+        for name, value in part.under("labels").items()
+        if not name.lower().startswith(proxy.NO_HTTP)
+    )
+
+
+def why_private(part: ComposeValue, port: int, name: str | None) -> str:
+    """What tells that a service, which answers at `port` under `name`, was not for everybody; else empty."""
+    if any(each.is_gate for each in proxy.unsupported_settings(part)) or (
+        _labelled(part) and _is_hidden(part)
+    ):
+        return "the old proxy may have restricted access"
+    if name is not None and not was_public(part) and is_local_name(name):
+        return "the host name belongs to a private network"
+    if name not in (None, "localhost"):
+        return ""  # its variables need the route, or it had a name of the internet
+    bound = [bound_to(each) for each in part.under("ports").values() if each.map["target"].text == str(port)]
+    if bound and all(bound):
+        return "the port was bound to one address"
+    if any(_LAN.search(each.text) for each in part.under("environment").values()):
+        return "the service refers to a private network address"
+    return "the service controls the host or a device" if _reaches_machine(part) else ""
+
+
+def _reaches_machine(part: ComposeValue) -> bool:
+    return part.text_at("privileged") == "true" or bool(part.under("devices")) or _has_socket(part)
+
+
+def _has_socket(part: ComposeValue) -> bool:
+    return any(each.text_at("source").endswith(".sock") for each in part.under("volumes").values())
+
+
+def bound_to(port: ComposeValue) -> str:
+    """The one address at which a port is published; empty where it is at all of them."""
+    address = port.text_at("host_ip")
+    return "" if re.fullmatch("[0.:]*", address) else address
+
+
+def scheme_of(part: ComposeValue, port: int) -> str:
+    """What the proxy speaks to a service."""
+    return proxy.upstream(part)[0] or ("https" if port in (443, 8443) else "http")
+
+
+def _rank(name: str, part: ComposeValue, known: int | None, project: str) -> tuple[int, ...]:
+    """The more a service looks like what people reach, the greater."""
+    ports = _targets(part)
+    env = part.under("environment")
+    terms = words(name)
+    return (
+        -int(is_worker(name)),
+        int(any(map(is_web, ports))),
+        -int(_has_socket(part)),
+        int(
+            name == project
+            or bool(
+                terms & {"WEB", "APP", "FRONTEND", "DASHBOARD", "GATEWAY", "NGINX", "PROXY", "SERVER", "UI"}
+            )
+        ),
+        int(any(holds_public_name(each) for each in env)),
+        int(known is not None),
+        len(part.map),
+    )
+
+
+def _speaks_http(part: ComposeValue, known: int | None) -> bool:
+    """Whether it speaks HTTP: not where all of its ports are known for something else."""
+    if ports := _targets(part) or ([] if known is None else [known]):
+        return any(map(is_web, ports))
+    published = part.under("ports")
+    return not published or not all(each.endswith("/udp") for each in published) or bool(_fetched_port(part))
+
+
+def is_web(port: int) -> bool:
+    """Whether a port is none that is known for something else than HTTP."""
+    return port not in PORTS
+
+
+def is_guess(part: ComposeValue, port: int) -> bool:
+    """Whether nothing tells that `port` is the one for HTTP: no label, health check or usual number."""
+    fetched = _fetched_port(part)
+    if port == fetched or proxy.upstream(part)[1]:
+        return False
+    # Neither a label without a port nor a usual number tells one of several alike, such as 8000 and 8080.
+    ports = set(filter(is_web, _targets(part))) - {443, 8443}
+    if len(ports.intersection(_SURELY_WEB) or ports) > 1:
+        return True
+    return not _labelled(part) and (fetched is not None or port not in _SURELY_WEB)
+
+
+def port_ranges(numbers: Collection[int]) -> list[range]:
+    """The runs of consecutive numbers, in their order."""
+    starts = sorted(each for each in numbers if each - 1 not in numbers)
+    lasts = sorted(each for each in numbers if each + 1 not in numbers)
+    return [range(first, last + 1) for first, last in zip(starts, lasts, strict=True)]
+
+
+def excess_ports(part: ComposeValue) -> set[int]:
+    """The ports that are too many for a module: the longest ranges, or all where that is not enough."""
+    targets = (each.map["target"].text for each in part.under("ports").values())
+    numbers = {int(each) for each in targets if each.isdecimal()}
+    excess: set[int] = set()
+    for each in sorted(port_ranges(numbers), key=len, reverse=True):
+        if len(numbers) - len(excess) > _MOST_PORTS:
+            excess.update(each if len(each) > 1 else numbers)
+    return excess
+
+
+def _targets(part: ComposeValue) -> list[int]:
+    """The TCP ports that a service is reached at, those that are published first."""
+    found = [
+        int(port.map["target"].text)
+        for port in part.under("ports").values()
+        if port.map["target"].text.isdecimal() and port.text_at("protocol", default="tcp") == "tcp"
+    ]
+    return found + [int(each.split("/")[0]) for each in part.under("expose") if is_port(each.split("/")[0])]
+
+
+def _public(name: str, part: ComposeValue, known: int | None) -> PublicService:
+    port, sure = _port(part, known)
+    return PublicService(name, port, sure, next((each for _, each, _ in proxy.names(part)), None))
+
+
+def _port(part: ComposeValue, known: int | None) -> tuple[int, bool]:
+    if upstream := proxy.upstream(part)[1]:
+        return int(upstream), True
+    ports = list(filter(is_web, _targets(part)))
+    if known is not None and is_web(known) and (known in ports or not ports):
+        return known, True
+    fetched, excess = _fetched_port(part), excess_ports(part)
+    ports = [each for each in ports if each not in excess or each == fetched] or ports
+    if ports:
+        return next(each for each in (*_SURELY_WEB, fetched, *_WEB, *ports) if each and each in ports), True
+    if fetched is not None:
+        return fetched, True
+    setting = part.text_at("environment", "PORT")
+    return (int(setting), True) if is_port(setting) else (80, False)
+
+
+def _fetched_port(part: ComposeValue) -> int | None:
+    """The port at which a service's health check asks for a page."""
+    for each in part.items_at("healthcheck", "test"):
+        if found := re.search(r"https?://(?:localhost|127\.0\.0\.1|0\.0\.0\.0):([0-9]+)", each.text):
+            return int(found[1])
+    return None

@@ -1,0 +1,163 @@
+"""A Redis that may become a requirement. The mesh's gives an application one login and one database, and in
+that only the keys and channels with its prefix: who can't be told all of these needs its own."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from gitmesh.composefile.analyse.servers import Server
+from gitmesh.composefile.common.texts import fields_read, join_literals, replace_matches
+from gitmesh.composefile.common.value import ComposeValue, blank_unset, command_line
+from gitmesh.composefile.common.variable_stems import Stems, stem
+from gitmesh.composefile.common.words import HOSTS, is_reference, last_word, words
+from gitmesh.core.model.reference import Text
+from gitmesh.images import ImageFacts
+
+CONTRACT = "redis"
+_NAMED = frozenset(("REDIS", "VALKEY"))
+_FIELDS = {
+    "PORT": "port",
+    **dict.fromkeys(("USER", "USERNAME"), "user"),
+    **dict.fromkeys(("PASSWORD", "PASS", "AUTH"), "password"),
+    **dict.fromkeys(("DB", "DATABASE", "DBINDEX"), "db"),
+    **dict.fromkeys(("PREFIX", "KEYPREFIX", "NAMESPACE"), "prefix"),
+}
+"""By the last word of a variable that speaks of the server."""
+_NEEDED = ("prefix", "host", "port", "user", "password", "db")
+_HARMLESS = re.compile(
+    r"--(?:(?:requirepass|appendonly|appendfsync|loglevel|protected-mode|bind|dir) +\S+"
+    r"""|save(?: +(?:[0-9]+|""|''))*|maxmemory-policy +noeviction|port +6379)(?!\S)"""
+    r"|(?<!\S)(?:\S*/)?(?:sh|bash|-c|exec|redis-server|valkey-server)(?!\S)"
+)
+"""The parts of its command that make no difference to an application."""
+_PASSWORD = re.compile(r"""--requirepass +["']?([^\s"']+)""")
+_PINNED = re.compile(r"@|:v?[0-9]+\.[0-9][^/]*$")
+_CELERY = "Celery subscribes to channels by pattern, which the mesh's Redis does not allow"
+
+
+@dataclass(slots=True)
+class RedisServer(Server):
+    """`numbers` are the databases that its users have named so far."""
+
+    numbers: set[str] = field(default_factory=set)
+
+    def rewritten(self, text: Text) -> Text:
+        """As `Server.rewritten`. An address gets the login and the number that it may not have had."""
+        text = replace_matches(text, self.address, self._whole)
+        return replace_matches(text, self.pair, self._host_and_port)
+
+    def is_called(self, name: str) -> bool:
+        """As `Server.is_called`."""
+        return bool(words(name) & _NAMED)
+
+    def _whole(self, found: re.Match[str]) -> Text | None:
+        if found["scheme"] not in ("redis://", "valkey://") or "db=" in found.string[found.end() :]:
+            return None
+        return self._wanted(found["scheme"] + "{user}:{password}@{host}:{port}/{db}")
+
+    def _host_and_port(self, found: re.Match[str]) -> Text | None:
+        """Not in an address that was left as it is."""
+        return None if found.string.endswith(("/", "@"), 0, found.start()) else self._wanted("{host}:{port}")
+
+    def wired(self, part: ComposeValue, user: ImageFacts | None) -> tuple[dict[str, Text], str]:
+        """As `Server.wired`."""
+        variables = part.under("environment")
+        found: dict[str, Text] = {}
+        for name, value in variables.items():
+            # `RATE_LIMITER: redis` is a kind of store.
+            if value.text in self.names and last_word(name) in HOSTS:
+                found[name] = (self.ref("host"),)
+            elif value.text and (new := self.rewritten((value.text,))) != (value.text,):
+                found[name] = new
+                self.numbers |= {each["database"] or "0" for each in self.address.finditer(value.text)}
+        if not found:
+            is_unseen = self.part in part.under("depends_on")
+            return {}, "depends on this server but names it in no environment variable" if is_unseen else ""
+        stems = Stems(variables, found)
+        beside = self._beside(stems)
+        is_told_prefix = "prefix" not in self._unread(beside)
+        wants = {} if user is None else user.wants.get(CONTRACT, {})
+        free = [name for name in wants if name not in variables or not stems.is_others(name)]
+        # All is rewritten even where that is not enough: a Redis that is the mesh's already stays so.
+        found = {name: self._wanted(wants[name]) for name in free} | found | beside
+        if user is not None and user.own_redis:
+            return found, f"needs its own Redis: {user.own_redis}"
+        if any("CELERY" in words(each) for each in variables):
+            return found, f"needs its own Redis: {_CELERY}"
+        prefixes = " and ".join(f"`{name}`" for name, form in wants.items() if "{prefix}" in form)
+        # What is known of an image is known of its latest version, and prefixes come late.
+        if prefixes and not is_told_prefix and _PINNED.search(part.map["image"].text):
+            return (
+                found,
+                f"may be too old to support a key prefix; if it supports one, set {prefixes} in the Compose "
+                "file",
+            )
+        if shared := self._shared(stems, {name: found[name] for name in (*beside, *free)}):
+            return found, f"also uses another Redis: {shared}"
+        if len(self.numbers) > 1:
+            return found, "uses several Redis databases, but the mesh provides only one"
+        return found, self._lacking(found)
+
+    def _shared(self, stems: Stems, fields: Mapping[str, Text]) -> str:
+        """Why a variable may be another Redis's too. No address has a prefix, so any may read that."""
+        others = [
+            name
+            for name in stems.theirs
+            if stem(name) & _NAMED or stems.variables[name].text.startswith(("redis", "valkey"))
+            if not self.address.search(stems.variables[name].text)
+        ]
+        whys = (
+            stems.sharing(name, others if "prefix" in fields_read(text, self.requirement) else ())
+            for name, text in fields.items()
+        )
+        return next(filter(None, whys), "")
+
+    def _beside(self, stems: Stems) -> dict[str, Text]:
+        """The fields in variables that are called after Redis, or as one that has its host: `KV_PORT`."""
+        ours = set(map(stem, stems.ours)) - {frozenset()}
+        known = {"port": {str(self.facts.port)}, "user": {"default"}, "password": self.logins["password"]}
+        beside = {}
+        for name, value in stems.variables.items():
+            last = last_word(name)
+            is_ours = (stem(name) & _NAMED or stem(name) in ours) and not stems.is_others(name)
+            if name in stems.ours or last not in _FIELDS or not is_ours:
+                continue
+            if _FIELDS[last] in known and value.text not in ("", "null", *known[_FIELDS[last]]):
+                continue  # another program's, such as `REDIS_UI_PORT`
+            # Its old prefix stays behind the mesh's, where it may keep two services apart.
+            kept = blank_unset(value.text).strip("\"'") if _FIELDS[last] == "prefix" else ""
+            beside[name] = join_literals([self.ref(_FIELDS[last]), kept])
+            if _FIELDS[last] == "db" and value.text:
+                self.numbers.add(value.text)
+        return beside
+
+    def _unread(self, found: Mapping[str, Text]) -> list[str]:
+        read = {each for text in found.values() for each in fields_read(text, self.requirement)}
+        return [each for each in _NEEDED if each not in read]
+
+    def _lacking(self, found: Mapping[str, Text]) -> str:
+        called = {"prefix": "key prefix", "db": "database number"}
+        lacking = [called.get(each, each) for each in self._unread(found)]
+        return (
+            f"needs a {lacking[0]} for the mesh's Redis, but no environment variable is known for it"
+            if lacking
+            else ""
+        )
+
+    def unfit(self, part: ComposeValue) -> str:
+        """As `Server.unfit`."""
+        rest = _HARMLESS.sub("", command_line(part)).split()
+        if rest and rest[0].startswith("--"):
+            return f"the mesh's Redis runs without `{rest[0].partition('=')[0]}`"
+        mounted = {*part.under("volumes"), *part.under("configs")} - {"/data"}
+        return "the server has custom settings" if rest or mounted else ""
+
+
+def redis_logins(part: ComposeValue) -> dict[str, frozenset[str]]:
+    """The `logins` of a Redis, as its command and its variables tell."""
+    passwords = {each for each in _PASSWORD.findall(command_line(part)) if not is_reference(each)}
+    variables = part.under("environment")
+    passwords |= {each.text for key, each in variables.items() if _FIELDS.get(last_word(key)) == "password"}
+    return {"user": frozenset(), "database": frozenset(), "password": frozenset(passwords - {""})}

@@ -1,0 +1,248 @@
+"""Servers that the mesh provides. Who uses one is known by naming it, and its login becomes answers wherever
+it stands, inside addresses too. What can't be wired whole stays a container, and works as it did."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Container, Mapping
+from dataclasses import dataclass, field
+
+from gitmesh.composefile.common.texts import fields_read, join_literals, replace_matches
+from gitmesh.composefile.common.value import ComposeValue
+from gitmesh.composefile.common.variable_stems import Stems
+from gitmesh.composefile.common.words import (
+    IN_ADDRESS,
+    holds_database,
+    holds_host,
+    holds_port,
+    holds_user,
+    is_secret,
+    last_word,
+    says_host,
+    words,
+)
+from gitmesh.core.model.reference import Ref, Text
+from gitmesh.images import ImageFacts
+
+MYSQL = "docker.io/library/mysql"
+"""The one server for which another product stands in."""
+_CALLED = re.compile(r"DB\w*|DATABASE\w*|SCHEMA|DATASOURCE|JDBC|POSTGRES\w*|PG(?!ID)\w*|\w*SQL|MARIA\w*")
+_KEYS = {
+    "host": "host|server|data source|datasource|addr|address",
+    "port": "port",
+    "user": "user|username|user id|uid|userid",
+    "password": "password|pwd|pass",
+    "database": "dbname|database|initial catalog|db",
+    "tls": "sslmode",
+}
+"""How the parts of an address are called where each has its own key: `host=db port=5432`."""
+_KEYED_DATABASE = re.compile(rf"(?i)(?<![\w-])(?:{_KEYS['database']})\s*=\s*(?P<database>[^;\s&\"']+)")
+_KEYED_USER = re.compile(rf"(?i)(?<![\w-])(?:{_KEYS['user']})\s*=\s*(?P<user>[^;\s&\"']+)")
+_KEYED_PASSWORD = re.compile(rf"(?i)(?<![\w-])(?:{_KEYS['password']})\s*=\s*(?P<password>[^;\s&\"']+)")
+_ENDS = {"login": ("USER", "USERNAME", "PASSWORD", "PASS", "PWD"), "database": ("NAME", "DATABASE")}
+"""How the variables end that hold these."""
+_DEFAULT_USERS = frozenset(("postgres", "root"))
+_FIELD = re.compile(r"\{([a-z]+)\}")
+_OWN_DATA = "/docker-entrypoint-initdb.d"
+
+
+@dataclass(slots=True)
+class Server:
+    """A service that may become a requirement. `names` are those it answers to, `user`, `password` and
+    `database` what it was told, each in every form in which another one may have it; `users` are the services
+    that use it."""
+
+    part: str
+    facts: ImageFacts
+    requirement: str
+    names: frozenset[str]
+    fields: frozenset[str]
+    logins: Mapping[str, frozenset[str]]
+    users: set[str] = field(default_factory=set)
+    host: re.Pattern[str] = field(init=False)
+    address: re.Pattern[str] = field(init=False)
+    dsn: re.Pattern[str] = field(init=False)
+    pair: re.Pattern[str] = field(init=False)
+    option: re.Pattern[str] = field(init=False)
+
+    def __post_init__(self) -> None:
+        names = "|".join(map(re.escape, sorted(self.names, key=len, reverse=True)))
+        self.host = re.compile(names)
+        self.address = re.compile(
+            rf"(?P<scheme>[A-Za-z][A-Za-z0-9+.:-]*://)(?:(?P<user>[^:/@\s]*)(?::(?P<password>{IN_ADDRESS}|))?@)?"
+            rf"(?:{names})(?::(?P<port>[0-9]+))?(?:/(?P<database>[^?\s/\"';,]*))?(?=$|[?\s\"',;])"
+        )
+        self.dsn = re.compile(
+            rf"(?P<user>[^:/@\s\"'=]*):(?P<password>{IN_ADDRESS}|)@"
+            rf"(?:tcp\((?:{names}):[0-9]+\)|(?:{names}):[0-9]+)/(?P<database>[^?\s\"';,]*)"
+        )
+        self.pair = re.compile(rf"(?<![\w.-])(?:{names}):{self.facts.port}(?![0-9])")
+        self.option = re.compile(rf"(?<=-h )(?:{names})(?![\w.-])|(?<=--host[= ])(?:{names})(?![\w.-])")
+
+    def ref(self, name: str) -> Ref:
+        """The answer's field."""
+        return Ref(self.requirement, name)
+
+    def is_called(self, name: str) -> bool:
+        """Whether a setting is called after such a server."""
+        return any(map(_CALLED.fullmatch, words(name)))
+
+    # --- one text ----------------------------------------------------------------------------------------
+
+    def rewritten(self, text: Text) -> Text:
+        """The text with answers for every address of the server in it."""
+        text = replace_matches(text, self.address, self._address)
+        text = replace_matches(text, self.dsn, self._dsn)
+        text = self._keyed(text)
+        text = replace_matches(text, self.pair, lambda _: self._wanted("{host}:{port}"))
+        return replace_matches(text, self.option, lambda _: (self.ref("host"),))
+
+    def _address(self, found: re.Match[str]) -> Text:
+        form = found["scheme"]
+        if found["user"] is not None:
+            form += "{user}@" if found["password"] is None else "{user}:{password}@"
+        form += "{host}:{port}"
+        if found["database"] is not None:
+            form += "/{database}" if found["database"] else "/"
+        return self._wanted(form)
+
+    def _dsn(self, found: re.Match[str]) -> Text:
+        where = "tcp({host}:{port})" if "@tcp(" in found[0] else "{host}:{port}"
+        return self._wanted("{user}:{password}@" + where + "/{database}")
+
+    def _keyed(self, text: Text) -> Text:
+        """`host=db;user=x;password=y`, and what follows an address: `?user=x&sslmode=disable`."""
+        plain = "".join(each for each in text if isinstance(each, str))
+        is_ours = fields_read(text, self.requirement) or re.search(
+            rf"(?i)(?<![^\s;?&\"'])(?:{_KEYS['host']})\s*=\s*(?:tcp:)?(?:{self.host.pattern})(?![\w.-])",
+            plain,
+        )
+        if not is_ours:
+            return text
+        for name, keys in _KEYS.items():
+            if name in self.fields:
+                text = self._behind_key(text, keys, name)
+        return text
+
+    def _behind_key(self, text: Text, keys: str, name: str) -> Text:
+        pattern = re.compile(rf"(?i)(?<![\w-])(?P<key>(?:{keys})\s*=\s*)(?P<value>[^;\s&\"']+)")
+        return replace_matches(text, pattern, lambda found: (found["key"], self.ref(name)))
+
+    # --- one service's variables ---------------------------------------------------------------------------
+
+    def wired(self, part: ComposeValue, user: ImageFacts | None) -> tuple[dict[str, Text], str]:
+        """The variables that speak of the server, rewritten, and why that is not enough; empty where it is.
+
+        `user` are the facts of the image of the service `part`.
+        """
+        variables = part.under("environment")
+        found: dict[str, Text] = {}
+        for name, value in variables.items():
+            text = value.text
+            new = self.rewritten((text,)) if text else ()
+            if text in self.names and holds_host(name):
+                new = (self.ref("host"),)
+            if text and new != (text,):
+                found[name] = new
+        if not found:
+            return {}, ""
+        # `SESSIONS: database` may as well be a kind of store, where another variable has the host.
+        unsure = [name for name in found if variables[name].text in self.names and not says_host(name)]
+        if len(unsure) < len(found):
+            found = {name: text for name, text in found.items() if name not in unsure}
+        stems, shared = Stems(variables, found), ""
+        heads = [name.rpartition("_")[0] for name in found if variables[name].text in self.names]
+        wants = {} if user is None else user.wants.get(self.facts.contract or "", {})
+        for name, value in variables.items():
+            known = self._field(name, value.text) if name not in found and value.text else ""
+            agrees = name in wants or self.is_called(name) or name.rpartition("_")[0] in heads
+            if known and (agrees or known == "port") and not stems.is_others(name):
+                found[name] = (self.ref(known),)
+                shared = shared or stems.sharing(name)
+        own = {each for names in self.facts.login.values() for each in names} - wants.keys()
+        # From an `env_file` that both have, `POSTGRES_DB` reaches one who reads `APP_DB_…` alone.
+        unread = {
+            name
+            for name in found.keys() & own
+            if variables[name].apart and not variables[name].variables and not stems.is_ours(name)
+        }
+        if self._lacking({name: found[name] for name in found.keys() - unread}):
+            free = (name for name in wants if name not in variables or not stems.is_others(name))
+            found |= {name: self._wanted(wants[name]) for name in free}
+        why = (
+            shared
+            or self._second(variables, found, stems)
+            or self._lacking({name: found[name] for name in found.keys() - unread})
+        )
+        return found, why and f"cannot switch to the mesh's server: {why}"
+
+    def _wanted(self, form: str) -> Text:
+        pieces = _FIELD.split(form)
+        return join_literals([self.ref(each) if index % 2 else each for index, each in enumerate(pieces)])
+
+    def _field(self, name: str, text: str) -> str:
+        """The field that a variable of a service that uses the server holds; empty where it is none."""
+        if holds_port(name) and text == str(self.facts.port):
+            return "port"
+        if text in self.logins["password"] and is_secret(name, text):
+            return "password"
+        if text in self.logins["user"] and holds_user(name):
+            return "user"
+        if text in self.logins["database"] and holds_database(name):
+            return "database"
+        return ""
+
+    def _second(self, variables: Mapping[str, ComposeValue], found: Mapping[str, Text], stems: Stems) -> str:
+        """Why one database with one login is not enough: a consumer can't make another of either."""
+        for name, value in variables.items():
+            if name in found:
+                fields = list(self.others_in(value.text).values())
+            else:
+                is_ours = stems.is_ours(name) or (self.is_called(name) and not stems.is_others(name))
+                # `BACKUP_DATABASE: true` is a switch.
+                last = last_word(name) if is_ours and value.text.lower() not in ("", "true", "false") else ""
+                fields = [each for each, ends in _ENDS.items() if last.endswith(ends)]
+            if fields:
+                return (
+                    f"`{name}` uses another {'database' if fields[0] == 'database' else 'login'} on this "
+                    "server"
+                )
+        return ""
+
+    def others_in(self, text: str, fields: Container[str] = ("user", "database")) -> dict[str, str]:
+        """Each value of these fields in an address that the server was not told, with its field."""
+        return {
+            value: name
+            for pattern in (self.address, self.dsn, _KEYED_DATABASE, _KEYED_USER, _KEYED_PASSWORD)
+            for match in pattern.finditer(text)
+            for name, value in match.groupdict().items()
+            if name in fields and value and value not in self.logins[name]
+        }
+
+    def _lacking(self, found: Mapping[str, Text]) -> str:
+        read = {each for text in found.values() for each in fields_read(text, self.requirement)}
+        lacking = sorted({"host", "port", "user", "password", "database"} - read)
+        return f"no environment variable is known for the {lacking[0]}" if lacking else ""
+
+    def unfit(self, part: ComposeValue) -> str:
+        """Why a server is one that no provider stands in for; empty where one does."""
+        if any(target.startswith(_OWN_DATA) for target in (*part.under("volumes"), *part.under("configs"))):
+            return "the server is initialised with custom data or scripts"
+        for name in part.under("environment"):
+            if name in ("POSTGRES_INITDB_ARGS", "POSTGRES_MULTIPLE_DATABASES"):
+                return f"providers do not support `{name}`"
+        if any("shared_preload_libraries" in each.text for each in part.items_at("command")):
+            return "the server preloads custom libraries"
+        return ""
+
+
+def logins_of(variables: Mapping[str, ComposeValue], facts: ImageFacts) -> dict[str, frozenset[str]]:
+    """The `logins` of a server, as its own variables tell."""
+    logins = {
+        key: frozenset(variables[each].text for each in known if each in variables) - {""}
+        for key, known in facts.login.items()
+    }
+    logins["user"] = logins.get("user", frozenset()) | _DEFAULT_USERS
+    logins["password"] = logins.get("password", frozenset())
+    logins["database"] = logins.get("database") or frozenset(("postgres",))
+    return logins

@@ -1,0 +1,1 @@
+"""Value types, name heuristics and text helpers that every stage of the import uses."""

@@ -1,0 +1,170 @@
+"""What requirements are called. Pure.
+
+Data and keys belong to a name, and which of two gets `data` depends on their order. So a later import
+must not choose anew: it knows each requirement by the places that use it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Container, Iterator, Mapping
+from itertools import count
+
+from msgspec import Struct, field
+
+from gitmesh.composefile.common.previous_import import FOLDERS, section
+from gitmesh.composefile.common.words import to_module_name
+from gitmesh.core.model.mesh import Json
+
+_OWN_MEANING = ("consumer", "database", "mesh", "web")
+_READ = re.compile(r"\$\{([a-z0-9-]+):value\}")
+_NUMBER = re.compile(r"(?:-[0-9]+)+$")
+_AROUND = 40
+"""So many characters tell one place in a file from another."""
+Use = tuple[str, ...]
+
+
+class NameAllocator(Struct):
+    """Gives each name once. `instead` has another one for some of those that it would give."""
+
+    instead: Mapping[str, str] = field(default_factory=dict)
+    given: set[str] = field(default_factory=lambda: set(_OWN_MEANING))
+    fuller: dict[str, str] = field(default_factory=dict)
+    """By name, one that tells more, for where it is taken."""
+    numbered: set[str] = field(default_factory=set)
+    """Those of them that got a number."""
+    last_number: dict[str, int] = field(default_factory=dict)
+    """Where the search for a free number resumes, by wished name."""
+
+    def _free(self, wish: str) -> str:
+        name = stem = to_module_name(wish)
+        numbers = count(self.last_number.get(stem, 2))
+        while name in self.given:
+            self.last_number[stem] = next(numbers)
+            name = f"{stem}-{self.last_number[stem]}"
+        return name
+
+    def next(self, wish: str) -> str:
+        """What `new` would answer now."""
+        name = self._free(wish)
+        return self.instead.get(name, name)
+
+    def new(self, wish: str, fuller: str = "") -> str:
+        """`wish`, or a name near it. `choose_names` puts the `fuller` one in the place of a number."""
+        name = self._free(wish)
+        self.given.add(name)
+        if fuller:
+            self.fuller[name] = to_module_name(fuller)
+            self.numbered |= {name} - {to_module_name(wish)}
+        return self.instead.get(name, name)
+
+
+def first_free_name(wish: str, taken: Container[str]) -> str:
+    """`wish`, with the first number that makes it free."""
+    name, number = wish, 2
+    while name in taken:
+        name, number = f"{wish}-{number}", number + 1
+    return name
+
+
+def choose_names(
+    before: Json, current: Json, naming: NameAllocator, in_use: Container[str]
+) -> dict[str, str]:
+    """For the names that `naming` gave for the `current` module, those that keep what it had `before`. What
+    is new gets no name that is still `in_use` for something else, and a fuller one rather than a number."""
+    given, required, drafted = naming.given, section(before, "requires"), section(current, "requires")
+    had: dict[Use, list[str]] = {}
+    for use, name in requirement_uses(before):
+        had.setdefault(use, []).append(name)
+        if use[2:4] == ("env-file", "env"):
+            # A new value may need a file. There is no way back, since the vault may have such a value.
+            had.setdefault((*use[:2], "env", f"{use[4]}_FILE", "file", *use[5:]), []).append(name)
+    # A directory goes with its volume or folder, whatever the service is called by now.
+    folders = {folder: name for name, folder in (before.get(FOLDERS) or {}).items()}
+    instead: dict[str, str] = {
+        name: folders.pop(folder) for name, folder in current.get(FOLDERS, {}).items() if folder in folders
+    }
+    reused = set(instead.values())
+
+    def reuse(name: str, old: str) -> None:
+        if name not in instead and old not in reused:
+            instead[name] = old
+            reused.add(old)
+
+    for use, name in requirement_uses(current):
+        for old in had.get(use, ()):
+            if _NUMBER.sub("", old) == _NUMBER.sub("", name):
+                reuse(name, old)
+    # A folder that was moved or is called anew has the data that it had, and a variable its secret.
+    for use, name in requirement_uses(current):
+        for old in had.get(use, ()):
+            kinds = {
+                asked.get("host") or asked.get("module")
+                for asked in (required.get(old, {}), drafted.get(name, {}))
+            }
+            is_new_secret = kinds == {"secret"} and name not in required
+            if (kinds == {"directory"} or is_new_secret) and old not in given:
+                reuse(name, old)
+    # A renamed service has the secrets that the old one left when it was taken out.
+    services = {each for key in ("containers", "jobs") for each in section(before, key)}
+    secrets = {name for name, each in section(before, "requires").items() if each.get("module") == "secret"}
+    left = {use[2:]: old for use, old in requirement_uses(before) if old in secrets and old not in in_use}
+    for use, name in requirement_uses(current):
+        if use[1] not in services and use[2:] in left:
+            reuse(name, left[use[2:]])
+    # A variable that is called otherwise has its key: a new one would not open the data.
+    held: dict[Use, set[str]] = {}
+    for use, old in requirement_uses(before):
+        held.setdefault(use[:2], set()).update({old} & secrets)
+    for use, name in requirement_uses(current):
+        if held.get(use[:2]) and name not in instead and name not in required:
+            olds = held[use[:2]] - {instead.get(each, each) for each in given}
+            if same := _renamed_secret(before, olds, name, drafted.get(name, {})):
+                reuse(name, same)
+    # A port is known by its service, wherever it stands in the list.
+    ports = {(use[:3], name) for use, name in requirement_uses(before) if use[2:3] == ("publish",)}
+    for use, name in requirement_uses(current):
+        if (use[:3], name) in ports:
+            reuse(name, name)
+    taken = given.union(required, instead.values())
+    others = {name for names in had.values() for name in names if name in in_use} - _operators(before)
+    for name in sorted((given - instead.keys()) & {*instead.values(), *others, *naming.numbered}):
+        wish = naming.fuller.get(name, _NUMBER.sub("", name))
+        instead[name] = first_free_name(wish, taken)
+        taken.add(instead[name])
+    return instead
+
+
+def _renamed_secret(before: Json, olds: Collection[str], name: str, asked: Json) -> str | None:
+    """Which of the secrets that a service no longer has may be `name`. It is of the same form, and a password
+    has to be called much the same, since it may else be for somebody else."""
+    alike = [old for old in olds if asked.get("takes") and section(before, "requires")[old] == asked]
+    if len(alike) != 1 or asked["takes"] != "never":
+        alike = [old for old in alike if old in name or name in old]
+    return alike[0] if len(alike) == 1 else None
+
+
+def _operators(module: Json) -> set[str]:
+    """The requirements that are only a value of the assignment."""
+    return {
+        name for name, each in section(module, "requires").items() if not each.keys() & {"module", "host"}
+    }
+
+
+def requirement_uses(value: Json, keys: Use = ()) -> Iterator[tuple[Use, str]]:
+    """Each place of a module that mounts, publishes or reads a requirement, with its name."""
+    if isinstance(value, dict | list):
+        for key, each in value.items() if isinstance(value, dict) else enumerate(value):
+            if keys[2:] == ("when",):
+                yield from requirement_uses(each, keys[:2])
+            else:
+                yield from requirement_uses(each, keys if key in ("from", "text") else (*keys, str(key)))
+    elif isinstance(value, str) and keys[2:3] in (("mounts",), ("publish",)):
+        yield keys, value
+    elif isinstance(value, str):
+        pieces = _READ.split(value)
+        for index in range(1, len(pieces), 2):
+            context = pieces[index - 1][-_AROUND:], pieces[index + 1].partition("\n")[0]
+            yield (*keys, *context), pieces[index]
+            if len(pieces) == 3:
+                yield keys, pieces[index]

@@ -1,0 +1,304 @@
+"""What stays as it was, though the import has changed something around it.
+
+Each change has one question, which names every setting that may concern it. The tests are generous on
+purpose: a name too many costs a glance, and one too few a service that does not work. No question repeats a
+value, since that may be a secret.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+from msgspec import Struct
+
+from gitmesh.composefile.analyse.addresses import own_words
+from gitmesh.composefile.analyse.analysis import ImportContext, is_store
+from gitmesh.composefile.analyse.redis import RedisServer
+from gitmesh.composefile.analyse.servers import MYSQL, Server
+from gitmesh.composefile.analyse.variable_readers import contents
+from gitmesh.composefile.common.ledger import Topic
+from gitmesh.composefile.common.previous_import import OWN_KEY
+from gitmesh.composefile.common.texts import requirements_read
+from gitmesh.composefile.common.words import (
+    LISTS,
+    any_of,
+    holds_host,
+    holds_public_name,
+    last_word,
+    names_server,
+    words,
+)
+from gitmesh.composefile.emit.variables import image_variables
+from gitmesh.core.model.paths import is_at_or_below
+
+_MOST = 6
+"""So many files are named, and so many lines of each: a mounted folder may hold a whole program."""
+_PAIR = re.compile(
+    r"""(?:^[\s$<-]*+|(?<![\w.-])(?=--|[\w.-]++["']?\s*(?:=|:(?![\w:]{0,20}//))))"""
+    r"""([\w.-]++)[\s"':=>]++(?=(\S{1,200}))"""
+)
+"""A key and the word behind it, in whatever syntax."""
+_COMMENT = re.compile(r"\s*(?:#|;|//)")
+_HOST = re.compile(
+    r"(?<![\w.@/-])(?:\w+://[\w-]+\.|(?:\w+://)?localhost\b|(?!0\.)[0-9]+(?:\.[0-9]+){3}"
+    r"|(?P<bare>[\w.-]+\.[a-z]{2,}(?![\w@.-])))"
+)
+"""One that is no container's. A `bare` name may as well be a file's."""
+_USUAL = ("PASSWORD", "TZ", "PGDATA", "UID", "GID", "HOST", "URL")
+"""How the variables of a server end that make no difference to its users."""
+_PINGS = re.compile(r"\b(?:ping[', ]+-\w*c|fping|arping|traceroute|nmap|tcpdump)")
+_INSTEAD = "add a requirement for the service on the host, or use the host's address"
+_OF_DOCKER = {
+    r"127\.0\.0\.11": (
+        "nodes do not have Docker's DNS server, so use the `nameserver` in the container's "
+        "/etc/resolv.conf or remove the setting (nginx needs no `resolver` if `proxy_pass` has no variable)"
+    ),
+    r"(?:host|gateway)\.docker\.internal|172\.17\.0\.1": f"nodes do not have Docker's gateway, so {_INSTEAD}",
+    r"docker\.sock": (
+        "Docker's socket does not show the containers that gitmesh runs, so avoid depending on it"
+    ),
+    r"/etc/hosts": (
+        "unlike in Docker, /etc/hosts is read-only and lacks the container's own name, and mounting over "
+        "it hides the mesh's nodes and providers (docs/reference/runtimes.md)"
+    ),
+    r"/\.dockerenv": "containers on a node do not have Docker's /.dockerenv, so add that file under `files`",
+}
+
+
+class _Setting(Struct, frozen=True):
+    """A variable or a command of the service `part` as the module has it, or a line of a mounted file."""
+
+    part: str
+    place: str
+    text: str
+    variable: str = ""
+    line: int = 0
+
+    @property
+    def pairs(self) -> list[tuple[str, str]]:
+        """The names in it, each with its value."""
+        lines = re.sub(r"\$\{[^}]*\}", "${}", self.text).split("\n")
+        inner = [each for line in lines if not _COMMENT.match(line) for each in _PAIR.findall(line)]
+        return [(self.variable, self.text), *inner] if self.variable else inner
+
+
+def ask_of_leftovers(context: ImportContext) -> None:
+    """Ask about each change, with what stays and may concern it."""
+    parts = context.project.parts
+    settings = [each for part in filter(context.service, parts) for each in _settings(context, part)]
+    mounts = [
+        _Setting(each.part, f"the mount {each.target} of `{each.part}`", each.spelling)
+        for each in context.mounts
+        if context.service(each.part)
+    ]
+    built_in = [
+        _Setting(part, f"`{name}` in the image of `{part}`", text, name)
+        for part in filter(context.service, parts)
+        for name, text in image_variables(context, part).items()
+    ]
+
+    for pattern, change in _OF_DOCKER.items():
+        named = re.compile(rf"(?i)(?<![0-9.])(?:{pattern})(?!\w)")
+        found = [each for each in (*settings, *mounts, *built_in) if named.search(each.text)]
+        if found := [each for each in found if not _is_set_at_start(context, each)]:
+            context.account.ask(
+                parts[found[0].part].at, "Docker", change + _staying(found), topic=Topic.DOCKER_ONLY
+            )
+    _ask_of_lost_names(context, [*settings, *built_in])
+    _ask_of_raw_sockets(context)
+    if context.project.runs:
+        return
+    _ask_of_open_stores(context)
+    for part in [*context.public, *(each for each in parts if parts[each].under("ports"))][:1]:
+        change = "the service's port numbers change"
+        if context.public:
+            change += ", and its route uses HTTPS on port 443 behind a proxy"
+            change += " (`${web:url}`, `${web:name}`)" if context.routed else " once enabled"
+        if staying := _staying(filter(_of_address(context), settings)):
+            context.account.ask(parts[part].at, f"{part}'s address", change + staying)
+    for server in context.servers.values():
+        _ask_of_server(context, server, _staying(filter(_of_server(server), settings)))
+
+
+def _ask_of_raw_sockets(context: ImportContext) -> None:
+    """Docker gives NET_RAW to every container. It lets one forge packets, so here it takes a grant."""
+    for part, value in context.project.parts.items():
+        service, facts = context.containers.get(context.names[part], {}), context.facts(value)
+        has = service.get("capabilities", ())
+        pings = _PINGS.search(str([service.get(key) for key in ("entrypoint", "command", "health")]))
+        may_need = pings or "NET_ADMIN" in has or "network" in service or (facts and facts.raw_sockets)
+        if service and may_need and "NET_RAW" not in has and "privileged" not in service:
+            why = f"`{part}` has no raw sockets on a node, which ping, DHCP and iptables may need"
+            how = (
+                "to allow them, add NET_RAW to the container's `capabilities` in the module and grant "
+                "`cap:NET_RAW`"
+            )
+            context.account.ask(value.at, "Docker", f"{why}: {how}", topic=Topic.DOCKER_ONLY)
+
+
+def _is_set_at_start(context: ImportContext, setting: _Setting) -> bool:
+    return f"export {setting.variable};" in str(context.service(setting.part).get("entrypoint"))
+
+
+def _ask_of_lost_names(context: ImportContext, settings: Sequence[_Setting]) -> None:
+    mentions: dict[str, list[_Setting]] = {}
+    for setting in settings:
+        for part in {context.service_at[host] for host in context.hosts.keys_in(setting.text)}:
+            mentions.setdefault(part, []).append(setting)
+    for part, name in context.names.items():
+        kept = dict.fromkeys((name, context.service(part).get("hostname", name)))
+        lost = [each for each in context.other_names(part) if each not in kept]
+        if lost and name in context.containers and len(context.containers) > 1:
+            now, old = (" or ".join(f"`{each}`" for each in names) for names in (kept, lost))
+            why = (
+                f"other containers reach this service only as {now}, but an image or a stored setting may "
+                f"still use {old}"
+            )
+            why += f"; change such references to `{name}` when the mesh takes over"
+            named = rf"(?<![\w./-])(?:\w+://)?{any_of(lost)}(?![\w.-])"
+            found = [
+                each
+                for each in mentions.get(part, ())
+                if any(host in each.text for host in lost)
+                and re.search(named, each.text)
+                and holds_host(each.variable)
+            ]
+            context.account.ask(
+                context.project.parts[part].at, part, why + _staying(found), topic=Topic.LOST_HOSTNAME
+            )
+
+
+def _settings(context: ImportContext, part: str) -> Iterator[_Setting]:
+    service = context.service(part)
+    for name, text in {**service.get("env", {}), **service.get("env-file", {}).get("env", {})}.items():
+        yield _Setting(part, f"`{name}`", text["file"] if isinstance(text, dict) else text, name)
+    check = service["health"].get("command", ()) if isinstance(service.get("health"), dict) else ()
+    # A check asks its own container, at the port that it has there.
+    check = re.sub(r"localhost|127\.0\.0\.1\b", "", " ".join(check))
+    yield _Setting(part, f"the health check of `{part}`", check)
+    command = (*service.get("entrypoint", ()), *service.get("command", ()))
+    yield _Setting(part, f"the command of `{part}`", "\n".join(command))
+    facts = context.facts(context.project.parts[part])
+    data = facts.content if facts is not None and facts.contract else ()
+    for path, text in contents(context, part):
+        if any(is_at_or_below(path, each) for each in data):
+            continue  # a database's own files are no settings
+        written = text if context.is_mounted(part, path) else "".join(map(str, context.reached((text,))))
+        lines = enumerate(written.split("\n"), 1)
+        yield from (_Setting(part, path, line, line=at) for at, line in lines if not _COMMENT.match(line))
+
+
+def _staying(settings: Iterable[_Setting]) -> str:
+    """For the end of a question, "`A`, `B`, /app.ini:3,7"; empty where there are none."""
+    lines: dict[str, dict[str, None]] = {}
+    for each in sorted(settings, key=lambda each: each.line > 0):
+        lines.setdefault(each.place, {}).update({str(each.line): None} if each.line else {})
+    files = [f"{place}:{_few(list(found), ',')}" for place, found in lines.items() if found]
+    places = ", ".join(filter(None, (*(each for each in lines if not lines[each]), _few(files, ", "))))
+    return places and f"; review these unchanged settings: {places}"
+
+
+def _few(items: list[str], between: str) -> str:
+    return between.join(items[:_MOST] + ["…"] * (len(items) > _MOST))
+
+
+def _of_address(context: ImportContext) -> Callable[[_Setting], bool]:
+    """Whether a setting has an old address, any that is no container's, or a name that speaks of the way."""
+    ports = any_of(context.ways.published)
+    hosts = {each.host for each, _ in context.ways.spoken} | context.ways.proxied.keys()
+    names = any_of(hosts - {"localhost", "127.0.0.1", "0.0.0.0"})  # noqa: S104 - nothing is bound
+    old = re.compile(rf"(?:localhost|127\.0\.0\.1):{ports}(?![0-9])|(?<![\w@.-]){names}(?![\w@-]|\.\w)")
+    inside = re.compile(
+        rf"(?:\w+://)?(?:\S*@)?(?:{any_of(context.hosts.values())}|\$\{{\S+:host\}})(?:[:/]\S*)?"
+    )
+    own = {part: own_words(part, value) for part, value in context.project.parts.items()}
+
+    def may_concern(setting: _Setting, name: str, text: str) -> bool:
+        is_settled = text in ("", "*", "https") or "${web:" in text or re.fullmatch(r"\$\{[^}]*\}=*", text)
+        if not context.public or is_settled or inside.fullmatch(text):
+            return False
+        terms, host = words(name) - own[setting.part], _HOST.search(text)
+        if names_server(name, own[setting.part]) and not terms & {"REDIRECT", "CALLBACK", "PUBLIC"}:
+            return False
+        is_outer = holds_public_name(name) or terms & (LISTS["outside"] | {"ENDPOINT"})
+        if host and (is_outer or (setting.variable and not host["bare"])):
+            return True
+        is_port = "PORT" in terms and terms & {"PUBLIC", "EXTERNAL", "URL"}
+        return bool(is_port or terms & LISTS["way"]) or last_word(name).endswith(("SSL", "TLS", "DOMAIN"))
+
+    return lambda each: bool(old.search(each.text)) or any(may_concern(each, *pair) for pair in each.pairs)
+
+
+def _of_server(server: Server) -> Callable[[_Setting], bool]:
+    """Whether a setting is called after the server, has its old login, or gives options to its address."""
+    values = (server.logins["user"] | server.logins["database"] | server.names) - LISTS["stores"]
+    options = re.compile(rf"\$\{{{server.requirement}:\S*[?&](?!schema=public)\w+=(?!\$)")
+
+    def may_concern(name: str, text: str) -> bool:
+        is_kind = last_word(name) in LISTS["kinds"]
+        return bool(text) and "${" not in text and not is_kind and (server.is_called(name) or text in values)
+
+    return lambda each: (
+        each.part in server.users
+        and (bool(options.search(each.text)) or any(may_concern(*pair) for pair in each.pairs))
+    )
+
+
+def _ask_of_server(context: ImportContext, server: Server, staying: str) -> None:
+    """The mesh's server has its own version and settings; `staying` is what its users still say of it."""
+    value = context.project.parts[server.part]
+    login = {name for names in server.facts.login.values() for name in names}
+    # An `env_file` that it shares has the application's variables too.
+    variables = value.under("environment")
+    own = (name for name, each in variables.items() if server.is_called(name) or not each.apart)
+    settings = [name for name in own if name not in login and not last_word(name).endswith(_USUAL)]
+    mounted = [each.target for each in context.mounted(server.part) if not each.is_written]
+    lost = [*settings, *mounted, *value.under("configs"), *value.map.keys() & {"command"}]
+    rights = _lost_rights(context, server)
+    again = "then remove the module and import again before it has data"
+    if isinstance(server, RedisServer):
+        lost, again = [], "then import again with --yes"
+        change = "the mesh's Redis starts empty and rejects unprefixed keys, FLUSHDB and PSUBSCRIBE"
+    elif MYSQL in server.facts.images:
+        change = "the mesh's server is MariaDB and provides one database with one login"
+    elif lost or staying:
+        change = (
+            "the mesh's server has its own version and settings, and provides one database with one login"
+        )
+    elif rights:
+        change = "the mesh's server provides one database with one login"
+    else:
+        return
+    change += rights
+    change += f"; the server runs without {', '.join(f'`{each}`' for each in lost)}" if lost else ""
+    how = f"To keep your own server, set `{OWN_KEY}: container` in this service, {again}"
+    context.account.ask(value.at, server.part, f"{change}{staying}. {how}")
+
+
+def _lost_rights(context: ImportContext, server: Server) -> str:
+    """A clause where its users were administrators, as the one user of PostgreSQL's image is."""
+    if server.facts.contract == "postgres-database":
+        return (
+            ", which is not a superuser (list the extensions that the application creates under "
+            f"`extensions` of `{server.requirement}`)"
+        )
+    variables = (
+        each for user in server.users for each in context.project.parts[user].under("environment").values()
+    )
+    is_root = any(re.search(r"(?:^|//|=)root(?:$|[:@;&])", each.text) for each in variables)
+    return ", which is not the root user" if is_root and not isinstance(server, RedisServer) else ""
+
+
+def _ask_of_open_stores(context: ImportContext) -> None:
+    """Docker kept other projects from a store that asks for no login."""
+    for part, value in context.project.parts.items():
+        service = context.containers.get(context.names[part])
+        if service is None or not is_store(value) or "files" in service or part in context.public:
+            continue
+        if context.secrets.used.isdisjoint(requirements_read(str(service))):
+            why = (
+                "this service has no password, and the node's other containers can reach it; check that "
+                "you trust them"
+            )
+            context.account.ask(value.at, f"{part}'s network", why)

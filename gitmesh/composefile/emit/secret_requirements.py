@@ -1,0 +1,102 @@
+"""The requirement for each secret that a drafted module reads, and what a person is asked about it."""
+
+from __future__ import annotations
+
+from gitmesh.composefile.analyse.analysis import ImportContext
+from gitmesh.composefile.analyse.variable_readers import contents
+from gitmesh.composefile.common.ledger import DraftedAs, ImportAnswer
+from gitmesh.composefile.common.previous_import import entry_of
+from gitmesh.composefile.common.value import scalars
+from gitmesh.composefile.common.words import (
+    SecretOrigin,
+    secret_origin,
+)
+from gitmesh.composefile.emit.unshared_logins import untold_logins
+from gitmesh.composefile.secrets.reused_values import admin_and_server, mail_settings
+from gitmesh.composefile.secrets.secret import ComposeSecret
+
+_SHARED = (
+    "these variables had the same value and both use `{}`, so anyone who can sign in knows the server's "
+    "password; to separate them, require another secret for `{}` in the module"
+)
+_UNTOLD = "`{}` does not receive this secret and may expect the old value"
+
+
+def put_secrets(context: ImportContext) -> None:
+    """Require the secrets that are used. It comes last: any text may show that one has to keep its value."""
+    for part, value in context.project.parts.items():
+        files = list(contents(context, part))
+        texts = (" ".join(each.text for each in scalars(value)), *(text for _, text in files))
+        context.secrets.keep(mail_settings("\n".join(texts)))
+        # Nothing rewrites a file that is not copied, so its passwords have to stay.
+        context.handed += [text for path, text in files if context.is_mounted(part, path)]
+    context.secrets.keep("\n".join(context.handed))
+    untold = untold_logins(context)
+    for secret in context.secrets.by_value.values():
+        if secret.name not in context.secrets.used or secret.name in context.requires:
+            continue
+        was = entry_of(context.before, "requires", secret.name)
+        if secret.kind is secret_origin(secret.variable) is SecretOrigin.HANDED:
+            untold.pop(secret.name, None)  # its name says better whose it is
+        if secret.name in untold:
+            context.secrets.hand_over(secret, _UNTOLD.format(untold[secret.name]))
+        context.requires[secret.name] = secret.requirement
+        if both := admin_and_server(secret.aliases):
+            context.account.ask(secret.at, " and ".join(both), _SHARED.format(secret.name, both[0]))
+        if secret.is_unset and was.get("module") == "secret" and not was.get("optional"):
+            context.account.take(
+                secret.at,
+                secret.variable,
+                f"no file sets this variable; the secret `{secret.name}` is kept",
+                DraftedAs(reads=(secret.name,)),
+            )
+        elif secret.kind is SecretOrigin.HANDED:
+            how = ImportAnswer("use" if secret.optional else "hand", secret.name)
+            context.account.ask_for(
+                secret.at, secret.variable, _why_handed(secret, untold.get(secret.name)), how
+            )
+        elif secret.is_unset:
+            answers = [ImportAnswer("use", secret.name)] if secret.optional else []
+            context.account.ask_for(secret.at, secret.variable, _why_unset(secret), *answers)
+        else:
+            is_handed = secret.name in context.secrets.handed_since
+            why = (
+                "the module expects you to supply this secret"
+                if is_handed
+                else _why_made(secret, untold.get(secret.name))
+            )
+            context.account.ask_for(secret.at, secret.variable, why, ImportAnswer("hand", secret.name))
+
+
+def _why_handed(secret: ComposeSecret, server: str | None) -> str:
+    if secret.optional:
+        return "this optional secret has no value; enable it once you have one"
+    if secret.in_doubt:
+        return (
+            f"this value may be a secret; supply the text that `${{{secret.name}:value}}` replaces in the "
+            "module, or, if it is not secret, write it in the module and remove the requirement"
+        )
+    why = _UNTOLD.format(server) if server else secret.why_handed or "this secret was issued outside the mesh"
+    if secret.is_unset:
+        why = "this secret has no value and cannot stay unset"
+    if secret.has_two_forms:
+        why = "this password appears both plain and percent-encoded, and each use keeps its encoding"
+    return f"{why}; supply the text that `${{{secret.name}:value}}` replaces in the module"
+
+
+def _why_made(secret: ComposeSecret, server: str | None) -> str:
+    usual = (
+        "if you keep existing data, another system uses the old value, or only the application can "
+        "generate a valid one"
+    )
+    when = f"{_UNTOLD.format(server)}, so if the login fails" if server else usual
+    how = f"set `source: operator` for `{secret.name}` in the module (as adopt does) and supply the value"
+    return f"the vault generates a new value; {when}, {how}"
+
+
+def _why_unset(secret: ComposeSecret) -> str:
+    what = "stays unset until you enable it, and then" if secret.optional else "cannot stay unset, so"
+    return (
+        f"this secret has no value and {what} the vault generates one; to keep a value from your shell, set "
+        f"`source: operator` for `{secret.name}` in the module and supply the value"
+    )

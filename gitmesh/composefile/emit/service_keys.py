@@ -1,0 +1,363 @@
+"""Every key of a service, and what becomes of it. A test holds this against the official schema."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from fractions import Fraction
+from math import ceil
+
+from gitmesh.composefile.analyse.analysis import ImportContext, is_store
+from gitmesh.composefile.common.ledger import ImportAnswer, UnsupportedValueError
+from gitmesh.composefile.common.module_schema import schema_problem
+from gitmesh.composefile.common.previous_import import entry_of
+from gitmesh.composefile.common.quoting import quotable
+from gitmesh.composefile.common.value import MARKED, ComposeValue
+from gitmesh.composefile.emit.unknown_options import is_off
+from gitmesh.composefile.emit.variables import command_without_secrets, needs_shell
+from gitmesh.core.model.mesh import Json
+
+Container = dict[str, Json]
+KeyHandler = Callable[[ImportContext, str, ComposeValue, Container], str]
+"""Puts a value into the container, and says what became of it. Raises UnsupportedValueError."""
+
+
+_HOSTNAME = re.compile(r"(?!.*(?:\.[._-]|[_-]\.))[a-z0-9]([a-z0-9_.-]{0,61}[a-z0-9])?")
+_AMOUNT = r"([0-9]*\.?[0-9]+)"
+_DURATION = re.compile(
+    rf"(?:{_AMOUNT}h)?(?:{_AMOUNT}m(?!s))?(?:{_AMOUNT}s)?(?:{_AMOUNT}ms)?(?:[0-9.]+[uµn]s)?"
+)
+_SIZE = re.compile(rf"{_AMOUNT}\s*([bkmgt]?)i?b?")
+_TMPFS_DEFAULTS = frozenset(("", "rw", "exec", "nosuid", "nodev"))
+"""Mount options that podman applies anyway."""
+_SMALLER = {"t": "g", "g": "m", "m": "k", "k": "b"}
+
+
+def seconds(text: str) -> int:
+    """A length of time as compose writes it, `1m30s`, in whole seconds from 1 on. Raises
+    UnsupportedValueError."""
+    found = _DURATION.fullmatch(text)
+    if found is None or not text:
+        raise UnsupportedValueError("invalid duration")
+    hours, minutes, rest, small = (float(each or 0) for each in found.groups())
+    return max(1, round(hours * 3600 + minutes * 60 + rest + small / 1000))
+
+
+def size(text: str) -> Json:
+    """Bytes as a module says them. Raises UnsupportedValueError."""
+    found = _SIZE.fullmatch(text.lower())
+    if found is None or float(found[1]) == 0:
+        raise UnsupportedValueError("invalid size")
+    amount, unit = Fraction(found[1]), found[2]
+    if amount.denominator > 1 and unit in _SMALLER:
+        amount, unit = amount * 1024, _SMALLER[unit]
+    return f"{ceil(amount)}{unit}" if unit else ceil(amount)
+
+
+def _command(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
+    if not value.items:
+        if "entrypoint" not in into and not context.project.runs:
+            raise UnsupportedValueError(
+                "the image's default command still runs; set `entrypoint` to replace it"
+            )
+        return "`command`"
+    entrypoint = _entrypoint_of(context, part)
+    if not needs_shell(context, part, value) or "-c" in entrypoint:
+        into["command"] = command_without_secrets(context, part, value, into)
+        return "`command`"
+    # The shell has to come first: an entrypoint would take `sh -c …` for its own arguments.
+    whole = value.of([*map(value.of, entrypoint), *value.items])
+    into["command"] = command_without_secrets(context, part, whole, into)
+    if entrypoint:
+        into["entrypoint"] = [into["command"].pop(0)]
+    return "`command`"
+
+
+def _entrypoint_of(context: ImportContext, part: str) -> list[str]:
+    value = context.project.parts[part]
+    if "entrypoint" in value.map:
+        return [each.text for each in value.map["entrypoint"].items]
+    return context.config(value).get("Entrypoint") or []
+
+
+def _entrypoint(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
+    into["entrypoint"] = command_without_secrets(context, part, value, into)
+    return "`entrypoint`"
+
+
+def user_in(text: str) -> str:
+    """Whom `user` names. Where only the shell knew, any but root does: directories are made for it."""
+    return "1000:1000" if MARKED.fullmatch(text) else MARKED.sub("1000", text)
+
+
+def _user(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+    user = user_in(value.text)
+    if not re.fullmatch(r"[A-Za-z0-9_][\w.-]*(:[A-Za-z0-9_][\w.-]*)?", user):
+        raise UnsupportedValueError("invalid user or group")
+    into["user"] = user
+    return "`user`" if user == value.text else f"`user`; it uses an unset variable, so it becomes {user}"
+
+
+def put_known_name(context: ImportContext, part: str, into: Container) -> None:
+    """Let a container answer to the name that others knew it by, since they may have stored it. One that an
+    earlier import made keeps its host name: some software finds its data by that."""
+    if "hostname" in into or "network" in into:
+        return
+    parts = context.project.parts
+    others = [parts[each] for each in context.possible_clients[part]]
+    told = " ".join(each.text for value in others for each in value.under("environment").values())
+    # A name with dots is a public one too, and would lead past the route.
+    names = [each for each in context.other_names(part) if _HOSTNAME.fullmatch(each) and "." not in each]
+    known = [each for each in names if each in re.findall(r"[\w.-]+", told)]
+    known += names if len(parts) > 1 and is_store(parts[part]) else ()
+    if was := entry_of(context.before, "containers", context.names[part]):
+        name, old = context.names[part], was.get("hostname")
+        known = [old] if old and context.hosts.get(old, name) == name else []
+    if known:
+        into["hostname"] = known[0]
+
+
+def _hostname(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+    if not _HOSTNAME.fullmatch(value.text):
+        raise UnsupportedValueError(
+            "not a valid lower-case host name, so the container's name is used instead"
+        )
+    into["hostname"] = value.text
+    return "`hostname`"
+
+
+def _limit(key: str) -> KeyHandler:
+    def take(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+        into.setdefault("limits", {})[key] = size(value.text) if key == "memory" else _number(value)
+        return f"`limits: {{{key}}}`"
+
+    return take
+
+
+def _number(value: ComposeValue) -> Json:
+    text = re.sub(r"\.0*$", "", value.text)
+    if not re.fullmatch(r"[0-9]{1,4}(\.[0-9]{1,3})?", text) or float(text) == 0:
+        raise UnsupportedValueError("invalid number")
+    return int(text) if text.isdecimal() else text
+
+
+def _shm(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+    into["shm"] = size(value.text)
+    return "`shm`"
+
+
+def _stop_within(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+    into.setdefault("stop", {})["within"] = f"{seconds(value.text)}s"
+    return "`stop: {within}`"
+
+
+def _stop_signal(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+    if not re.fullmatch(r"[\w+-]+", value.text):
+        raise UnsupportedValueError("invalid signal")
+    into.setdefault("stop", {})["signal"] = value.text.upper()
+    return "`stop: {signal}`"
+
+
+def _deploy(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
+    """Of what is for a swarm the limits count on one machine too."""
+    for key in ("memory", "cpus"):
+        limit = value.get("resources", "limits", key)
+        if limit is not None:
+            _limit(key)(context, part, limit, into)
+    return "`limits`"
+
+
+def _ulimits(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+    nofile = value.get("nofile")
+    rest = sorted(set(value.map) - {"nofile"})
+    if nofile is not None:
+        hard = nofile.get("hard") or nofile
+        if not hard.text.isdecimal():
+            raise UnsupportedValueError("`nofile` is not a whole number")
+        into.setdefault("limits", {})["nofile"] = int(hard.text)
+    if rest:
+        raise UnsupportedValueError(f"a module cannot limit {', '.join(map(quotable, rest))}")
+    if nofile is not None and nofile.text_at("soft") != nofile.text_at("hard"):
+        raise UnsupportedValueError(
+            "`nofile.soft` is raised to the hard limit, because a module has one value for both"
+        )
+    return "`limits: {nofile}`"
+
+
+def _grant(context: ImportContext, part: str, value: ComposeValue, what: str, *grants: str) -> str:
+    context.account.ask_for(
+        value.at,
+        f"{part}.{what}",
+        "this setting gives access beyond the container, so it needs an explicit grant",
+        *(ImportAnswer("grant", each) for each in grants),
+    )
+    return "; ".join(f"needs the grant `{each}`" for each in grants)
+
+
+def _privileged(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
+    if value.text != "true":
+        raise UnsupportedValueError("the value must be true or false")
+    into["privileged"] = True
+    return _grant(context, part, value, "privileged", "privileged")
+
+
+def _capabilities(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
+    names = list(dict.fromkeys(each.upper().removeprefix("CAP_") for each in value.map))
+    if schema_problem({"capabilities": names}):
+        raise UnsupportedValueError("the list contains an invalid capability")
+    into["capabilities"] = names
+    return _grant(context, part, value, "cap_add", *(f"cap:{each}" for each in names))
+
+
+def _network_mode(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
+    if value.text == "host":
+        into["network"] = "host"
+        return _grant(context, part, value, "network_mode", "host-network")
+    raise UnsupportedValueError(
+        "this network mode is not supported, so the container joins the module's network and reaches the "
+        "internet directly, without a VPN"
+    )
+
+
+def _pid(context: ImportContext, part: str, value: ComposeValue, into: Container) -> str:
+    if value.text != "host":
+        raise UnsupportedValueError("only `pid: host` is supported")
+    into["pid"] = "host"
+    return _grant(context, part, value, "pid", "host-pid")
+
+
+def _tmpfs(_scene: ImportContext, _part: str, value: ComposeValue, into: Container) -> str:
+    dropped: set[str] = set()
+    for each in value.map:
+        path, _, options = each.partition(":")
+        if not path.startswith("/"):
+            raise UnsupportedValueError(
+                "an entry is not an absolute path; quote each entry, because commas separate entries in `[…]`"
+            )
+        into.setdefault("tmpfs", {})[path] = "256m"
+        for option in options.split(","):
+            name, _, amount = option.partition("=")
+            if name == "size" and _SIZE.fullmatch(amount.lower()):
+                into["tmpfs"][path] = size(amount)
+            elif option not in _TMPFS_DEFAULTS:
+                dropped.add(name)
+    if dropped & {"uid", "gid", "mode"}:
+        raise UnsupportedValueError(
+            "the tmpfs is mounted, but is owned by the root user and has the mode of the image's directory "
+            "(default: 1777); to change that, mount a directory with `owner` and `mode` instead"
+        )
+    if dropped:
+        raise UnsupportedValueError(
+            f"the tmpfs is mounted without these options: {', '.join(map(quotable, sorted(dropped)))}"
+        )
+    return f"`tmpfs` of size {', '.join(map(str, into['tmpfs'].values()))}"
+
+
+def _tty(_context: ImportContext, _part: str, _value: ComposeValue, into: Container) -> str:
+    into["tty"] = True
+    return "`tty`"
+
+
+def is_usual(key: str, value: ComposeValue) -> bool:
+    """Whether a key says what holds without it."""
+    return is_off(value) or (key, value.text) in _USUAL
+
+
+_USUAL = frozenset((("scale", "1"), ("network_mode", "bridge"), ("network_mode", "default")))
+
+TAKES: Mapping[str, KeyHandler] = {
+    "command": _command,
+    "entrypoint": _entrypoint,
+    "user": _user,
+    "hostname": _hostname,
+    "mem_limit": _limit("memory"),
+    "cpus": _limit("cpus"),
+    "shm_size": _shm,
+    "stop_grace_period": _stop_within,
+    "stop_signal": _stop_signal,
+    "deploy": _deploy,
+    "ulimits": _ulimits,
+    "privileged": _privileged,
+    "cap_add": _capabilities,
+    "network_mode": _network_mode,
+    "pid": _pid,
+    "tmpfs": _tmpfs,
+    "tty": _tty,
+    "stdin_open": _tty,
+}
+"""What a container says in its own words."""
+
+DRAFTED = frozenset(
+    ("image", "environment", "volumes", "ports", "configs", "secrets", "healthcheck", "depends_on", "devices")
+)
+"""What `draft` makes more of than a key."""
+
+NEEDLESS: Mapping[str, str] = {
+    "expose": "not needed: a module's containers can reach each other",
+    "env_file": "merged into the environment variables",
+    "restart": "a node keeps its containers running",
+    "networks": "the containers of a module share a network",
+    "container_name": "the container uses its name in the module",
+    "extends": "merged with the extended service",
+    "profiles": "imported because its profile is active",
+    "links": "not needed: a module's containers can reach each other",
+    "labels": "a route replaces the proxy labels",
+    "logging": "logs go to the node's journal",
+    "pull_policy": "not needed: images are pinned by digest",
+    "pull_refresh_after": "not needed: images are pinned by digest",
+    "platform": "the node pulls the image for its own architecture",
+    "build": "the image is pulled instead of built",
+    "develop": "only used during development",
+    "attach": "only affects Compose's terminal output",
+}
+"""What makes no difference to what runs."""
+
+REFUSED: Mapping[str, str] = {
+    **dict.fromkeys(("dns", "dns_opt", "dns_search"), "containers use the node's DNS settings"),
+    **dict.fromkeys(
+        ("ipc", "uts", "userns_mode", "cgroup", "cgroup_parent", "isolation", "runtime"),
+        "modules do not support this setting",
+    ),
+    **dict.fromkeys(
+        ("cpu_count", "cpu_percent", "cpu_period", "cpu_quota", "cpu_rt_period", "cpu_rt_runtime", "cpuset"),
+        "this CPU setting is not supported; use `limits: {cpus: …}`",
+    ),
+    **dict.fromkeys(("blkio_config", "oom_kill_disable", "storage_opt"), "modules do not support this limit"),
+    **dict.fromkeys(
+        ("mem_reservation", "memswap_limit", "mem_swappiness", "cpu_shares", "oom_score_adj"),
+        "a module cannot set reservations, priorities or swap limits",
+    ),
+    "pids_limit": "the node's containers.conf sets this limit for all containers (default: 2048)",
+    **dict.fromkeys(
+        ("post_start", "pre_stop"),
+        "lifecycle hooks are not supported; define a job that runs `in` the container",
+    ),
+    **dict.fromkeys(("cap_drop", "security_opt"), "containers run with the engine's default confinement"),
+    **dict.fromkeys(("annotations", "label_file"), "a module's containers have no labels"),
+    "init": (
+        "no init process is added; if the container leaves zombie processes, start its entrypoint with an "
+        "init program from the image"
+    ),
+    "read_only": "the container's root filesystem stays writable",
+    "scale": "a module runs one instance of each container; for more, assign the module to several nodes",
+    "extra_hosts": (
+        "a module cannot refer to specific machines; add a requirement for the service on that host"
+    ),
+    "external_links": "external links are not supported; add a requirement for the other service",
+    "working_dir": "a module cannot set the working directory; start the command with `cd`",
+    "domainname": "a module cannot set a container's domain name",
+    "mac_address": "the node assigns MAC addresses",
+    "group_add": "a module cannot add supplementary groups",
+    "volumes_from": "a container cannot inherit volumes; mount the same requirement in both containers",
+    "sysctls": "a module cannot set kernel parameters",
+    "gpus": "GPU requests are not supported; require `{host: device}` and mount the device",
+    "device_cgroup_rules": "device rules are not supported; require `{host: device}` and mount the device",
+    "credential_spec": "this setting only applies to Windows",
+    "provider": "Compose provider plugins are not supported",
+    "models": "Compose models are not supported",
+    "use_api_socket": (
+        "the engine's socket is not mounted automatically; require `{host: access}` to the socket and "
+        "grant it"
+    ),
+}
+"""What would be another thing without it, and what does the same in a mesh."""

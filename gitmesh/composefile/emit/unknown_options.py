@@ -1,0 +1,98 @@
+"""The options below a key of a compose file that a draft reads, or that make no difference in a mesh.
+
+Whatever is not listed here is told, so an option that nobody thought of can't pass as taken over. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
+
+from gitmesh.composefile.common.quoting import quotable
+from gitmesh.composefile.common.value import ComposeValue
+from gitmesh.composefile.read.long_forms import NEAR
+
+KnownOptions = Mapping[str, str]
+"""By key, the paths below it, with blanks between them: `a/b` with all below it, `a=x` with that value."""
+
+OF_PARTS: KnownOptions = {
+    # With one replica, batches and load balancing have no effect.
+    "deploy": "replicas=1 mode=replicated endpoint_mode restart_policy/condition=any "
+    "*_config/parallelism *_config/delay *_config/order=stop-first "
+    "resources/limits/memory resources/limits/cpus",
+    "depends_on": "*/condition */required=true",
+    "devices": "*/source */target */permissions=rwm",
+    "env_file": "*/path */required */format=raw",
+    "healthcheck": "test disable interval timeout retries start_period",
+    # `proxy` answers for each label of a proxy.
+    "labels": "traefik.* caddy caddy[._]* com.github.nginx-proxy.* com.github.jrcs.* org.opencontainers.*",
+    "logging": "driver=json-file driver=local driver=journald options/max-* options/compress",
+    "networks": "*/aliases */priority",
+    "ports": "*/target */published */host_ip */protocol */mode */name */app_protocol",
+    "volumes": f"*/type */source */target */read_only */{NEAR} */consistency */tmpfs/size "
+    "*/bind/create_host_path=true */bind/selinux */bind/propagation=*private */volume/nocopy=false",
+    "configs": "*/source */target",
+    "secrets": "*/source */target",
+}
+OF_SECTIONS: KnownOptions = {
+    "networks": "name labels attachable enable_ipv4=true driver=bridge driver=overlay",
+    "volumes": "name labels external driver=local",
+    "configs": "name labels external file content environment",
+    "secrets": "name labels external file environment",
+}
+_ON_BY_DEFAULT = frozenset(("required", "create_host_path", "enable_ipv4"))
+
+ALWAYS_RESTARTS = "a node restarts a container whenever it exits, even after success"
+_SEVERAL = "a module runs one instance of each container; for more, assign the module to several nodes"
+_DRIVER = "volume drivers are not supported; mount the storage on the node and place the directory there"
+_INSTEAD = {
+    "deploy.replicas": _SEVERAL,
+    "deploy.mode": "deployment modes are not supported; to run on every node, add a file to `spreads/`",
+    "deploy.resources.reservations": "nothing is reserved; for a device, require `{host: device}`",
+    **dict.fromkeys(
+        ("deploy.update_config.order", "deploy.rollback_config.order"),
+        "a node stops the old container before it starts the new one, so the service is briefly unavailable",
+    ),
+    "deploy.restart_policy.condition": ALWAYS_RESTARTS,
+    "labels": "a module's containers have no labels, so programs that read this label will not find it",
+    "logging": "container logs go to the node's journal",
+    "networks": (
+        "a module's containers share one network with default settings; check that the service works "
+        "without this option"
+    ),
+    "volumes.driver": _DRIVER,
+    "volumes.driver_opts": _DRIVER,
+}
+
+
+def unknown_options(known: KnownOptions, key: str, value: ComposeValue) -> Iterator[tuple[ComposeValue, str]]:
+    """The options in the `value` of `key` that are not `known`, each with what to say of it."""
+    if key not in known:
+        return
+    for path, option in _unknown([each.split("/") for each in known[key].split()], value, ()):
+        name = ".".join(path)
+        instead = _INSTEAD.get(f"{key}.{name}") or _INSTEAD.get(key, "modules do not support this option")
+        yield option, f"`{quotable(name)}`: {instead}"
+
+
+def _unknown(
+    paths: Sequence[Sequence[str]], value: ComposeValue, way: tuple[str, ...]
+) -> Iterator[tuple[tuple[str, ...], ComposeValue]]:
+    for name, option in value.map.items():
+        fitting = [path for path in paths if _fits(path[0], name, option)]
+        if (is_off(option) and name not in _ON_BY_DEFAULT) or any(len(path) == 1 for path in fitting):
+            continue
+        if not fitting:
+            yield (*way, name), option
+        # The name of a mount or a port is left out of the way: its line tells which it is.
+        further = way if any(path[0] == "*" for path in fitting) else (*way, name)
+        yield from _unknown([path[1:] for path in fitting], option, further) if fitting else ()
+
+
+def _fits(step: str, name: str, option: ComposeValue) -> bool:
+    return fnmatchcase(f"{name}={option.text}" if "=" in step else name, step)
+
+
+def is_off(value: ComposeValue) -> bool:
+    """Whether it asks for nothing: it is empty or false."""
+    return value.text in ("", "false") and not value.map and not value.items

@@ -1,0 +1,145 @@
+"""Files of variables, `.env` and those of `env_file`, as compose reads them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from gitmesh.composefile.common.value import (
+    ComposeLine,
+    ComposeProblem,
+    ComposeSyntaxError,
+    ComposeValue,
+    Variables,
+)
+from gitmesh.composefile.read.interpolate import InterpolationError, substitute, without_stray_dollars
+from gitmesh.composefile.read.yaml import CONFLICT, OPEN_MERGE
+
+_LINE = re.compile(r"[ \t]*(?:export[ \t]+)?([^\s=:#'\"][^\n=:]*?)[ \t]*(?:([=:])[ \t]*|(?=\r?\n|$))")
+_NAME = re.compile(r"[\w.\-\[\]]+")
+_ESCAPE = re.compile(r'\\(?:([abcfnrtv$"\\])|0([0-7]{0,3}))')
+_ESCAPED = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "$": "$$"}
+
+
+def read_variables(
+    text: str, file: str, known: Variables, problems: list[ComposeProblem], *, raw: bool = False
+) -> dict[str, ComposeValue]:
+    """The variables of a file; those in `known` come before its own where its values name others.
+
+    `raw` takes each value as it stands. A line that can't be read goes to `problems`, unquoted.
+    """
+    text = text.removeprefix("\ufeff")
+    if raw:
+        return _raw(text, file)
+    found: dict[str, ComposeValue] = {}
+    bad: list[ComposeProblem] = []
+    start, position, line = 0, 0, 1
+    while position < len(text):
+        line += text.count("\n", start, position)
+        start, end = position, _line_end(text, position)
+        position = end + 1
+        stripped = text[start:end].strip()
+        at = ComposeLine(file, line)
+        if "\r" in stripped:
+            why = "a carriage return (CR) alone does not end a line, so the variables here are not read"
+            bad.append(ComposeProblem(at, why, "save the file with LF or CRLF line endings"))
+            continue
+        if not stripped or stripped.startswith("#"):
+            continue
+        head = _LINE.match(text, start)
+        if head is None or _NAME.fullmatch(head[1]) is None:
+            bad.append(ComposeProblem(at, OPEN_MERGE) if CONFLICT.match(stripped) else _no_variable(at))
+            continue
+        if head[2] is None:
+            if head[1] in known:
+                found[head[1]] = ComposeValue(known[head[1]], at)
+            continue
+        value, position = _value(text, head.end(), end)
+        if value is None:
+            bad.append(ComposeProblem(at, "a quote is never closed"))
+            continue
+        try:
+            if not text.startswith("'", head.end()):
+                value = _expanded(value, at, known, found, problems)
+            found[head[1]] = ComposeValue(value, at)
+        except ComposeSyntaxError as wrong:
+            bad.append(wrong.problem)
+    if bad:
+        bad += [_no_variable(found.pop(name).at) for name in _key_ends(found)]
+        problems += (replace(each, hides_value=True) for each in bad)
+    return found
+
+
+def _line_end(text: str, position: int) -> int:
+    end = text.find("\n", position)
+    return len(text) if end < 0 else end
+
+
+def _no_variable(at: ComposeLine) -> ComposeProblem:
+    return ComposeProblem(at, "this line is not a variable assignment", "write `NAME=value`")
+
+
+def _key_ends(found: Mapping[str, ComposeValue]) -> list[str]:
+    """The names that may be the last line of a pasted key: the padding of base64 reads as `NAME=`."""
+    return [
+        name
+        for name, each in found.items()
+        if each.text in ("", "=") and name.isalnum() and not name.isupper()
+    ]
+
+
+def _value(text: str, start: int, end: int) -> tuple[str | None, int]:
+    """The value that begins at `start`, None if its quote stays open, and where the next line does."""
+    quote = text[start : start + 1]
+    if quote not in ("'", '"') or start >= end:
+        bare = text[min(start, end) : end].split(" #", 1)[0].rstrip()
+        return bare, end + 1
+    inside, position = [], start + 1
+    while position < len(text) and text[position] != quote:
+        if text[position] == "\\" and text[position + 1 : position + 2] == quote:
+            position += 1
+        elif text[position] == "\\":
+            inside.append("\\")
+            position += 1
+        inside.append(text[position : position + 1])
+        position += 1
+    if position >= len(text):
+        return None, end + 1
+    content = "".join(inside)
+    if quote == '"':
+        content = _ESCAPE.sub(_escaped, content)
+    return content, _line_end(text, position) + 1
+
+
+def _escaped(found: re.Match[str]) -> str:
+    if found[1]:
+        return _ESCAPED.get(found[1], found[1])
+    return chr(int(found[2] or "0", 8) & 0xFF)
+
+
+def _expanded(
+    text: str,
+    at: ComposeLine,
+    known: Variables,
+    before: Mapping[str, ComposeValue],
+    problems: list[ComposeProblem],
+) -> str:
+    if "$" not in text:
+        return text
+    variables = {**{name: each.text for name, each in before.items()}, **known}
+    answer = "put the value in single quotes to keep it literal"
+    try:
+        return substitute(without_stray_dollars(text, variables, at, answer, problems), variables, [])
+    except InterpolationError:
+        raise ComposeSyntaxError(at, "invalid `${` interpolation", answer) from None
+
+
+def _raw(text: str, file: str) -> dict[str, ComposeValue]:
+    found = {}
+    for number, line in enumerate(text.splitlines(), 1):
+        name, equals, value = line.partition("=")
+        if equals and not name.lstrip().startswith("#"):
+            found[name.strip()] = ComposeValue(value, ComposeLine(file, number))
+    return found

@@ -1,0 +1,134 @@
+"""Containers that run, as the compose project that would start them: one way leads from both to a module.
+
+`inspect` prints what a container was given and what its image brought as one. The image's part is taken out
+again, or the module would hold each later image to this one's variables.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from gitmesh.composefile.common.value import ComposeLine, ComposeValue
+from gitmesh.composefile.read.load import Project
+from gitmesh.composefile.read.long_forms import long_form
+from gitmesh.core.adopt.inspect_output import RunningContainer
+from gitmesh.core.model.database_images import finds_data_by_hostname
+from gitmesh.core.model.mesh import Json
+
+_OF_ENGINE = frozenset(("HOME", "HOSTNAME", "TERM", "container"))
+_ID = re.compile("[0-9a-f]{12}")
+_USUAL_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_HOST = {
+    "CapAdd": "cap_add",
+    "DeviceRequests": "gpus",
+    "Dns": "dns",
+    "ExtraHosts": "extra_hosts",
+    "GroupAdd": "group_add",
+    "Memory": "mem_limit",
+    "Privileged": "privileged",
+    "ReadonlyRootfs": "read_only",
+    "SecurityOpt": "security_opt",
+    "Sysctls": "sysctls",
+}
+"""The keys of docker's HostConfig that say the same as one of compose."""
+_USUAL_SHM = 64 << 20
+"""Bytes of /dev/shm that docker gives a container by default."""
+_TIMES = {"Interval": "interval", "Timeout": "timeout", "StartPeriod": "start_period"}
+
+
+def project_of(name: str, running: Sequence[tuple[RunningContainer, Mapping[str, Json]]]) -> Project:
+    """The project of containers, each beside the configuration of its image."""
+    project = Project(name, Path(), runs=True)
+    for container, image in running:
+        settings = {key: each for key, each in _keys(container, image).items() if each}
+        # Of replicas the first by name is the service, as it is when they are held against the module.
+        first = min(each.name for each, _ in running if each.part == container.part)
+        part = container.part if container.name == first else container.name
+        project.parts[part] = long_form(
+            _value(settings, ComposeLine(container.name, 1)), Path(), project.problems
+        )
+    return project
+
+
+def _keys(container: RunningContainer, image: Mapping[str, Json]) -> dict[str, Json]:
+    config, brought = container.config, {*(image.get("Env") or ()), f"PATH={_USUAL_PATH}"}
+    folder = config.get("WorkingDir") or "/"
+    own = (container.name, container.part, config.get("Hostname"))
+    aliases = [each for each in container.aliases if each not in own and not _ID.fullmatch(each)]
+    return {
+        "image": container.image,
+        "container_name": container.name,
+        "hostname": _hostname(container),
+        "networks": {"default": {"aliases": aliases}} if aliases else None,
+        "user": container.user if container.user != image.get("User") else None,
+        "working_dir": folder if folder != (image.get("WorkingDir") or "/") else None,
+        "environment": {
+            name: value
+            for name, value in sorted(container.env.items())
+            if name not in _OF_ENGINE and f"{name}={value}" not in brought
+        },
+        "tty": container.has_terminal,
+        "healthcheck": _health(config.get("Healthcheck") or {}),
+        "volumes": [
+            {
+                "type": "volume" if each.volume else "bind",
+                "source": each.source,
+                "target": path,
+                "read_only": not each.writable,
+            }
+            for path, each in sorted(container.mounts.items())
+        ],
+        "ports": [
+            {"target": number, "protocol": protocol, "published": first.port, "host_ip": first.address}
+            for (number, protocol), (first, *_) in container.ports.items()
+        ],
+        **_program(config, image),
+        **_of_host(container.host_config),
+    }
+
+
+def _hostname(container: RunningContainer) -> str:
+    """The one that it was given. An engine's own, the container's id, is kept where data is found by it."""
+    name = str(container.config.get("Hostname") or "")
+    is_shared = str(container.host_config.get("NetworkMode")).partition(":")[0] in ("host", "container")
+    is_needless = _ID.fullmatch(name) and not finds_data_by_hostname(container.image, container.env)
+    return "" if is_shared or is_needless else name
+
+
+def _program(config: Mapping[str, Json], image: Mapping[str, Json]) -> dict[str, Json]:
+    entrypoint, command = config.get("Entrypoint") or [], config.get("Cmd") or []
+    brought = image.get("Entrypoint") or []
+    if isinstance(entrypoint, str):
+        # podman 4 prints its words as one text.
+        entrypoint = brought if entrypoint == " ".join(brought) else entrypoint.split()
+    if entrypoint != brought:
+        return {"entrypoint": entrypoint, "command": command} if entrypoint else {"entrypoint": command}
+    return {} if command == (image.get("Cmd") or []) else {"command": command}
+
+
+def _health(check: Mapping[str, Json]) -> dict[str, Json]:
+    if not check.get("Test"):
+        return {}
+    times = {ours: f"{check[key] // 10**9}s" for key, ours in _TIMES.items() if check.get(key)}
+    return {"test": check["Test"], "retries": check.get("Retries") or 3, **times}
+
+
+def _of_host(host: Mapping[str, Json]) -> dict[str, Json]:
+    network, shm = str(host.get("NetworkMode")), host.get("ShmSize") or 0
+    return {
+        **{ours: host.get(key) for key, ours in _HOST.items()},
+        "network_mode": network if network.partition(":")[0] in ("host", "none", "container") else None,
+        "pid": "host" if host.get("PidMode") == "host" else None,
+        "shm_size": shm if shm > _USUAL_SHM else None,
+        "cpus": (host.get("NanoCpus") or 0) / 10**9,
+        "tmpfs": [f"{path}:{options}" for path, options in (host.get("Tmpfs") or {}).items()],
+        "devices": [f"{each['PathOnHost']}:{each['PathInContainer']}" for each in host.get("Devices") or ()],
+    }
+
+
+def _value(value: Json, at: ComposeLine) -> ComposeValue:
+    if isinstance(value, dict):
+        return ComposeValue({key: _value(each, at) for key, each in value.items()}, at)
+    return ComposeValue([_value(each, at) for each in value] if isinstance(value, list) else value, at)

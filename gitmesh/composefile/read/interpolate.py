@@ -1,0 +1,147 @@
+"""Variables in a compose file, in the forms that compose knows: `$X`, `${X}`, `${X:-y}`, `${X-y}`, `${X:?y}`,
+`${X?y}`, `${X:+y}`, `${X+y}`, and `$$` for a dollar."""
+
+from __future__ import annotations
+
+import re
+from itertools import pairwise
+
+from msgspec.structs import replace
+
+from gitmesh.composefile.common.value import (
+    ComposeLine,
+    ComposeProblem,
+    ComposeValue,
+    Variables,
+    blank_unset,
+    unset_mark,
+)
+from gitmesh.composefile.common.words import is_secret, is_variable_name
+
+_START = re.compile(r"\$(?:(\$)|([A-Za-z_][A-Za-z0-9_]*)|(\{))")
+_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_INSISTS = re.compile(r"\$\{\w+:?\?")
+_OPERATOR = re.compile(r":?[-?+]")
+_BEFORE_DOLLAR = re.compile(
+    r"://[^:/@\s]*:(?=[^\s/@]*\$\S*@)|(?<![\w.-])(?=[\w.-]+=|--)([\w.-]+)[= ](?=\S*\$)"
+)
+"""What stands before a word with a `$`: the user of an address, or the name of a setting or an option."""
+
+
+class InterpolationError(Exception):
+    """A `${` that is none of the forms."""
+
+
+def interpolate(value: ComposeValue, variables: Variables, problems: list[ComposeProblem]) -> ComposeValue:
+    """The value with its variables' values; a text that can't be read so is a problem, and left away."""
+    match value.content:
+        case dict():
+            entries = {
+                key: _read(f"{key}={each.text}", each, variables, problems) for key, each in value.map.items()
+            }
+            return value.of({key: each for key, each in entries.items() if each is not None})
+        case list():
+            pairs = pairwise((value, *value.items))
+            items = [_read(_option(before) + each.text, each, variables, problems) for before, each in pairs]
+            return value.of([each for each in items if each is not None])
+        case _:
+            return value
+
+
+def _option(word: ComposeValue) -> str:
+    return f"{word.text} " if re.fullmatch(r"--[\w-]+", word.text) else ""
+
+
+def _read(
+    said: str, value: ComposeValue, variables: Variables, problems: list[ComposeProblem]
+) -> ComposeValue | None:
+    """`said` is its text behind its key, or behind the option before it."""
+    if not isinstance(value.content, str) or "$" not in value.content:
+        return interpolate(value, variables, problems)
+    used: list[str] = []
+    text = value.content
+    if any(not name or is_secret(name, "$") for name in _BEFORE_DOLLAR.findall(said)):
+        text = without_stray_dollars(text, variables, value.at, "write `$$`", problems)
+    try:
+        text = substitute(text, variables, used)
+    except InterpolationError:
+        answer = "write `${NAME}`, or `$$` for a literal dollar sign"
+        problems.append(ComposeProblem(value.at, "invalid `${` interpolation", answer))
+        return None
+    apart = tuple((each, variables[each]) for each in used if each in variables)
+    insists = _INSISTS.search(value.content) is not None
+    return replace(value, content=text, variables=tuple(used), apart=apart, insists=insists)
+
+
+def without_stray_dollars(
+    text: str, variables: Variables, at: ComposeLine, answer: str, problems: list[ComposeProblem]
+) -> str:
+    """A value that may be secret, without what compose drops of `pa$word1`. Kept as a variable that nobody
+    set, that part of the secret would be shown and written as a name."""
+
+    def kept(found: re.Match[str]) -> str:
+        name = found[2]
+        return "" if name and name not in variables and not is_variable_name(name) else found[0]
+
+    rest = _START.sub(kept, text)
+    if rest != text:
+        message = "Compose reads a `$` here as an unset variable and drops the word after it"
+        problems.append(ComposeProblem(at, message, f"for a literal dollar sign, {answer}"))
+    return rest
+
+
+def substitute(text: str, variables: Variables, used: list[str]) -> str:
+    """The text with the variables' values, whose names `used` gains; one without stays marked
+    (`value.UNSET`). Raises InterpolationError."""
+    out, position = [], 0
+    while found := _START.search(text, position):
+        out.append(text[position : found.start()])
+        position = found.end()
+        if found[1]:
+            out.append("$")
+        elif found[2]:
+            out.append(_value(found[2], variables, used))
+        else:
+            end = _end(text, position)
+            out.append(_braced(text[position:end], variables, used))
+            position = end + 1
+    return "".join((*out, text[position:]))
+
+
+def _value(name: str, variables: Variables, used: list[str]) -> str:
+    used.append(name)
+    return variables.get(name, unset_mark(name))
+
+
+def _end(text: str, position: int) -> int:
+    """Where the brace that was opened before `position` is closed."""
+    depth = 1
+    for index in range(position, len(text)):
+        if text[index] == "{":
+            depth += 1
+        elif text[index] == "}":
+            depth -= 1
+            if depth == 0:
+                return index
+    raise InterpolationError
+
+
+def _braced(inside: str, variables: Variables, used: list[str]) -> str:
+    name = _NAME.match(inside)
+    if name is None:
+        raise InterpolationError
+    rest = inside[name.end() :]
+    if not rest:
+        return _value(name[0], variables, used)
+    operator = _OPERATOR.match(rest)
+    if operator is None:
+        raise InterpolationError
+    other = rest[operator.end() :]
+    value = variables.get(name[0])
+    there = value is not None and (":" not in operator[0] or blank_unset(value) != "")
+    if operator[0].endswith("+"):
+        return substitute(other, variables, used) if there else value or ""
+    if there or operator[0].endswith("?"):
+        return _value(name[0], variables if there else {}, used)
+    used.append(name[0])
+    return substitute(other, variables, used)

@@ -1,0 +1,359 @@
+"""The short forms of a service's keys made long, and its lists made maps by what must be unique in them.
+
+After that two files, or a service and the one that it extends, are laid over each other by keys alone.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from gitmesh.composefile.common.value import (
+    UNSET,
+    ComposeProblem,
+    ComposeSyntaxError,
+    ComposeValue,
+    blank_unset,
+    scalars,
+)
+from gitmesh.composefile.common.words import is_port
+
+Problems = list[ComposeProblem]
+_PORT = re.compile(
+    r"(?:(?:(?P<ip>\[[0-9a-fA-F:.]+\]|[0-9.]+|[^:\[\]]*):)?(?P<published>[^:]*):)?(?P<target>[^:/]+)(?:/(?P<protocol>\w+))?"
+)
+_RANGE = re.compile(r"([0-9]+)-([0-9]+)")
+_MODE = re.compile(r"(?:ro|rw|nocopy|z|Z|r?private|r?shared|r?slave|cached|delegated|consistent)")
+_VARIABLE = re.compile(r"[A-Za-z_][\w.-]*=")
+_TYPESET = re.compile("^[\u2018-\u201f]|[\u2018-\u201f]$|^[\u2013\u2014]\\w")
+_RUN_ON = re.compile(r"[,;#]|\s(?:[.~]?/|r[ow]$)|\s$")
+"""In the path of a mount, what was meant to end it. A blank alone is none: `/media/TV Shows`."""
+_COMMANDS = frozenset(("command", "entrypoint", "healthcheck"))
+_NO_PAIRS = frozenset((
+    "volumes", "env_file", "cap_add", "cap_drop", "ports", "expose", "tmpfs", "devices", "dns", "dns_search",
+    "depends_on", "networks", "links", "external_links", "group_add", "profiles", "configs", "secrets",
+    "volumes_from",
+))  # fmt: skip
+"""The lists in which no item begins with `NAME=`."""
+_QUOTED = r"""\\[\s\S]|'[^']*'|"(?:\\[\s\S]|[^"\\])*"|`[^`]*`|\$\([^)]*\)"""
+_WORD = re.compile(rf"""\s*(?![0-9]+>)((?:{_QUOTED}|[^\s'"\\;&|<>])+)""")
+_ESCAPED = {"n": "\n", "t": "\t"}
+_MOST_PORTS = 1000
+_AS_VOLUME = "write `name:/path` or `./folder:/path`"
+NEAR = "x-near"
+"""Of a mounted folder: whether its path was relative to the files."""
+
+
+def long_form(part: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
+    """A service with every key in its long form; `base` is the folder that its relative paths are below."""
+    entries = {}
+    for key, value in part.map.items():
+        form = _FORMS.get(key)
+        value = _without_slips(key, value, problems) if key in _NO_PAIRS else value
+        if value.tag == "reset" or form is None:
+            entries[key] = value
+        elif value.content is not None:
+            entries[key] = form(value, base, problems)
+        if key in _COMMANDS and key in entries and _is_typeset(entries[key], f"`{key}`", problems):
+            del entries[key]
+    return part.of(entries)
+
+
+def _without_slips(key: str, value: ComposeValue, problems: Problems) -> ComposeValue:
+    """A list without the `NAME=value` items that slipped into it, whose values may be secret, and without
+    those in curly quotes."""
+    rest = []
+    for each in value.items:
+        if found := _VARIABLE.match(each.text):
+            message = f"`{found[0]}…` under `{key}` looks like an environment variable"
+            problems.append(ComposeProblem(each.at, message, "put it under `environment`"))
+        elif not _is_typeset(each, f"an entry under `{key}`", problems):
+            rest.append(each)
+    return value if len(rest) == len(value.items) else value.of(rest)
+
+
+def _is_typeset(value: ComposeValue, what: str, problems: Problems) -> bool:
+    """Whether a text in it has curly quotes or a long dash, which would be a part of a path or a word."""
+    found = next((each for each in scalars(value) if _TYPESET.search(each.text)), None)
+    if found is not None:
+        why = f"{what} contains curly quotes or a long dash"
+        problems.append(ComposeProblem(found.at, why, "use straight quotes, and `-` or `--`"))
+    return found is not None
+
+
+# --- lists and maps --------------------------------------------------------------------------------------
+
+
+def _pairs(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
+    """`NAME=value` items as a map; a name alone has no value."""
+    if isinstance(value.content, dict):
+        return value
+    found: dict[str, ComposeValue] = {}
+    for each in value.items or ([value] if value.text else []):
+        name, equals, rest = each.text.partition("=")
+        found[name] = each.of(rest if equals else None)
+    return value.of(found)
+
+
+def _environment(value: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
+    """Without the items whose `=` was mistyped, since their values would pass for a part of their names."""
+    rest = []
+    for each in value.items:
+        if "=" not in each.text and (each.variables or "-" in each.text):
+            problems.append(ComposeProblem(each.at, "a variable has no `=`", "write `NAME=value`"))
+        else:
+            rest.append(each)
+    return _pairs(value if len(rest) == len(value.items) else value.of(rest), base, problems)
+
+
+def _hosts(value: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
+    """`NAME=address` or `NAME:address`."""
+    if isinstance(value.content, dict):
+        return value
+    items = [each.of(re.sub(r"^([^=:]+):", r"\1=", each.text)) for each in value.items]
+    return _pairs(value.of(items), base, problems)
+
+
+def _names(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
+    """A list, or one text, as a map without values."""
+    if isinstance(value.content, dict):
+        return value
+    items = value.items if isinstance(value.content, list) else [value]
+    return value.of({each.text: each.of(None) for each in items})
+
+
+def _words(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue:
+    """A command in one text as its words. compose runs no shell, and stops reading at a shell's operator."""
+    if not isinstance(value.content, str):
+        return value
+    found, end = [], 0
+    while word := _WORD.match(value.content, end):
+        found.append(value.of(re.sub(_QUOTED, _unquoted, word[1])))
+        end = word.end()
+    rest = value.content[end:].strip()
+    if rest.startswith(("'", '"', "\\")):
+        problems.append(ComposeProblem(value.at, "a quote in this command is never closed"))
+        return value.of(None)
+    if rest:
+        message = "Compose truncates this command at the first unquoted `;`, `&`, `|`, `<` or `>`"
+        problems.append(
+            ComposeProblem(value.at, message, "to run the whole command, quote it and pass it to `sh -c`")
+        )
+    return value.of(found)
+
+
+def _unquoted(found: re.Match[str]) -> str:
+    """Unlike in a shell, a backslash escapes any character between double quotes too."""
+    text = found[0]
+    if text[0] == "'":
+        return text[1:-1]
+    bare = text[1:-1] if text[0] == '"' else text
+    return re.sub(r"(?s)\\(.)", lambda each: _ESCAPED.get(each[1], each[1]), bare)
+
+
+def _test(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
+    test = value.get("test")
+    if test is None or not isinstance(test.content, str):
+        return value
+    return value.of({**value.map, "test": test.of([test.of("CMD-SHELL"), test])})
+
+
+def _extends(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
+    return value if value.map else value.of({"service": value})
+
+
+# --- ports -----------------------------------------------------------------------------------------------
+
+
+def _ports(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue:
+    found: dict[str, ComposeValue] = {}
+    for each in value.items:
+        ports = [each] if "target" in each.map else list(_port(each, problems))
+        for port in ports:
+            fields = {key: port.map[key].text for key in port.map}
+            if fields.get("published") == "0":  # asks for any free port, as omitting it does
+                port = port.of({key: port.map[key] for key in fields if key != "published"})
+            numbers = (port.text_at(key) for key in ("target", "published"))
+            if any(number.isdecimal() and not is_port(number) for number in numbers):
+                problems.append(ComposeProblem(port.at, "a port number must be between 1 and 65535"))
+                continue
+            outside = f"{fields.get('host_ip', '')}:{fields.get('published', '')}"
+            found[f"{outside}:{fields.get('target')}/{fields.get('protocol', 'tcp')}"] = port
+    return value.of(found)
+
+
+def _port(value: ComposeValue, problems: Problems) -> Iterator[ComposeValue]:
+    """`[[IP:]PUBLISHED:]TARGET[/PROTOCOL]`; a range is a port each."""
+    text = value.text
+    found = _PORT.fullmatch(text)
+    if found is None:
+        answer = "set the container port, such as `target: 80`" if value.map else "write `8080:80`"
+        problems.append(ComposeProblem(value.at, "invalid port", answer))
+        return
+    targets, published = _numbers(found["target"]), _numbers(found["published"] or "")
+    if len(published) > 1 and len(targets) == 1:
+        published = [found["published"]]
+    if len(published) > 1 and len(published) != len(targets):
+        problems.append(ComposeProblem(value.at, "the host and container port ranges differ in length"))
+        return
+    for index, target in enumerate(targets):
+        entry = {"target": value.of(int(target) if target.isdecimal() else target)}
+        if published:
+            entry["published"] = value.of(published[min(index, len(published) - 1)])
+        if found["ip"]:
+            entry["host_ip"] = value.of(found["ip"].strip("[]"))
+        if found["protocol"]:
+            entry["protocol"] = value.of(found["protocol"].lower())
+        yield value.of(entry)
+
+
+def _numbers(text: str) -> list[str]:
+    found = _RANGE.fullmatch(text)
+    if found is None or not 0 <= int(found[2]) - int(found[1]) < _MOST_PORTS:
+        return [text] if text else []
+    return [str(each) for each in range(int(found[1]), int(found[2]) + 1)]
+
+
+# --- mounts ----------------------------------------------------------------------------------------------
+
+
+def is_near(volume: ComposeValue) -> bool:
+    """Whether the path of a mounted folder was relative to the files."""
+    return NEAR in volume.map and volume.map[NEAR].content is True
+
+
+def _volumes(value: ComposeValue, base: Path, problems: Problems) -> ComposeValue:
+    found: dict[str, ComposeValue] = {}
+    for each in value.items:
+        try:
+            volume = each if each.map else _volume(each)
+        except ComposeSyntaxError as wrong:
+            problems.append(wrong.problem)
+            continue
+        source, target = volume.get("source"), volume.get("target")
+        if target is None:
+            problems.append(
+                ComposeProblem(each.at, "the volume has no `target`", "add its path in the container")
+            )
+            continue
+        if source is not None and volume.map["type"].text == "bind":
+            near = source.of(not blank_unset(source.text).startswith(("/", "~")))
+            volume = volume.of({**volume.map, "source": source.of(_below(base, source.text)), NEAR: near})
+        found[target.text] = volume
+    return value.of(found)
+
+
+def _volume(value: ComposeValue) -> ComposeValue:
+    """`[SOURCE:]TARGET[:MODE]`. Raises ComposeSyntaxError."""
+    if re.match(r"[A-Za-z]:(?:\\|/[^:]*:/)", value.text):
+        raise ComposeSyntaxError(value.at, "Windows paths are not supported", _AS_VOLUME)
+    parts = value.text.split(":")
+    source, target, *mode = parts if len(parts) > 1 else ("", parts[0])
+    if source and _MODE.fullmatch(target.split(",")[0]) and source.startswith("/"):
+        source, target, mode = "", source, [target]
+    if len(mode) > 1 or not target or (not source and target.startswith((".", "~"))):
+        raise ComposeSyntaxError(value.at, "invalid volume", _AS_VOLUME)
+    if source and not target.startswith(("/", UNSET)):
+        why = "the container path must come second and start with `/`"
+        raise ComposeSyntaxError(value.at, why, _AS_VOLUME)
+    if _RUN_ON.search(target) or any(re.search(r"[/\s;#]|read-?only", each) for each in mode):
+        why = (
+            "extra text follows the container path, so the service's data would not be stored in this volume"
+        )
+        raise ComposeSyntaxError(
+            value.at, why, "write one `- ./folder:/path` per line, optionally with `:ro`"
+        )
+    # No volume has a `/` in its name, so `data/files` lacks only its `./`.
+    is_path = source.startswith((UNSET, ".", "~")) or "/" in source
+    entry = {
+        "type": value.of("bind" if is_path else "volume"),
+        "target": value.of(posixpath.normpath(target)),
+    }
+    if source:
+        entry["source"] = value.of(source)
+    if mode and "ro" in mode[0].split(","):
+        entry["read_only"] = value.of(True)
+    if mode and (shared := re.search("r?(?:shared|slave)", mode[0])):
+        entry["bind"] = value.of({"propagation": value.of(shared[0])})
+    if mode and "nocopy" in mode[0].split(","):
+        entry["volume"] = value.of({"nocopy": value.of(True)})
+    return value.of(entry)
+
+
+def _below(base: Path, path: str) -> str:
+    """An absolute path. One of a home, or with a variable that nobody set, stays as it is."""
+    if path.startswith(("/", "~", UNSET)):
+        return path
+    return str(base / path)
+
+
+def _granted(value: ComposeValue, _base: Path, problems: Problems) -> ComposeValue:
+    """The configs or secrets that a service has, by where they are in it."""
+    found = {}
+    for each in value.items:
+        grant = each if each.map else each.of({"source": each})
+        if not grant.text_at("source"):
+            problems.append(ComposeProblem(each.at, "the entry has no `source`", "name a config or secret"))
+            continue
+        found[grant.text_at("target", default=grant.text_at("source"))] = grant
+    return value.of(found)
+
+
+def _env_files(value: ComposeValue, base: Path, _problems: Problems) -> ComposeValue:
+    found = {}
+    for each in value.items or [value]:
+        entry = each if each.map else each.of({"path": each})
+        path = entry.get("path")
+        if path is not None and path.text:
+            absolute = _below(base, path.text)
+            found[absolute] = entry.of({**entry.map, "path": path.of(absolute)})
+    return value.of(found)
+
+
+def _devices(value: ComposeValue, _base: Path, _problems: Problems) -> ComposeValue:
+    found = {}
+    for each in value.items:
+        source, *rest = each.text.split(":")
+        fields = {"source": source}
+        if rest and re.fullmatch("[rwm]+", rest[-1]):
+            fields["permissions"] = rest.pop()
+        fields["target"] = ":".join(rest) or source
+        entry = each if each.map else each.of({key: each.of(text) for key, text in fields.items()})
+        found[entry.text_at("target") or entry.text_at("source")] = entry
+    return value.of(found)
+
+
+_FORMS: dict[str, Callable[[ComposeValue, Path, Problems], ComposeValue]] = {
+    "environment": _environment,
+    **dict.fromkeys(("labels", "annotations", "sysctls"), _pairs),
+    **dict.fromkeys(
+        (
+            "depends_on",
+            "networks",
+            "dns",
+            "dns_opt",
+            "dns_search",
+            "tmpfs",
+            "cap_add",
+            "cap_drop",
+            "expose",
+            "profiles",
+            "links",
+            "external_links",
+            "group_add",
+            "security_opt",
+        ),
+        _names,
+    ),
+    **dict.fromkeys(("command", "entrypoint"), _words),
+    **dict.fromkeys(("configs", "secrets"), _granted),
+    "extra_hosts": _hosts,
+    "healthcheck": _test,
+    "extends": _extends,
+    "ports": _ports,
+    "volumes": _volumes,
+    "env_file": _env_files,
+    "devices": _devices,
+}

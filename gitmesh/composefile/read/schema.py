@@ -1,0 +1,179 @@
+"""A file held against the official schema, so that one bad key costs that key and not the whole file.
+
+`compose-spec.json` is schema/compose-spec.json of compose-spec/compose-spec at 170098b (Apache-2.0).
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from gitmesh.composefile.common.quoting import quotable
+from gitmesh.composefile.common.value import ComposeProblem, ComposeSyntaxError, ComposeValue, at_keys, plain
+from gitmesh.composefile.read.yaml import false_space_problem
+from gitmesh.core.model.wording import nearest
+
+_TEXTS = frozenset(("environment", "labels", "annotations", "sysctls", "extra_hosts"))
+_OF_PARTS = frozenset(("image", "build", "extends"))
+_OF_SETTINGS = frozenset(("environment", "env_file", "labels", "label_file", "extends"))
+_BOOLEANS = dict.fromkeys(("true", "yes", "y", "on"), True) | dict.fromkeys(
+    ("false", "no", "n", "off"), False
+)
+Keys = tuple[str | int, ...]
+
+
+@cache
+def schema() -> dict[str, Any]:
+    """The official schema of a compose file."""
+    loaded: dict[str, Any] = json.loads((Path(__file__).parent / "compose-spec.json").read_bytes())
+    return loaded
+
+
+@cache
+def part_keys() -> frozenset[str]:
+    """Every key that a service may have."""
+    return frozenset(schema()["definitions"]["service"]["properties"])
+
+
+def validate_document(document: ComposeValue, problems: list[ComposeProblem]) -> ComposeValue:
+    """The document without what the schema does not allow, which is a problem each. Raises ComposeSyntaxError
+    where it is no compose file at all."""
+    if not isinstance(document.content, dict):
+        raise ComposeSyntaxError(
+            document.at,
+            "this is not a Compose file",
+            "start the file with a mapping, such as `services:`",
+        )
+    document = _with_services_key(document)
+    for keys, message, answer in _faults(document):
+        at = at_keys(document, keys).at
+        path = ".".join(quotable(str(each)) for each in keys)
+        hides = len(keys) > 2 and keys[0] == "services" and keys[2] in _OF_SETTINGS
+        problems.append(ComposeProblem(at, f"`{path}`: {message}", answer, hides_settings=hides))
+        document = _without(document, keys)
+    return _with_booleans(document, [schema()])
+
+
+def _with_booleans(value: ComposeValue, rules: Iterable[dict[str, Any]]) -> ComposeValue:
+    """Convert strings such as `yes` and `False` at the keys that the schema's `rules` define as switches."""
+    forms = [form for rule in rules for form in _alternatives(rule)]
+    if value.items:
+        inner = [form["items"] for form in forms if "items" in form]
+        return value.of([_with_booleans(each, inner) for each in value.items])
+    if value.map:
+        return value.of({key: _with_booleans(each, _rules_of(key, forms)) for key, each in value.map.items()})
+    # Free text, such as an environment variable, may be a boolean too, but may also be a number.
+    types = [form.get("type", ()) for form in forms]
+    is_switch = any("boolean" in each and "number" not in each for each in types)
+    return value.of(_BOOLEANS.get(value.text.lower(), value.content)) if is_switch else value
+
+
+def _alternatives(rule: dict[str, Any]) -> list[dict[str, Any]]:
+    if "$ref" in rule:
+        return _alternatives(schema()["definitions"][rule["$ref"].rpartition("/")[2]])
+    return [form for each in rule["oneOf"] for form in _alternatives(each)] if "oneOf" in rule else [rule]
+
+
+def _rules_of(key: str, forms: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+    for form in forms:
+        if key in form.get("properties", ()):
+            yield form["properties"][key]
+        else:
+            yield from form.get("patternProperties", {}).values()
+
+
+def _with_services_key(document: ComposeValue) -> ComposeValue:
+    """The document with its services under `services`. Compose's first version has them at the top, and so
+    has what people copy out of a larger file."""
+    own = {key for key in document.map if key in schema()["properties"] or key.startswith("x-")}
+    parts = {key: each for key, each in document.map.items() if key not in own}
+    if own & {"services", "include"} or not any(each.map.keys() & _OF_PARTS for each in parts.values()):
+        return document
+    rest = {key: each for key, each in document.map.items() if key in own}
+    return document.of({**rest, "services": document.of({name: _renamed(parts[name]) for name in parts})})
+
+
+def _renamed(part: ComposeValue) -> ComposeValue:
+    if "net" not in part.map:
+        return part
+    return part.of({"network_mode" if key == "net" else key: each for key, each in part.map.items()})
+
+
+@cache
+def _validator() -> Any:
+    from jsonschema_rs import Draft7Validator
+
+    # Compose takes the later of two equal entries. The rule has to go from the schema: among alternatives,
+    # as for `labels`, an error does not tell that it was this one.
+    def lenient(rule: dict[str, Any]) -> dict[str, Any]:
+        return {key: each for key, each in rule.items() if key != "uniqueItems"}
+
+    return Draft7Validator(json.loads(json.dumps(schema()), object_hook=lenient))
+
+
+def _faults(document: ComposeValue) -> Iterator[tuple[Keys, str, str]]:
+    """What does not fit: its keys, what is wrong with it, and what would be right. The last of a list comes
+    first, so that taking one away leaves the others where they are."""
+    found: dict[Keys, tuple[str, str]] = {}
+    for error in _validator().iter_errors(plain(document)):
+        path = tuple(error.instance_path)
+        unexpected = getattr(error.kind, "unexpected", None)
+        for key in unexpected or ():
+            near = nearest(key, _known(path), 0.7)
+            hint = f"did you mean `{near}`?" if near else ""
+            if (below := document.get(*map(str, path), key)) is not None and "image" in below.map:
+                hint = "if this is a service, indent it like the other services"
+            found[*path, key] = ("unknown Compose key", hint)
+        if unexpected is None and path:
+            for keys in _nearer(at_keys(document, path), path):
+                found[keys] = (
+                    "the value does not match the Compose specification",
+                    _right_form(document, keys),
+                )
+    for keys in sorted(
+        found, key=lambda keys: [(isinstance(each, int), each) for each in keys], reverse=True
+    ):
+        yield keys, *found[keys]
+
+
+def _nearer(value: ComposeValue, path: Keys) -> list[Keys]:
+    """The entries that a map or list of texts is wrong for, where it is one; else the whole."""
+    entries: Iterable[tuple[str | int, ComposeValue]] = (*value.map.items(), *enumerate(value.items))
+    wrong = [key for key, each in entries if isinstance(each.content, dict | list)]
+    return [(*path, key) for key in wrong] if wrong and path[-1] in _TEXTS else [path]
+
+
+def _right_form(document: ComposeValue, keys: Keys) -> str:
+    """Return the fix if a missing or extra space made YAML read another type, or an empty string."""
+    if problem := false_space_problem(at_keys(document, keys).text):
+        return problem
+    if not isinstance(keys[-1], int) or len(at_keys(document, keys).map) != 1:
+        return ""
+    return (
+        "write list items as `NAME=value`, and quote items that contain `: `"
+        if keys[-2] in _TEXTS
+        else "remove the space after `:`"
+    )
+
+
+def _known(path: Keys) -> list[str]:
+    return sorted(part_keys()) if len(path) == 2 and path[0] == "services" else list(schema()["properties"])
+
+
+def _without(value: ComposeValue, keys: Keys) -> ComposeValue:
+    first, *rest = keys
+    if isinstance(first, int):
+        items = list(value.items)
+        if first < len(items):
+            items[first : first + 1] = [_without(items[first], tuple(rest))] if rest else []
+        return value.of(items)
+    entries = dict(value.map)
+    if first in entries:
+        if rest:
+            entries[first] = _without(entries[first], tuple(rest))
+        else:
+            del entries[first]
+    return value.of(entries)

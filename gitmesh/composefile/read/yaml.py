@@ -1,0 +1,335 @@
+"""A compose file's YAML with its lines; unlike a mesh's own it may have anchors, aliases and merge keys."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import pairwise
+from math import isfinite
+from typing import Any
+from warnings import catch_warnings, simplefilter
+
+from msgspec import Struct
+from ruamel.yaml import YAML
+from ruamel.yaml.error import MarkedYAMLError, YAMLError
+from ruamel.yaml.events import AliasEvent, NodeEvent
+from ruamel.yaml.nodes import MappingNode, ScalarNode, SequenceNode
+from ruamel.yaml.reader import ReaderError
+from ruamel.yaml.scanner import Scanner
+
+from gitmesh.composefile.common.quoting import quotable
+from gitmesh.composefile.common.value import (
+    ComposeLine,
+    ComposeProblem,
+    ComposeSyntaxError,
+    ComposeValue,
+    Scalar,
+)
+from gitmesh.repo.yaml.strict import PASTED
+
+_MOST = 100_000
+"""Values that aliases may multiply a file to, as compose has it."""
+_DEPTH = 100
+_TAG = "tag:yaml.org,2002:"
+_OCTAL = re.compile(r"[-+]?0[0-7]+")
+_MERGE = "<<"
+_SECTION = re.compile(r"(services|volumes|networks|configs|secrets|include|name|version|x-[\w.-]*):")
+_PART = re.compile(r"""( +)["']?([\w.-]+)["']?:\s*(?:$|[#&*{])""")
+_KEY = re.compile(r"([ \t]+)([a-z_]+|x-[\w.-]*|<<):(?:\s|$)")
+_IMAGE = re.compile(r""" +image: +(["']?)\w[\w./:@-]*\w\1(?:\s+#.*)?\s*""")
+_NEXT_ITEM = re.compile(r"\n\s*[-\u2013\u2014\u2022][ \t]")
+_FALSE_SPACES = "".join(each for each, meant in PASTED.items() if meant == " ")
+_FALSE_SPACE = re.compile(rf"""(?: *-)? *(?:["']?[\w.-]+["']?:)?([{_FALSE_SPACES}])""")
+"""A character that only looks like a space, used as indentation or after a `-` or a key."""
+_TOO_DEEP = f"the file is nested more than {_DEPTH} levels deep"
+CONFLICT = re.compile(r"<{7} |={7}\s*$|>{7} ")
+OPEN_MERGE = "unresolved git merge conflict; finish the merge"
+
+
+def documents(text: str, file: str, problems: list[ComposeProblem]) -> Iterator[ComposeValue]:
+    """Each document of the file. Raises ComposeSyntaxError."""
+    try:
+        for node in _nodes(text, file, problems):
+            if node is not None:
+                yield _Reader(file, problems).value(node, _line(node), 0)
+    except MarkedYAMLError as error:
+        raise ComposeSyntaxError(*_fault(error, text.split("\n"), file)) from None
+    except RecursionError:
+        raise ComposeSyntaxError(ComposeLine(file, 1), _TOO_DEEP) from None
+    except ReaderError as error:
+        at = ComposeLine(file, text.count("\n", 0, error.position) + 1)
+        raise ComposeSyntaxError(
+            at, f"YAML does not allow the character U+{error.character:04X}", "remove it"
+        ) from None
+    except (YAMLError, ValueError, LookupError, TypeError, AttributeError):
+        raise ComposeSyntaxError(ComposeLine(file, 1), "invalid YAML") from None
+
+
+def false_space_problem(line: str) -> str:
+    """Describe a pasted character at a place in `line` that needs a space. Return "" if there is none."""
+    found = _FALSE_SPACE.match(line)
+    return (
+        f"U+{ord(found[1]):04X} ({unicodedata.name(found[1]).lower()}) must be replaced with a plain space"
+        if found
+        else ""
+    )
+
+
+class _WithTabs(Scanner):
+    """YAML and compose take a tab wherever it indents nothing, as before a comment; ruamel takes none."""
+
+    def scan_to_next_token(self) -> None:
+        """Go on to the next token, over tabs too."""
+        super().scan_to_next_token()
+        while self.reader.peek() == "\t" and not self.allow_simple_key:
+            self.reader.forward()
+            super().scan_to_next_token()
+
+    def scan_plain_spaces(self, indent: Any, start_mark: Any) -> Any:
+        """The blanks between two words of a text without quotes."""
+        length = 0
+        while self.reader.peek(length) in " \t":
+            length += 1
+        blanks = self.reader.prefix(length)
+        self.reader.forward(length)
+        return super().scan_plain_spaces(indent, start_mark) if self._ends_line() or not blanks else [blanks]
+
+    def _ends_line(self) -> bool:
+        return self.reader.peek() in "\r\n\x85\u2028\u2029"
+
+
+def _parser() -> YAML:
+    parser = YAML(typ="safe", pure=True)
+    parser.Scanner = _WithTabs
+    return parser
+
+
+def _composed(text: str) -> list[Any]:
+    with catch_warnings():
+        simplefilter("ignore")  # an anchor may be used anew; the warning would quote the file
+        return list(_parser().compose_all(text))
+
+
+def _nodes(text: str, file: str, problems: list[ComposeProblem]) -> list[Any]:
+    """The documents, without each key of a service, or section, that is no YAML. A whole one goes, since
+    nobody knows what the lines around a broken one mean. Raises MarkedYAMLError where no service is left."""
+    try:
+        return _composed(text)
+    except MarkedYAMLError:
+        # The fence of a block of Markdown is often copied with it.
+        lines = ["" if each.startswith("```") else each for each in text.removeprefix("\ufeff").split("\n")]
+        anchors: set[str] = set()
+        has_part = False
+        for (start, name), (end, _) in pairwise((*_heads(lines), (len(lines), ""))):
+            is_part = lines[start].startswith(" ")
+            try:
+                anchors |= _anchors("\n".join(lines[start:end]).rstrip(), anchors)
+            except MarkedYAMLError as error:
+                if name == "services":
+                    has_part = False
+                    break
+                broken = lines[start:end]
+                mended = _by_keys(broken, name, anchors) if is_part else None
+                lines[start:end], faults = mended or (
+                    [""] * (end - start),
+                    {f"all of `{quotable(name)}`": error},
+                )
+                problems += [
+                    ComposeProblem(*_fault(each, broken, file, start), f"{what} is left out", is_syntax=True)
+                    for what, each in faults.items()
+                ]
+            has_part |= is_part and bool(lines[start])
+        if not has_part:
+            raise
+    return _composed("\n".join(lines))
+
+
+def _by_keys(
+    lines: list[str], name: str, anchors: set[str]
+) -> tuple[list[str], dict[str, MarkedYAMLError]] | None:
+    """A service's lines without its broken keys, and the fault of each; `anchors` gains those that stay.
+    None where nothing can be told of it: its image is among them, or git left two versions of it."""
+    keys = [(index, found) for index, line in enumerate(lines) if index and (found := _KEY.match(line))]
+    if not keys or any(map(CONFLICT.match, lines)):
+        return None
+    indent = next((len(found[1]) for _, found in keys if "\t" not in found[1]), 0)
+    heads = [(index, found[2]) for index, found in keys if len(found[1]) <= indent]
+    if heads and false_space_problem(lines[heads[0][0]]):
+        return None  # YAML reads the whole service as one string
+    kept, faults, known = lines[:1], {}, anchors
+    for (start, key), (end, _) in pairwise(((1, ""), *heads, (len(lines), ""))):
+        try:
+            known = _anchors("\n".join((*kept, *lines[start:end])).rstrip(), anchors)
+            kept += lines[start:end]
+        except MarkedYAMLError as error:
+            # An image is one word: what stands below it is the next key, indented too far.
+            stays = [lines[start]] if _IMAGE.fullmatch(lines[start]) else []
+            if key in ("", "image", "extends", "<<") and not stays:
+                return None
+            faults[
+                f"the text nested under `{name}.image`"
+                if stays
+                else f"all of `{quotable(name)}.{quotable(key)}`"
+            ] = error
+            kept += stays + [""] * (end - start - len(stays))
+    anchors |= known
+    return (kept, faults) if any(each.strip() for each in kept[1:]) else None
+
+
+def _heads(lines: list[str]) -> Iterator[tuple[int, str]]:
+    """The index and the name of each line that begins a section or a service."""
+    section = indent = ""
+    for index, line in enumerate(lines):
+        if found := _SECTION.match(line):
+            section = found[1]
+            yield index, section
+        elif section == "services" and (found := _PART.match(line)):
+            indent = indent or found[1]
+            if found[1] == indent:
+                yield index, found[2]
+
+
+def _anchors(text: str, known: set[str]) -> set[str]:
+    """The anchors of a text that is YAML, given the `known` ones. Raises MarkedYAMLError."""
+    found = set(known)
+    for event in _parser().parse(text):
+        if isinstance(event, AliasEvent) and event.anchor not in found:
+            raise MarkedYAMLError(problem="undefined alias", problem_mark=event.start_mark)
+        if isinstance(event, NodeEvent) and event.anchor:
+            found.add(event.anchor)
+    return found
+
+
+def _fault(error: MarkedYAMLError, lines: list[str], file: str, before: int = 0) -> tuple[ComposeLine, str]:
+    """Where `lines`, which follow `before` others, are broken, and how."""
+    for number, line in enumerate(lines, before + 1):
+        if CONFLICT.match(line):
+            return ComposeLine(file, number), OPEN_MERGE
+        if problem := false_space_problem(line):
+            return ComposeLine(file, number), problem
+        if re.match(r" *[\u2013\u2014\u2022] ", line):
+            return ComposeLine(file, number), "a list item must start with `-`, not a long dash or a bullet"
+    return ComposeLine(file, before + _line_of(error)), _error_message(error)
+
+
+def _line_of(error: MarkedYAMLError) -> int:
+    mark = error.context_mark if "quoted" in str(error.context) else error.problem_mark or error.context_mark
+    return mark.line + 1 if mark else 1
+
+
+def _error_message(error: MarkedYAMLError) -> str:
+    """In words of our own: the parser's may quote the file, and there are passwords in it."""
+    problem = str(error.problem or error.context or "")
+    for part, message in (
+        ("mapping values are not allowed", "unexpected `: `; quote the text that contains it"),
+        ("'\\t'", "a tab is not allowed here; use spaces"),
+        ("undefined alias", "an alias (`*`) has no earlier anchor (`&`)"),
+        ("expected <block end>", "the indentation does not match any line above"),
+        ("expected '<document start>'", "the indentation does not match any line above"),
+        ("could not find expected ':'", "expected `key: value`"),
+        ("unexpected end of stream", "a quote is never closed"),
+    ):
+        if part in problem:
+            return message
+    return "invalid YAML on this line or the line above"
+
+
+class _Reader(Struct):
+    """Makes values of nodes. An alias is the node that it names, so a few lines can stand for millions."""
+
+    file: str
+    problems: list[ComposeProblem]
+    count: int = 0
+
+    def value(self, node: Any, line: int, depth: int) -> ComposeValue:
+        """The value of `node`, which was written, or named by an alias, on `line`."""
+        self.count += 1
+        at = ComposeLine(self.file, line)
+        if depth > _DEPTH:
+            raise ComposeSyntaxError(at, _TOO_DEEP)
+        if self.count > _MOST:
+            raise ComposeSyntaxError(
+                at, f"the file has more than {_MOST:,} values once its aliases are expanded"
+            )
+        tag = node.tag[1:] if node.tag in ("!reset", "!override") else ""
+        if isinstance(node, ScalarNode):
+            return ComposeValue(None if tag == "reset" else _scalar(node), at, tag)
+        if isinstance(node, SequenceNode):
+            items = (each for each in node.value if not self._swallows_the_next(each))
+            return ComposeValue([self.value(each, _line(each), depth + 1) for each in items], at, tag)
+        assert isinstance(node, MappingNode)
+        return ComposeValue(self._map(node, depth), at, tag)
+
+    def _swallows_the_next(self, item: Any) -> bool:
+        """Whether an item goes on with a line that was meant as the next one. YAML makes one text of both."""
+        if not isinstance(item, ScalarNode) or item.style:
+            return False
+        written = item.start_mark.buffer[item.start_mark.pointer : item.end_mark.pointer]
+        found = _NEXT_ITEM.search(written)
+        if found:
+            at = ComposeLine(self.file, _line(item) + written.count("\n", 0, found.end()))
+            why = (
+                f"this item is indented further than line {_line(item)}, so YAML joins the two and both are "
+                "left out"
+            )
+            how = "align the `-` with the item above"
+            self.problems.append(ComposeProblem(at, why, how, hides_settings="=" in written))
+        return found is not None
+
+    def _map(self, node: Any, depth: int) -> dict[str, ComposeValue]:
+        own: dict[str, ComposeValue] = {}
+        merged: dict[str, ComposeValue] = {}
+        for key, value in node.value:
+            line = _line(key)
+            name = key.value if isinstance(key, ScalarNode) else None
+            if name is None:
+                raise ComposeSyntaxError(ComposeLine(self.file, line), "a key must be a string")
+            if name == _MERGE and not key.style:
+                self._merge(merged, self.value(value, line, depth + 1))
+            elif name in own:
+                message = f"duplicate key `{quotable(name)}`, so the value on line "
+                message += f"{own[name].at.line} is used"
+                self.problems.append(
+                    ComposeProblem(ComposeLine(self.file, line), message, "merge the two keys or rename one")
+                )
+            else:
+                own[name] = self.value(value, line, depth + 1)
+        return {**merged, **own}
+
+    def _merge(self, into: dict[str, ComposeValue], value: ComposeValue) -> None:
+        for each in value.items or [value]:
+            if not isinstance(each.content, dict):
+                raise ComposeSyntaxError(value.at, "`<<` must be a mapping or a list of mappings")
+            for key, inner in each.content.items():
+                into.setdefault(key, inner)
+
+
+def _line(node: Any) -> int:
+    line: int = node.start_mark.line + 1
+    return line
+
+
+def _scalar(node: Any) -> Scalar:
+    text: str = node.value
+    match node.tag.removeprefix(_TAG):
+        case "null":
+            return None
+        case "bool":
+            return text.lower() == "true"
+        case "int" | "float":
+            return _number(text)
+        case _:
+            return text
+
+
+def _number(text: str) -> Scalar:
+    """As compose reads it: `010` is octal, `08` is 8.0, and what is no number stays text."""
+    plain = text.replace("_", "")
+    with suppress(ValueError):
+        return int(plain, 8 if _OCTAL.fullmatch(plain) else 0)
+    with suppress(ValueError):
+        if isfinite(number := float(plain)):
+            return number
+    return text

@@ -1,0 +1,598 @@
+"""Importing again takes nothing away and binds nothing anew: files may say less for many reasons, and data
+depends on what they said. Only a person takes something out of a module. Routes and ports hold no data, and
+follow the files. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from copy import deepcopy
+from itertools import product
+
+from msgspec.structs import replace
+
+from gitmesh.composefile.common.ledger import Disposition, DraftedAs, Ledger, LedgerEntry, Topic
+from gitmesh.composefile.common.previous_import import FOLDERS, repository_of, section
+from gitmesh.composefile.common.value import ComposeLine
+from gitmesh.composefile.common.words import to_module_name
+from gitmesh.composefile.draft import ModuleDraft
+from gitmesh.core.model.image_versions import repository
+from gitmesh.core.model.mesh import Json
+from gitmesh.images import facts_of
+
+Keys = tuple[str, ...]
+Slots = dict[tuple[str, str], dict[Keys, Json]]
+"""By its kind and name, what a service says of a variable or a path: each value under its keys."""
+_READ = re.compile(r"(?<!\$)\$\{([a-z0-9-]+):[a-z]")
+_FILE = re.compile(r"(?i)_+(?:FILE)?$|^FILE_+")
+"""What sets the forms of one variable apart. `NAME_` is the one that a command reads beside `NAME_FILE`."""
+_PLACES = ("env", "env-file", "when", "mounts", "files", "publish")
+_PROGRAM = ("entrypoint", "command", "health")
+_TRUST = ". Then replace `trust` with `scram-sha-256` in pg_hba.conf and restart the server"
+
+
+class RenamedServiceError(Exception):
+    """A new service has the directory, or would lack a secret, of one that the files no longer have; or they
+    have nothing of the old ones."""
+
+
+def requirements_in_use(module: Json) -> set[str]:
+    """The requirements that a module's services, or its other requirements, read."""
+    return {*_READ.findall(str(section(module, "requires"))), *_used_by_services(module)}
+
+
+def unpublished_ports(module: Json) -> set[str]:
+    """The ports of services that were taken out. Whoever takes their place gets them, with their routes."""
+    published = {port for _, service in _services(module).values() for port in _published(service)}
+    return _routed_ports(module) - published
+
+
+def carry_over(draft: ModuleDraft, before: Json, current: Json, *, is_whole: bool = True) -> ModuleDraft:
+    """The draft with all that the import `before` had and the `current` module still has, bound as it was;
+    its account lists that. Unless all of the files could be read (`is_whole`), a setting that seems gone
+    stays too. Raises RenamedServiceError."""
+    module, ledger = deepcopy(draft.module), Ledger(dict(draft.account.entries))
+    at = ComposeLine(f"modules/{module['module']}/module.yaml", 1)
+    new, old, standing = _services(module), _services(before), _services(current)
+
+    def tell(about: str, *, is_lost: bool, values: Collection[Json] = ()) -> None:
+        now = "".join(f", as `{each}`" for each in values)
+        how = "no longer contain this setting" if is_lost else f"now define this setting differently{now}"
+        do = "remove it from" if is_lost else "update it in"
+        again = ", and import again" if _READ.search(str(values)) else ""  # which requires what it reads
+        ledger.ask(
+            at,
+            about,
+            f"the Compose files {how}, but the module keeps the old definition; if the change is "
+            f"intended, {do} {at.file}{again}",
+        )
+
+    _refuse_two_names(draft.module, before, current)
+    _keep_descriptions(module, before)
+    for name in new.keys() & old.keys() & standing.keys():
+        _follow_renamed_variables(new[name][1], old[name][1], standing[name][1], module["requires"])
+    followed = requirements_in_use(module) - module["requires"].keys()
+    lost = _carry_requirements(module["requires"], before, current)
+    lost = {name: is_lost for name, is_lost in lost.items() if name not in followed}
+    ways = _ways(before)
+    for name, (heading, service) in old.items():
+        if name not in standing:
+            continue
+        if name not in new:
+            added = {each: new[each][1] for each in new if each not in standing}
+            _refuse_twin(name, service, added, section(before, "requires"))
+            for other in (each for each in added if repository_of(added[each]) == repository_of(service)):
+                how = (
+                    f"revert this import, rename the old service to `{other}` in {at.file}, and import again"
+                )
+                ledger.ask(
+                    at,
+                    other,
+                    f"this service starts without data alongside `{name}`; if they are the same service, "
+                    f"{how}",
+                )
+            module.setdefault(heading, {})[name] = deepcopy(service)
+            tell(f"{heading}.{name}", is_lost=True)
+            continue
+        _refuse_other_key(name, new[name][1], standing[name][1], draft.module, before)
+        for what, is_lost in _carry_service(new[name], service, standing[name][1], module["requires"], ways):
+            now = _slots(draft.module[new[name][0]][name]).get(("variable", what), {})
+            tell(f"{new[name][0]}.{name}.{what}", is_lost=is_lost, values=now.values())
+        if not is_whole and new[name][0] == heading:
+            for key in (each for each in service if each in standing[name][1] and each not in _PLACES):
+                if key not in new[name][1]:
+                    new[name][1][key] = deepcopy(service[key])
+                    tell(f"{heading}.{name}.{key}", is_lost=True)
+    _refuse_stranger(service_images(draft.module), service_images(before), service_images(current))
+    lost |= dict.fromkeys(_carry_ways(module, before, current, is_whole=is_whole), True)
+    targets = [_route_targets(each) for each in (before, current, module)]
+    for name in sorted(ways):
+        imported, went, goes = (each.get(name) for each in targets)
+        if went and goes and went != goes and went == imported:
+            why = f"the route keeps its host name, but its target changes from `{went}` to `{goes}`"
+            ledger.ask(at, f"requires.{name}", f"{why}; check that the new target should be public")
+        was_off, is_off = ("optional" in _map(each, ("requires", name)) for each in (current, module))
+        if goes and was_off and not is_off and "optional" in before["requires"][name]:
+            ledger.ask(
+                at,
+                f"requires.{name}",
+                "the route was disabled and is now enabled; check that the service should be public",
+            )
+    # What was drafted only for a place that keeps its old binding has no reader.
+    unread = requirements_in_use(draft.module) - requirements_in_use(module) - {*section(before, "requires")}
+    for name in unread & module["requires"].keys():
+        del module["requires"][name]
+    for entry in list(ledger.entries):
+        if _asked_for(entry) & unread:
+            del ledger.entries[entry]
+    for entry in _untrue(ledger, draft.module, module):
+        del ledger.entries[entry]
+        ledger.ask(
+            entry.at,
+            entry.about,
+            f"the module keeps its previous setting, so this change is not applied: {entry.message}",
+        )
+    for name, is_lost in lost.items():
+        tell(f"requires.{name}", is_lost=is_lost)
+    closing = _TRUST if "HOST_AUTH_METHOD" in str(before) else ""
+    for name in _late_passwords(module, before):
+        why = (
+            "a server only reads a new password if it has no data yet; if it has data, also set the "
+            "password with the server's own tools"
+        )
+        ledger.ask(at, f"requires.{name}", f"{why} (`gitmesh reveal` prints it){closing}")
+    folders = {**before.get(FOLDERS, {}), **draft.folders}
+    assignment = {
+        key: {name: each for name, each in entries.items() if name.partition(".")[0] not in unread}
+        for key, entries in draft.assignment.items()
+    }
+    return replace(
+        draft,
+        module=module,
+        account=ledger,
+        assignment=assignment,
+        files={name: blob for name, blob in draft.files.items() if mounts_file(module, name)},
+        folders={name: each for name, each in folders.items() if name in module["requires"]},
+    )
+
+
+def _asked_for(entry: LedgerEntry) -> set[str]:
+    """The requirements that its command answers."""
+    return {each.requirement for each in entry.answers}
+
+
+def _late_passwords(module: Json, before: Json) -> list[str]:
+    """The new secrets with which a database that was there `before` would make its first login."""
+    found = set()
+    for name in section(module, "containers").keys() & section(before, "containers").keys():
+        service = module["containers"][name]
+        facts, slots = facts_of(repository_of(service)), _slots(service)
+        for variable in () if facts is None else facts.login.get("password", ()):
+            found.update(_bindings(slots.get(("variable", variable), {})))
+    return sorted(found - section(before, "requires").keys())
+
+
+def why_unseen(module: Json, before: Json, unseen: Mapping[str, str]) -> str:
+    """Why the drafted `module` lacks what the import `before` had from a registry; else empty. `unseen` says
+    of each image that could not be looked up why."""
+    old = _services(before)
+    for name, (_, service) in _services(module).items():
+        image, had = str(service.get("image")), old.get(name, ("", {}))[1]
+        if image in unseen and "@" in str(had.get("image")):
+            # Where the file has the digest, only what else was copied tells that the registry had answered.
+            lost = {"user", "entrypoint"} & (had.keys() - service.keys())
+            if lost or "@" not in image:
+                return (
+                    f"`{name}` would lose the image details that the last import read from the registry: "
+                    f"{unseen[image]}"
+                )
+    return ""
+
+
+def lost_route_port(module: Json, before: Json) -> int | None:
+    """A port that a route led to at the import `before`, and whose requirement now listens at another."""
+    for port in sorted(_routed_ports(before)):
+        old, new = (_map(each, ("requires", port)).get("listens") for each in (before, module))
+        if old and new and old != new:
+            return int(old)
+    return None
+
+
+def service_images(module: Json) -> dict[str, str]:
+    """By container and job, its image without tag and digest."""
+    return {name: repository_of(each) for name, (_, each) in _services(module).items()}
+
+
+def note_edits(draft: ModuleDraft, current: Json, written: Json, edited: Collection[str]) -> None:
+    """Correct the draft's account where a person's edit stands in the `written` module instead, which was
+    `current` so far, or in one of the `edited` files beside it."""
+    drafted, used = _used_by_services(draft.module), _used_by_services(written)
+    for name in sorted(
+        (drafted - used) & (section(written, "requires").keys() - section(current, "requires"))
+    ):
+        at = ComposeLine(f"modules/{draft.module['module']}/module.yaml", 1)
+        why = (
+            "this new requirement is unused because you edited its container; use it in the container, or "
+            "remove it"
+        )
+        draft.account.ask(at, f"requires.{name}", why)
+    gone = section(draft.module, "requires").keys() - section(written, "requires").keys()
+    answered = [each for each in draft.account.of(Disposition.ASKS) if _asked_for(each) & gone]
+    copies = [each for each in draft.account.of(Disposition.TAKEN) if each.drafted.copy in edited]
+    for entry in dict.fromkeys((*_untrue(draft.account, draft.module, written), *answered, *copies)):
+        del draft.account.entries[entry]
+        draft.account.take(entry.at, entry.about, "overridden by your edit of the module")
+
+
+def note_names(draft: ModuleDraft, values: Mapping[str, Json]) -> None:
+    """Let the draft's account have the names that routes have by an assignment's `values`."""
+    routes = (each for each in _ways(draft.module) if f"{each}.name" in values)
+    targets = _route_targets(draft.module)
+    names = {targets[each]: values[f"{each}.name"] for each in routes}
+    for entry in draft.account.of(Disposition.TAKEN):
+        if entry.topic is Topic.ROUTE and (name := names.get(to_module_name(entry.about))):
+            del draft.account.entries[entry]
+            draft.account.take(entry.at, entry.about, f"publicly reachable at {name}", topic=Topic.ROUTE)
+
+
+def mounts_file(module: Json, name: str) -> bool:
+    """Whether a service of the module has the file `name` that lies beside it."""
+    return any(repr(name) in str(service.get("files")) for _, service in _services(module).values())
+
+
+def _carry_requirements(requires: dict[str, Json], before: Json, current: Json) -> dict[str, bool]:
+    """Put the old requirements back. Returns those to be listed, each with whether the files lost it."""
+    listed, present = {}, section(current, "requires")
+    for name, old in section(before, "requires").items():
+        new = requires.get(name)
+        if name not in present or _is_way(old):
+            continue
+        if new is not None and _identity(current["requires"][name]) != _identity(old):
+            continue  # a person has written it anew
+        if new is None or _identity(new) != _identity(old):
+            requires[name], listed[name] = deepcopy(old), new is None
+        elif old.get("module") == "secret":
+            # Its value is the vault's by now, so the one in the files tells nothing of its form or maker.
+            requires[name] = {key: each for key, each in old.items() if key != "optional" or key in new}
+            requires[name] |= (
+                {"takes": new["takes"]} if "takes" in new and not {"takes", "source"} & {*old} else {}
+            )
+    return listed
+
+
+def _is_way(requirement: dict[str, Json]) -> bool:
+    return requirement.get("module") == "route" or requirement.get("host") == "port"
+
+
+def _ways(module: Json) -> set[str]:
+    """The routes and ports of a module."""
+    return {name for name, each in section(module, "requires").items() if _is_way(each)}
+
+
+def _upstream(module: Json, route: str) -> set[str]:
+    return set(_READ.findall(str(_map(module, ("requires", route)).get("upstream"))))
+
+
+def _routed_ports(module: Json) -> set[str]:
+    return {port for route in _ways(module) for port in _upstream(module, route)}
+
+
+def _route_targets(module: Json) -> dict[str, str]:
+    """Map each route and port to the service behind its upstream, or to an empty string."""
+    owners = {
+        port: name for name, (_, each) in reversed(_services(module).items()) for port in _published(each)
+    }
+    return {
+        route: next((owners[port] for port in sorted(_upstream(module, route)) if port in owners), "")
+        for route in _ways(module)
+    }
+
+
+def _edited(current: Json, before: Json) -> Json:
+    """What a person has written into the module."""
+    if not isinstance(current, dict) or not isinstance(before, dict):
+        return current
+    return {key: _edited(each, before.get(key)) for key, each in current.items() if each != before.get(key)}
+
+
+def _carry_ways(module: dict[str, Json], before: Json, current: Json, *, is_whole: bool) -> list[str]:
+    """Put back, and return, the routes and ports that the files have lost and that something which stays
+    needs; all of them unless the files were read whole."""
+    gone = (_ways(before) & _ways(current)) - module["requires"].keys()
+    edits, used = _edited(current, before), requirements_in_use(module)
+    kept = gone & (used | requirements_in_use(edits)) if is_whole else set(gone)
+    # A route stays with a port that stays, and a port with its route.
+    kept |= {
+        each
+        for each in gone
+        if (ports := _upstream(before, each)) and (ports <= gone & used or each in section(edits, "requires"))
+    }
+    kept |= gone & {port for each in kept for port in _upstream(before, each)}
+    for name in sorted(kept):
+        module["requires"][name] = deepcopy(before["requires"][name])
+    for name, service in section(module, "containers").items():
+        for port in _map(before, ("containers", name)).get("publish", ()):
+            if port in kept and port not in service.get("publish", ()):
+                service["publish"] = [*service.get("publish", ()), port]
+    return sorted(kept)
+
+
+def _identity(requirement: dict[str, Json]) -> Json:
+    return [*map(requirement.get, ("module", "host", "listens")), *_READ.findall(str(requirement))]
+
+
+def _carry_service(
+    drafted: tuple[str, dict[str, Json]],
+    old: dict[str, Json],
+    current: dict[str, Json],
+    requires: Json,
+    ways: set[str],
+) -> Iterator[tuple[str, bool]]:
+    """Put back what a service had. Yields each such place, and whether the files lost it."""
+    heading, new = drafted
+    slots, standing, variables = _slots(new), _slots(current), []
+    for slot, had in _slots(old).items():
+        has, bound = slots.get(slot, {}), _bindings(had)
+        is_edited = slot not in standing or _bindings(standing[slot]) != bound
+        data = [each for each in bound if each not in ways]
+        is_there = bool(has) and (_is_file(has) or not _is_file(had))
+        if is_edited or (_keeps(data, _bindings(has)) and (is_there or (slot[0] == "key" and not data))):
+            continue
+        for keys in has:
+            _drop(new, keys)
+        for keys, value in had.items():
+            _restore(new, old, keys, value, requires)
+        variables += [slot[1]] if slot[0] == "variable" and bound else []
+        new |= {key: old[key] for key in ("reads-as", "image-paths") if key in old and key not in new}
+        yield slot[1], not has
+    # A command reads a secret from a variable, which a shell before the entrypoint may have to set.
+    if any(_names(old, each) != _names(new, each) for each in variables):
+        for key in _PROGRAM if heading == "containers" else _PROGRAM[:2]:
+            if old.get(key) != new.get(key):
+                is_lost = new.pop(key, None) is None
+                new |= {key: old[key]} if key in old else {}
+                yield key, is_lost
+
+
+def _is_file(entries: dict[Keys, Json]) -> bool:
+    """Whether the module itself has the content of a path."""
+    return any(keys[-2:-1] == ("files",) for keys in entries)
+
+
+def _keeps(old: list[str], new: list[str]) -> bool:
+    """Whether a place reads all that it read, in that order; it may read more."""
+    rest = iter(new)
+    return all(each in rest for each in old)
+
+
+def _names(service: dict[str, Json], variable: str) -> list[bool]:
+    return [bool(re.search(rf"\b{re.escape(variable)}_*\b", str(service.get(key)))) for key in _PROGRAM]
+
+
+def _services(module: Json) -> dict[str, tuple[str, dict[str, Json]]]:
+    """Containers and jobs, each with its heading: one that turns into the other is the same service."""
+    headings = ("containers", "jobs")
+    return {name: (key, each) for key in headings for name, each in section(module, key).items()}
+
+
+def _slots(service: dict[str, Json]) -> Slots:
+    found: Slots = {}
+    for head in ((), *(("when", each) for each in section(service, "when"))):
+        for keys in (("env",), ("env-file", "env"), ("mounts",), ("files",)):
+            for name, value in _map(service, (*head, *keys)).items():
+                slot = ("variable", _FILE.sub("", name)) if "env" in keys else ("path", name)
+                found.setdefault(slot, {})[*head, *keys, name] = value
+    # These are settings like any other, but for the requirements that they read.
+    for key in _PROGRAM:
+        if _READ.search(str(service.get(key))):
+            found["key", key] = {(key,): service[key]}
+    return found
+
+
+def _bindings(entries: dict[Keys, Json]) -> list[str]:
+    """The requirements that a variable or a path reads, in their order."""
+    found = []
+    for keys, value in entries.items():
+        if keys[-2:-1] == ("mounts",):
+            found.append(str(value.get("from") if isinstance(value, dict) else value))
+        else:
+            found += _READ.findall(str(value))
+    return list(dict.fromkeys(found))
+
+
+def _published(service: dict[str, Json]) -> list[str]:
+    """A person may have written anything there."""
+    ports = service.get("publish")
+    return [str(each) for each in ports] if isinstance(ports, list) else []
+
+
+def _mounted(service: dict[str, Json]) -> list[str]:
+    return _bindings({("mounts", path): each for path, each in _map(service, ("mounts",)).items()})
+
+
+def _map(value: Json, keys: Keys) -> dict[str, Json]:
+    for key in keys:
+        value = value.get(key) if isinstance(value, dict) else None
+    return value if isinstance(value, dict) else {}
+
+
+def _drop(tree: dict[str, Json], keys: Keys) -> None:
+    """Take out what is at `keys`, and the maps that are left with nothing to say."""
+    if len(keys) > 1:
+        _drop(tree[keys[0]], keys[1:])
+    if len(keys) == 1 or not tree[keys[0]].keys() - {"reason"}:
+        del tree[keys[0]]
+
+
+def _restore(new: dict[str, Json], old: dict[str, Json], keys: Keys, value: Json, requires: Json) -> None:
+    is_required = keys[0] == "when" and not requires.get(keys[1], {}).get("optional")
+    for key in keys[2 if is_required else 0 : -1]:
+        new = new.setdefault(key, {})
+        if key == "env-file":
+            new.setdefault("reason", _map(old, keys[:-2]).get("reason"))
+    new[keys[-1]] = deepcopy(value)
+
+
+def _refuse_twin(
+    name: str, service: dict[str, Json], added: dict[str, dict[str, Json]], requires: Json
+) -> None:
+    how = f"if the new service replaces it, remove `{name}` from module.yaml and import again"
+    kinds = {each: entry.get("module") for each, entry in requires.items()}
+    data = {each for each in _READ.findall(str(service)) if kinds.get(each) not in (None, "route")}
+    has_directory = any(_map(requires, (each,)).get("host") == "directory" for each in _mounted(service))
+    for other, each in added.items():
+        if shared := sorted({*_mounted(service)} & {*_mounted(each)}):
+            raise RenamedServiceError(
+                f"`{other}` would share `{shared[0]}` with `{name}`, which is no longer in the Compose "
+                f"files; {how}"
+            )
+        images = {repository(str(one.get("image"))) for one in (service, each)}
+        if (len(images) > 1 or has_directory) and data.isdisjoint(_READ.findall(str(each))):
+            continue  # another program, or one with other data, that only calls a variable the same
+        slots = _slots(each)
+        for slot, had in _slots(service).items():
+            has = _bindings(slots.get(slot, {}))
+            if has and (
+                kept := [one for one in _bindings(had) if kinds.get(one) == "secret" and one not in has]
+            ):
+                raise RenamedServiceError(
+                    f"`{other}` would get a new secret for {slot[1]}, while `{name}`, which is no longer in "
+                    f"the Compose files, keeps `{kept[0]}`; {how}"
+                )
+
+
+def _follow_renamed_variables(
+    new: dict[str, Json], old: dict[str, Json], standing: dict[str, Json], requires: Json
+) -> None:
+    """A variable that is new in the files and in the module reads what a person gave it there."""
+    drafted, had = _slots(new), _slots(old)
+    for slot, entries in _slots(standing).items():
+        if slot in drafted.keys() - had.keys() and {*_bindings(entries)} & _used_by(old):
+            for keys in entries.keys() & drafted[slot].keys():
+                _restore(new, standing, keys, entries[keys], requires)
+
+
+def _refuse_other_key(
+    name: str, new: dict[str, Json], standing: dict[str, Json], drafted: Json, before: Json
+) -> None:
+    """A key that the files no longer have, beside a new one, may be that one under another variable."""
+
+    def keys(service: dict[str, Json], module: Json) -> dict[str, str]:
+        return {
+            slot[1]: each
+            for slot, entries in _slots(service).items()
+            for each in _bindings(entries)
+            if slot[0] == "variable" and _map(module, ("requires", each)).get("takes") == "never"
+        }
+
+    had, has, said = keys(standing, before), keys(new, drafted), _slots(standing)
+    gone = [each for each, key in had.items() if each not in has and key not in has.values()]
+    come = [each for each, key in has.items() if ("variable", each) not in said and key not in had.values()]
+    if gone and come:
+        raise RenamedServiceError(
+            f"`{name}` would get a new key for {', '.join(come)}, and the Compose files no longer contain "
+            f"{', '.join(gone)}; rename or remove the old variables in module.yaml, and import again"
+        )
+
+
+def _keep_descriptions(module: Json, before: Json) -> None:
+    """Keep the `about` and `env-file` reasons of the previous import, so that new wording is not a change."""
+    if "about" in before:
+        module["about"] = before["about"]
+    new, old = _services(module), _services(before)
+    for name in new.keys() & old.keys():
+        service, previous = new[name][1], old[name][1]
+        for keys in [("env-file",), *(("when", each, "env-file") for each in section(service, "when"))]:
+            now, then = _map(service, keys), _map(previous, keys)
+            if now and {**now, "reason": then.get("reason")} == then:
+                now["reason"] = then["reason"]
+
+
+def _refuse_two_names(drafted: Json, before: Json, current: Json) -> None:
+    """A service that a person has renamed in the module, and not alike in the files, would be added a second
+    time, or miss what the files say anew."""
+    new, old, standing = _services(drafted), _services(before), _services(current)
+    added = sorted(new.keys() - {*old, *standing})
+    for own, gone in product(sorted(standing.keys() - {*old, *new}), sorted(old.keys() - standing.keys())):
+        successor = max(added, key=lambda name: likeness(new[name][1], old[gone][1]), default=None)
+        other = gone if gone in new else successor
+        if other and new[other] != old.get(other) and likeness(standing[own][1], old[gone][1]):
+            unless = "" if other == gone else ", or remove it during the import if it is a different service"
+            raise RenamedServiceError(
+                f"`{own}` in module.yaml appears to be the service that the import names `{other}`; rename "
+                f"it to `{other}` in module.yaml{unless}"
+            )
+
+
+def likeness(one: dict[str, Json], other: dict[str, Json]) -> int:
+    """How much two services say alike; 0 where they share no image, command or requirement."""
+    shared = len(_used_by(one) & _used_by(other) - {"mesh"}) + (repository_of(one) == repository_of(other))
+    shared += "command" in one and one["command"] == other.get("command")
+    return shared and shared + sum(other.get(key) == each for key, each in one.items())
+
+
+def _used_by(service: dict[str, Json]) -> set[str]:
+    return {*_READ.findall(str(service)), *_mounted(service), *_published(service)}
+
+
+def _used_by_services(module: Json) -> set[str]:
+    return {name for _, service in _services(module).values() for name in _used_by(service)}
+
+
+def _refuse_stranger(new: dict[str, str], before: dict[str, str], current: dict[str, str]) -> None:
+    """Many projects lie in a folder called `docker` or `app`; merged, they would share a database."""
+    staying = sorted(before.keys() & current.keys())
+    if new and staying and new.keys().isdisjoint(before) and {*new.values()}.isdisjoint(before.values()):
+        raise RenamedServiceError(
+            "the Compose files share no service or image with the last import; pass --name if this is a "
+            f"different project, or remove `{'`, `'.join(staying)}` from module.yaml and import again"
+        )
+
+
+def _untrue(ledger: Ledger, drafted: Json, module: Json) -> list[LedgerEntry]:
+    """The entries that say of the `drafted` module what `module` does not have."""
+    services, has = _services(drafted), _services(module)
+    missing = section(drafted, "requires").keys() - section(module, "requires").keys()
+    was_reached, is_reached = _reached(drafted), _reached(module)
+    found = []
+    for entry in ledger.of(Disposition.TAKEN):
+        parts = [entry.about[: each.start()] for each in re.finditer(r"\.|$", entry.about)]
+        part = next((each for each in parts if each and to_module_name(each) in services), "")
+        is_untrue = not missing.isdisjoint(entry.drafted.reads)
+        if part and not is_untrue:
+            name, key = to_module_name(part), entry.about[len(part) + 1 :]
+            if name not in has:
+                is_untrue = True
+            elif key == "ports" or entry.topic is Topic.ROUTE:
+                is_untrue = not was_reached[name] <= is_reached[name]
+            else:
+                is_untrue = _differs(key, entry.drafted, services[name][1], has[name][1])
+        found += [entry] if is_untrue else []
+    return found
+
+
+def _reached(module: Json) -> dict[str, set[tuple[str, bool]]]:
+    """Map each service to its ports. A port behind a route is listed a second time, with True."""
+    routed, services = _routed_ports(module), _services(module)
+    found: dict[str, set[tuple[str, bool]]] = {name: set() for name in services}
+    for name, (_, service) in services.items():
+        for port in _published(service):
+            entry = _map(module, ("requires", port))
+            number = f"{entry.get('listens')}/{entry.get('protocol', 'tcp')}"
+            found[name] |= {(number, False), (number, port in routed)}
+    return found
+
+
+def _differs(key: str, parts: DraftedAs, drafted: dict[str, Json], has: dict[str, Json]) -> bool:
+    """Return whether the service `has` differs from the `drafted` one in the `parts` written for `key`."""
+    slots = _slots(has)
+    other = {slot: each for slot, each in _slots(drafted).items() if slots.get(slot) != each}
+    if key.startswith("environment."):
+        return ("variable", _FILE.sub("", key.partition(".")[2])) in other
+    if parts.target:
+        return ("path", parts.target) in other
+    return any(
+        path[-1] in (written := _map(drafted, path[:-1]))
+        and written[path[-1]] != _map(has, path[:-1]).get(path[-1])
+        for path in parts.keys or [(key,)]
+    )

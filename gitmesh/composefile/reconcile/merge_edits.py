@@ -1,0 +1,233 @@
+"""A module that was imported before: what its compose file says anew is put into it, and what a person edited
+stays.
+
+What the last import wrote is kept beside the module, so that the two can be told apart.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterator, Mapping
+from hashlib import sha256
+from itertools import product
+
+from msgspec import Struct
+
+from gitmesh.composefile.common.previous_import import EMPTY_PASSWORDS, FOLDERS, section
+from gitmesh.composefile.draft import ModuleDraft
+from gitmesh.composefile.emit.module_yaml import BLOCKS, format_document, put_laid_out
+from gitmesh.composefile.read.load import Project
+from gitmesh.composefile.reconcile.carry_over import likeness, mounts_file
+from gitmesh.core.model.mesh import Json
+from gitmesh.repo.yaml.document import read
+from gitmesh.repo.yaml.edit import UneditableError, drop
+
+KEPT = "imported.yaml"
+_HEAD = (
+    b"# What `gitmesh import` wrote last. By it your own edits of the module are known; leave it as it is.\n"
+)
+Keys = tuple[str, ...]
+_ABSENT = object()
+_ENV_FILES = "env-files"
+
+
+class ComposeChange(Struct, frozen=True):
+    """What the compose file says otherwise than at the last import. `by_hand`: a person did too, whose word
+    stays. `old` and `new` are a key's values as drafted, so without secrets; empty where it has none."""
+
+    where: str
+    by_hand: bool = False
+    removed: bool = False
+    old: str = ""
+    new: str = ""
+
+    @property
+    def outcome(self) -> str:
+        """What becomes of it in the module, in words."""
+        if self.by_hand and self.removed and not self.old:
+            return "is no longer mounted, so your edits have no effect; reapply them if you still need them"
+        if self.by_hand:
+            values = f"; the imported value changed from {self.old or 'nothing'} to {self.new or 'nothing'}"
+            other = "; the project's file also changed, so merge that change manually"
+            return "keeps your edit" + (values if self.old or self.new else other)
+        if self.removed:
+            return f"is removed; it was {self.old}" if self.old else "is removed"
+        if self.old:
+            return f"was {self.old}, is now {self.new}"
+        return f"is new: {self.new}" if self.new else "has new content"
+
+
+def kept(draft: ModuleDraft, staying: Mapping[str, str] | None = None) -> bytes:
+    """What is remembered of an import: the module as drafted, and the digests of the files beside it,
+    with those that are `staying` from an earlier one."""
+    files = {name: sha256(blob).hexdigest() for name, blob in draft.files.items()}
+    files = dict(sorted({**(staying or {}), **files}.items()))
+    folders = {FOLDERS: dict(draft.folders)} if draft.folders else {}
+    sources = {_ENV_FILES: list(draft.env_files)} if draft.env_files else {}
+    sources |= {EMPTY_PASSWORDS: list(draft.empty_passwords)} if draft.empty_passwords else {}
+    return _HEAD + format_document(
+        {"project": draft.project, "drafted": draft.module, "beside": files, **folders, **sources}
+    )
+
+
+def previous_draft(blob: bytes) -> Json:
+    """The module that `kept` remembers; None where it can't be read."""
+    whole = read(KEPT, blob)[0]
+    drafted, folders = _at(whole, ("drafted",)), _at(whole, (FOLDERS,))
+    if not isinstance(drafted, dict) or not isinstance(drafted.get("containers"), dict):
+        return None
+    known = folders.items() if isinstance(folders, dict) else ()
+    empty = _at(whole, (EMPTY_PASSWORDS,))
+    return {
+        **drafted,
+        FOLDERS: {name: str(each) for name, each in known},
+        EMPTY_PASSWORDS: empty if isinstance(empty, list) else [],
+    }
+
+
+def with_renames(blob: bytes, current: Json, services: Collection[str]) -> bytes:
+    """What `kept` remembers, with the names that a person has given services both in the `current` module and
+    in the files, which have these `services`. Under a new name one would get new ports and secrets."""
+    if previous_draft(blob) is None:
+        return blob
+    whole = read(KEPT, blob)[0]
+    for heading in ("containers", "jobs"):
+        had, has = section(whole["drafted"], heading), section(current, heading)
+        names: dict[str, str] = {}
+        pairs = product(had.keys() - {*has, *services}, has.keys() & {*services} - had.keys())
+        for alike, old, new in sorted(((likeness(had[a], has[b]), a, b) for a, b in pairs), reverse=True):
+            if alike and old not in names and new not in names.values():
+                names[old] = new
+        if names:
+            whole["drafted"][heading] = {names.get(name, name): each for name, each in had.items()}
+            blob = _HEAD + format_document(whole)
+    return blob
+
+
+def _remembered(blob: bytes, key: str) -> object:
+    return _at(read(KEPT, blob)[0], (key,))
+
+
+def previous_project(blob: bytes) -> str:
+    """The name of the project that `kept` remembers; empty where there is none."""
+    name = _remembered(blob, "project")
+    return name if isinstance(name, str) else ""
+
+
+def why_unread(project: Project, blob: bytes) -> str:
+    """Which file of variables is missing, so that plain settings would fall back to their defaults; else
+    empty. `blob` is what `kept` remembers."""
+    had = _remembered(blob, _ENV_FILES)
+    for name in had if isinstance(had, list) else ():
+        if project.env_files.get(str(name)) is False:
+            how = (
+                "restore the file, create an empty one if it is no longer needed, or pass --name if this "
+                "is a different project"
+            )
+            return f"{project.folder / name} was read by the last import but no longer exists; {how}"
+    return ""
+
+
+def why_damaged(there: Mapping[str, bytes]) -> str:
+    """Which of an imported module's own files is gone, empty or no such file any more; else empty."""
+    if KEPT not in there:
+        return ""
+    back = (
+        "restore the file from git (either side of a merge conflict works), or remove the module's "
+        "directory if it was never committed"
+    )
+    if not isinstance(_remembered(there[KEPT], "drafted"), dict):
+        return f"{KEPT} is damaged; {back}"
+    current, refusals = read("module.yaml", there.get("module.yaml", b""))
+    is_module = "module.yaml" in there and (refusals or (current and isinstance(current, dict)))
+    return "" if is_module else f"module.yaml is missing or defines no module; {back}"
+
+
+def initial_files(draft: ModuleDraft) -> dict[str, bytes]:
+    """The files of a module that was not there."""
+    return {"module.yaml": format_document(draft.module), **draft.files, KEPT: kept(draft)}
+
+
+def reimport_files(
+    draft: ModuleDraft, there: Mapping[str, bytes]
+) -> tuple[dict[str, bytes | None], list[ComposeChange]]:
+    """The files that change, and what changes in them, `there` being the module's now. Raises
+    UneditableError."""
+    before, _ = read(KEPT, there[KEPT])
+    blob = there["module.yaml"]
+    current, refusals = read("module.yaml", blob)
+    if refusals:  # else all of it would count as edited, and the news as told
+        raise UneditableError(f"the file is invalid: {refusals[0].message}", refusals)
+    changes: list[ComposeChange] = []
+    for keys, old, new in _differences(before["drafted"], draft.module):
+        has = _at(current, keys)
+        if has == new:
+            continue
+        by_hand = has != old or _is_taken_out(current, keys)
+        # A variable leaves `env` when it turns out to be a secret.
+        was = (
+            "plain text" if keys[2:3] == ("env",) and new is _ABSENT and "${" not in str(old) else _shown(old)
+        )
+        changes.append(
+            ComposeChange(".".join(keys), by_hand=by_hand, removed=new is _ABSENT, old=was, new=_shown(new))
+        )
+        if not by_hand:
+            blob = drop(blob, keys) if new is _ABSENT else put_laid_out(blob, keys, new)
+    files: dict[str, bytes | None] = {"module.yaml": blob}
+    beside = before.get("beside") or {}
+    staying = {name: beside[name] for name in beside.keys() - draft.files if mounts_file(draft.module, name)}
+    for name in sorted({*beside, *draft.files} - staying.keys()):
+        new_file, mine = draft.files.get(name), there.get(name)
+        is_known = new_file is not None and beside.get(name) == sha256(new_file).hexdigest()
+        if new_file == mine or (is_known and (mine is not None or not mounts_file(current, name))):
+            continue
+        edited = mine is not None and sha256(mine).hexdigest() != beside.get(name)
+        changes.append(ComposeChange(name, by_hand=edited, removed=new_file is None))
+        if not edited:
+            files[name] = new_file
+    return {**files, KEPT: kept(draft, staying)}, changes
+
+
+def standing_edits(draft: ModuleDraft, written: Mapping[str, bytes | None]) -> dict[str, str]:
+    """By key or file, where the `written` files of a module have something else than the `draft`, and what
+    that has. A revert or a merge of only some of them leaves such a place too, so each import names it."""
+    module = read("module.yaml", written["module.yaml"] or b"")[0]
+    found = {}
+    for keys, drafted, has in _differences(draft.module, module):
+        # What a person has put an answer in the place of may be a secret that was not recognised.
+        shown = "plain text" if "${" in str(has) and "${" not in str(drafted) else _shown(drafted)
+        if drafted is not _ABSENT:
+            how = "stays removed" if has is _ABSENT else f"keeps your edit; the imported value is {shown}"
+            found[".".join(keys)] = how
+    how = "keeps your edit; to use the project's version, delete this file and import again"
+    return found | {name: how for name, blob in draft.files.items() if written.get(name) not in (blob, None)}
+
+
+def _is_taken_out(current: Json, keys: Keys) -> bool:
+    """Whether a person took out the container, requirement or setting that `keys` is a part of. A block such
+    as `env` is none: it goes with its last entry, and comes back with the next."""
+    return any(
+        keys[end - 1] not in BLOCKS and _at(current, keys[:end]) is _ABSENT for end in range(1, len(keys))
+    )
+
+
+def _shown(value: object) -> str:
+    return "" if value is _ABSENT else json.dumps(value, ensure_ascii=False)
+
+
+def _differences(old: Json, new: Json, keys: Keys = ()) -> Iterator[tuple[Keys, object, object]]:
+    """Where two documents differ, as far down as both have maps."""
+    for key in dict.fromkeys((*old, *new)):
+        one, other = old.get(key, _ABSENT), new.get(key, _ABSENT)
+        if isinstance(one, dict) and isinstance(other, dict):
+            yield from _differences(one, other, (*keys, key))
+        elif one != other:
+            yield (*keys, key), one, other
+
+
+def _at(value: Json, keys: Keys) -> object:
+    for key in keys:
+        if not isinstance(value, dict) or key not in value:
+            return _ABSENT
+        value = value[key]
+    return value

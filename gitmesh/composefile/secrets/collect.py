@@ -1,0 +1,521 @@
+"""The secrets of a project: each value once, by whoever says it. None of them is written anywhere."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from urllib.parse import unquote
+
+from gitmesh.composefile.common.requirement_names import NameAllocator
+from gitmesh.composefile.common.substrings import SubstringDict
+from gitmesh.composefile.common.texts import replace_matches
+from gitmesh.composefile.common.value import (
+    END,
+    MARKED,
+    UNSET,
+    ComposeLine,
+    ComposeValue,
+    Variables,
+    commands,
+    scalars,
+    unset_mark,
+)
+from gitmesh.composefile.common.words import (
+    IN_ADDRESS,
+    PUBLIC_KEY,
+    SecretOrigin,
+    drawn_words,
+    is_others_key,
+    is_password,
+    is_reference,
+    is_scrambled,
+    is_secret,
+    is_usual,
+    looks_generated,
+    may_hold_login,
+    secret_origin,
+    words,
+)
+from gitmesh.composefile.read.load import Project, given_value
+from gitmesh.composefile.read.mount_kinds import text_of
+from gitmesh.composefile.secrets import patterns
+from gitmesh.composefile.secrets.reused_values import reused_by_others
+from gitmesh.composefile.secrets.secret import ComposeSecret, unset_variable
+from gitmesh.composefile.secrets.suspected import suspected_secrets
+from gitmesh.core.model.reference import Text, references
+
+_ADDRESS = re.compile(rf"(?P<head>[A-Za-z][A-Za-z0-9+.-]*://[^:/@\s]*:)(?P<value>{IN_ADDRESS})(?=@)")
+_DELIMITER = re.compile(r"[@\s\"'|;&)]")
+_FIELD = re.compile(r"(?<=[=:|,;])[^\s\"'=:|,;&@]{4,}")
+"""A part of a connection string, in whatever syntax."""
+_STARTS_SERVER = re.compile(
+    r"(?:POSTGRES|POSTGRESQL|MYSQL|MARIADB|MONGODB|MONGO_INITDB|MSSQL)_(?:ROOT_|SA_)?PASSWORD"
+)
+"""Without these no database server starts, so that nothing ran without a value."""
+_LOGINS = frozenset(
+    ("AUTH", "USER", "USERS", "LOGIN", "CREDENTIALS", "ACCOUNT", "ACCOUNTS", "SUPERUSER", "BASICAUTH")
+)
+_LOGIN = re.compile(
+    r"(?P<head>(?:^|,)[\w.@+-]+:|^neo4j/)(?P<value>(?![0-9]+(?:,|$))[^\s:/]{3,})(?=$|,[\w.@+-]+:)"
+)
+"""A user's name and password in one."""
+_ACCOUNT = re.compile(
+    r"(?P<head>(?:^| )[a-z_][\w.-]*(?P<between>[:;]))"
+    r"(?P<value>(?![0-9]+\b)[^\s:;/]{3,})(?=(?P=between)(?:[0-9]+|e|)(?:(?P=between)| |$)|(?<=[^:])$)"
+)
+"""The same as servers for SFTP and Samba take it: `ann:x:1001`, `ann;x`."""
+_WITH_UID = re.compile(
+    r"[a-z_][\w.-]*:[^\s:/]{3,}:(?:e:)?(?:[0-9]{4}|:)(?::\S*)?|[a-z_][\w.-]*;[^\s;/]{3,}(?:;\w*)*"
+)
+"""A word that is such an account, whatever holds it."""
+_OUTSIDE = re.compile(r"@(?!127\.)(?P<host>[\w-]+(?:\.[\w-]+)+)")
+_CALLED = r"[\w-]*(?:password|passwd|requirepass|secret|token|PASSWORD|PWD|SECRET|TOKEN)"
+_OPTION = re.compile(
+    rf"(?P<head>(?:^|(?<=[\s\"']))(?:-p|-a\s+|-pw\s+|(?:--?|(?=[A-Z]))(?P<name>{_CALLED})[= ])[\"']?)"
+    r"(?P<value>(?!-|:'|=>?\s)[^\s\"'|;&)]+)"
+)
+"""What follows an option, or a variable before a command, that is called as a secret is."""
+_MEMBER = re.compile(
+    r"""(?P<head>["'](?P<name>[\w.-]+)["']\s*(?::|=>|\]\s*=)\s*(?P<quote>["']))"""
+    r"(?P<value>(?:\\.|(?!(?P=quote))[^\\\n])+)(?=(?P=quote))"
+)
+"""A text under its key, as JSON, Python, PHP and Ruby write it."""
+_TOKEN = re.compile(
+    r"(?<![A-Za-z0-9:/.-])[A-Za-z0-9+_]{16,}={0,2}(?![A-Za-z0-9/.-])|(?<=[a-z]:)[A-Za-z0-9+_]{16,}={0,2}(?![A-Za-z0-9/.-])"
+)
+"""A word in a text that could be a drawn value; no part of a path, a digest or a name."""
+_SCRAMBLED = re.compile(
+    r"""(?<![^\s"'=:])(?!\$)(?:(?=[\w+-]*+[!@#$%^&*?~])[\w!@#$%^&*?~+-]{17,}+|[\w+/]{16,}+==?"""
+    r"""|[\w+]*+[.-][\w+.-]*+={0,2})(?![^\s"',;])"""
+    r"""|(?<=\w/)[\w+/]{16,}+==?(?![^\s"',;?])"""
+)
+"""A word as password managers draw them, base64, also as the end of a path, or a signed token. Only a stretch
+of it may look drawn, and all of it is secret."""
+_NONE: Variables = {}
+
+
+@dataclass(slots=True)
+class Secrets:
+    """All of a project's, by value. `used` are the requirements that something reads. `plain` are words, such
+    as services' names, that also stand where no secret does: a password that is one is known by its place."""
+
+    plain: Collection[str] = ()
+    naming: NameAllocator = field(default_factory=NameAllocator)
+    by_value: SubstringDict[ComposeSecret] = field(default_factory=SubstringDict)
+    by_name: dict[str, ComposeSecret] = field(default_factory=dict)
+    names: set[str] = field(default_factory=set)
+    used: set[str] = field(default_factory=set)
+    in_use: bool = False
+    """Whether data may depend on any of them, so that all are handed over as they are."""
+    doubts: SubstringDict[tuple[str, ComposeLine]] = field(default_factory=SubstringDict)
+    """The values that may be secret, each with its variable and place."""
+    called: str = ""
+    """The names of the project, its images and its variables, in lower case."""
+    variables: Collection[str] = ()
+    """Those that its containers have."""
+    made_before: Collection[str] = ()
+    """The requirements that the last import left to the vault."""
+    handed_since: Collection[str] = ()
+    """Those of which the module says by now that they are handed over, as after adopting."""
+
+    def hand_over(self, secret: ComposeSecret, why: str, *, in_doubt: bool = False) -> None:
+        """Let a secret keep its value, since a new one may not do. What the vault has made since the last
+        import stays: a server may have learnt it by now."""
+        if secret.kind is SecretOrigin.MADE and secret.name not in self.made_before:
+            secret.kind, secret.why_handed, secret.in_doubt = SecretOrigin.HANDED, why, in_doubt
+
+    def add(
+        self, variable: str, value: str, at: ComposeLine, who: SecretOrigin | None = None
+    ) -> ComposeSecret:
+        """The secret with this value. Of two variables that share one, the vault's wins: a key that the
+        project has on both sides is nobody else's."""
+        is_given = self.in_use or patterns.cannot_be_drawn(value)
+        maker = who or secret_origin(variable)
+        who = SecretOrigin.HANDED if is_given else maker
+        found = self.by_value.get(value)
+        if found is None:
+            name = self.naming.new(unset_variable(value) or variable)
+            self.names.add(name)
+            found = self.by_value[value] = self.by_name[name] = ComposeSecret(name, variable, value, who, at)
+        elif who is SecretOrigin.MADE:
+            found.kind = who
+        found.aliases.add(variable)
+        found.is_own |= maker is SecretOrigin.MADE
+        return found
+
+    def known_or_added(
+        self, variable: str, value: str, at: ComposeLine, who: SecretOrigin | None = None
+    ) -> ComposeSecret:
+        """As `add`, but a secret that is known already stays as it is."""
+        return self.by_value.get(value) or self.add(variable, value, at, who)
+
+    def apart(self, variable: str, value: str) -> ComposeSecret | None:
+        """Return the variable's own secret, if it was separated from another secret with the same value."""
+        return self.by_value.get(f"{END}{variable}{END}{value}")
+
+    def add_apart(self, variable: str, value: str, at: ComposeLine, origin: SecretOrigin) -> None:
+        """Let it be one that no text is searched for: it is known by its variable alone."""
+        if self.apart(variable, value) is None:
+            name = self.naming.new(variable)
+            self.names.add(name)
+            secret = ComposeSecret(name, variable, value, origin, at, aliases={variable})
+            secret.is_own = origin is SecretOrigin.MADE
+            self.by_value[f"{END}{variable}{END}{value}"] = self.by_name[name] = secret
+
+    def read(self, secret: ComposeSecret) -> Text:
+        """What stands for the secret, which is a requirement from now on."""
+        self.used.add(secret.name)
+        return secret.text
+
+    def refers(self, value: str, text: str) -> bool:
+        """Whether a variable stands in a password's place of `text`."""
+        return is_reference(value, text, self.variables)
+
+    def maker(self, login: re.Match[str]) -> SecretOrigin | None:
+        """Nothing tells a new password to a host outside the project."""
+        outside = _OUTSIDE.match(login.string, login.end())
+        return SecretOrigin.HANDED if outside and outside["host"] not in self.plain else None
+
+    def keep(self, text: str) -> None:
+        """Let the secrets keep their values that stand in `text`, which is handed over as it is."""
+        for value in self.by_value.keys_in(text):
+            if re.search(rf"(?<!\w){re.escape(value)}(?!\w)", text):
+                self.by_value[value].kind = SecretOrigin.HANDED
+
+    def without_words(self, text: Text, shortest: int) -> Text:
+        """The text without the passwords that are plain words, of `shortest` letters or more, where one
+        stands alone. One that means something else in the project stays: it is known by its place."""
+        for known in self._known_in(text):
+            if known.isalpha() and len(known) >= shortest and self._means_nothing_else(known):
+                text = self._without(text, known, r"[^\s\"';]")
+        return text
+
+    def _known_in(self, text: Text) -> list[str]:
+        return self.by_value.keys_in("\0".join(each for each in text if isinstance(each, str)))
+
+    def _means_nothing_else(self, known: str) -> bool:
+        return known not in self.plain and not is_usual(known) and known.lower() not in self.called
+
+    def _in_login(self, found: re.Match[str]) -> Text | None:
+        secret = self.by_value.get(found[0])
+        return self.read(secret) if secret and self._means_nothing_else(found[0]) else None
+
+    def hidden(self, value: ComposeValue, variables: Variables = _NONE, variable: str = "") -> Text:
+        """The text of `value` without any secret: neither in an address or behind an option, nor from a
+        variable that is one, nor a known one anywhere in it."""
+        at = value.at
+        own = {variables.get(each) for each in value.variables if is_secret(each, variables.get(each, ""))}
+        text: Text = (value.text,)
+        for known in sorted(self._known_in(text), key=len, reverse=True):
+            # The patterns below would cut it in two, and leave the rest standing.
+            if _DELIMITER.search(known) and (known in own or self._is_distinctive(known)):
+                text = self._without(text, known)
+        for name, pattern in patterns.ISSUED:
+            text = replace_matches(text, pattern, partial(self._issued, name, at))
+        for pattern in (_ADDRESS, *patterns.LOGINS):
+            text = replace_matches(text, pattern, lambda found: self._behind(found, "password", at))
+        if words(variable) & _LOGINS:
+            text = replace_matches(text, _LOGIN, lambda found: self._behind(found, variable, at))
+        if words(variable) & {"USER", "USERS"} or _WITH_UID.fullmatch(value.text):
+            text = replace_matches(text, _ACCOUNT, partial(self._issued, "password", at))
+        if variable:
+            text = replace_matches(text, _MEMBER, lambda found: self._member(found, variable, at))
+        for pattern in patterns.SEVERAL:
+            text = replace_matches(text, pattern, partial(self._several, at))
+        for pattern in patterns.WHOLE:
+            text = replace_matches(text, pattern, partial(self._setting, variable, at))
+        text = replace_matches(text, _OPTION, lambda found: self._option(found, at))
+        for known in sorted(self._known_in(text), key=len, reverse=True):
+            if known in own or self._is_distinctive(known):
+                text = self._without(text, known)
+        if variable and any(each in self.plain for each in re.findall(r"[\w.-]+", value.text)):
+            # Beside a host or a user, even a short one is the password, whatever its field is called.
+            text = replace_matches(text, _FIELD, self._in_login)
+        for pattern in patterns.WORDS:
+            text = replace_matches(text, pattern, partial(self._setting, variable, at))
+        for doubted in sorted(self.doubts.keys_in(value.text), key=len, reverse=True):
+            # Before its drawn stretch is cut out, which would leave the rest standing.
+            if _has_drawn_stretch(doubted):
+                text = replace_matches(text, re.compile(re.escape(doubted)), self._in_doubt)
+        text = self._without_drawn(text, _SCRAMBLED, variable, at)
+        return self.without_sure(text, at)
+
+    def is_sure(self, value: str) -> bool:
+        """Whether a text is secret whatever stands around it: it is known from elsewhere, or by its form."""
+        if value in self.by_value and self._is_distinctive(value):
+            return True
+        forms = (
+            MARKED,
+            *(each for name, each in patterns.ISSUED if name in ("password-hash", "token")),
+        )
+        is_drawn = _SCRAMBLED.fullmatch(value) and _has_drawn_stretch(value)
+        return bool(is_drawn) or looks_generated(value) or any(each.fullmatch(value) for each in forms)
+
+    def without_sure(self, text: Text, at: ComposeLine) -> Text:
+        """The text without the values that are known, or look drawn."""
+        for known in sorted(filter(self._is_distinctive, self._known_in(text)), key=len, reverse=True):
+            text = self._without(text, known)
+        return self._without_drawn(self.without_words(text, 8), _TOKEN, "", at)
+
+    def without_doubts(self, text: Text, of: ComposeValue) -> Text:
+        """What is left `of` a value, without what may be secret. It comes last: a text in which something
+        else became an answer can't be handed over as it was."""
+        for value in sorted(self.doubts.keys_in(of.text), key=len, reverse=True):
+            is_own = value == of.text or any(value in each for _, each in of.apart)
+            if is_own or self._is_distinctive(value):
+                text = replace_matches(text, re.compile(re.escape(value)), self._in_doubt)
+        return text
+
+    def without_drawn(self, text: Text, variable: str, at: ComposeLine) -> Text:
+        """The last net: a word that may be drawn is in doubt, whatever it is called."""
+        for word in drawn_words(" ".join(each for each in text if isinstance(each, str))):
+            self.doubts.setdefault(word, (variable or "token", at))
+            text = replace_matches(text, re.compile(re.escape(word)), self._in_doubt)
+        return text
+
+    def _in_doubt(self, found: re.Match[str]) -> Text:
+        if (value := found[0]) not in self.by_value:
+            variable, at = self.doubts[value]
+            self.add(variable, value, at, SecretOrigin.HANDED).in_doubt = True
+        return self.read(self.by_value[value])
+
+    def _without(self, text: Text, known: str, joins: str = "[A-Za-z0-9]") -> Text:
+        """`joins`: what makes it part of another word."""
+        pattern = re.compile(rf"(?<!{joins}){re.escape(known)}(?!{joins})")
+        return replace_matches(text, pattern, lambda _: self.read(self.by_value[known]))
+
+    def _behind(self, found: re.Match[str], name: str, at: ComposeLine) -> Text | None:
+        if self.refers(found["value"], found.string):
+            return None
+        secret = self.known_or_added(name, found["value"], at, self.maker(found))
+        secret.is_login |= is_password(name) or found.re is _LOGIN
+        return (found["head"], *self.read(secret))
+
+    def _member(self, found: re.Match[str], variable: str, at: ComposeLine) -> Text | None:
+        """Such settings mostly hold logins elsewhere, so a value that no variable has is handed over."""
+        name, value = found["name"], found["value"]
+        if name == "key" or not is_secret(name, value):
+            return None
+        secret = self.known_or_added(f"{variable}_{name}".lstrip("_"), value, at, SecretOrigin.HANDED)
+        return (found["head"], *self.read(secret))
+
+    def _issued(self, name: str, at: ComposeLine, found: re.Match[str]) -> Text | None:
+        refers = any(self.refers(each, found.string) for each in re.findall(r"\$[^$]*", found["value"]))
+        if UNSET in found["value"] or (found["head"] and refers):
+            return None
+        return (found["head"], *self.read(self.add(name, found["value"], at, SecretOrigin.HANDED)))
+
+    def _is_written_out(self, name: str, value: str, text: str) -> bool:
+        """Whether the `value` of a setting in `text` is a secret itself, and nothing that stands for one."""
+        is_variable = UNSET in value or self.refers(value, text)
+        return not is_variable and patterns.is_setting_secret(name, value)
+
+    def _setting(self, variable: str, at: ComposeLine, found: re.Match[str]) -> Text | None:
+        name, value = found["name"], found["value"]
+        if not self._is_written_out(name, value, found.string):
+            return None
+        if variable or looks_generated(value):
+            return self._member(found, variable, at)
+        return self._behind(found, name, at)
+
+    def _several(self, at: ComposeLine, found: re.Match[str]) -> Text | None:
+        """Each item of a list is a secret; a block of text, or a key as a list of its bytes, is one."""
+        name, value = found["name"], found["value"]
+
+        def handed(text: str) -> Text | None:
+            single = re.sub("(?<!s)s$", "", name)
+            if not self._is_written_out(single, text, found.string):
+                return None
+            if text not in self.by_value:
+                # A list may as well hold the names of secrets.
+                self.add(name, text, at, SecretOrigin.HANDED).in_doubt = True
+            return self.read(self.by_value[text])
+
+        is_list = "[" in found["head"] or value.startswith(("- ", '"', "'"))
+        if is_list and not patterns.BYTES.fullmatch(value):
+            return found["head"], *replace_matches((value,), patterns.ITEM, lambda item: handed(item[0]))
+        return found["head"], *(handed(value) or (value,))
+
+    def _option(self, found: re.Match[str], at: ComposeLine) -> Text | None:
+        """What follows `-p` may be a port: it is a secret where it is known as one."""
+        known = found["value"] in self.by_value
+        is_named = found["name"] and not patterns.SQL_WORD.fullmatch(found["value"])
+        return self._behind(found, found["name"] or "password", at) if known or is_named else None
+
+    def _without_drawn(self, text: Text, word: re.Pattern[str], variable: str, at: ComposeLine) -> Text:
+        """What looks drawn is a secret whose maker nobody knows, so that it is handed over as it is."""
+
+        def handed(found: re.Match[str]) -> Text | None:
+            if found["public"] or not _has_drawn_stretch(found[0]):
+                return None
+            return self.read(self.add(variable or "token", found[0], at, SecretOrigin.HANDED))
+
+        return replace_matches(text, re.compile(f"(?P<public>{PUBLIC_KEY})|{word.pattern}"), handed)
+
+    def _is_distinctive(self, value: str) -> bool:
+        """Whether a value, wherever it stands, is the secret, and no word that happens to be the same."""
+        distinct = len(value) >= 12 or (len(value) >= 6 and not value.isalpha() and not value.isdigit())
+        return distinct and value not in self.plain
+
+    def written_in(self, blob: bytes) -> str:
+        """The line of a secret whose value stands in what is to be written; empty where none does."""
+        secrets = self.by_value.values()
+        present = set(
+            SubstringDict((each.value, None) for each in secrets).keys_in(blob.decode(errors="replace"))
+        )
+        for each in (each for each in secrets if each.value in present):
+            is_sure = not each.in_doubt and self._is_distinctive(each.value) and UNSET not in each.value
+            whole = rb"(?<![A-Za-z0-9])%s(?![A-Za-z0-9])" % re.escape(each.value.encode())
+            if is_sure and re.search(whole, blob):
+                return str(each.at)
+        return ""
+
+    def masked(self, text: str) -> str:
+        """The text with `…` for each secret, also where a name was made of one."""
+        for value in sorted(filter(self._is_distinctive, self.by_value), key=len, reverse=True):
+            as_name = "-?".join(re.findall("[A-Za-z0-9]", value)) or "(?!)"
+            text = text if UNSET in value else re.sub(f"(?i){re.escape(value)}|{as_name}", "…", text)
+        return text
+
+
+def _has_drawn_stretch(text: str) -> bool:
+    return is_scrambled(text) or any(map(looks_generated, _TOKEN.findall(text)))
+
+
+def _is_unset_address(variable: str, value: str) -> bool:
+    """Whether a value that is still to come may have a login in it, as its form would tell of a given one."""
+    own = unset_variable(value)
+    return bool(own) and (may_hold_login(variable) or may_hold_login(own))
+
+
+def holds_password(text: str) -> bool:
+    """Whether an import would take a part of this text for a secret, by its form."""
+    return any(references(Secrets().hidden(ComposeValue(text, ComposeLine("", 1)), variable="value")))
+
+
+def collect_secrets(
+    project: Project,
+    plain: Collection[str],
+    naming: NameAllocator,
+    separate: Collection[tuple[str, str]] = (),
+) -> Secrets:
+    """The secrets that variables are named for, or that look drawn. Each variable and value in `separate`
+    gets its own generated secret."""
+    parts, variables = project.parts, project.variables
+    found = Secrets(plain, naming, in_use=project.runs, called=" ".join(_names(project)).lower())
+    found.variables = {name for name, _ in project.settings}
+    reused = set() if project.runs else reused_by_others(project)
+    for part in parts.values():
+        for variable, value in part.under("environment").items():
+            if (variable, value.text) in separate:
+                found.add_apart(variable, value.text, value.at, SecretOrigin.MADE)
+            elif (variable, value.text) in reused and UNSET not in value.text:
+                found.add_apart(variable, value.text, value.at, SecretOrigin.HANDED)
+            elif _is_unset_address(variable, value.text):
+                found.add(variable, value.text, value.at, SecretOrigin.HANDED)
+            elif "://" not in value.text and (is_secret(variable, value.text) or looks_generated(value.text)):
+                found.add(variable, value.text, value.at)
+            for inner in _ADDRESS.finditer(value.text):
+                if not found.refers(inner["value"], value.text):
+                    found.add(unset_variable(inner["value"]) or variable, inner["value"], value.at)
+        for value in (*part.under("environment").values(), *commands(part, "healthcheck")):
+            for each in value.variables:
+                text = variables.get(each, "")
+                if text != value.text and (is_secret(each, text) or looks_generated(text)):
+                    found.add(each, text, value.at)
+    for name, text in variables.items():
+        if is_secret(name, text) and text in found.by_value and (name, text) not in separate:
+            found.by_value[text].variable = name
+    everywhere = "\n".join(each.text for part in parts.values() for each in scalars(part))
+    settings = project.settings
+    needed = {value.text for name, value in settings if value.insists or _STARTS_SERVER.fullmatch(name)}
+    needed |= {unset_mark(name) for name in project.sections.get("secrets", {})}
+    receivers, embedded = _receivers(found, project), _embedded_values(found, project)
+    ours = project.own_names
+    outside = {each["value"] for each in _ADDRESS.finditer(everywhere) if found.maker(each)}
+    # No module can encode a secret for an address, so both forms keep their values.
+    encoded = [each for each in found.by_value if unquote(each) != each and unquote(each) in found.by_value]
+    for secret in found.by_value.values():
+        secret.has_two_forms = secret.value in (*encoded, *map(unquote, encoded))
+        secret.images = set(receivers.get(secret.value, {}).values())
+        is_issued = UNSET not in secret.value and all(is_others_key(each, ours) for each in secret.aliases)
+        is_reused = any((each, secret.value) in reused for each in secret.aliases)
+        halves = {each.replace("SECRET_KEY", "PUBLIC_KEY") for each in secret.aliases} - secret.aliases
+        is_address = any(_is_unset_address(each, secret.value) for each in secret.aliases)
+        if (is_issued and len(secret.images) < 2) or secret.value in outside or is_address:
+            secret.kind, secret.is_own = SecretOrigin.HANDED, False
+        if secret.has_two_forms or is_reused or any(each in found.variables for each in halves):
+            secret.kind = SecretOrigin.HANDED
+        may_lack = secret.is_unset and secret.value not in needed
+        secret.optional = may_lack and secret.value not in embedded
+    _join_files(found, project)
+    return found
+
+
+def _receivers(secrets: Secrets, project: Project) -> dict[str, dict[ComposeLine, str]]:
+    """Map each secret to the lines that contain it, each with the first image that receives the line. A line
+    shared through an `env_file` or an anchor does not show that several images read the secret."""
+    found: dict[str, dict[ComposeLine, str]] = {}
+    for part in project.parts.values():
+        for each in scalars(part) if "image" in part.map else ():
+            for value in secrets.by_value.keys_in(each.text):
+                found.setdefault(value, {}).setdefault(each.at, part.text_at("image"))
+    return found
+
+
+def _embedded_values(secrets: Secrets, project: Project) -> set[str]:
+    """Return the secrets that occur other than as the whole value of an environment variable."""
+    texts = Counter(each.text for part in project.parts.values() for each in scalars(part))
+    variables = Counter(value.text for _, value in project.settings)
+    return {
+        value
+        for text in texts
+        for value in secrets.by_value.keys_in(text)
+        if value != text or texts[text] > variables[text]
+    }
+
+
+def _names(project: Project) -> Iterator[str]:
+    yield project.name
+    for part in project.parts.values():
+        yield from part.under("environment")
+        yield part.text_at("image")
+
+
+def _join_files(found: Secrets, project: Project) -> None:
+    """Let what one of `secrets` holds be the same secret wherever else it stands. One that is read as
+    a user's name or another setting is handed over: the vault would draw one that nothing else knows."""
+    read = {each.text for _, each in project.settings}
+    for name, entry in project.sections.get("secrets", {}).items():
+        file, mark = Path(entry.text_at("file")), unset_mark(name)
+        value = (text_of(file) or "").strip() if file.is_file() else given_value(project, entry)
+        if mark in read and mark not in found.by_value:
+            found.add(name, mark, entry.at, None if is_secret(name, "x") else SecretOrigin.HANDED)
+        if value and value not in found.plain:
+            secret = found.by_value.get(value) or found.known_or_added(name, mark, entry.at)
+            secret.optional, secret.content = False, value
+            if patterns.cannot_be_drawn(value):
+                secret.kind = SecretOrigin.HANDED
+            found.by_value[value] = found.by_value[mark] = secret
+
+
+def find_suspected_secrets(
+    project: Project, plain: Collection[str]
+) -> SubstringDict[tuple[str, ComposeLine]]:
+    """What may be secret besides, as `Secrets.doubts` has it."""
+    parts = project.parts.values()
+    images = (part.map["image"] for part in parts if "image" in part.map)
+    plain = {*plain, project.name, *(text for image in images for _, text in image.apart)}
+    settings = project.settings + [("", each) for part in parts for each in commands(part, "healthcheck")]
+    configs = project.sections.get("configs", {}).values()
+    settings += [("", each.map["content"]) for each in configs if "content" in each.map]
+    found: SubstringDict[tuple[str, ComposeLine]] = SubstringDict()
+    for variable, value in settings:
+        for name, text in value.apart or ([(variable, value.text)] if variable else []):
+            for each in suspected_secrets(name, text, plain, is_apart=bool(value.apart)):
+                found.setdefault(each, (name, value.at))
+    return found

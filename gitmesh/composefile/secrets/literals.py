@@ -1,0 +1,164 @@
+"""Whether a stretch of a file is a whole literal in that file's syntax. Pure.
+
+A secret's name stands before code as often as before a value. What is not known to be a literal is none.
+"""
+
+from __future__ import annotations
+
+import re
+from enum import Enum, auto
+from pathlib import PurePosixPath
+
+from gitmesh.composefile.common.words import is_secret
+from gitmesh.composefile.secrets.patterns import BYTES
+
+
+class Syntax(Enum):
+    """How a file writes a text. In `CODE` and `SQL` one stands in quotes, and a bare word is a name."""
+
+    CODE = auto()
+    SQL = auto()
+    SHELL = auto()
+    YAML = auto()
+    INI = auto()
+    UNKNOWN = auto()
+
+
+_SUFFIXES = {
+    Syntax.CODE: "py js mjs cjs ts php rb lua pl go exs groovy java json toml hcl tf alloy vcl nix html",
+    Syntax.SQL: "sql psql pgsql",
+    Syntax.SHELL: "sh bash zsh envsh env",
+    Syntax.YAML: "yaml yml",
+    Syntax.INI: "ini cnf properties",
+}
+_FILLED = re.compile(
+    r"\$[{(]|\{[{%]|#\{|<%|%\(\w+\)|^%\w+%?$|^\{[\w.$]*\}$|`.*`|^(?:env|file|vault):|^os\.environ"
+)
+"""What a template or the program fills in, whatever the syntax."""
+_REFERS = re.compile(
+    r"(?:!(?:secret|env_var|ENV|include) +[\w./-]+|os\.environ/\w+|process\.env\.\w+"
+    r"""|(?:os\.(?:environ(?:\.get)?|getenv)|ENV(?:\.fetch)?|env|getenv)"""
+    r"""[\[(](["'])\w+\1(?:, *(?:""|''))?[\])])"""
+    r"[,;]?\s*"
+)
+_IN_BRACES = re.compile(r"\$\{[^}]*$|\{\{(?:(?!\}\}).)*$")
+_SETTING = re.compile(r"""[\s#;]*(?:- +)?["']?[\w.-]+["']?[ \t]*[:=][ \t]*""")
+_LINE_ENDS = re.compile(r"[,;]?(?:\s+(?:#|//|;).*)?\s*")
+_GOES_ON = re.compile(r"""[\w"'$]|\s*(?:[+%*]|\.(?:\.|\s*[\w$"']))""")
+_PLAIN = str.maketrans("\ufeff\u00a0\u201c\u201d\u201e\u2018\u2019", '  """\'\'')
+_NAME = re.compile(r"[A-Z]+(?:_[A-Z]+)+")
+_MEMBER = re.compile(r"[A-Za-z_]\w*(?:(?:\.|::|->)[A-Za-z_]\w*)+")
+
+
+def syntax_of(text: str, *paths: str) -> Syntax:
+    """A file's syntax, by its first line or by one of its names: `a.yml.template` is YAML."""
+    if text.startswith("#!"):
+        return Syntax.SHELL if re.match(r"#!.*sh\b", text) else Syntax.CODE
+    endings = (each for path in paths for each in reversed(PurePosixPath(path).name.lower().split(".")[1:]))
+    found = (syntax for each in endings for syntax, suffixes in _SUFFIXES.items() if each in suffixes.split())
+    return next(found, Syntax.CODE if text.startswith("<?php") else Syntax.UNKNOWN)
+
+
+def _around(text: str, start: int, end: int) -> tuple[str, str]:
+    """What stands before and behind a stretch, on its lines."""
+    return text[text.rfind("\n", 0, start) + 1 : start], text[end:].partition("\n")[0].rstrip("\r")
+
+
+def is_comment(text: str, start: int, syntax: Syntax) -> bool:
+    """Whether the whole line is one."""
+    before = _around(text, start, start)[0].removeprefix("\ufeff").lstrip()
+    own = {Syntax.INI: ";", Syntax.SQL: "--"}.get(syntax)
+    return bool(re.match(r"#(?!!|define)", before)) or (own is not None and before.startswith(own))
+
+
+def plain_view(text: str, syntax: Syntax) -> str:
+    """The text without what hides a setting from a pattern: the signs that begin comments, a byte-order mark,
+    and the quotes and spaces of a web page. Everything else keeps its place."""
+    signs = "#;" if syntax is Syntax.INI else "#"
+    text = text.translate(_PLAIN)
+    return re.sub(rf"(?m)^[ \t]*[{signs}]+(?!!|define)", lambda found: " " * len(found[0]), text)
+
+
+def only_refers(text: str, start: int, syntax: Syntax) -> bool:
+    """Whether what begins there says where a secret is, and has no room for one."""
+    before, rest = _around(text, start, start)
+    if syntax is Syntax.SQL and not _is_open(before, "'") and not _is_open(before, '"'):
+        return True
+    if re.search(r"\$\{\w+:$", before):
+        return re.match(r"[-=]?\}|[?+]|[-=]\$\{?\w+\}", rest) is not None
+    return _REFERS.fullmatch(rest) is not None
+
+
+def literal_end(text: str, start: int, end: int, syntax: Syntax) -> int | None:
+    """Where the literal ends that was found from `start` to `end`; None where that is no whole one."""
+    before, after = _around(text, start, end)
+    if syntax is Syntax.INI and _SETTING.fullmatch(before) and re.fullmatch(r"(?: +[^\s#;]+)+ *", after):
+        end, after = end + len(after.rstrip()), ""
+    value = text[start:end]
+    if (
+        _IN_BRACES.search(before)
+        or _FILLED.search(value)
+        or (_NAME.fullmatch(value) and is_secret(value, "x"))
+    ):
+        return None
+    if re.match(r"\s*(?:\"{3}|'{3})", text[end:]) and text[:start].rstrip().endswith(('"""', "'''")):
+        return end
+    if syntax is Syntax.SQL and (tag := re.search(r"\$\w*\$$", before)):  # PostgreSQL's dollar quotes
+        is_whole = after.startswith(tag[0])
+    elif before.endswith(("'", '"')):
+        is_whole = _is_quoted(before, value, after, syntax)
+    else:
+        is_whole = _is_bare(before, value, after, syntax)
+        if syntax is Syntax.YAML and _SETTING.fullmatch(before) and not after:
+            # A plain scalar goes on where the next line is indented further.
+            indent = len(before) - len(before.lstrip(" -"))
+            is_whole = is_whole and not re.match(rf"\r?\n {{{indent + 1},}}[^\s#]", text[end:])
+    return end if is_whole else None
+
+
+def _is_open(before: str, quote: str) -> bool:
+    return before.count(quote) % 2 == 1
+
+
+def _is_expanded(before: str, value: str, syntax: Syntax) -> bool:
+    """Whether the language puts something into the text."""
+    if syntax is Syntax.CODE and "{" in value and re.search(r"""\b[fF]r?["']""", before):
+        return True
+    in_single = _is_open(before, "'") and not _is_open(before, '"')
+    return syntax in (Syntax.SHELL, Syntax.CODE) and not in_single and bool(re.search(r"\$[\w@]|`", value))
+
+
+def _is_quoted(before: str, value: str, after: str, syntax: Syntax) -> bool:
+    quote, after = before[-1], after.removeprefix("\\")
+    is_closed = _is_open(before, quote) and after.startswith(quote)
+    rest = after[1:]
+    if _is_open(before, other := "'" if quote == '"' else '"'):
+        rest = rest.partition(other)[0]  # it stands in a longer text, which may end behind it
+    return is_closed and not _GOES_ON.match(rest) and not _is_expanded(before, value, syntax)
+
+
+def _is_bare(before: str, value: str, after: str, syntax: Syntax) -> bool:
+    in_text = _is_open(before, '"') or _is_open(before, "'")
+    begins_line = _SETTING.fullmatch(before) is not None
+    if before.endswith("[") and BYTES.fullmatch(value):
+        return True
+    if (syntax in (Syntax.CODE, Syntax.SQL) and not in_text) or _is_expanded(before, value, syntax):
+        return False
+    if before.endswith(">") and after.startswith("</"):
+        return True
+    if begins_line and syntax in (Syntax.YAML, Syntax.INI):
+        has_sign = syntax is Syntax.YAML and value.startswith(("!", "&", "*"))
+        return not has_sign and _LINE_ENDS.fullmatch(after) is not None
+    if re.search(r"^[!*&=`(]|[\w.][(\[]", value) or after.startswith(("(", "[", "{")):
+        return False
+    if syntax is Syntax.UNKNOWN and _MEMBER.fullmatch(value) and is_secret(value, "x"):
+        return False
+    if re.search(r"[:=][ \t]+$", before):
+        if in_text and syntax in (Syntax.CODE, Syntax.SHELL):  # a message, unless it is a header
+            return bool(re.search(r"""["'][Xx]-[\w-]+: $""", before)) and after.startswith(("'", '"'))
+        return bool(_LINE_ENDS.fullmatch(after) or (not begins_line and re.match(r"""\s*[,;}\]"']""", after)))
+    if begins_line and syntax is Syntax.UNKNOWN:
+        return bool(_LINE_ENDS.fullmatch(after) or re.match(r"[;&, ][\w ]+=", after))
+    if after.startswith(("'", '"')):
+        return _is_open(before, after[0])
+    return not after or after[0] in " \t;&,@)|}]<\\"

@@ -1,0 +1,79 @@
+"""People reuse passwords and names, so equal values are one thing only where their variables agree. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+
+from gitmesh.composefile.common.value import UNSET
+from gitmesh.composefile.common.words import (
+    SecretOrigin,
+    is_first_users,
+    is_others_key,
+    is_password,
+    is_secret,
+    looks_generated,
+    secret_origin,
+    words,
+)
+from gitmesh.composefile.read.load import Project
+
+OF_SERVER = re.compile(r"(?i)db|database|postgres|sql|maria|(?<![a-z])pg|schema|datasource|redis|valkey")
+_OF_MAIL = re.compile(r"(?i)mail|smtp|imap|postfix")
+_MAIL_LOGIN = re.compile(r"""(?i)(?:mail|smtp|imap)[\w.-]{0,30}pass\w{0,4}["']?[ \t:=>]+(\S+)""")
+
+
+def mail_settings(text: str) -> str:
+    """What a file or command gives to the settings that are called as a password for mail is."""
+    return "\n".join(_MAIL_LOGIN.findall(text))
+
+
+def admin_and_server(variables: Collection[str]) -> tuple[str, ...]:
+    """Of variables with one value, that of a person's login and that of a server's; none without both."""
+    passwords = sorted(filter(is_password, variables))
+    servers = [each for each in passwords if OF_SERVER.search(each)]
+    people = [each for each in passwords if each not in servers and is_first_users(each)]
+    return (people[0], servers[0]) if people and servers else ()
+
+
+def reused_by_others(project: Project) -> set[tuple[str, str]]:
+    """The variables, with their values, whose secret somebody outside issued and the project uses for another
+    too: one of its own, or another issuer's with the same placeholder, such as `changeme`. Where another
+    service may be who asks for it, as MinIO does for S3, both are the same."""
+    images = {part: each.map["image"].text for part, each in project.parts.items() if "image" in each.map}
+    ours = project.own_names
+    holders: dict[str, list[tuple[str, str]]] = {}
+    for part, service in project.parts.items():
+        for name, value in service.under("environment").items():
+            if "://" not in value.text and is_secret(name, value.text):
+                holders.setdefault(value.text, []).append((part, name))
+
+    def is_issued(name: str) -> bool:
+        is_others = secret_origin(name) is SecretOrigin.HANDED or is_others_key(name, ours)
+        return is_others and not OF_SERVER.search(name)
+
+    def may_issue(part: str, own: str, name: str) -> bool:
+        called = f"{part} {images.get(part, '')}".lower()
+        if OF_SERVER.search(own) or (_OF_MAIL.search(name) and not _OF_MAIL.search(called)):
+            return False
+        is_user = name in project.parts[part].under("environment")
+        return not is_user or any(len(each) > 3 and each.lower() in called for each in words(own))
+
+    def is_same(one: tuple[str, str], other: tuple[str, str]) -> bool:
+        """Of two issued ones: whether more than their equal values says so."""
+        first, second = (project.parts[part].under("environment")[name] for part, name in (one, other))
+        # Two services may be both ends of a key that only seems to be somebody else's.
+        is_between = one[0] != other[0] and secret_origin(other[1]) is not SecretOrigin.HANDED
+        is_mail = all(_OF_MAIL.search(name) for _, name in (one, other))
+        return one[1] == other[1] or is_between or is_mail or bool({*first.variables} & {*second.variables})
+
+    found = set()
+    for text, places in holders.items():
+        own = [(part, name) for part, name in places if not is_issued(name)]
+        for name in {name for _, name in places if own and is_issued(name)}:
+            if not any(may_issue(*each, name) for each in own):
+                found.add((name, text))
+        if not own and UNSET not in text and not looks_generated(text):
+            # The first stays one that texts are searched for.
+            found |= {(each[1], text) for each in places if not is_same(places[0], each)}
+    return found

@@ -1,0 +1,73 @@
+"""Values that may be secret, though neither their name nor their form says so. Pure.
+
+What a person kept out of the compose file is in doubt unless it is plainly a setting; what stands in that
+file, only where it is written or called as passwords are.
+A false alarm costs a command; git forgets no secret.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator
+
+from gitmesh.composefile.common.value import UNSET
+from gitmesh.composefile.common.words import KEY_FILE, LISTS, is_secret, last_word, words
+
+_SHORTEST = 4
+_SETTING = re.compile(
+    r"-?[0-9]{1,5}(?:\.[0-9]+)*|[0-9]+000|v[0-9.]+|(?:[0-9.]+(?i:[kmgt]i?b?|ms|[shdwy%]))+"  # an amount
+    r"|[~.]{0,2}/[\w./*-]*|[*/0-9-]{1,5}"  # a path, a field of cron
+    r"|[0-9a-f.]*[.:][0-9a-f.:]*(?:/[0-9]+)?"  # an IP address or a network
+    r"|(?:[\w.+-]+@)?[a-z0-9*.-]*\.[a-z]{2,}(?::[0-9]+)?|[\w.-]+:[0-9]{2,5}"  # a mail address, a host
+    r"|[a-z]{2}[-_](?:[a-z]{2}|[A-Z]{2})|[a-z_]+/(?:[a-z_]+/)*"  # a locale, a folder
+    r"|-X(?:m[sxn]|ss)[0-9]+[kmgKMG]"  # Java's memory
+    rf"|{KEY_FILE}"
+)
+_SENDER = re.compile(r"(?:[^\W\d]|[ .'\"-])*<[\w.+-]+@[\w.-]+>")
+_BETWEEN = re.compile(r"""[\s,"'\[\]]+""")
+_PATH = re.compile(r"https?://[^/?\s]+([^\s,\"']*)")
+_PASSWORD = re.compile(r"(?=.*[a-z])(?=.*[A-Z].*[0-9]|.*[0-9].*[A-Z]|.*[!#&%])\w[\w!#&%@$*+?^~-]{7,}")
+_SAYS_SO = re.compile(r"(?i)[\w-]*(?:passw(?:or)?d|secret)[_-]?[0-9]+")
+"""As in an example that nobody has changed: `my-password123`."""
+_OPAQUE = re.compile(r"(?=.*[0-9].*[A-Za-z]|.*[A-Z].*[A-Z0-9]).{8,}")
+_NUMBERED = re.compile(r"[^\W\d_]{6,}[0-9]+!?")
+"""A long word and a number, as people make passwords up."""
+
+
+def suspected_secrets(name: str, value: str, plain: Collection[str], *, is_apart: bool) -> Iterator[str]:
+    """What of a variable's value may be secret. `plain` are the words that the project says openly."""
+    if len(value) < _SHORTEST or UNSET in value or value in plain:
+        return
+    if "://" in value:
+        # The rest of an address has to stay, since its host may be another one in the mesh.
+        steps = (step for path in _PATH.findall(value) for step in re.findall(r"[\w-]+", path))
+        yield from filter(_OPAQUE.fullmatch, steps if is_apart else ())
+        return
+    is_code = last_word(name) in LISTS["codes"] and value.isdecimal()
+    may_be = is_apart or _PASSWORD.fullmatch(value) or _ends_as_secret(name, value)
+    if is_code or _SAYS_SO.fullmatch(value) or (may_be and not _is_setting(name, value, plain)):
+        yield value
+
+
+def _ends_as_secret(name: str, value: str) -> bool:
+    """The last word says what a variable holds, whatever stands before it. A `KEY` is as often a field's
+    name and an `AUTH` a method's, so they take one more sign."""
+    last, terms = last_word(name), words(name)
+    if terms & {"PUBLIC", "PUB"} or is_secret(name, value):
+        return False
+    if last.endswith(("KEY", "KEYS", "AUTH")) and last not in LISTS["secret"] - {"KEY", "KEYS"}:
+        is_kept = last != "AUTH" and terms & LISTS["keeps"]
+        return bool(is_kept or _OPAQUE.fullmatch(value) or _NUMBERED.fullmatch(value))
+    return last in LISTS["secret"]
+
+
+def _is_setting(name: str, value: str, plain: Collection[str]) -> bool:
+    """By its form, or by the last word of its name: `USER_CODE` is no user."""
+    if (value.isdecimal() and words(name) & LISTS["amounts"]) or _SENDER.fullmatch(value):
+        return True
+    if last_word(name) == "ROOT" and words(name) & LISTS["folders"]:
+        return True
+    return last_word(name) in LISTS["plain"] | LISTS["settings"] or all(
+        each in plain or each.upper() in LISTS["choices"] or _SETTING.fullmatch(each)
+        for each in filter(None, _BETWEEN.split(value))
+    )
