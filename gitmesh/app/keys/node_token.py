@@ -7,7 +7,6 @@ import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-import click
 from msgspec import Struct
 
 from gitmesh import fsops
@@ -19,18 +18,6 @@ from gitmesh.core.model.ids import NAME
 from gitmesh.core.model.mesh import Json, Keys, Node
 from gitmesh.repo.yaml.edit import drop, put
 from gitmesh.trust.enrolment import Token, next_epoch
-
-token_file_option = click.option(
-    "--token-file",
-    type=click.Path(path_type=Path, dir_okay=False),
-    help="Write the token to this new file (mode 0600) instead of standard output.",
-)
-enrol_on_option = click.option(
-    "--on",
-    "host",
-    metavar="[USER@]HOST",
-    help="Enrol this host now, as root over SSH. Use `.` for the local machine.",
-)
 
 
 class NodeFile(Struct, frozen=True):
@@ -78,6 +65,14 @@ class NodeFile(Struct, frozen=True):
         return after
 
 
+class IssuedToken(Struct, frozen=True):
+    """A new enrolment token, the node file that has its public key, and the command to enrol with it."""
+
+    file: NodeFile
+    token: Token
+    command: str
+
+
 def is_name(text: str) -> bool:
     """Whether a node or a mesh may be called so."""
     return re.fullmatch(NAME, text, re.ASCII) is not None
@@ -107,7 +102,7 @@ def check_keys_are_new(node: Node, keys: Keys) -> None:
         )
 
 
-def issue_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> None:
+def issue_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> IssuedToken:
     """Write the node's file with the public half of a new token, give the token out, and say how the machine
     enrols with it. A token that was given out before counts no more. Raises CommandError, RefusedError,
     OSError."""
@@ -124,17 +119,7 @@ def issue_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> 
             raise CommandError(f"{token_file} already exists", f"rm {shlex.quote(str(token_file))}")
         fsops.write(token_file, token.text.reveal() + b"\n", 0o600)
     write(checkout, {file.path: file.blob})
-    # Alone on standard output, so that it can be piped to the machine; nothing keeps it.
-    if token_file is None:
-        click.echo(token.text.text())
-    to_stderr = token_file is None
-    click.echo(f"wrote {file.path}; the token becomes valid once this file is on main", err=to_stderr)
-    click.echo(f"run as root on the machine that will be {file.name}, and enter the token:", err=to_stderr)
-    click.echo(f"  {enrol_line(after, file.name, sha256)}", err=to_stderr)
-    click.echo(
-        f"next: compare the fingerprint that the machine prints: gitmesh node accept {file.name}",
-        err=to_stderr,
-    )
+    return IssuedToken(file, token, enrol_line(after, file.name, sha256))
 
 
 def enrol_line(checkout: Checkout, node: str, sha256: str, token: Sequence[str] = ("--token", "-")) -> str:

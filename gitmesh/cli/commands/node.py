@@ -8,38 +8,54 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
-from gitmesh.app.keys.first_keys import root_digest
-from gitmesh.app.keys.node_token import (
-    NodeFile,
-    check_keys_are_new,
-    check_name,
-    enrol_line,
-    enrol_on_option,
-    issue_token,
-    token_file_option,
+from gitmesh.app.keys.accept_node import accept_keys, fetch_enrolment, verify_enrolment
+from gitmesh.app.keys.node_token import NodeFile, check_name, issue_token
+from gitmesh.app.nodes.lifecycle import (
+    REVOKE_COMMAND,
+    draft_node_file,
+    draft_replacement,
+    parse_pause_end,
+    pause_node,
+    pause_service,
+    pause_this_node,
+    resume_node,
+    resume_service,
+    resume_this_node,
+    revoke_node,
+    upgrade_node,
+    withdraw_pending_vault,
 )
-from gitmesh.app.nodes.bare_machine import Survey, upgrade
-from gitmesh.app.nodes.private_network import joins_wireguard, public_entry, wireguard_entries
 from gitmesh.app.nodes.remote_enrol import enrol_on
 from gitmesh.app.nodes.shell_steps import ShellStep, run_steps
-from gitmesh.app.workspace.assignment_draft import readable_node
+from gitmesh.app.nodes.ssh_forward import Target
+from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout, open_mesh
-from gitmesh.app.workspace.clone import access_from, scratch_repo
+from gitmesh.app.workspace.local_git import stage_with_rotations
 from gitmesh.app.workspace.own_commit import is_level_with_origin
-from gitmesh.app.workspace.save_edits import write
 from gitmesh.cli import completers
 from gitmesh.cli.commands.node_adopt import adopt_node
 from gitmesh.cli.commands.node_rename import rename_node
-from gitmesh.cli.commands.node_state import pause, replace, resume, revoke
-from gitmesh.cli.options import credentials_option, repo_option
+from gitmesh.cli.forwarding import forward_if_remote
+from gitmesh.cli.node_options import on_option, root_option
+from gitmesh.cli.options import credentials_option, format_option, repo_option
+from gitmesh.cli.output.edits import print_staged, save_and_print
+from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.node_setup import print_enrolment, print_step
 from gitmesh.cli.output.prompts import is_interactive
-from gitmesh.core.model.mesh import Json, Node
-from gitmesh.repo.git.objects import MalformedCommitError, read_file
-from gitmesh.repo.git.transport import ResourceLimits, fetch
-from gitmesh.trust.enrolment import FILE, LIMIT, from_line, next_epoch, open_enrolment
-from gitmesh.trust.enrolment import fingerprint as spoken
-from gitmesh.trust.errors import VerificationError, VerificationReason
+from gitmesh.trust.enrolment import LIMIT, from_line
+from gitmesh.trust.enrolment import fingerprint as fingerprint_of
+
+_token_file_option = click.option(
+    "--token-file",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="Write the token to this new file (mode 0600) instead of standard output.",
+)
+_enrol_on_option = click.option(
+    "--on",
+    "host",
+    metavar="[USER@]HOST",
+    help="Enrol this host now, as root over SSH. Use `.` for the local machine.",
+)
 
 
 @click.group(epilog="Example: gitmesh node add athens --address 10.7.0.11")
@@ -57,8 +73,8 @@ def node() -> None:
     "--ports", metavar="FROM-TO", help="The range of ports to allocate on the node. Default: 31000-31999."
 )
 @click.option("--label", "labels", multiple=True, help="Add a label to the node. Can be repeated.")
-@enrol_on_option
-@token_file_option
+@_enrol_on_option
+@_token_file_option
 @repo_option
 def add(
     name: str,
@@ -80,40 +96,44 @@ def add(
 
     The first node added without `--address` creates a private WireGuard network, and later nodes join it.
     """
-    if host is not None and token_file is not None:
-        raise UsageError("--token-file cannot be used with --on, because --on sends the token over SSH")
+    _check_token_options(host, token_file)
     checkout = open_mesh(repo)
     check_name(checkout, name)
     there = checkout.mesh.nodes.get(name)
     if there is not None and there.keys is not None:
-        if host is None or address or public or ports or labels or not _upgraded(checkout, name, host):
+        has_settings = address or public or ports or labels
+        if host is None or has_settings or not upgrade_node(checkout, name, host, print_step):
             raise CommandError(f"`{name}` already has keys", f"gitmesh node replace {name}")
+        click.echo(f"{name} is already a node and now has this version of gitmesh")
         return
-    entries: dict[str, Json] = {} if address is None else {"address": address}
-    entries |= {} if public is None else {"public": public}
-    entries |= {} if ports is None else {"ports": _ports(ports)}
-    entries |= {"labels": list(labels)} if labels else {}
-    if joins_wireguard(checkout.mesh, name, address):
-        entries = wireguard_entries(checkout.mesh, name, host, address, public) | entries
-    if public is None:
-        entries |= public_entry(checkout.mesh, name, host)
-    blob = checkout.files.get(f"nodes/{name}.yaml", b"")
-    file = NodeFile(name, blob).put(entries)
+    file = draft_node_file(
+        checkout, name, host=host, address=address, public=public, ports=ports, labels=labels
+    )
     if host is None:
-        issue_token(checkout, file, token_file)
+        _issue_and_print_token(checkout, file, token_file)
         return
     print_enrolment(enrol_on(checkout, file, host, print_step))
     _offer_push(checkout.folder.resolve(), file)
 
 
-def _upgraded(checkout: Checkout, name: str, host: str) -> bool:
-    """Bring this gitmesh to `host`; False, and nothing is changed, where that is not the node's machine."""
-    survey = Survey.of(host)
-    if (survey.one("node"), survey.one("root")) != (name, root_digest(checkout.folder)):
-        return False
-    upgrade(survey, print_step)
-    click.echo(f"{name} is already a node and now has this version of gitmesh")
-    return True
+def _check_token_options(host: str | None, token_file: Path | None) -> None:
+    if host is not None and token_file is not None:
+        raise UsageError("--token-file cannot be used with --on, because --on sends the token over SSH")
+
+
+def _issue_and_print_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> None:
+    issued = issue_token(checkout, file, token_file)
+    # Alone on standard output, so that it can be piped to the machine; nothing keeps it.
+    if token_file is None:
+        click.echo(issued.token.text.text())
+    to_stderr = token_file is None
+    click.echo(f"wrote {file.path}; the token becomes valid once this file is on main", err=to_stderr)
+    click.echo(f"run as root on the machine that will be {file.name}, and enter the token:", err=to_stderr)
+    click.echo(f"  {issued.command}", err=to_stderr)
+    click.echo(
+        f"next: compare the fingerprint that the machine prints: gitmesh node accept {file.name}",
+        err=to_stderr,
+    )
 
 
 def _offer_push(folder: Path, file: NodeFile) -> None:
@@ -124,16 +144,6 @@ def _offer_push(folder: Path, file: NodeFile) -> None:
         click.echo(f"next: gitmesh add MODULE --node {file.name}")
     else:
         click.echo(f"next: {lines}")
-
-
-def _ports(text: str) -> dict[str, int]:
-    first, _, last = text.partition("-")
-    if not all(each.isascii() and each.isdigit() and len(each) < 6 for each in (first, last)):
-        raise UsageError("--ports takes FROM-TO, such as 31000-31999")
-    return {"from": int(first), "to": int(last)}
-
-
-# --- accepting -----------------------------------------------------------------------------------------
 
 
 @node.command(epilog="Example: gitmesh node accept athens")
@@ -157,26 +167,15 @@ def accept(
     that nobody else used the token first.
     """
     checkout = open_mesh(repo)
-    standing = readable_node(checkout.mesh, name)
-    vouching = _vouching(standing)
-    blob = _mailed(checkout, name, credentials) if document is None else _handed(document)
-    try:
-        keys = open_enrolment(blob, checkout.mesh.id, name, vouching, next_epoch(standing.keys))
-    except VerificationError as wrong:
-        message = f"the enrolment of {name} failed verification: {wrong.message}"
-        if wrong.why is not VerificationReason.EPOCH:
-            raise RefusedError(message) from None
-        again = enrol_line(checkout, name, root_digest(checkout.folder))
-        raise RefusedError(
-            f"{message}\n  enrol again on the node with the same token", f"sudo {again}"
-        ) from None
-    check_keys_are_new(standing, keys)
-    shown = spoken(checkout.mesh.id, name, keys)
+
+    def read_enrolment() -> bytes:
+        return fetch_enrolment(checkout, name, credentials) if document is None else _handed(document)
+
+    keys = verify_enrolment(checkout, name, read_enrolment)
+    shown = fingerprint_of(checkout.mesh.id, name, keys)
     click.echo(f"the enrolment of {name} has this fingerprint:\n  {shown}")
     _compare(name, shown, fingerprint, asks=document != Path("-"))
-    file = NodeFile(name, checkout.files[f"nodes/{name}.yaml"]).with_keys(keys, standing)
-    file.check(checkout)
-    write(checkout, {file.path: file.blob})
+    file = accept_keys(checkout, name, keys)
     click.echo(f"wrote {file.path}: node keys, epoch {keys.epoch}")
     if keys.git is not None and "mesh-git" not in checkout.resolve()[0].holders:
         # At a forge no module grants accounts: a person does (C6).
@@ -186,38 +185,6 @@ def accept(
         )
         click.echo(f"  {keys.git}")
     click.echo("next: commit and deploy this change")
-
-
-def _vouching(standing: Node) -> str:
-    """The public key that has to have signed: the token's, else the one that the node has now."""
-    name = standing.name
-    if standing.enrol is not None:
-        return standing.enrol
-    if standing.keys is None:
-        raise CommandError(f"no enrolment token was issued for `{name}`", f"gitmesh node add {name}")
-    if standing.state == "revoked":
-        # Whoever has the machine has its key, and must not come back with it.
-        raise CommandError(
-            f"`{name}` is revoked, so its signatures are no longer trusted", f"gitmesh node replace {name}"
-        )
-    return standing.keys.sign
-
-
-def _mailed(checkout: Checkout, name: str, credentials: Path | None) -> bytes:
-    ref = f"refs/gitmesh/enrol/{name}"
-    with scratch_repo() as cache:
-        limits = ResourceLimits(seconds=60, file=16 << 20)
-        url, access = checkout.mesh.mailbox or checkout.mesh.origin, access_from(checkout.folder, credentials)
-        commit = fetch(cache, url, [ref], limits, access).get(ref)
-        try:
-            blob = None if commit is None else read_file(cache, commit, FILE, LIMIT)
-        except MalformedCommitError as wrong:
-            raise RefusedError(f"the enrolment of {name} failed verification: {wrong.message}") from None
-    if blob is None:
-        raise CommandError(
-            f"the mailbox has no enrolment for `{name}`", f"gitmesh node accept {name} --document -"
-        )
-    return blob
 
 
 def _handed(path: Path) -> bytes:
@@ -249,5 +216,141 @@ def _compare(name: str, shown: str, given: str | None, asks: bool) -> None:
         )
 
 
-for each in (adopt_node, pause, rename_node, resume, revoke, replace):
-    node.add_command(each)
+@node.command(epilog="Example: gitmesh node pause athens --reason repair --until 2027-01-31")
+@click.argument("name", required=False, shell_complete=completers.nodes)
+@click.option("--reason", required=True, help="The reason for the pause, shown to other operators.")
+@click.option(
+    "--until",
+    required=True,
+    metavar="DATE",
+    help="When the pause ends: a date, or a UTC time such as 2027-01-31T18:00:00Z.",
+)
+@on_option
+@root_option
+@repo_option
+@format_option
+def pause(
+    name: str | None, reason: str, until: str, on: str | None, root: Path, repo: Path | None, form: str
+) -> None:
+    """Pause changes and repairs on a node or service.
+
+    If NAME is a node, writes the pause to the mesh repository. Without NAME, pauses this machine immediately,
+    regardless of the repository.
+
+    If NAME is an assignment, such as gitea@athens, pauses only that service, immediately. From another
+    machine, connects to the node with your SSH login.
+
+    The pause ends at --until, or when you run `gitmesh node resume`.
+    """
+    if name is not None and "@" in name:
+        ends = parse_pause_end(until)
+        forward_if_remote(
+            Target.of(name, on, root, repo, None), "node pause", f"--reason={reason}", f"--until={until}"
+        )
+        id_ = pause_service(root, name, reason, ends)
+        click.echo(f"{id_} is paused until {until}: {reason}")
+        return
+    if name is None:
+        pause_this_node(root, reason, until)
+        click.echo(f"paused until {until}: {reason}")
+        return
+    with report_errors_as(form):
+        save_and_print(pause_node(open_to_edit(repo), name, reason, until), form)
+
+
+@node.command(epilog="Example: gitmesh node resume athens")
+@click.argument("name", required=False, shell_complete=completers.nodes)
+@on_option
+@root_option
+@repo_option
+@format_option
+def resume(name: str | None, on: str | None, root: Path, repo: Path | None, form: str) -> None:
+    """Resume a paused node or service.
+
+    If NAME is a node, removes its pause from the mesh repository. Without NAME, ends a pause that was set
+    locally on this machine.
+
+    If NAME is an assignment, such as gitea@athens, resumes that service, even if it was stopped with
+    systemctl.
+    """
+    if name is not None and "@" in name:
+        forward_if_remote(Target.of(name, on, root, repo, None), "node resume")
+        id_ = resume_service(root, name)
+        click.echo(f"{id_} resumes at the next pull")
+        return
+    if name is None:
+        ended = resume_this_node(root)
+        click.echo("this node resumes at the next pull" if ended else "this node was not paused locally")
+        return
+    with report_errors_as(form):
+        checkout = open_to_edit(repo)
+        save_and_print(resume_node(checkout, name), form)
+        if checkout.mesh.nodes[name].state != "paused" and form != "json":
+            click.echo(f"if the node was paused locally, run: sudo gitmesh node resume  # on {name}")
+
+
+@node.command(epilog="Example: gitmesh node revoke athens")
+@click.argument("name", shell_complete=completers.nodes)
+@repo_option
+@format_option
+def revoke(name: str, repo: Path | None, form: str) -> None:
+    """Revoke a node's keys and rotate its secrets.
+
+    Use this if the node NAME is stolen or compromised. Once the change is deployed, its keys are no longer
+    trusted and no secrets are sealed to them.
+
+    Lists every secret that the node ever received, wherever it is used now. For the vault's node, that is
+    every secret in the mesh. Requests new values in rotations.d/ for generated secrets; you must change the
+    others yourself. Old logins are removed without waiting for the services that use them.
+
+    NAME can also be a node whose file was removed, such as a machine that you returned or sold.
+    """
+    with report_errors_as(form):
+        edit = revoke_node(open_to_edit(repo, fetch=True), name)
+        if not edit.changes and form == "text":
+            click.echo(f"{name} had no secrets that the vault needs to rotate; nothing was written")
+            for note in edit.notes:
+                click.echo(f"  {note}")
+            return
+        save_and_print(edit, form)
+        if stage_with_rotations(edit.checkout.folder, edit.changes):
+            print_staged(form)
+
+
+@node.command(epilog="Example: gitmesh node replace athens --token-file athens.token")
+@click.argument("name", shell_complete=completers.nodes)
+@_enrol_on_option
+@_token_file_option
+@repo_option
+def replace(name: str, host: str | None, token_file: Path | None, repo: Path | None) -> None:
+    """Replace a lost node with a new machine.
+
+    Issues an enrolment token for the next key epoch of NAME. With `--on`, enrols the new machine immediately
+    over SSH.
+
+    The old keys are no longer trusted from the next deployment. Once the new keys are accepted and approved,
+    the node receives the same secrets and its providers recreate their consumers' logins.
+
+    If someone else may have the old machine, run `gitmesh node revoke` first.
+    """
+    _check_token_options(host, token_file)
+    checkout = open_mesh(repo)
+    file = draft_replacement(checkout, name, host)
+    if host is None:
+        _issue_and_print_token(checkout, file, token_file)
+    else:
+        print_enrolment(enrol_on(checkout, file, host, print_step))
+        click.echo("next: commit and push this change")
+    to_stderr = host is None and token_file is None  # standard output has the token
+    if checkout.mesh.nodes[name].state != "revoked":
+        for note in withdraw_pending_vault(checkout, name):
+            click.echo(note, err=to_stderr)
+        when = "before you accept the new machine" if host is None else "first, instead of this change"
+        click.echo(
+            f"if someone else may have the old machine, rotate its secrets {when}: {REVOKE_COMMAND} {name}",
+            err=to_stderr,
+        )
+
+
+node.add_command(adopt_node)
+node.add_command(rename_node)

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import sys
-import syslog
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -12,15 +10,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.errors import CommandError, UsageError
 from gitmesh.app.nodes.ssh_forward import (
     HERE,
-    Route,
-    in_a_clone,
-    node_errors,
-    route_to,
     run_remote,
-    this_node,
 )
 from gitmesh.cli import completers
 from gitmesh.cli.node_options import hidden_root_option, on_option
@@ -117,18 +110,16 @@ def reveal(
             raise UsageError("--to, --done and --open cannot be combined")
         if not opens and (key_file or stdout or save or mailbox or credentials):
             raise UsageError("--key, --stdout, --save, --mailbox and --credentials require --open")
-        from gitmesh.cli.commands.reveal_request import ask, fetch_revealed, take_out
+        from gitmesh.app.keys.reveal import cancel_reveal, fetch_revealed, request_reveal
+        from gitmesh.cli.output.edits import save_and_print
 
         if opens:
             read = partial(fetch_revealed, open_mesh(repo), name, mailbox, credentials)
             _open(name, read, key_file, stdout, save)
         elif done:
-            take_out(open_to_edit(repo), name, form)
+            save_and_print(cancel_reveal(open_to_edit(repo), name), form)
         else:
-            ask(open_to_edit(repo), name, to, form)
-
-
-# --- at once -------------------------------------------------------------------------------------------
+            save_and_print(request_reveal(open_to_edit(repo), name, to), form)
 
 
 def _at_once(
@@ -140,10 +131,7 @@ def _at_once(
     credentials: Path | None,
     stdout: bool,
 ) -> None:
-    from gitmesh.fsops import RootDir
-    from gitmesh.host.node.state import StateStore
-    from gitmesh.vault.local_reveal import UnknownSecretError, value_in_use
-    from gitmesh.vault.sops import SopsEncryptError, SopsReadError
+    from gitmesh.app.nodes.reveal_now import read_local_secret, route_to_vault
 
     options = ["--now", *(["--back", str(back)] if back else [])]
     typed = f"gitmesh reveal {name} {' '.join(options)}"
@@ -151,38 +139,18 @@ def _at_once(
         raise UsageError(
             "the secret was not shown because standard output is not a terminal", f"{typed} --stdout"
         )
-    route = Route(on or HERE)
-    # Without a clone to say where the vault is, it can only be meant to be here.
-    if on is None and root == Path("/") and (repo or in_a_clone() or not this_node(root)):
-        from gitmesh.app.nodes.mesh_status import fetch_published
-
-        route = route_to(fetch_published(repo, credentials).head.trusted.root.roles.vault.node, repo)
+    route = route_to_vault(on, root, repo, credentials)
     if route.host != HERE:
         sys.exit(run_remote(route, ["reveal", *options, *["--stdout"] * stdout, "--", name]))
-    try:
-        with node_errors("reveal"), RootDir(root) as files:
-            value = value_in_use(root, StateStore(files).accepted() or {}, name, back)
-    except UnknownSecretError as wrong:
-        raise UsageError(f"{wrong}{did_you_mean(name, wrong.known)}", "sudo gitmesh vault status") from None
-    except (SopsReadError, SopsEncryptError) as wrong:
-        raise CommandError(f"cannot read the vault's store: {wrong}", "sudo gitmesh doctor") from None
-    syslog.openlog("gitmesh", facility=syslog.LOG_AUTHPRIV)
-    syslog.syslog(syslog.LOG_NOTICE, f"revealed {name} to {os.environ.get('SUDO_USER', 'root')}")
+    value = read_local_secret(root, name, back)
     _show(value, stdout, typed)
-
-
-# --- opening -------------------------------------------------------------------------------------------
 
 
 def _open(
     name: str, read: Callable[[], RevealedValue], key_file: Path | None, stdout: bool, save: Path | None
 ) -> None:
     """Open what `read` gives, or save it as it is."""
-    from gitmesh import fsops
-    from gitmesh.trust import canonical
-    from gitmesh.trust.errors import VerificationError
-    from gitmesh.trust.keys import InvalidKeyError
-    from gitmesh.trust.reveals import open_revealed
+    from gitmesh.app.keys.reveal import decrypt_revealed, save_revealed
 
     if save is None and key_file is None:
         raise UsageError("--open needs a private key\n  pass --key FILE")
@@ -193,19 +161,11 @@ def _open(
         )
     document = read()
     if save is not None:
-        fsops.write(save.absolute(), canonical.from_base64(document.ct), 0o600)
+        save_revealed(document, save)
         click.echo(f"wrote {save}; next: age -d -i KEY {save}", err=True)
         return
     assert key_file is not None
-    try:
-        value = open_revealed(document, key_file)
-    except InvalidKeyError as wrong:
-        fix = wrong.fix or f"gitmesh reveal {name} --open --save {name}.age"
-        raise CommandError(wrong.message, fix) from None
-    except FileNotFoundError:
-        raise UsageError(f"{key_file} does not exist") from None
-    except VerificationError as wrong:
-        raise CommandError(f"{wrong.message}; the secret was revealed to {document.to}") from None
+    value = decrypt_revealed(document, key_file)
     _show(value, stdout, f"gitmesh reveal {name} --open")
     if not stdout:
         click.echo(f"next: gitmesh reveal {name} --done", err=True)

@@ -4,46 +4,49 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from gitmesh import fsops
 from gitmesh.app.errors import CommandError, UsageError, did_you_mean, unknown_name_error
 from gitmesh.app.keys.leavers import check_stays, current_roots
 from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.clone import access_from, fetch_files, root_of
+from gitmesh.app.workspace.clone import access_from, fetch_files
 from gitmesh.app.workspace.request_edits import with_entries
 from gitmesh.app.workspace.save_edits import Edit
-from gitmesh.cli.output.edits import save_and_print
+from gitmesh.app.workspace.trust_roots import root_of
+from gitmesh.trust import canonical
 from gitmesh.trust.documents import Root
 from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import AgeKey, InvalidKeyError, raw_sign
 from gitmesh.trust.people import People
-from gitmesh.trust.reveals import RevealedValue, may_read, read_revealed
+from gitmesh.trust.reveals import RevealedValue, may_read, open_revealed, read_revealed
+from gitmesh.trust.secret import Secret
 from gitmesh.vault.mailbox import REVEAL
 
 
-def ask(checkout: Checkout, name: str, to: str | None, form: str) -> None:
+def request_reveal(checkout: Checkout, name: str, to: str | None) -> Edit:
     """Write that the secret `name` is to be revealed to the key that `to` names. Raises CommandError."""
     resolution, refused = checkout.resolve()
     secrets = resolution.secrets
     if name not in secrets:
         raise unknown_name_error("secret", name, secrets, refused)
     roots = current_roots(checkout)
-    key = _key(roots.chain[-1].root, roots.people, to)
+    key = _choose_recipient(roots.chain[-1].root, roots.people, to)
     check_stays(roots, key)
     notes = (
         f"once this is deployed and the vault has run: gitmesh reveal {name} --open --key FILE",
         f"after reading the secret: gitmesh reveal {name} --done",
     )
-    save_and_print(Edit(checkout, with_entries(checkout, "reveals", {(name,): key}), [name], notes), form)
+    return Edit(checkout, with_entries(checkout, "reveals", {(name,): key}), [name], notes)
 
 
-def take_out(checkout: Checkout, name: str, form: str) -> None:
+def cancel_reveal(checkout: Checkout, name: str) -> Edit:
     """Remove that request. Raises CommandError."""
     reveals = checkout.mesh.reveals
     if name not in reveals:
         raise UsageError(f"there is no request to reveal `{name}`{did_you_mean(name, sorted(reveals))}")
-    save_and_print(Edit(checkout, with_entries(checkout, "reveals", {(name,): None}), [name]), form)
+    return Edit(checkout, with_entries(checkout, "reveals", {(name,): None}), [name])
 
 
-def _key(root: Root, people: People, to: str | None) -> str:
+def _choose_recipient(root: Root, people: People, to: str | None) -> str:
     """The public key that `to` names, which the root has. Raises UsageError with those that it may be."""
     able = may_read(root)
     these = ", ".join(map(people.whole, able))
@@ -57,7 +60,7 @@ def _key(root: Root, people: People, to: str | None) -> str:
         raise UsageError(f"{to} is not a public key") from None
     if to.startswith("AGE-SECRET-KEY-"):
         raise UsageError("--to was given a private key\n  pass the key's file name or its public key")
-    line = _public(text)
+    line = _public_key_in(text)
     if line in able:
         return line
     if line.startswith("sk-ssh-"):
@@ -69,7 +72,7 @@ def _key(root: Root, people: People, to: str | None) -> str:
     )
 
 
-def _public(text: str) -> str:
+def _public_key_in(text: str) -> str:
     """The public key in a line or a file; of a recovery key there is only the private one's file."""
     try:
         return AgeKey.from_file(text).public_text
@@ -101,3 +104,21 @@ def fetch_revealed(
     if document.secret != name:
         raise CommandError(f"the mailbox entry for `{name}` belongs to another secret")
     return document
+
+
+def save_revealed(document: RevealedValue, save: Path) -> None:
+    """Write the still encrypted value to the file `save`, in a form that `age -d` can decrypt."""
+    fsops.write(save.absolute(), canonical.from_base64(document.ct), 0o600)
+
+
+def decrypt_revealed(document: RevealedValue, key_file: Path) -> Secret:
+    """Decrypt a revealed value with the private key in `key_file`. Raises CommandError."""
+    try:
+        return open_revealed(document, key_file)
+    except InvalidKeyError as wrong:
+        fix = wrong.fix or f"gitmesh reveal {document.secret} --open --save {document.secret}.age"
+        raise CommandError(wrong.message, fix) from None
+    except FileNotFoundError:
+        raise UsageError(f"{key_file} does not exist") from None
+    except VerificationError as wrong:
+        raise CommandError(f"{wrong.message}; the secret was revealed to {document.to}") from None

@@ -3,19 +3,14 @@
 from __future__ import annotations
 
 import re
-import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import IO
 
-import click
-
 from gitmesh.app.errors import CommandError, RefusedError, UsageError, did_you_mean, not_found_error
 from gitmesh.app.keys.leavers import current_roots, recipients
-from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import Edit
-from gitmesh.cli.output.edits import save_and_print
 from gitmesh.composefile.secrets.affixes import AmbiguousAffixError, strip_affixes, texts_of
 from gitmesh.core.compose.declarations import compose
 from gitmesh.core.model.declaration import has_embedded_secret
@@ -29,38 +24,41 @@ from gitmesh.trust.sops_rules import RULES, sops_rules
 from gitmesh.vault.handed_secrets import seal_handed, text_problem, value_problem
 from gitmesh.vault.sops import SopsEncryptError
 
-_MOST = DOCUMENT_LIMIT // 2
+_MAX_VALUE_BYTES = DOCUMENT_LIMIT // 2
 """The longest value in bytes: encrypted, a file of the mesh repo has to hold it."""
 
 
-def hand_over(
-    name: str, file: Path | None, stdin: bool, keep: bool | None, new: bool, repo: Path | None, form: str
-) -> None:
-    """Write handed/`name`.yaml as the options of `gitmesh hand` say. Raises CommandError."""
-    checkout = open_to_edit(repo)
-    readers = _readers(checkout, name, new)
+def hand_secret(
+    checkout: Checkout, name: str, read_value: Callable[[], Secret], *, new: bool = False
+) -> Edit:
+    """Return the edit that writes the encrypted value to handed/NAME.yaml. Raises CommandError.
+
+    `read_value` is called only after the name and the recipients are validated. `new` allows a name that
+    nothing requires yet.
+    """
+    readers = _find_readers(checkout, name, new)
     roots = current_roots(checkout)
     root = roots.chain[-1].root
     to, left_out = recipients(checkout, roots)
-    value, cut = _bare(checkout, readers or (name,), _value(name, file, stdin, keep))
-    _check(name, value, readers)
+    value, cut = _strip_module_affixes(checkout, readers or (name,), read_value())
+    _check_contracts(name, value, readers)
     _check_formats(checkout, value, readers)
     path = f"handed/{name}.yaml"
-    changes = {path: _sealed(name, value, to), **_rules(checkout, root)}
-    _check_places(checkout.with_files(changes), value, readers)
+    changes = {path: _encrypt(name, value, to), **_repair_sops_rules(checkout, root)}
+    _check_embedded_is_text(checkout.with_files(changes), value, readers)
     whose = ", ".join(readers) or "no service yet"
     notes = (
         f"used by {whose}; encrypted for the vault on {root.roles.vault.node} and {len(to) - 1} recovery "
         f"key{'s' * (len(to) != 2)}",
         *cut,
-        *_replacing(checkout, readers),
+        *_replacement_warnings(checkout, readers),
         *left_out,
         f"git add {path} && git commit  # the vault reads the value after the next deploy",
     )
-    save_and_print(Edit(checkout, changes, sorted(readers), notes), form)
+    return Edit(checkout, changes, sorted(readers), notes)
 
 
-def _replacing(checkout: Checkout, readers: Mapping[str, ResolvedSecret]) -> list[str]:
+def _replacement_warnings(checkout: Checkout, readers: Mapping[str, ResolvedSecret]) -> list[str]:
     """A warning for each reader that was deployed, and whose data goes by the value that it has."""
     return [
         f"warning: {id_} has `takes: {each.takes}`, so its existing data may need the value that you are "
@@ -70,13 +68,13 @@ def _replacing(checkout: Checkout, readers: Mapping[str, ResolvedSecret]) -> lis
     ]
 
 
-def _rules(checkout: Checkout, root: Root) -> dict[str, bytes]:
+def _repair_sops_rules(checkout: Checkout, root: Root) -> dict[str, bytes]:
     """`.sops.yaml`, where it is missing or not the root's: with it plain sops edits what was handed over."""
     wrong = RULES not in checkout.files or any(each.code is Code.SOPS_RULES for each in checkout.refused)
     return {RULES: sops_rules(root)} if wrong else {}
 
 
-def _readers(checkout: Checkout, name: str, new: bool) -> Mapping[str, ResolvedSecret]:
+def _find_readers(checkout: Checkout, name: str, new: bool) -> Mapping[str, ResolvedSecret]:
     """The secrets that read what is handed under this name, by id. Raises UsageError where there are none."""
     resolution, refused = checkout.resolve()
     secrets = resolution.secrets
@@ -114,56 +112,33 @@ def _readers(checkout: Checkout, name: str, new: bool) -> Mapping[str, ResolvedS
     return {}
 
 
-# --- the value -----------------------------------------------------------------------------------------
-
-
-def _value(name: str, file: Path | None, stdin: bool, keep: bool | None) -> Secret:
-
-    if file is not None:
-        return _ending(_read(file), keep)
-    if not sys.stdin.isatty():
-        return _ending(_all_of(sys.stdin.buffer), keep)
-    if stdin:
-        raise UsageError(
-            "--stdin cannot be used in a terminal, which would show the secret as you type",
-            f"gitmesh hand {name}",
-        )
-    return Secret(
-        click.prompt(f"Value of {name}", hide_input=True, confirmation_prompt="Repeat the value", err=True)
-    )
-
-
-def _read(file: Path) -> Secret:
+def read_secret_file(file: Path) -> Secret:
 
     try:
         with file.open("rb") as opened:
-            return _all_of(opened)
+            return read_secret(opened)
     except FileNotFoundError:
         raise UsageError(f"{file} does not exist") from None
 
 
-def _all_of(stream: IO[bytes]) -> Secret:
-    raw = stream.read(_MOST + 1)
-    if len(raw) > _MOST:
+def read_secret(stream: IO[bytes]) -> Secret:
+    raw = stream.read(_MAX_VALUE_BYTES + 1)
+    if len(raw) > _MAX_VALUE_BYTES:
         raise RefusedError(
-            f"the value is longer than {_MOST >> 10} KiB, the limit for a secret stored in git"
+            f"the value is longer than {_MAX_VALUE_BYTES >> 10} KiB, the limit for a secret stored in git"
         )
     return Secret(raw)
 
 
-def _ending(value: Secret, keep: bool | None) -> Secret:
-    """The value with the newline at its end, or without, as a person wants it."""
+def strip_newline(value: Secret) -> Secret:
+    """Return `value` without one trailing LF or CRLF."""
     raw = value.reveal()
-    if not raw.endswith(b"\n"):
-        return value
-    if keep is None and sys.stdin.isatty():
-        keep = click.confirm("The value ends in a newline. Keep the newline?", default=False, err=True)
-    if keep is not False:
-        return value
-    return Secret(raw[: -2 if raw.endswith(b"\r\n") else -1])
+    return Secret(raw.removesuffix(b"\r\n" if raw.endswith(b"\r\n") else b"\n"))
 
 
-def _bare(checkout: Checkout, secrets: Iterable[str], value: Secret) -> tuple[Secret, list[str]]:
+def _strip_module_affixes(
+    checkout: Checkout, secrets: Iterable[str], value: Secret
+) -> tuple[Secret, list[str]]:
     """The value without what its modules write around it, and what a person is told of that."""
     raw = value.reveal()
     try:
@@ -180,7 +155,7 @@ def _bare(checkout: Checkout, secrets: Iterable[str], value: Secret) -> tuple[Se
     return Secret(left), notes
 
 
-def _check(name: str, value: Secret, readers: Mapping[str, ResolvedSecret]) -> None:
+def _check_contracts(name: str, value: Secret, readers: Mapping[str, ResolvedSecret]) -> None:
     """Refuse a value that the contract of a reader does not take, in words that never quote it (C10)."""
     schemas = [(id_, each.schema) for id_, each in readers.items()] or [(name, {"lines": "many"})]
     for id_, schema in schemas:
@@ -202,7 +177,7 @@ def _check_formats(checkout: Checkout, value: Secret, readers: Mapping[str, Reso
             raise RefusedError(f"{id_}: {wrong}\nsupply another value, or {how}")
 
 
-def _check_places(after: Checkout, value: Secret, readers: Mapping[str, ResolvedSecret]) -> None:
+def _check_embedded_is_text(after: Checkout, value: Secret, readers: Mapping[str, ResolvedSecret]) -> None:
     """Refuse bytes that the vault would deliver and no node could write, since text stands around them. Only
     a mesh that resolves says where that is; else the node says it."""
     odd = [id_ for id_, each in readers.items() if text_problem(each.schema, value) is not None]
@@ -218,7 +193,7 @@ def _check_places(after: Checkout, value: Secret, readers: Mapping[str, Resolved
             )
 
 
-def _sealed(name: str, value: Secret, to: tuple[str, ...]) -> bytes:
+def _encrypt(name: str, value: Secret, to: tuple[str, ...]) -> bytes:
 
     try:
         blob = seal_handed(name, value, to)

@@ -1,0 +1,224 @@
+"""Add, pause, resume, revoke and replace nodes (G14)."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from gitmesh.app.errors import CommandError, RefusedError, UsageError
+from gitmesh.app.keys.exposure import was_node
+from gitmesh.app.keys.first_keys import root_digest
+from gitmesh.app.keys.forced_rotations import Exposure, manual_steps, received_by_node, request_rotations
+from gitmesh.app.keys.next_root import without_vault_on
+from gitmesh.app.keys.node_token import NodeFile
+from gitmesh.app.log import logger
+from gitmesh.app.nodes.bare_machine import Survey, upgrade
+from gitmesh.app.nodes.private_network import joins_wireguard, public_entry, wireguard_entries
+from gitmesh.app.nodes.shell_steps import StepCallback
+from gitmesh.app.nodes.ssh_forward import local_assignment, node_errors
+from gitmesh.app.nodes.this_machine import needs_root_error
+from gitmesh.app.workspace.assignment_draft import readable_node
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.save_edits import Edit, write
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.mesh import Json, Node
+from gitmesh.fsops import RootDir
+from gitmesh.host.node.installation import NotEnrolledError, read_installation
+from gitmesh.host.node.pause import pause_assignment, pause_here, resume_here
+from gitmesh.host.pull.restart import resume as resume_assignment
+from gitmesh.repo.git.transport import RepoError
+from gitmesh.repo.load.nodes import parse_time
+from gitmesh.trust.documents import ReportedPause
+from gitmesh.trust.errors import VerificationError
+
+REVOKE_COMMAND = "gitmesh node revoke"
+
+
+def draft_node_file(
+    checkout: Checkout,
+    name: str,
+    *,
+    host: str | None,
+    address: str | None,
+    public: str | None,
+    ports: str | None,
+    labels: Sequence[str],
+) -> NodeFile:
+    """Return a new node's file. Missing addresses are allocated, or derived from the SSH `host`."""
+    entries: dict[str, Json] = {} if address is None else {"address": address}
+    entries |= {} if public is None else {"public": public}
+    entries |= {} if ports is None else {"ports": _parse_port_range(ports)}
+    entries |= {"labels": list(labels)} if labels else {}
+    if joins_wireguard(checkout.mesh, name, address):
+        entries = wireguard_entries(checkout.mesh, name, host, address, public) | entries
+    if public is None:
+        entries |= public_entry(checkout.mesh, name, host)
+    blob = checkout.files.get(f"nodes/{name}.yaml", b"")
+    return NodeFile(name, blob).put(entries)
+
+
+def _parse_port_range(text: str) -> dict[str, int]:
+    first, _, last = text.partition("-")
+    if not all(each.isascii() and each.isdigit() and len(each) < 6 for each in (first, last)):
+        raise UsageError("--ports takes FROM-TO, such as 31000-31999")
+    return {"from": int(first), "to": int(last)}
+
+
+def upgrade_node(checkout: Checkout, name: str, host: str, on_step: StepCallback) -> bool:
+    """Bring this gitmesh to `host`; False, and nothing is changed, where that is not the node's machine."""
+    survey = Survey.of(host)
+    if (survey.one("node"), survey.one("root")) != (name, root_digest(checkout.folder)):
+        return False
+    upgrade(survey, on_step)
+    return True
+
+
+def pause_node(checkout: Checkout, name: str, reason: str, until: str) -> Edit:
+    """Return the edit that pauses a node. Raise RefusedError if the node is revoked."""
+    node, file = _node_and_file(checkout, name)
+    if node.state == "revoked":
+        raise RefusedError(f"`{name}` is revoked", f"gitmesh node replace {name}")
+    file = file.put({"state": {"paused": {"reason": reason, "until": until}}})
+    file.check(checkout)
+    notes = [f"{until} is in the past, so this pause has no effect"] * (parse_time(until) <= time.time())
+    return Edit(checkout, {file.path: file.blob}, notes=notes)
+
+
+def resume_node(checkout: Checkout, name: str) -> Edit:
+    """Return the edit that removes a node's pause. Raise RefusedError if the node is revoked."""
+    node, file = _node_and_file(checkout, name)
+    if node.state == "revoked":
+        raise RefusedError(f"`{name}` is revoked and needs new keys", f"gitmesh node replace {name}")
+    file = file.drop("state")
+    return Edit(checkout, {file.path: file.blob})
+
+
+def pause_service(root: Path, name: str, reason: str, ends: int) -> str:
+    """Pause an assignment on this machine until the Unix time `ends`, and return its ID."""
+    with node_errors("node pause"), RootDir(root) as files:
+        id_ = local_assignment(root, name)[1]
+        pause_assignment(files, id_, ReportedPause(reason, ends, here=True), int(time.time()))
+    return id_
+
+
+def resume_service(root: Path, name: str) -> str:
+    """Resume an assignment on this machine and return its ID. Raise CommandError if it cannot start."""
+    with node_errors("node resume"):
+        declaration, id_ = local_assignment(root, name)
+        if why := resume_assignment(read_installation(root), declaration, id_, int(time.time())):
+            raise CommandError(f"{id_} still cannot start on its node: {why}")
+    return id_
+
+
+def pause_this_node(root: Path, reason: str, until: str) -> None:
+    """Pause this machine immediately, without changing the mesh repository."""
+    with _open_node_root(root) as files:
+        pause_here(files, reason, parse_pause_end(until))
+
+
+def resume_this_node(root: Path) -> bool:
+    """End this machine's local pause, and return whether there was one."""
+    with _open_node_root(root) as files:
+        return resume_here(files)
+
+
+def parse_pause_end(until: str) -> int:
+    try:
+        ends = parse_time(until)
+    except ValueError:
+        raise UsageError(
+            "--until takes a date or a UTC time, such as 2027-01-31 or 2027-01-31T18:00:00Z"
+        ) from None
+    if ends <= time.time():
+        raise UsageError(f"{until} is in the past")
+    return ends
+
+
+@contextmanager
+def _open_node_root(root: Path) -> Iterator[RootDir]:
+    """This machine's files, where it is a node."""
+    try:
+        read_installation(root)
+        with RootDir(root) as files:
+            yield files
+    except NotEnrolledError as wrong:
+        raise CommandError(f"no node was specified, and {wrong}", "gitmesh node pause NAME") from None
+    except PermissionError as wrong:
+        raise needs_root_error(wrong, "gitmesh node pause") from None
+
+
+def revoke_node(checkout: Checkout, name: str) -> Edit:
+    """Return the edit that revokes a node and rotates its secrets; for a removed node, it only rotates."""
+    if _is_removed_node(checkout, name):
+        exposure = received_by_node(checkout, name)
+        return Edit(checkout, request_rotations(checkout, exposure), notes=list(manual_steps(exposure)))
+    node, file = _node_and_file(checkout, name)
+    exposure = received_by_node(checkout, name)
+    if node.state != "revoked":  # a token that was given out since is the next machine's
+        file = file.put({"state": "revoked"}).drop("enrol")
+    root, notes = without_vault_on(checkout, name)
+    changes = {file.path: file.blob, **request_rotations(checkout, exposure), **root}
+    return Edit(checkout, changes, [], [*_steps_after_revocation(checkout, name, exposure), *notes])
+
+
+def _is_removed_node(checkout: Checkout, name: str) -> bool:
+    with suppress(CommandError, VerificationError, RepoError):  # then no node is known to be called so
+        return f"nodes/{name}.yaml" not in checkout.files and was_node(checkout, name)
+    return False
+
+
+def _steps_after_revocation(checkout: Checkout, name: str, exposure: Exposure) -> Iterator[str]:
+    """What is left for a person."""
+    yield from manual_steps(exposure)
+    if exposure.handed and checkout.mesh.vault == name:
+        yield (
+            "do not run `gitmesh hand` until the trust root names a new vault: the old vault's key "
+            "could decrypt the value"
+        )
+    if exposure.unknown:
+        yield f"after fixing that, request the remaining rotations: {REVOKE_COMMAND} {name}"
+    for seat, holder in sorted(checkout.resolve()[0].holders.items()):
+        if node_of(holder) == name and seat in ("mesh-vault", "mesh-controller", "mesh-git"):
+            yield (
+                f"the node holds {seat}, so that seat's keys are also compromised: gitmesh "
+                "explain seat-break-glass"
+            )
+    stand = sorted(each.id for each in checkout.mesh.assignments.values() if each.node == name)
+    if stand:
+        yield f"these assignments remain until you move them or replace the node: {', '.join(stand)}"
+
+
+def draft_replacement(checkout: Checkout, name: str, host: str | None) -> NodeFile:
+    """Return the node's file with its old keys revoked and, given an SSH `host`, that machine's addresses."""
+    node, file = _node_and_file(checkout, name)
+    if node.keys is None:
+        raise CommandError(f"`{name}` has no keys to replace yet", f"gitmesh node add {name}")
+    if any(each.node == name and "mesh-git" in each.holds for each in checkout.mesh.assignments.values()):
+        logger.warning(
+            "warning: %s hosts the mesh repository; if that is lost too, you cannot push this "
+            "change\n  in that case, restore the node's backup on a new machine instead: "
+            "docs/how-to/disaster-recovery.md#restore-the-first-node",
+            name,
+        )
+    # Its epoch stands in `keys`, which stay for that until the new ones come: revoked, they count for nobody.
+    file = file.put({"state": "revoked"})
+    if host is None:
+        return file
+    entries = wireguard_entries(checkout.mesh, name, host) if node.wireguard else {}
+    return file.put(entries | public_entry(checkout.mesh, name, host))
+
+
+def withdraw_pending_vault(checkout: Checkout, name: str) -> list[str]:
+    """Rewrite the pending trust root if it moves the vault to node `name`. Return notes for the operator."""
+    root, notes = without_vault_on(checkout, name)
+    if root:
+        write(checkout, root)
+        notes.append("commit all the changes: git add -A")
+    return notes
+
+
+def _node_and_file(checkout: Checkout, name: str) -> tuple[Node, NodeFile]:
+    """The node and its file. Raises UsageError, and CommandError where its file is refused."""
+    return readable_node(checkout.mesh, name), NodeFile(name, checkout.files[f"nodes/{name}.yaml"])

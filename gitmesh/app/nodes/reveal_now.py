@@ -1,0 +1,39 @@
+"""Read a secret directly from the store on the vault's node, for `gitmesh reveal --now`."""
+
+from __future__ import annotations
+
+import os
+import syslog
+from pathlib import Path
+
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.nodes.ssh_forward import HERE, Route, in_a_clone, node_errors, route_to, this_node
+from gitmesh.fsops import RootDir
+from gitmesh.host.node.state import StateStore
+from gitmesh.trust.secret import Secret
+from gitmesh.vault.local_reveal import UnknownSecretError, value_in_use
+from gitmesh.vault.sops import SopsEncryptError, SopsReadError
+
+
+def route_to_vault(on: str | None, root: Path, repo: Path | None, credentials: Path | None) -> Route:
+    """Return the route to the host `on`, or else to the vault's node."""
+    # Without a clone to say where the vault is, it can only be meant to be here.
+    if on is None and root == Path("/") and (repo or in_a_clone() or not this_node(root)):
+        from gitmesh.app.nodes.mesh_status import fetch_published
+
+        return route_to(fetch_published(repo, credentials).head.trusted.root.roles.vault.node, repo)
+    return Route(on or HERE)
+
+
+def read_local_secret(root: Path, name: str, back: int) -> Secret:
+    """Return a secret's current value, or the one `back` versions ago, and log the access to syslog."""
+    try:
+        with node_errors("reveal"), RootDir(root) as files:
+            value = value_in_use(root, StateStore(files).accepted() or {}, name, back)
+    except UnknownSecretError as wrong:
+        raise UsageError(f"{wrong}{did_you_mean(name, wrong.known)}", "sudo gitmesh vault status") from None
+    except (SopsReadError, SopsEncryptError) as wrong:
+        raise CommandError(f"cannot read the vault's store: {wrong}", "sudo gitmesh doctor") from None
+    syslog.openlog("gitmesh", facility=syslog.LOG_AUTHPRIV)
+    syslog.syslog(syslog.LOG_NOTICE, f"revealed {name} to {os.environ.get('SUDO_USER', 'root')}")
+    return value

@@ -1,0 +1,139 @@
+"""Request or abandon secret rotations in the mesh repository (D1, D3, G14)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from pathlib import Path
+
+from gitmesh.app.errors import (
+    CommandError,
+    RefusedError,
+    UsageError,
+    did_you_mean,
+    not_found_error,
+    unknown_name_error,
+)
+from gitmesh.app.nodes.mesh_status import collect_status, fetch_exposed_secrets
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.request_edits import with_entries
+from gitmesh.app.workspace.save_edits import Edit
+from gitmesh.core.model.ids import node_of
+from gitmesh.core.model.mesh import Json
+from gitmesh.core.model.refusal import Refusal
+from gitmesh.core.resolve.bindings import ResolvedSecret
+from gitmesh.repo.git.history import versions
+from gitmesh.repo.load.drop_ins import Keys
+from gitmesh.repo.yaml.document import read
+
+SilentReaders = Mapping[str, list[str]]
+"""For each secret, the nodes that read it but are not reporting."""
+
+
+def rotate_secrets(
+    checkout: Checkout,
+    names: Sequence[str],
+    all_of: str | None = None,
+    confirm_emergency: Callable[[SilentReaders], None] | None = None,
+) -> Edit:
+    """Return the edit that rotates the secrets `names` and every login at the provider `all_of`.
+
+    With `confirm_emergency`, nodes that are not reporting are cut off instead of awaited. If there are any,
+    the callback receives them and may raise to cancel.
+    """
+    secrets, chosen, exposed = _select_with_exposed(checkout, names, all_of)
+    _check_rotatable(secrets, chosen)
+    silent = _find_silent_readers(checkout.folder, chosen) if confirm_emergency else {}
+    if silent and confirm_emergency:
+        confirm_emergency(silent)
+    edits: dict[Keys, Json] = {(each,): next_ for each, next_ in _next_generations(checkout, chosen).items()}
+    edits |= {("abandon", each): None for each in chosen}
+    edits |= {("cut-off", each): silent.get(each, []) if confirm_emergency else None for each in chosen}
+    edits |= {("cut-off", each): [node_of(each)] for each in exposed if secrets[each].applier}
+    note = "after this is deployed, follow the rotation with: gitmesh status"
+    return Edit(checkout, with_entries(checkout, "rotations", edits), chosen, [note])
+
+
+def abandon_rotations(checkout: Checkout, names: Sequence[str], all_of: str | None = None) -> Edit:
+    """Return the edit that cancels rotations. Raise RefusedError if one replaces a revoked value."""
+    _, chosen, exposed = _select_with_exposed(checkout, names, all_of)
+    if exposed:
+        message = f"the rotation of {', '.join(exposed)} replaces a revoked value and cannot be abandoned"
+        raise RefusedError(message, "gitmesh explain credential-exposed")
+    changes = with_entries(checkout, "rotations", {("abandon", each): True for each in chosen})
+    return Edit(
+        checkout, changes, chosen, [f"to start a new rotation later, run: gitmesh rotate {chosen[0]}"]
+    )
+
+
+def _select_with_exposed(
+    checkout: Checkout, names: Sequence[str], all_of: str | None
+) -> tuple[Mapping[str, ResolvedSecret], list[str], list[str]]:
+    """Return all secrets, the selected IDs, and the selected IDs whose revoked value may still work."""
+    resolution, refused = checkout.resolve()
+    chosen = _select_secrets(resolution.secrets, names, all_of, refused)
+    exposed = sorted(fetch_exposed_secrets(checkout, resolution).intersection(chosen))
+    return resolution.secrets, chosen, exposed
+
+
+def _select_secrets(
+    secrets: Mapping[str, ResolvedSecret],
+    names: Sequence[str],
+    all_of: str | None,
+    refused: Collection[Refusal],
+) -> list[str]:
+    rotating = [each.id for each in secrets.values() if each.rotation != "never" and each.handed is None]
+    for name in names:
+        if own := [each for each in rotating if each.startswith(f"{name}.") and name not in secrets]:
+            raise UsageError(f"specify one of this assignment's secrets: {', '.join(own)}")
+        if name not in secrets:
+            raise unknown_name_error("secret", name, rotating, refused)
+    given = [each.id for each in secrets.values() if each.applier == all_of and each.rotation != "never"]
+    if all_of is not None and not given:
+        givers = sorted({each.applier for each in secrets.values() if each.applier is not None})
+        message = f"`{all_of}` provides no login that can be rotated{did_you_mean(all_of, givers)}"
+        raise not_found_error(message, refused)
+    chosen = list(dict.fromkeys((*names, *(sorted(given) if all_of is not None else ()))))
+    if not chosen:
+        raise UsageError(
+            "no secret was specified\n  pass a secret, or a provider as in --all-of postgres@sparta",
+            "gitmesh rotate --help",
+        )
+    return chosen
+
+
+def _check_rotatable(secrets: Mapping[str, ResolvedSecret], chosen: Iterable[str]) -> None:
+    """Refuse what can't be rotated, before anything is written, as the resolver would (D7)."""
+    for name in chosen:
+        secret = secrets[name]
+        if secret.handed is not None:
+            handed = f"{name} was supplied by an operator, so the vault cannot generate a new value"
+            if secret.takes in ("first-start", "never"):
+                handed += (
+                    f"\n  existing data may depend on the value (`takes: {secret.takes}`), so change "
+                    "it in the service first"
+                )
+            raise CommandError(handed, f"gitmesh hand {secret.handed}")
+        if secret.rotation == "never":
+            why = f"its module does not accept a new value (`takes: {secret.takes}`)"
+            if secret.takes not in ("first-start", "never"):
+                why = f"`{secret.contract}` credentials are never rotated"
+            raise CommandError(f"{name} cannot be rotated: {why}", "gitmesh explain rotation-refused")
+
+
+def _next_generations(checkout: Checkout, chosen: Iterable[str]) -> dict[str, int]:
+    """The next of each. A revert takes the files back, and the vault may still have what they once said."""
+    last = {each: checkout.mesh.rotations.get(each, 0) for each in chosen}
+    commit = checkout.deployed()
+    for blob in versions(checkout.folder, commit, "rotations.yaml", "rotations.d") if commit else ():
+        asked, _ = read("rotations.yaml", blob)
+        for each, generation in asked.items() if isinstance(asked, dict) else ():
+            if each in last and isinstance(generation, int):
+                last[each] = max(last[each], generation)
+    return {each: generation + 1 for each, generation in last.items()}
+
+
+def _find_silent_readers(repo: Path, chosen: Iterable[str]) -> SilentReaders:
+    """By secret, the machine that reads it and of which nothing is known."""
+    gone = {each.node for each in collect_status(repo).nodes if each.age is None or each.silent}
+    readers = {name: node_of(name) for name in chosen}
+    return {name: [node] for name, node in readers.items() if node in gone}
