@@ -9,22 +9,19 @@ from typing import NoReturn, Protocol
 from msgspec import Struct
 
 from gitmesh.app.errors import CommandError, RefusedError, UsageError
-from gitmesh.app.workspace.assignment_draft import (
-    AssignmentDraft,
+from gitmesh.app.workspace.arguments import (
     check_grant,
     check_pin,
     check_seat,
-    draft_edit,
     known_module,
     known_node,
     known_requirement,
-    name_routes,
     parse_place,
     parse_value,
-    pin_all,
     readable_node,
     validate_value,
 )
+from gitmesh.app.workspace.assignment_draft import AssignmentDraft, draft_edit, name_routes, pin_all
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.file_headings import add_assignment_headings
 from gitmesh.app.workspace.save_edits import Edit, is_of_module

@@ -2,24 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import PurePosixPath
 
 from msgspec import Struct
 
-from gitmesh.app.errors import CommandError, UsageError, did_you_mean, not_found_error, unknown_name_error
+from gitmesh.app.workspace.arguments import is_pinnable, known_assignment
+from gitmesh.app.workspace.arguments import known_module as known_module
+from gitmesh.app.workspace.arguments import known_node as known_node
+from gitmesh.app.workspace.arguments import parse_value as parse_value
+from gitmesh.app.workspace.arguments import readable_node as readable_node
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.save_edits import Edit, edit_errors
-from gitmesh.core.contract.values import check_value
-from gitmesh.core.model.mesh import Assignment, Json, Mesh, Module, Node, ProviderKind, Requirement, Schema
-from gitmesh.core.resolve.assignment_schema import is_handed, value_schemas
+from gitmesh.core.model.mesh import Assignment, Json, Module
 from gitmesh.core.resolve.choose import FOR_MESH
-from gitmesh.core.resolve.grants import possible_grants
 from gitmesh.core.resolve.public_names import default_names
-from gitmesh.repo.load.assignments import PLACED
 from gitmesh.repo.yaml.document import read
 from gitmesh.repo.yaml.edit import add, drop, put, put_apart, put_below_headings
-from gitmesh.repo.yaml.strict import PASTED
 
 _APART = ("pins", "values", "place")
 """What `pin` and `set` edit, often on two branches at once."""
@@ -137,222 +136,6 @@ def _settings_of(assignment: Assignment) -> dict[str, Json]:
         "grants": list(assignment.grants),
     }
     return {key: value for key, value in settings.items() if value}
-
-
-# --- what a person may name ----------------------------------------------------------------------------
-
-
-def known_module(mesh: Mesh, name: str) -> Module:
-    """The module called `name`. Raises UsageError."""
-    if name in mesh.modules:
-        return mesh.modules[name]
-    if f"modules/{name}" in mesh.broken:
-        raise CommandError(f"module `{name}` is invalid", "gitmesh check")
-    if name in mesh.nodes:
-        raise UsageError(f"`{name}` is a node, not a module\npass MODULE before NODE")
-    raise unknown_name_error("module", name, mesh.modules, mesh.broken)
-
-
-def known_node(mesh: Mesh, name: str) -> None:
-    """Raise UsageError where no node is called `name`."""
-    if name not in mesh.nodes and f"nodes/{name}" not in mesh.broken:
-        raise unknown_name_error("node", name, mesh.nodes, mesh.broken)
-
-
-def readable_node(mesh: Mesh, name: str) -> Node:
-    """The node called `name`. Raises UsageError, and CommandError where its file is refused."""
-    known_node(mesh, name)
-    if name not in mesh.nodes:
-        raise CommandError(f"nodes/{name}.yaml is invalid", "gitmesh check")
-    return mesh.nodes[name]
-
-
-def known_assignment(checkout: Checkout, id_: str) -> Assignment:
-    """The assignment `module@node`. Raises UsageError."""
-    mesh = checkout.mesh
-    if id_ in mesh.assignments:
-        return mesh.assignments[id_]
-    module, at, node = id_.partition("@")
-    elsewhere = [each.id for each in checkout.assignments_of(module)]
-    if not at:
-        known = _list(elsewhere)
-        raise UsageError(
-            f"`{id_}` is not an assignment\nuse the form MODULE@NODE{known and f', such as {known}'}"
-        )
-    known_module(mesh, module)
-    known_node(mesh, node)
-    if len(elsewhere) == 1:  # assigning it would make a second one
-        raise UsageError(f"`{module}` is not assigned to `{node}`; did you mean `{elsewhere[0]}`?")
-    near = did_you_mean(id_, elsewhere)
-    raise UsageError(f"`{module}` is not assigned to `{node}`{near}", f"gitmesh assign {module} {node}")
-
-
-def known_requirement(module: Module, name: str) -> Requirement:
-    """The requirement of `module` called `name`. Raises UsageError."""
-    if name in module.requires:
-        return module.requires[name]
-    hint = did_you_mean(name, list(module.requires)) or f"; available: {_list(module.requires) or 'none'}"
-    raise UsageError(f"`{module.name}` has no requirement `{name}`{hint}")
-
-
-def check_pin(mesh: Mesh, module: Module, name: str, provider: str) -> None:
-    """Raise UsageError where the requirement `name` of `module` can't be pinned to `provider` (A7, B1,
-    B6)."""
-    requirement = known_requirement(module, name)
-    if requirement.kind is not ProviderKind.MODULE:
-        raise UsageError(f"`{name}` is satisfied by the {requirement.kind.value} and has no provider to pin")
-    if requirement.contract == "secret":
-        raise UsageError(
-            f"`{name}` cannot be pinned because secrets always come from the holder of `mesh-vault`"
-        )
-    if requirement.seat is not None:
-        raise UsageError(
-            f"`{name}` cannot be pinned because it always uses the holder of the seat `{requirement.seat}`"
-        )
-    check_provider(mesh, requirement.contract, provider)
-
-
-def is_pinnable(requirement: Requirement) -> bool:
-    """Whether a pin may say who answers: not a secret, the vault's (A7), nor what names a seat (B1)."""
-    return (
-        requirement.kind is ProviderKind.MODULE
-        and requirement.contract != "secret"
-        and requirement.seat is None
-    )
-
-
-def check_provider(mesh: Mesh, contract: str, provider: str) -> None:
-    """Raise UsageError where `provider` is no assignment that provides `contract`."""
-    able = [
-        each.id
-        for each in mesh.assignments.values()
-        if each.module in mesh.modules and contract in mesh.modules[each.module].provides
-    ]
-    if provider in able:
-        return
-    what = "does not provide" if provider in mesh.assignments else "is not an assignment that provides"
-    hint = did_you_mean(provider, able) or (
-        f"; available: {_list(able)}" if able else "; the mesh has no such provider"
-    )
-    raise not_found_error(f"`{provider}` {what} `{contract}`{hint}", mesh.broken)
-
-
-def check_seat(mesh: Mesh, module: Module, seat: str) -> None:
-    """Raise UsageError where `module` can't hold `seat` (A15)."""
-    if seat not in mesh.seats:
-        raise not_found_error(
-            f"`{seat}` is not a seat of this mesh{did_you_mean(seat, list(mesh.seats))}", mesh.broken
-        )
-    if seat not in module.seats:
-        can = f"it can hold {_list(module.seats)}" if module.seats else "it declares no seats"
-        raise UsageError(f"`{module.name}` does not declare the seat `{seat}`; {can}")
-
-
-def check_grant(module: Module, grant: str) -> None:
-    """Raise UsageError where `grant` is nothing that `module` could need (S64)."""
-    could = possible_grants(module)
-    if grant not in could:
-        hint = did_you_mean(grant, could) or f"; it needs {_list(could) or 'none'}"
-        raise UsageError(f"`{module.name}` does not need the grant `{grant}`{hint}")
-
-
-def check_key(mesh: Mesh, module: Module, key: str) -> None:
-    """Raise UsageError where `key` names no value that an operator gives `module`."""
-    _schema(mesh, module, key)
-
-
-def placeable_requirement(module: Module, name: str) -> Requirement:
-    """The requirement `name`, which has a place on its node. Raises UsageError where it has none."""
-    wanted = known_requirement(module, name)
-    if wanted.kind is ProviderKind.HOST and wanted.contract in PLACED:
-        return wanted
-    able = _list(each.name for each in module.requires.values() if each.contract in PLACED)
-    raise UsageError(
-        f"`{name}` has no path or port to place; placeable requirements of `{module.name}`: {able or 'none'}"
-    )
-
-
-def parse_place(module: Module, name: str, text: str) -> Json:
-    """The place that `text` says for it: a directory's path, a port's number. Raises UsageError."""
-    wanted = placeable_requirement(module, name)
-    if wanted.contract == "port":
-        if text.isascii() and text.isdigit() and 1 <= int(text) <= 65535:
-            return int(text)
-        raise UsageError(f"`{name}` must be a port number from 1 to 65535")
-    if text[-1:] in PASTED:
-        raise UsageError(
-            f"the path of `{name}` ends in `{text[-1]}`, which was probably pasted by mistake\n"
-            "retype the path"
-        )
-    path = PurePosixPath(text)
-    if path.is_absolute() and ".." not in path.parts and text in (str(path), f"{path}/"):
-        return str(path)
-    raise UsageError(f"`{name}` must be an absolute path, such as /mnt/disk2/data")
-
-
-def parse_value(mesh: Mesh, module: Module, key: str, text: str) -> Json:
-    """The value that `text` stands for, held against the type of `key`: `workers`, `web.name` (B5).
-
-    It is read as strict YAML; where the type is text, what reads as something else is taken as it stands.
-    Raises UsageError, which does not repeat a secret that somebody gives in place of its name (C10).
-    """
-    schema = _schema(mesh, module, key)
-    _check_handed_name(mesh, module, key, text)
-    if text == "VALUE":
-        raise UsageError(
-            "VALUE is a placeholder\n"
-            f"replace it with the value of `{key}`, or pass \"'VALUE'\" for the literal word"
-        )
-    text_wanted = schema.get("type") == "string"
-    value, refusals = read("VALUE", f"- {text}\n".encode())
-    readable = not refusals and isinstance(value, list) and len(value) == 1 and "\n" not in text
-    if readable and not (text_wanted and not isinstance(value[0], str)):
-        value = value[0]
-    elif text_wanted:
-        value = text
-    else:
-        hint = (
-            refusals[0].answers[0].text if refusals and refusals[0].answers else "pass a single scalar value"
-        )
-        raise UsageError(f"cannot parse the value of `{key}`\n{hint}")
-    return validate_value(mesh, module, key, value)
-
-
-def validate_value(mesh: Mesh, module: Module, key: str, value: Json) -> Json:
-    """Return `value` if it is valid for the setting `key`. Raises UsageError otherwise."""
-    _check_handed_name(mesh, module, key, value)
-    wrong = check_value(_schema(mesh, module, key), value)
-    if wrong is not None:
-        raise UsageError(f"invalid value for `{key}`: {wrong}")
-    return value
-
-
-def _check_handed_name(mesh: Mesh, module: Module, key: str, value: Json) -> None:
-    """Raise UsageError if `key` takes the name of a handed secret and `value` is not such a name."""
-    if key in module.requires and is_handed(module.requires[key]) and str(value) not in mesh.handed:
-        raise UsageError(
-            f"`{key}` is a secret, so it takes the name of a handed secret, not the value; available: "
-            f"{_list(sorted(mesh.handed)) or 'none'}",
-            f"gitmesh hand {module.name}@NODE.{key}",
-        )
-
-
-def _schema(mesh: Mesh, module: Module, key: str) -> Schema:
-    """The type of an operator's value."""
-    settable = value_schemas(mesh, module)
-    if key in settable:
-        return settable[key]
-    if key in module.requires and module.requires[key].contract == "secret":
-        message = f"cannot set `{key}` of `{module.name}` because it is a secret that the vault generates"
-        raise UsageError(message, f"gitmesh reveal {module.name}@NODE.{key}")
-    hint = did_you_mean(key, list(settable)) or f"; available: {_list(settable) or 'none'}"
-    if key.isupper() and key.lower() not in settable:
-        hint += f"\nto change environment variables, edit {module.at.file}"
-    raise UsageError(f"`{module.name}` has no setting `{key}`{hint}")
-
-
-def _list(names: Iterable[str]) -> str:
-    return ", ".join(f"`{each}`" for each in names)
 
 
 def name_routes(draft: AssignmentDraft, id_: str) -> list[str]:

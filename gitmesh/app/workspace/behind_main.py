@@ -61,13 +61,8 @@ def merge_with_deployed(checkout: Checkout) -> Checkout:
     if conflicts:
         message = f"this branch is behind main, which has conflicting changes to {', '.join(conflicts)}"
         raise CommandError(message, command)
-    merged = checkout.with_files(files)
-    # A link or an unfinished merge is refused where the folder is read, and no loading finds it again.
-    loaded = checkout.with_files({}).refused if checkout.refused else ()
-    unread = (each for each in checkout.refused if each not in loaded)
     return replace(
-        merged,
-        refused=tuple(dict.fromkeys((*unread, *merged.refused))),
+        checkout.preview(files),
         where=f"{checkout.where}; this branch is behind main and is checked as if merged ({command})",
         on_branch=own,
     )

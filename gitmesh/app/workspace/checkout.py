@@ -87,6 +87,13 @@ class Checkout(Struct, frozen=True):
         mesh, refused = load(files)
         return replace(self, files=files, commit=None, mesh=mesh, refused=tuple(refused))
 
+    def preview(self, changes: Mapping[str, bytes | None]) -> Checkout:
+        """Like `with_files`, but keep refusals that loading cannot find: links and unfinished merges."""
+        changed = self.with_files(changes)
+        loaded = self.with_files({}).refused if self.refused else ()
+        from_folder = (each for each in self.refused if each not in loaded)
+        return replace(changed, refused=tuple(dict.fromkeys((*from_folder, *changed.refused))))
+
 
 def open_mesh(
     repo: Path | None, revision: str | None = None, *, staged: bool = False, quiet: bool = False

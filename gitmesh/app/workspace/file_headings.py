@@ -5,7 +5,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from gitmesh.app.workspace.assignment_draft import AssignmentDraft, is_pinnable
+from gitmesh.app.workspace.arguments import is_pinnable
+from gitmesh.app.workspace.assignment_draft import AssignmentDraft
 from gitmesh.app.workspace.save_edits import edit_errors
 from gitmesh.core.model.format_versions import release_to_record
 from gitmesh.core.model.mesh import Mesh, Module, ProviderKind

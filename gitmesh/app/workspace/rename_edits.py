@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from gitmesh.app.workspace.assignment_draft import AssignmentDraft, is_pinnable, readable_node
+from gitmesh.app.workspace.arguments import is_pinnable, readable_node
+from gitmesh.app.workspace.assignment_draft import AssignmentDraft
 from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.request_edits import rename_in_requests, with_entries
 from gitmesh.app.workspace.save_edits import edit_errors

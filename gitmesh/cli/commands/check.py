@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from gitmesh.app.errors import CommandError, UsageError
-from gitmesh.app.workspace.git_hints import ignored_by_git, irreversible_refusals
+from gitmesh.app.errors import UsageError
+from gitmesh.app.workspace.git_hints import with_way_back
 from gitmesh.cli.options import make_format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
 from gitmesh.cli.output.terminal import colourful
-from gitmesh.core.model.refusal import Refusal, sort_refusals
+from gitmesh.core.model.refusal import Refusal
 
 if TYPE_CHECKING:
     from gitmesh.app.workspace.checkout import Checkout
@@ -45,60 +45,32 @@ def check(repo: Path | None, revision: str | None, staged: bool, form: str) -> N
 
     Exit codes: 0 resolved; 3 refused; 1 the repository could not be read.
     """
-    from gitmesh.app.workspace.checkout import open_mesh
+    from gitmesh.app.workspace.check import check_checkout, open_to_check
     from gitmesh.app.workspace.clear_passwords import passwords_in_clear
-    from gitmesh.app.workspace.mesh_warnings import mesh_warnings
 
     if staged and revision is not None:
         raise UsageError("--staged and --revision cannot be used together", "gitmesh check --staged")
     with report_errors_as(form):
-        own = open_mesh(repo, revision, staged=staged, quiet=True)
-        if revision is None and not staged and not own.refused:
-            own = own.fetched("; origin could not be fetched")
-        checkout = _merged(own) if revision is None else own
-    resolution, refusals = checkout.resolve()
-    refusals = refusals or irreversible_refusals(checkout, merged=checkout is not own)
-    if refusals:
-        from gitmesh.app.workspace.git_hints import with_history, with_way_back
-
-        refusals = with_history(checkout, refusals)
-        if form == "json" and checkout is own:  # a person knows git, and would lose work by pasting it
-            refusals = with_way_back(checkout, refusals)
-    warnings = checkout.warnings  # also of one that is refused: a file that is ignored may be the cause
-    if revision is None and not staged:
-        warnings += tuple(ignored_by_git(checkout))
+        checkout = open_to_check(repo, revision, staged=staged)
+    checked = check_checkout(checkout)
+    refusals = checked.refusals
+    # Only programs get the fix that reverts a file: a person could lose work by pasting it.
+    if refusals and form == "json" and not checkout.on_branch:
+        refusals = with_way_back(checkout, refusals)
     if form in ("sarif", "markdown"):
-        warnings = ()
-    elif not refusals:
-        warnings = sort_refusals([*warnings, *mesh_warnings(checkout, resolution)])
-    warnings += passwords_in_clear(checkout.mesh)
+        warnings = passwords_in_clear(checkout.mesh)
+    else:
+        warnings = checked.warnings(working_tree=revision is None and not staged)
     if refusals:
         click.echo(_refused(checkout, refusals, warnings, form), nl=False)
     else:
-        click.echo(_resolved(checkout, resolution, warnings, form), nl=False)
+        click.echo(_resolved(checkout, checked.resolution, warnings, form), nl=False)
     if warnings and form != "json":
         from gitmesh.cli.output.refusals import print_warnings
 
         print_warnings(warnings, checkout.files)
     if refusals:
         sys.exit(3)
-
-
-def _merged(checkout: Checkout) -> Checkout:
-    """As it would be merged. Where git has to do that, a branch that resolves may still take commits."""
-    from gitmesh.app.workspace.behind_main import merge_with_deployed
-    from gitmesh.report.safe import safe
-
-    try:
-        return merge_with_deployed(checkout)
-    except CommandError as conflict:
-        if checkout.resolve()[1]:
-            raise
-        click.echo(
-            safe(f"warning: {conflict.message}; checking this branch without merging ({conflict.command})"),
-            err=True,
-        )
-        return checkout
 
 
 def _refused(

@@ -6,11 +6,10 @@ from pathlib import Path
 
 import click
 
-from gitmesh.app.errors import CommandError, unknown_name_error
-from gitmesh.app.workspace.assignment_draft import check_provider
+from gitmesh.app.workspace.assignment_edits import (
+    choose_default_provider,
+)
 from gitmesh.app.workspace.behind_main import open_to_edit
-from gitmesh.app.workspace.request_edits import with_entries
-from gitmesh.app.workspace.save_edits import Edit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
@@ -30,10 +29,4 @@ def choose(contract: str, provider: str, repo: Path | None, form: str) -> None:
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo)
-        mesh = checkout.mesh
-        if contract not in mesh.contracts:
-            raise unknown_name_error("contract", contract, mesh.contracts, mesh.broken)
-        check_provider(mesh, contract, provider)
-        if "mesh.yaml" not in checkout.files:
-            raise CommandError("mesh.yaml is missing or invalid", "gitmesh check")
-        save_and_print(Edit(checkout, with_entries(checkout, "choose", {(contract,): provider})), form)
+        save_and_print(choose_default_provider(checkout, contract, provider), form)

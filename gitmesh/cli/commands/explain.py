@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from gitmesh import explain as pages
-from gitmesh.app.errors import UsageError, did_you_mean
+from gitmesh.app.errors import RefusedError, UsageError, did_you_mean
 from gitmesh.cli.completers import explain_topics
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.json_errors import report_errors_as
@@ -38,11 +38,28 @@ def explain(code: str | None, repo: Path | None, form: str) -> None:
         if code is None:
             _list(form)
         elif "@" in code:
-            from gitmesh.cli.commands.explain_requirement import explain_answer
-
-            explain_answer(code.strip(), repo, form)
+            _explain_assignment(code.strip(), repo, form)
         else:
             _explain_code(code, form)
+
+
+def _explain_assignment(subject: str, repo: Path | None, form: str) -> None:
+    # Imported late because explaining a code needs no YAML parser.
+    from gitmesh.app.workspace.checkout import open_mesh
+    from gitmesh.app.workspace.explain import explain_subject
+    from gitmesh.report import explanations
+    from gitmesh.report.json import refused
+
+    checkout = open_mesh(repo)
+    found, refusals = explain_subject(checkout, subject)
+    if found is None:  # `open_mesh` has reported the unreadable files
+        if form == "json":
+            click.echo(json.dumps(refused(refusals, checkout.files, checkout.commit, checkout.where)))
+        sys.exit(RefusedError.exit_code)
+    if form == "json":
+        click.echo(json.dumps(explanations.as_json(found, refusals, checkout.where)))
+    else:
+        click.echo(explanations.as_text(found, refusals, checkout.where), nl=False)
 
 
 def _explain_code(code: str, form: str) -> None:

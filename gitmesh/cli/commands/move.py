@@ -2,30 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
 
 import click
 
-from gitmesh.app.errors import CommandError, UsageError, did_you_mean
-from gitmesh.app.workspace.assignment_draft import (
-    known_assignment,
-    known_module,
-    known_node,
-)
 from gitmesh.app.workspace.behind_main import open_to_edit
-from gitmesh.app.workspace.checkout import Checkout
-from gitmesh.app.workspace.rename_edits import Changes, assignment_renames, rename_in_files
-from gitmesh.app.workspace.save_edits import Edit, edit_errors
+from gitmesh.app.workspace.move import move_assignment, rename_module
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.core.model.ids import module_of, node_of
-from gitmesh.core.model.mesh import Json, ProviderKind
-from gitmesh.core.resolve.next_record import is_fixed_secret, with_content
-from gitmesh.repo.yaml.document import read
-from gitmesh.repo.yaml.edit import put
 
 
 @click.command(epilog="Example: gitmesh move gitea@athens delphi")
@@ -46,171 +32,5 @@ def move(assignment: str, to: str, repo: Path | None, form: str) -> None:
     """
     with report_errors_as(form):
         checkout = open_to_edit(repo, fetch=True)
-        if "@" not in assignment:
-            _rename_module(checkout, assignment, to, form)
-            return
-        new = to if "@" in to else f"{assignment.partition('@')[0]}@{to}"
-        _check_move(checkout, assignment, new)
-        changes = rename_in_files(checkout, {assignment: new})
-        save_and_print(
-            Edit(checkout, changes, [new], _to_do(checkout, checkout.with_files(changes), assignment, new)),
-            form,
-        )
-
-
-def _check_move(checkout: Checkout, old: str, new: str) -> None:
-    """Raise UsageError and CommandError where `old` is nothing that could go on as `new`."""
-    mesh = checkout.mesh
-    module, _, node = new.partition("@")
-    known_node(mesh, node)
-    if old == new:
-        raise UsageError(f"{old} is already on `{node}`")
-    if old not in mesh.assignments:
-        if old not in checkout.record.assignments:
-            known_assignment(checkout, old)
-        if new not in mesh.assignments:
-            raise UsageError(
-                f"{old} was removed, and {new} does not exist", f"gitmesh assign {module} {node}"
-            )
-        return
-    known_module(mesh, module)
-    if new in mesh.assignments:
-        raise UsageError(
-            f"`{module}` is already assigned to `{node}`, and a module can run only once per node"
-        )
-    standing = mesh.assignments[old]
-    if standing.spread is not None:
-        raise CommandError(
-            f"{old} is defined by the spread {standing.at.file}\n  edit that file or the nodes' labels"
-        )
-
-
-def _rename_module(checkout: Checkout, old: str, new: str, form: str) -> None:
-    """Let everything that was said of a module be said of it under its new name, by itself too."""
-    there, changes = f"modules/{new}/module.yaml", Changes()
-    if _module_of(checkout, there) == old:
-        with edit_errors(there):
-            changes[there] = put(checkout.files[there], ["module"], new)
-    before, checkout = checkout, checkout.with_files(changes)
-    mesh = checkout.mesh
-    if new not in mesh.modules:
-        if old not in mesh.modules and (old in mesh.nodes or new in mesh.nodes):
-            raise UsageError(
-                f"`{old}` is not a module, and this command does not rename nodes",
-                f"gitmesh node rename {old} {new}",
-            )
-        if new in mesh.nodes and there not in checkout.files:
-            ids = [id_ for id_ in mesh.assignments if module_of(id_) == old]
-            id_ = ids[0] if len(ids) == 1 else f"{old}@NODE"
-            raise UsageError(
-                f"to move `{old}` to the node `{new}`, specify its current node", f"gitmesh move {id_} {new}"
-            )
-        fix = (
-            f"gitmesh check  # shows the errors in {there}"
-            if there in checkout.files
-            else f"git mv modules/{old} modules/{new}"
-        )
-        raise UsageError(
-            f"module `{new}` does not exist yet\n  rename the module's folder and its `module:` key first",
-            fix,
-        )
-    names = assignment_renames(checkout, lambda id_: _renamed(id_, old, new))
-    changes |= rename_in_files(checkout, names)
-    for path, blob in checkout.files.items():
-        if path.startswith("spreads/") and _module_of(checkout, path) == old:
-            with edit_errors(path):
-                changes[path] = put(changes.get(path) or blob, ["module"], new)
-    values = f"values/{old}.yaml"
-    if values in checkout.files:
-        changes |= {values: None, f"values/{new}.yaml": checkout.files[values]}
-    if not changes:
-        raise UsageError(f"no file refers to a module named `{old}`{did_you_mean(old, list(mesh.modules))}")
-    save_and_print(
-        Edit(
-            before,
-            changes,
-            list(names.values()),
-            ["the module's identities, databases and directories are unchanged"],
-        ),
-        form,
-    )
-
-
-def _module_of(checkout: Checkout, path: str) -> Json:
-    """What a file says at `module`; None where it says nothing, or can't be read."""
-    value, _ = read(path, checkout.files.get(path, b""))
-    return value.get("module") if isinstance(value, dict) else None
-
-
-def _renamed(id_: str, old: str, new: str) -> str:
-    module, _, node = id_.partition("@")
-    return f"{new}@{node}" if module == old else id_
-
-
-def _to_bring(after: Checkout, old: str, new: str, directories: list[str]) -> Iterator[str]:
-    """Where its directories are by the record, which knows of moves that were never made, and what to do."""
-    kept = after.resolve()[0].record.of(new)
-    known = any(each.as_ == kept.as_ for each in after.record.assignments.values())
-    by_node: dict[str, list[str]] = {}
-    for name in directories:
-        if name in kept.moving:
-            by_node.setdefault(kept.moving[name].node, []).append(name)
-        elif not known:
-            by_node.setdefault(node_of(old), []).append(name)
-    for node, names in by_node.items():
-        listed, target = ", ".join(names), after.mesh.nodes.get(node)
-        if target is not None and target.state == "revoked":
-            yield f"its directories were on {node}, which is revoked: {listed}; restore them from a backup"
-        else:
-            ran = "" if known else ", if it ran there"
-            yield f"its directories are on {node}{ran}: {listed}; copy them while the service is stopped"
-    away = [name for names in by_node.values() for name in names]
-    if away:
-        done = f"gitmesh assign {new.replace('@', ' ')}" + "".join(f" --moved {name}" for name in away)
-        if known:
-            yield f"the service waits on the new node until you confirm the copy: {done}"
-        else:
-            yield (
-                "do this BEFORE you deploy: a service that was never deployed starts without waiting for data"
-            )
-            yield f"if it was deployed and this clone has no record of that, confirm the copy: {done}"
-    here = [name for name in directories if name not in away]
-    if here:
-        yield f"already on the new node: {', '.join(here)}"
-
-
-def _to_do(checkout: Checkout, after: Checkout, old: str, new: str) -> list[str]:
-    """What is left for a person: the data that no commit moves, as it is `after` the edit."""
-    notes = ["the service keeps its identity, so its databases and logins are unchanged"]
-    node, there = node_of(old), node_of(new)
-    module = checkout.mesh.modules.get(module_of(new))
-    standing = checkout.mesh.assignments.get(old) or checkout.mesh.assignments[new]
-    if node == there or module is None:
-        return notes
-    requires = module.requires.values()
-    kept, now = checkout.record.of(old), after.mesh.assignments.get(new, standing)
-    unsaid = [
-        name
-        for name in with_content(module, checkout.mesh.contracts)
-        if standing.has_moved(name)
-        and not (kept.has_moved(name) or now.has_moved(name) or is_fixed_secret(module.requires[name]))
-    ]
-    if unsaid:
-        notes.append(f"removed `moved` for {', '.join(unsaid)}: it referred to {node} and was not deployed")
-    provisioners = [each.provisioner for each in module.provides.values() if each.provisioner is not None]
-    stores = {each.at for each in provisioners if each.adapter == "vault"}
-    directories = [
-        each.name
-        for each in requires
-        if each.kind is ProviderKind.HOST and each.contract == "directory" and each.name not in stores
-    ]
-    if stores:
-        notes.append(
-            "name the new vault in a trust root in this same commit, and restore its store from the backup:"
-        )
-        notes.append("gitmesh explain seat-break-glass")
-    if directories:
-        notes += _to_bring(after, old, new, directories)
-    if standing.place:
-        notes.append(f"check that these paths and ports suit the new node: {', '.join(standing.place)}")
-    return notes
+        operation = move_assignment if "@" in assignment else rename_module
+        save_and_print(operation(checkout, assignment, to), form)

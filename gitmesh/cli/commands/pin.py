@@ -7,15 +7,10 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.workspace.assignment_draft import (
-    AssignmentDraft,
-    check_pin,
-    known_requirement,
-    open_assignment,
-    spread_notes,
+from gitmesh.app.workspace.assignment_edits import (
+    pin_provider,
 )
 from gitmesh.app.workspace.behind_main import open_to_edit
-from gitmesh.app.workspace.save_edits import Edit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
@@ -53,29 +48,8 @@ def pin(
         if unset is (provider is not None):
             raise UsageError("pass exactly one of PROVIDER and --unset")
         checkout = open_to_edit(repo)
-        drafts: dict[str, AssignmentDraft] = {}
-        notes = []
-        for id_, name in [(assignment, requirement), *map(_id_and_name, also)]:
-            opened, module = open_assignment(checkout, id_)
-            draft = drafts.setdefault(id_, opened)
-            if provider is None:
-                if not draft.says("pins", name):
-                    known_requirement(module, name)
-                draft.drop(["pins", name])
-                continue
-            check_pin(checkout.mesh, module, name, provider)
-            draft.put(["pins", name], provider)
-            if checkout.record.of(id_).providers.get(name, provider) != provider:
-                draft.drop_spent(id_, name)
-                had = checkout.record.of(id_).resources.get(name)
-                contract = had and checkout.mesh.contracts.get(had.contract)
-                if contract and contract.keeps_content:
-                    notes.append(
-                        f"the data of {id_}.{name} is not moved automatically; for details, run: gitmesh plan"
-                    )
-        notes += [note for id_, draft in drafts.items() for note in spread_notes(draft, id_)]
-        changes = {draft.path: draft.blob for draft in drafts.values()}
-        save_and_print(Edit(checkout, changes, list(drafts), notes), form)
+        requirements = [(assignment, requirement), *map(_id_and_name, also)]
+        save_and_print(pin_provider(checkout, requirements, provider), form)
 
 
 def _id_and_name(text: str) -> tuple[str, str]:

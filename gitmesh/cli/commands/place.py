@@ -7,11 +7,8 @@ from pathlib import Path
 import click
 
 from gitmesh.app.errors import UsageError
-from gitmesh.app.workspace.assignment_draft import (
-    draft_edit,
-    open_assignment,
-    parse_place,
-    placeable_requirement,
+from gitmesh.app.workspace.assignment_edits import (
+    place_requirement,
 )
 from gitmesh.app.workspace.behind_main import open_to_edit
 from gitmesh.cli import completers
@@ -41,15 +38,4 @@ def place(
         if unset is (where is not None):
             raise UsageError("pass exactly one of PATH, NUMBER and --unset")
         checkout = open_to_edit(repo)
-        draft, module = open_assignment(checkout, assignment)
-        if where is None:
-            if not draft.says("place", requirement):
-                placeable_requirement(module, requirement)
-            draft.drop(["place", requirement])
-        else:
-            placed = parse_place(module, requirement, where)
-            draft.put(["place", requirement], placed)
-            recorded = checkout.record.of(assignment).places.get(requirement)
-            if recorded is not None and recorded.rstrip("/") != placed:
-                draft.drop_spent(assignment, requirement)
-        save_and_print(draft_edit(draft, assignment), form)
+        save_and_print(place_requirement(checkout, assignment, requirement, where), form)

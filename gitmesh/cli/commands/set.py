@@ -6,24 +6,16 @@ from pathlib import Path
 
 import click
 
-from gitmesh.app.errors import UsageError, did_you_mean, not_found_error
-from gitmesh.app.workspace.assignment_draft import (
-    AssignmentDraft,
-    check_key,
-    draft_edit,
-    known_module,
-    open_assignment,
-    parse_value,
+from gitmesh.app.errors import UsageError
+from gitmesh.app.workspace.assignment_edits import (
+    set_assignment_value,
+    set_shared_value,
 )
 from gitmesh.app.workspace.behind_main import open_to_edit
-from gitmesh.app.workspace.file_headings import add_values_headings
-from gitmesh.app.workspace.save_edits import Edit
 from gitmesh.cli import completers
 from gitmesh.cli.options import format_option, repo_option
 from gitmesh.cli.output.edits import save_and_print
 from gitmesh.cli.output.json_errors import report_errors_as
-from gitmesh.repo.load.assignments import without_empty_sections
-from gitmesh.repo.yaml.document import read
 
 
 @click.command(
@@ -65,48 +57,9 @@ def set_value(
             )
         if for_mesh and label is not None:
             raise UsageError("--mesh and --label cannot be combined")
-        if for_mesh or label is not None:
-            _set_shared(repo, assignment, key, value, label, form)
-            return
         checkout = open_to_edit(repo)
-        draft, module = open_assignment(checkout, assignment)
-        if value is None:
-            if not draft.says("values", key):
-                check_key(checkout.mesh, module, key)
-            draft.drop(["values", key])
+        if for_mesh or label is not None:
+            edit = set_shared_value(checkout, assignment, key, value, label)
         else:
-            draft.put(["values", key], parse_value(checkout.mesh, module, key, value))
-        save_and_print(draft_edit(draft, assignment), form)
-
-
-def _set_shared(
-    repo: Path | None, module: str, key: str, value: str | None, label: str | None, form: str
-) -> None:
-    """Write a value once for the mesh, or for a label (B5, G17)."""
-    checkout = open_to_edit(repo)
-    mesh = checkout.mesh
-    definition = known_module(mesh, module)
-    labels = sorted({each for node in mesh.nodes.values() for each in node.labels})
-    if label is not None and label not in labels:
-        raise not_found_error(f"no node has the label `{label}`{did_you_mean(label, labels)}", mesh.broken)
-    if "." in key:
-        raise UsageError(f"`{key}` can only be set per assignment", f"gitmesh set {module}@NODE {key} VALUE")
-    path = f"values/{module}.yaml"
-    draft = AssignmentDraft(checkout, path, checkout.files.get(path, b""))
-    keys = ["mesh", key] if label is None else ["labels", label, key]
-    if value is None:
-        check_key(mesh, definition, key)
-        draft.drop(keys)
-    else:
-        typed = parse_value(mesh, definition, key, value)
-        if not draft.blob:
-            add_values_headings(draft, definition)
-        draft.put(keys, typed)
-    touched = [each.id for each in checkout.assignments_of(module)]
-    # A file that says nothing more is gone: an empty one is no layer.
-    blob = (
-        draft.blob
-        if value is not None or without_empty_sections("values", read(path, draft.blob)[0])
-        else None
-    )
-    save_and_print(Edit(checkout, {path: blob}, touched), form)
+            edit = set_assignment_value(checkout, assignment, key, value)
+        save_and_print(edit, form)

@@ -2,55 +2,43 @@
 
 from __future__ import annotations
 
-import json
-import sys
-from collections.abc import Collection, Iterable
-from pathlib import Path
+from collections.abc import Collection, Iterable, Sequence
 
-import click
 from msgspec.structs import replace
 
 from gitmesh.app.errors import (
     CommandError,
-    RefusedError,
     UsageError,
     did_you_mean,
     not_found_error,
     unknown_name_error,
 )
-from gitmesh.app.workspace.checkout import open_mesh
+from gitmesh.app.workspace.checkout import Checkout
 from gitmesh.app.workspace.clear_passwords import passwords_in_clear
 from gitmesh.core.model.mesh import Json, Mesh
 from gitmesh.core.model.refusal import Refusal
 from gitmesh.core.resolve.explanation import Explanation, FieldExplanation, asks_of, explain_requirements
-from gitmesh.report import explanations
-from gitmesh.report.json import refused
 
 
-def explain_answer(subject: str, repo: Path | None, form: str) -> None:
-    """Print the answers that `subject`, `module@node[.requirement[.field]]`, names.
+def explain_subject(
+    checkout: Checkout, subject: str
+) -> tuple[Sequence[Explanation] | None, Sequence[Refusal]]:
+    """Return the explanations and the refusals for `module@node[.requirement[.field]]`.
 
-    Raises `UsageError` for a name that is not there, `CommandError` where the module itself is refused.
+    If a file cannot be loaded, any value may depend on it, so the result is None and all refusals. Raises
+    UsageError for an unknown name, and CommandError if the module itself is invalid.
     """
-    checkout = open_mesh(repo)
     resolution, refusals = checkout.resolve()
     assignment, requirement, field = _named(checkout.mesh, subject, refusals)
     if checkout.mesh.broken:
-        # Any value may depend on a file that could not be loaded. `open_mesh` has printed the reason.
-        if form == "json":
-            click.echo(json.dumps(refused(refusals, checkout.files, checkout.commit, checkout.where)))
-        sys.exit(RefusedError.exit_code)
+        return None, refusals
     found = explain_requirements(resolution, checkout.record, assignment, requirement)
     if requirement is not None and field is not None:
         parts = (*found[0].parts, *asks_of(resolution, assignment, requirement))
         found = (_only(replace(found[0], parts=parts), field, refusals),)
     found = _without_passwords(checkout.mesh, assignment, found)
     ids = {assignment, *(each.id for each in found)}
-    about = [each for each in refusals if each.subject in ids]
-    if form == "json":
-        click.echo(json.dumps(explanations.as_json(found, about, checkout.where)))
-    else:
-        click.echo(explanations.as_text(found, about, checkout.where), nl=False)
+    return found, [each for each in refusals if each.subject in ids]
 
 
 def _without_passwords(mesh: Mesh, assignment: str, rows: Iterable[Explanation]) -> tuple[Explanation, ...]:

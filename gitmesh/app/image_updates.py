@@ -1,0 +1,108 @@
+"""Look up the tags and digests of modules' images, and update the definitions."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from msgspec import Struct, field
+
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean
+from gitmesh.app.nodes.registry_logins import with_logins
+from gitmesh.app.workspace.behind_main import open_to_edit
+from gitmesh.app.workspace.checkout import Checkout, report_unreadable_files
+from gitmesh.app.workspace.save_edits import edit_errors
+from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.core.model.refusal import Code
+from gitmesh.images.registry import AT_ONCE, RegistryError, why_unavailable
+from gitmesh.images.update import ImageLine, ImageUpdate, image_lines
+from gitmesh.repo.load.override import OVERRIDE
+from gitmesh.repo.yaml.document import read
+
+_DEFINITION = re.compile(r"(?:catalogue/[^/]+/)?modules/([^/]+)/module\.yaml")
+
+
+Lookup = Callable[[ImageLine, Mesh], ImageUpdate]
+
+
+class ImageLookups(Struct):
+    """What the registries answered, and what they did not."""
+
+    updates: list[ImageUpdate] = field(default_factory=list)
+    errors: list[tuple[ImageLine, RegistryError]] = field(default_factory=list)
+
+
+def open_for_images(repo: Path | None) -> Checkout:
+    """Open the mesh for editing without reporting schema errors, which unpinned images cause."""
+    checkout = open_to_edit(repo, quiet=True)
+    if any(each.code is not Code.SCHEMA for each in checkout.refused):
+        report_unreadable_files(checkout)
+    return checkout.with_settings()
+
+
+def look_up_images(
+    checkout: Checkout, modules: Sequence[str], lookup: Lookup, on_progress: Callable[[str], None]
+) -> ImageLookups:
+    """Run `lookup` in parallel for each image of `modules` (default: all). Raises CommandError."""
+    lines, mesh = list(_lines(checkout, modules)), with_logins(checkout)
+    if why := why_unavailable():
+        raise CommandError(f"cannot query registries: {why}", "sudo apt-get install skopeo")
+    found, pool = ImageLookups(), ThreadPoolExecutor(AT_ONCE)
+    try:
+        for line, asked in [(line, pool.submit(lookup, line, mesh)) for line in lines]:
+            on_progress(f"looking up the images of {line.module}")
+            try:
+                found.updates.append(asked.result())
+            except RegistryError as error:
+                found.errors.append((line, error))
+    finally:
+        # Else Ctrl-C would wait for every question that was not asked yet.
+        pool.shutdown(cancel_futures=True)
+    return found
+
+
+def _lines(checkout: Checkout, modules: Sequence[str]) -> Iterator[ImageLine]:
+    """The images of `modules`, or of all that are the mesh's own. Raises CommandError."""
+    defined = {found[1]: path for path in checkout.files if (found := _DEFINITION.fullmatch(path))}
+    for name in dict.fromkeys(modules or defined):
+        if name not in defined:
+            if re.fullmatch(r"v?[0-9]+(?:\..*)?", name):
+                raise UsageError(
+                    "expected a module name, not a version\n"
+                    "to use a specific tag, set it in the module and pin the image",
+                    "gitmesh image pin MODULE",
+                )
+            # People give an assignment, `gitea@athens`, or an image, `gitea/gitea:1.24`.
+            meant = re.split("[@:]", name)[0].removesuffix("module.yaml").rstrip("/").rpartition("/")[2]
+            raise UsageError(f"unknown module `{name}`{did_you_mean(meant, list(defined))}")
+        file, override = defined[name], f"modules/{name}/{OVERRIDE}"
+        own = file.startswith("modules/")
+        lines = list(image_lines(file, _read(checkout, file))) if own else []
+        if override in checkout.files:
+            lines += image_lines(override, _read(checkout, override), _read(checkout, file))
+        if modules and not own and not lines:
+            raise UsageError(
+                f"`{name}` gets its images from a catalogue", f"gitmesh catalogue update {file.split('/')[1]}"
+            )
+        yield from lines
+
+
+def _read(checkout: Checkout, file: str) -> Json:
+    document, refusals = read(file, checkout.files[file])
+    if refusals:
+        raise CommandError(f"{file}: {refusals[0].message}", "gitmesh check")
+    return document
+
+
+def updated_definitions(checkout: Checkout, found: ImageLookups) -> dict[str, bytes]:
+    """The files anew. A module's images go on together or not at all: server and worker have to fit."""
+    failed = {line.module for line, _ in found.errors}
+    changes: dict[str, bytes] = {}
+    for each in found.updates:
+        path = each.line.file
+        if each.changes and each.line.module not in failed:
+            with edit_errors(path):
+                changes[path] = each.applied(changes.get(path, checkout.files[path]))
+    return changes

@@ -1,0 +1,177 @@
+"""Edit existing assignments: unassign, set, pin, place and choose."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from gitmesh.app.errors import (
+    CommandError,
+    RefusedError,
+    UsageError,
+    did_you_mean,
+    not_found_error,
+    unknown_name_error,
+)
+from gitmesh.app.workspace.arguments import (
+    check_key,
+    check_pin,
+    check_provider,
+    known_assignment,
+    known_module,
+    known_requirement,
+    parse_place,
+    parse_value,
+    placeable_requirement,
+)
+from gitmesh.app.workspace.assignment_draft import AssignmentDraft, draft_edit, open_assignment, spread_notes
+from gitmesh.app.workspace.checkout import Checkout
+from gitmesh.app.workspace.file_headings import add_values_headings
+from gitmesh.app.workspace.request_edits import rename_in_requests, with_entries
+from gitmesh.app.workspace.save_edits import Edit
+from gitmesh.core.model.mesh import Json, Mesh, Module
+from gitmesh.repo.load.assignments import without_empty_sections
+from gitmesh.repo.yaml.document import read
+
+
+def unassign_module(checkout: Checkout, module: str, node: str) -> Edit:
+    """Return the edit that removes an assignment. Raises RefusedError if other assignments use it."""
+    path = f"assignments/{node}/{module}.yaml"
+    if path not in checkout.files:
+        assignment = known_assignment(checkout, f"{module}@{node}")
+        raise CommandError(
+            f"{assignment.id} is defined by the spread {assignment.at.file}\n"
+            "  edit that file or the node's labels"
+        )
+    _refuse_consumers(checkout, f"{module}@{node}")
+    changes = {path: None, **rename_in_requests(checkout, {f"{module}@{node}": None})}
+    return Edit(checkout, changes, [], [f"the data of {module}@{node} stays on {node}"])
+
+
+def _refuse_consumers(checkout: Checkout, id_: str) -> None:
+    """Refuse to take away what answers others, naming them (B21)."""
+    consumers = _consumers(checkout, id_)
+    if consumers:
+        lines = [f"  {each}.{name}    {_way_out(checkout.mesh, each, name)}" for each, name in consumers]
+        last = "nothing was written; give these consumers another provider or unassign them first"
+        raise RefusedError("\n".join((f"{id_} is still used:", *lines, last)))
+
+
+def _way_out(mesh: Mesh, consumer: str, name: str) -> str:
+    """How a requirement gets another provider. Neither a secret nor one that names a seat can be pinned."""
+    requirement = mesh.modules[mesh.assignments[consumer].module].requires.get(name)
+    if requirement is not None and requirement.contract == "secret":
+        return "needs the vault, which can be moved but not removed (docs/how-to/recover-vault.md)"
+    if requirement is not None and requirement.seat is not None:
+        return f"give the seat `{requirement.seat}` to another assignment"
+    return f"gitmesh pin {consumer} {name} PROVIDER"
+
+
+def _consumers(checkout: Checkout, id_: str) -> list[tuple[str, str]]:
+    """Whose requirements the assignment answers, its own aside (B21)."""
+    resolution, _ = checkout.resolve()
+    return sorted(key for key, binding in resolution.bindings.items() if binding.by == id_ and key[0] != id_)
+
+
+def set_assignment_value(
+    checkout: Checkout,
+    id_: str,
+    key: str,
+    value: Json,
+    convert: Callable[[Mesh, Module, str, Json], Json] = parse_value,
+) -> Edit:
+    """Return the edit that sets a value, or removes it if `value` is None.
+
+    By default `value` is command-line text. For a Python value, pass `validate_value` as `convert`.
+    """
+    draft, module = open_assignment(checkout, id_)
+    if value is None:
+        if not draft.says("values", key):
+            check_key(checkout.mesh, module, key)
+        draft.drop(["values", key])
+    else:
+        draft.put(["values", key], convert(checkout.mesh, module, key, value))
+    return draft_edit(draft, id_)
+
+
+def set_shared_value(checkout: Checkout, module: str, key: str, value: str | None, label: str | None) -> Edit:
+    """Write a value once for the mesh, or for a label (B5, G17)."""
+    mesh = checkout.mesh
+    definition = known_module(mesh, module)
+    labels = sorted({each for node in mesh.nodes.values() for each in node.labels})
+    if label is not None and label not in labels:
+        raise not_found_error(f"no node has the label `{label}`{did_you_mean(label, labels)}", mesh.broken)
+    if "." in key:
+        raise UsageError(f"`{key}` can only be set per assignment", f"gitmesh set {module}@NODE {key} VALUE")
+    path = f"values/{module}.yaml"
+    draft = AssignmentDraft(checkout, path, checkout.files.get(path, b""))
+    keys = ["mesh", key] if label is None else ["labels", label, key]
+    if value is None:
+        check_key(mesh, definition, key)
+        draft.drop(keys)
+    else:
+        typed = parse_value(mesh, definition, key, value)
+        if not draft.blob:
+            add_values_headings(draft, definition)
+        draft.put(keys, typed)
+    touched = [each.id for each in checkout.assignments_of(module)]
+    # A file that says nothing more is gone: an empty one is no layer.
+    blob = (
+        draft.blob
+        if value is not None or without_empty_sections("values", read(path, draft.blob)[0])
+        else None
+    )
+    return Edit(checkout, {path: blob}, touched)
+
+
+def pin_provider(checkout: Checkout, requirements: Iterable[tuple[str, str]], provider: str | None) -> Edit:
+    """Return the edit that pins each (assignment, requirement) to `provider`, or unpins it for None."""
+    drafts: dict[str, AssignmentDraft] = {}
+    notes = []
+    for id_, name in requirements:
+        opened, module = open_assignment(checkout, id_)
+        draft = drafts.setdefault(id_, opened)
+        if provider is None:
+            if not draft.says("pins", name):
+                known_requirement(module, name)
+            draft.drop(["pins", name])
+            continue
+        check_pin(checkout.mesh, module, name, provider)
+        draft.put(["pins", name], provider)
+        if checkout.record.of(id_).providers.get(name, provider) != provider:
+            draft.drop_spent(id_, name)
+            had = checkout.record.of(id_).resources.get(name)
+            contract = had and checkout.mesh.contracts.get(had.contract)
+            if contract and contract.keeps_content:
+                notes.append(
+                    f"the data of {id_}.{name} is not moved automatically; for details, run: gitmesh plan"
+                )
+    notes += [note for id_, draft in drafts.items() for note in spread_notes(draft, id_)]
+    changes = {draft.path: draft.blob for draft in drafts.values()}
+    return Edit(checkout, changes, list(drafts), notes)
+
+
+def place_requirement(checkout: Checkout, assignment: str, requirement: str, where: str | None) -> Edit:
+    """Return the edit that sets a host path or port, or restores the default if `where` is None."""
+    draft, module = open_assignment(checkout, assignment)
+    if where is None:
+        if not draft.says("place", requirement):
+            placeable_requirement(module, requirement)
+        draft.drop(["place", requirement])
+    else:
+        placed = parse_place(module, requirement, where)
+        draft.put(["place", requirement], placed)
+        recorded = checkout.record.of(assignment).places.get(requirement)
+        if recorded is not None and recorded.rstrip("/") != placed:
+            draft.drop_spent(assignment, requirement)
+    return draft_edit(draft, assignment)
+
+
+def choose_default_provider(checkout: Checkout, contract: str, provider: str) -> Edit:
+    """Return the edit that makes `provider` the mesh-wide default for a contract."""
+    mesh = checkout.mesh
+    if contract not in mesh.contracts:
+        raise unknown_name_error("contract", contract, mesh.contracts, mesh.broken)
+    check_provider(mesh, contract, provider)
+    if "mesh.yaml" not in checkout.files:
+        raise CommandError("mesh.yaml is missing or invalid", "gitmesh check")
+    return Edit(checkout, with_entries(checkout, "choose", {(contract,): provider}))

@@ -1,0 +1,192 @@
+"""Lint definitions, and add, update or remove vendored catalogues."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.app.errors import CommandError, RefusedError, UsageError, unknown_name_error
+from gitmesh.app.workspace.checkout import Checkout, mesh_around
+from gitmesh.app.workspace.clear_passwords import passwords_in_clear
+from gitmesh.app.workspace.save_edits import Edit, edit_errors
+from gitmesh.catalogue.lint import DEFINITIONS, LintResult
+from gitmesh.catalogue.lint import lint as linted
+from gitmesh.catalogue.retired import retired_uses
+from gitmesh.catalogue.vendor import (
+    CatalogueCommit,
+    Pin,
+    changed_paths,
+    diff,
+    fetch_catalogue,
+    pin_of,
+    split_remote,
+    vendored_files,
+    with_pin,
+)
+from gitmesh.core.model.ids import NAME
+from gitmesh.core.model.refusal import CANNOT_RUN, At, Refusal
+from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
+from gitmesh.repo.git.tree import open_staged, open_tree
+from gitmesh.repo.load.catalogues import FILE
+from gitmesh.repo.load.mesh_file import check_remote
+from gitmesh.repo.yaml import document
+from gitmesh.repo.yaml.edit import drop
+from gitmesh.report.vendor_result import VendorResult
+
+_NAME = re.compile(NAME)
+
+
+class CatalogueRefusedError(Exception):
+    """The fetched commit contains files that no mesh repository may hold."""
+
+    def __init__(self, fetched: CatalogueCommit) -> None:
+        super().__init__(fetched.commit)
+        self.fetched = fetched
+
+
+class CatalogueChange(Struct, frozen=True):
+    """Unwritten changes to a vendored catalogue, the resulting checkout, and the refusals they cause."""
+
+    changes: Mapping[str, bytes | None]
+    after: Checkout
+    summary: VendorResult
+    refusals: Sequence[Refusal]
+
+
+def lint_folder(
+    folder: Path | None, *, staged: bool, retired: bool
+) -> tuple[LintResult, Mapping[str, bytes]]:
+    """Return the lint result and the linted files. With `retired`, only look for retired syntax."""
+    is_top = any(Path(each).exists() for each in DEFINITIONS)
+    top = folder or (None if is_top else mesh_around()) or Path()
+    tree = open_staged(top) if staged else open_tree(top)
+    named = (*tree.files, *(each.at.file for each in tree.refusals))
+    if not any(each.startswith(DEFINITIONS) for each in named):
+        raise UsageError(f"{top} has no modules/ and no contracts/", "gitmesh catalogue lint FOLDER")
+    if retired:
+        found = LintResult((), retired_uses(tree.files), kinds=("retired",))
+    else:
+        found = linted(tree.files, tree.refusals, passwords_in_clear)
+    return found, tree.files
+
+
+def prepare_vendor(checkout: Checkout, name: str, remote: str) -> CatalogueChange:
+    """Fetch a new catalogue from `REMOTE[@COMMIT]`. Raises CommandError and CatalogueRefusedError."""
+    pins = _read_pins(checkout)
+    if name in pins:
+        raise UsageError(f"catalogue `{name}` already exists", f"gitmesh catalogue update {name}")
+    if not _NAME.fullmatch(name):
+        raise UsageError(
+            f"`{name}` is not a valid catalogue name\nuse a-z, 0-9 and inner hyphens, starting with a letter"
+        )
+    url, commit = split_remote(remote)
+    return _fetch_change(checkout, name, None, url, commit)
+
+
+def prepare_update(
+    checkout: Checkout, name: str | None, commit: str | None, *, pinned: bool
+) -> CatalogueChange:
+    """Fetch `commit`, or the `pinned` commit, of a vendored catalogue. Raises like `prepare_vendor`."""
+    pins = _read_pins(checkout)
+    if name is None:
+        if len(pins) != 1:
+            raise UsageError(
+                f"a catalogue name is required\nvendored catalogues: {', '.join(pins) or 'none'}"
+            )
+        name = next(iter(pins))
+    if name not in pins:
+        raise unknown_name_error("catalogue", name, pins, ())
+    if pinned and commit is not None:
+        raise UsageError("--pinned and --commit cannot be used together")
+    was = pins[name]
+    return _fetch_change(checkout, name, was, was.remote, was.commit if pinned else commit)
+
+
+def remove_catalogue(checkout: Checkout, name: str) -> Edit:
+    """Return the edit that removes a catalogue. Raises RefusedError if the mesh still uses it."""
+    pins = _read_pins(checkout)
+    if name not in pins:
+        raise unknown_name_error("catalogue", name, pins, ())
+    changes: dict[str, bytes | None] = {
+        f"catalogue/{name}/{path}": None for path in vendored_files(checkout.files, name)
+    }
+    with edit_errors(FILE):
+        changes[FILE] = drop(checkout.files[FILE], [name]) if len(pins) > 1 else None
+    if refusals := _outcome(checkout, checkout.with_files(changes), ())[0]:
+        users = "".join(f"\n  {each.at.file}: {each.message}" for each in refusals)
+        raise RefusedError(
+            f"`{name}` is still used, and removing it would break these files:{users}\n"
+            "nothing was removed; change these files first"
+        )
+    return Edit(checkout, changes)
+
+
+def _fetch_change(
+    checkout: Checkout, name: str, was: Pin | None, remote: str, commit: str | None
+) -> CatalogueChange:
+    """Fetch a catalogue and compare it with the vendored copy."""
+    for refusal in check_remote(remote, At(FILE)):
+        raise UsageError(f"{refusal.message}\n{refusal.answers[0].text}")
+    fetched = fetch_catalogue(remote, commit)
+    if fetched.refusals:
+        raise CatalogueRefusedError(fetched)
+    changes, summary = _moved(checkout, name, was, remote, fetched)
+    after = checkout.with_files(changes)
+    refusals, planned = _outcome(checkout, after, (f"catalogue/{name}/", FILE))
+    return CatalogueChange(changes, after, replace(summary, planned=planned, record=checkout.where), refusals)
+
+
+def _outcome(
+    before: Checkout, after: Checkout, own: tuple[str, ...]
+) -> tuple[list[Refusal], MeshPlan | None]:
+    """What is refused since a change, or under the paths `own`; and its plan, where both sides resolve."""
+    old, earlier = before.resolve()
+    known = {(each.code, each.subject) for each in earlier}
+    refusals = after.resolve()[1]
+    if refusals or {each.code for each in earlier} - CANNOT_RUN:
+        return [
+            each
+            for each in refusals
+            if (each.code, each.subject) not in known or each.at.file.startswith(own)
+        ], None
+    new, refusals = replace(after, record=old.record).resolve()
+    return [], None if refusals else plan_mesh(old, new)
+
+
+def _read_pins(checkout: Checkout) -> dict[str, Pin]:
+    """Return the pins by catalogue name. Raises CommandError if catalogue.yaml is invalid."""
+    value, refused = document.read(FILE, checkout.files.get(FILE, b""))
+    if refused or document.check("catalogue", FILE, value):
+        raise CommandError(f"{FILE} is invalid", "gitmesh check")
+    return {name: Pin(each["from"], each["commit"], each["sha256"]) for name, each in (value or {}).items()}
+
+
+def _moved(
+    checkout: Checkout, name: str, was: Pin | None, remote: str, fetched: CatalogueCommit
+) -> tuple[dict[str, bytes | None], VendorResult]:
+    """What each file will hold (None: it will be gone), and what is said of it."""
+    before, pin = vendored_files(checkout.files, name), pin_of(remote, fetched)
+    differing = [
+        (path, f"catalogue/{name}/{path}", action) for path, action in changed_paths(before, fetched.files)
+    ]
+    changed: dict[str, bytes | None] = {path: fetched.files.get(inside) for inside, path, _ in differing}
+    if pin != was:
+        with edit_errors(FILE):
+            changed[FILE] = with_pin(checkout.files.get(FILE, b""), name, pin)
+    lines, left = diff(before, fetched.files, name)
+    files = [(path, action) for _, path, action in differing]
+    commit = was.commit if was else None
+    return changed, VendorResult(
+        name=name,
+        remote=remote,
+        was=commit,
+        commit=pin.commit,
+        sha256=pin.sha256,
+        changes=files,
+        diff=lines,
+        left=left,
+    )

@@ -1,0 +1,94 @@
+"""Compare two versions of the mesh and plan the changes on each node (G2, G4)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gitmesh.app.errors import CommandError
+from gitmesh.app.workspace.behind_main import merge_with_deployed
+from gitmesh.app.workspace.check import check_checkout
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.app.workspace.mesh_warnings import mesh_warnings, replayed_handed
+from gitmesh.core.model.refusal import CANNOT_RUN, Refusal, sort_refusals
+from gitmesh.core.plan.mesh_plan import MeshPlan, plan_mesh
+from gitmesh.repo.git.approved_commit import approved_commit, newest_main
+
+_NOT_FETCHED = "; origin could not be fetched, so part of this plan may already be deployed: git fetch"
+
+
+class UnresolvedCommitError(Exception):
+    """One of the two commits does not resolve."""
+
+    def __init__(self, side: str, checkout: Checkout, refusals: tuple[Refusal, ...]) -> None:
+        super().__init__(side)
+        self.side, self.checkout, self.refusals = side, checkout, refusals
+
+
+class PlannedChange(Struct, frozen=True):
+    """The plan from `base` to `head`, with the warnings that only `head` has."""
+
+    base: Checkout
+    head: Checkout
+    plan: MeshPlan
+    warnings: tuple[Refusal, ...]
+
+
+def plan_revisions(
+    repo: Path | None, base: str | None, head: str | None, on_progress: Callable[[str], None]
+) -> PlannedChange:
+    """Open the revision `head` (default: the working tree) and pass it to `plan_checkout`."""
+    on_progress("reading head")
+    new = open_mesh(repo, head, quiet=True)
+    if base and (".." in base or base in (f"origin/{new.mesh.branch}", *new.mesh.assignments)):
+        message = (
+            f"`{base}` is not a commit of the mesh's configuration\n"
+            "  omit BASE to compare against the deployed commit"
+        )
+        raise CommandError(message, "gitmesh plan [BASE [HEAD]]")
+    if base is None:
+        on_progress("fetching origin")
+        new = new if new.refused else new.fetched(_NOT_FETCHED)
+    if base is None and head is None:
+        new = merge_with_deployed(new)
+    return plan_checkout(new, base, on_progress)
+
+
+def plan_checkout(
+    new: Checkout, base: str | None, on_progress: Callable[[str], None] = lambda _: None
+) -> PlannedChange:
+    """Plan the change from the revision `base` (default: the deployed commit) to `new`.
+
+    Raises UnresolvedCommitError, CommandError and RepoError.
+    """
+    deployed = None if base else approved_commit(new.folder, new.mesh.branch)
+    base = base or deployed or ("origin/main" if new.commit else newest_main(new.folder))
+    on_progress("reading base")
+    old = replace(open_mesh(new.folder, base), where=new.where)
+    on_progress("resolving base")
+    before, refusals = old.resolve()
+    # What the nodes run may fail a check that is newer than its deploy. Who mends that needs a plan too.
+    counted = old.refused if base == deployed and before.complete else refusals
+    if {each.code for each in counted} - CANNOT_RUN:
+        raise UnresolvedCommitError("base", old, refusals)
+    # What base is given would stand when head comes: else head could be given the same port anew.
+    new = replace(new, record=before.record)
+    on_progress("resolving head")
+    checked = check_checkout(new)
+    if checked.refusals:
+        raise UnresolvedCommitError("head", new, checked.refusals)
+    after = checked.resolution
+    on_progress("comparing")
+    warnings = mesh_warnings(new, after)
+    known = (
+        {(each.subject, each.message) for each in mesh_warnings(old, before)}
+        if warnings and not old.refused
+        else set()
+    )
+    if kept := {path: blob for path, blob in replayed_handed(new).items() if old.files.get(path) == blob}:
+        after = new.with_files(kept).resolve()[0]
+    new_warnings = sort_refusals([each for each in warnings if (each.subject, each.message) not in known])
+    return PlannedChange(old, new, plan_mesh(before, after), new_warnings)

@@ -1,0 +1,84 @@
+"""Look up the JSON Schemas of a mesh's files, and write them for editors."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from gitmesh.app.errors import CommandError, UsageError, did_you_mean, unknown_name_error
+from gitmesh.app.workspace.arguments import known_module, known_node
+from gitmesh.app.workspace.checkout import Checkout, open_mesh
+from gitmesh.core.contract.json_schema import contract_schema
+from gitmesh.core.model.mesh import Json, Mesh
+from gitmesh.fsops import RootDir
+from gitmesh.repo.load import editor_schemas
+from gitmesh.repo.yaml import validate
+
+
+def find_schema(repo: Path | None, what: str, name: str | None) -> Mapping[str, Json]:
+    if name is not None:
+        if what != "contract":
+            raise UsageError("only `contract` takes a second argument", "gitmesh schema contract NAME")
+        return _contract(open_mesh(repo).mesh, name)
+    if what in validate.KINDS:
+        return validate.schema(what)
+    if "@" in what:
+        return _assignment(open_mesh(repo).mesh, what)
+    if "/" in what or what.endswith(".yaml"):
+        found = editor_schemas.schema_of_file(open_mesh(repo).mesh, what)
+        if found is None:
+            raise UsageError(f"`{what}` is not a file that gitmesh reads", "gitmesh schema")
+        return found
+    message = f"unknown file kind `{what}`{did_you_mean(what, validate.KINDS)}"
+    raise UsageError(message, "gitmesh schema")
+
+
+def _contract(mesh: Mesh, name: str) -> Mapping[str, Json]:
+    if name in mesh.contracts:
+        return contract_schema(mesh.contracts[name])
+    if f"contracts/{name}" in mesh.broken:
+        raise CommandError(f"contract `{name}` is invalid", "gitmesh check")
+    raise unknown_name_error("contract", name, mesh.contracts, mesh.broken)
+
+
+def _assignment(mesh: Mesh, id_: str) -> Mapping[str, Json]:
+    module, _, node = id_.partition("@")
+    known_module(mesh, module)
+    known_node(mesh, node)
+    return editor_schemas.schema_of_assignment(mesh, module, node)
+
+
+def write_schemas(checkout: Checkout) -> list[editor_schemas.EditorSchema]:
+    """Write and return the current schemas, and remove those of modules that no longer exist."""
+    schemas = editor_schemas.editor_schemas(checkout.mesh)
+    schemas += editor_schemas.file_schemas(checkout.mesh, checkout.record, checkout.files)
+    with RootDir(checkout.folder) as root:
+        for each in schemas:
+            root.write(each.path, each.blob)
+        for path in _written(root) - {each.path for each in schemas}:
+            root.remove(path)
+    return schemas
+
+
+def _written(root: RootDir) -> set[str]:
+    folders = [
+        editor_schemas.FOLDER,
+        *(f"{editor_schemas.FOLDER}/{each}" for each in ("assignment", "values", "file")),
+    ]
+    names = {f"{folder}/{name}" for folder in folders for name in root.entries(folder)}
+    return {each for each in names if each.endswith(".json")}
+
+
+def register_schemas(folder: Path, schemas: list[editor_schemas.EditorSchema]) -> bool | None:
+    """List the schemas in the editor's settings, and return whether that changed the file.
+
+    Return None and leave the file alone if it is not plain JSON, for example because it has comments.
+    """
+    with RootDir(folder) as root:
+        before = root.read_if_there(editor_schemas.SETTINGS)
+        after = editor_schemas.with_schemas(before, schemas)
+        if after is None:
+            return None
+        if after != before:
+            root.write(editor_schemas.SETTINGS, after)
+        return after != before
