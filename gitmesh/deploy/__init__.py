@@ -1,1 +1,1 @@
-"""From a commit to signed documents in git: approving, publishing, and reading back what was published."""
+"""Approve commits, publish them as signed documents in git, and read published deploys."""

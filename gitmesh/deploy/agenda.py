@@ -1,7 +1,7 @@
-"""What there is for operators to approve: the approvals that wait, and what main says since.
+"""Determine which approvals operators can sign: pending ones, then newer changes on main.
 
-An approval that waits on origin is made again from its commit, and counts only where that gives the same
-digests. What main says since is the next approval, upon that one: neither needs a quiet main.
+A pending approval is rebuilt from its commit and is valid only if the digests match. Later changes on main
+form the next approval, based on the pending one, so merging can continue while operators sign.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from gitmesh.trust.sshsig import VerifyingKey, raw_key, raw_of, verifying_keys
 
 
 class UnsignableError(Exception):
-    """What an operator must not sign, or has no need to: `message`, and the `command` that goes on."""
+    """An approval that must not or need not be signed, with the `command` to run next."""
 
     def __init__(self, message: str, command: str) -> None:
         super().__init__(message)
@@ -49,7 +49,7 @@ class UnsignableError(Exception):
 
 
 class UnresolvedMainError(Exception):
-    """Main's tip is refused: for what, and its files."""
+    """Main's tip does not resolve. Carries the refusals and main's files."""
 
     def __init__(self, refusals: tuple[Refusal, ...], files: Mapping[str, bytes]) -> None:
         super().__init__("main does not resolve")
@@ -58,10 +58,10 @@ class UnresolvedMainError(Exception):
 
 
 class Proposal(Struct, frozen=True):
-    """What an operator is asked to sign: `approval` of `files`, over `base`.
+    """An `approval` of `files`, based on `base`, that an operator is asked to sign.
 
-    `there` is main as of its commit, `waits` the approval to add a signature to, None for a new one;
-    `resolution` is None where what stands is renewed.
+    `state` is main at the approval's commit. `pending` is the approval to add a signature to, or None for a
+    new one. `resolution` is None for a renewal.
     """
 
     there: RemoteState
@@ -73,23 +73,23 @@ class Proposal(Struct, frozen=True):
 
     @property
     def missing(self) -> tuple[VerifyingKey, ...]:
-        """The approvers who have not signed it."""
+        """The keys of the approvers who have not signed yet."""
         keys = self.there.trusted.root.roles.approver.keys
         return verifying_keys(keys) if self.waits is None else self.waits.missing
 
     @property
     def wanting(self) -> int:
-        """How many more signatures it needs."""
+        """The number of signatures still needed to meet the threshold."""
         threshold = self.there.trusted.root.roles.approver.threshold
         return threshold if self.waits is None else self.waits.wanting
 
     def is_in(self, others: Iterable[Proposal]) -> bool:
-        """Whether the same is among `others`, whoever signed it."""
+        """Return whether one of `others` approves the same commit and files, ignoring signers."""
         return any(same_content(self.approval, each.approval) for each in others)
 
     @classmethod
     def of(cls, found: RebuiltApproval) -> Proposal:
-        """One that waits already."""
+        """Return the proposal to add a signature to a pending approval."""
         return cls(
             there=found.there,
             base=found.base,
@@ -101,11 +101,11 @@ class Proposal(Struct, frozen=True):
 
 
 class Agenda(Struct, frozen=True):
-    """What there is to sign, in order, each upon the one before: the approvals that `wait` and count, and
-    the `newest`, of what main says now, where nobody has signed that yet.
+    """The proposals to sign, in order, each based on the previous one.
 
-    `over` is the commit that waits on origin, and `stands` what stands there; `overtaken` says why an
-    approval that waited counts no more. `refused` is why main's tip can't be approved.
+    `pending` holds the valid pending approvals, and `newest` proposes changes on main that nobody has signed.
+    `queue_commit` is the commit of the approval queue on origin. `stale_reason` explains why a pending
+    approval was dropped, and `refused` why main's tip cannot be approved.
     """
 
     stands: RemoteState
@@ -117,13 +117,15 @@ class Agenda(Struct, frozen=True):
 
     @property
     def all(self) -> tuple[Proposal, ...]:
-        """Everything that waits, whoever signed it."""
+        """The pending proposals, followed by the new proposal if there is one."""
         return self.wait if self.newest is None else (*self.wait, self.newest)
 
 
 class Reviewer(Struct, frozen=True):
-    """Somebody who looks at `origin`, with an operator's public `key` or none. `renew`: for what stands, for
-    longer; `anew`: for what main says now, in the place of all that waits."""
+    """A reader of the agenda on `origin`, optionally with an operator's public `key`.
+
+    `renew` proposes extending the current approval. `anew` replaces all pending approvals with a new one.
+    """
 
     origin: Origin
     key: str = ""
@@ -131,13 +133,15 @@ class Reviewer(Struct, frozen=True):
     anew: bool = False
 
     def look(self, tip: str = "") -> Agenda:
-        """What there is to sign now, of main as it is, or was at the commit `tip`. A damaged cache is made
-        anew. Raises `UnsignableError`, `Refused` where what stands on origin does not count, and
-        RepoError."""
+        """Return the agenda for the commit `tip` (default: main's tip), rebuilding a damaged cache.
+
+        Raises `UnsignableError`, `RepoError`, and `VerificationError` if the current deploy is invalid.
+        """
         with self.origin.in_turn():
             return self.origin.mended(lambda: self._look(tip))
 
     def _look(self, tip: str) -> Agenda:
+        """Fetch origin and build the agenda. The caller holds the cache lock."""
         remote_state = self.origin.look(readers=False)
         root = remote_state.trusted.root
         self._check_key(root, People.read(remote_state.tree.files))
@@ -151,12 +155,12 @@ class Reviewer(Struct, frozen=True):
             first = base_of(remote_state)
             undone = found and not first.approves(found[0].waits.approval)
             if undone and self._newest(remote_state, first, tip, waits) is None:
-                # What waits was undone on main, whatever the commit that did so says.
+                # The pending change was undone on main, whether or not the commit is labelled as a revert.
                 return Agenda(
                     remote_state, waits.commit, (), overtaken="main matches the current deployment again"
                 )
             if found and self._alone(found[-1].waits):
-                # A signature of one's own gives way to what main says now: nobody else's is lost.
+                # Newer changes on main may replace this approval, because no other signature is lost.
                 newest = self._newest(remote_state, found[-1].base, tip, waits)
                 if newest is None or not same_content(newest.approval, found[-1].waits.approval):
                     return Agenda(remote_state, waits.commit, wait[:-1], newest, overtaken)
@@ -170,7 +174,7 @@ class Reviewer(Struct, frozen=True):
             return Agenda(remote_state, waits.commit, wait, overtaken=overtaken, refused=refused)
 
     def _check_descends(self, remote_state: RemoteState, base: ApprovalBase, tip: str) -> None:
-        """Raises `UnsignableError` where main was rewritten: its commits would not tell what is signed."""
+        """Raise `UnsignableError` if main was rewritten: its log would not show the signed changes."""
         if base.commit and not (
             self.anew or remote_state.restored or is_ancestor(remote_state.cache, base.commit, tip)
         ):
@@ -183,14 +187,14 @@ class Reviewer(Struct, frozen=True):
     def _remade(
         self, remote_state: RemoteState, waits: ApprovalQueue
     ) -> tuple[tuple[RebuiltApproval, ...], str]:
-        """The approvals that wait and count, made again here, and why the first of the others does not."""
+        """Rebuild pending approvals up to the first stale one. Return them and why it is stale, or ""."""
         base, found = base_of(remote_state), list[RebuiltApproval]()
         for each in waits.approvals:
             number = each.approval.seq
             try:
                 rebuilt = rebuild_approval(remote_state, base, each, self.origin.now)
                 if not rebuilt.waits.complete and not self._may_sign(rebuilt.waits.role):
-                    # Whoever joined since would wait for all the others: main as it is now, they can sign.
+                    # A new approver would have to wait for the others, but can sign the current main.
                     raise StaleApprovalError("is for a commit from before you became an approver")
                 found.append(rebuilt)
             except StaleApprovalError as wrong:
@@ -202,19 +206,21 @@ class Reviewer(Struct, frozen=True):
         return tuple(found), ""
 
     def _may_sign(self, role: Role) -> bool:
-        """Whether this operator may sign in that role; whoever only looks might."""
+        """Return whether the reviewer's key has `role`. True for a reviewer without a key."""
         return not self.key or raw_key(self.key) in map(raw_key, role.keys)
 
     def _alone(self, waits: PendingApproval) -> bool:
-        """Whether it waits with this operator's signature alone."""
+        """Return whether the approval is incomplete and only this operator has signed it."""
         mine = raw_key(self.key) if self.key else None
         return not waits.complete and all(raw_of(each) == mine for each in waits.signers)
 
     def _newest(
         self, remote_state: RemoteState, base: ApprovalBase, tip: str, waits: ApprovalQueue
     ) -> Proposal | None:
-        """What main says at `tip`, upon `base`; None where that says the same. Raises
-        `UnresolvedMainError`."""
+        """Return a proposal for the commit `tip`, or None if `base` already covers that commit.
+
+        Raises `UnresolvedMainError` and `UnsignableError`.
+        """
         if base.is_past(remote_state, tip):
             return None
         number = _number(remote_state, base, waits)
@@ -233,8 +239,7 @@ class Reviewer(Struct, frozen=True):
         return Proposal(there, base, approval, files, resolution)
 
     def _ends(self, remote_state: RemoteState, base: ApprovalBase) -> bool:
-        """Whether what main says has to be signed again although it stands: for another term, or since origin
-        was restored."""
+        """Return whether an unchanged main needs signing: `base` expires soon or origin was restored."""
         assert base.approval is not None
         restored = remote_state.restored or remote_state.skipped > 0
         return (restored and base.deploy > 0) or base.approval.expires <= self.origin.now + WARN_BEFORE
@@ -242,7 +247,7 @@ class Reviewer(Struct, frozen=True):
     def _renewed(
         self, remote_state: RemoteState, waits: ApprovalQueue, found: Sequence[RebuiltApproval]
     ) -> Agenda:
-        """What stands, for another term; main is not read for it."""
+        """Return the agenda that extends the current approval, ignoring changes on main."""
         base = base_of(remote_state)
         if base.approval is None:
             raise UnsignableError("there is no deployment to renew", "gitmesh approve --key FILE")
@@ -255,7 +260,7 @@ class Reviewer(Struct, frozen=True):
         if found and found[0].resolution is None:
             return Agenda(remote_state, waits.commit, (Proposal.of(found[0]),))
         if found:
-            # It would be made upon another approval than the one that follows, and void its signatures.
+            # A renewal would change the pending approval's predecessor and so void its signatures.
             first = found[0].waits
             number, count = first.approval.seq, f"{len(first.signers)} of {first.role.threshold}"
             raise UnsignableError(
@@ -282,11 +287,12 @@ class Reviewer(Struct, frozen=True):
         source: SourceCommit,
         waits: ApprovalQueue,
     ) -> Approval:
-        """A new approval, under a number that was signed for nothing else."""
+        """Build an approval of `files` with a sequence number that has not been signed before."""
         number = _number(there, base, waits)
         return approval_of(files, source, there.trusted.root, number, base.digest, self.origin.now)
 
     def _check_key(self, root: Root, people: People) -> None:
+        """Raise `UnsignableError` if the mesh approves by merging or the key is not an approver's."""
         if root.roles.merges:
             raise UnsignableError(
                 "this mesh approves changes by merging: the controller signs main\n"
@@ -300,6 +306,6 @@ class Reviewer(Struct, frozen=True):
 
 
 def _number(there: RemoteState, base: ApprovalBase, waits: ApprovalQueue) -> int:
-    """The number of a new approval upon `base`."""
+    """Return the sequence number for a new approval based on `base`, above the pending ones."""
     given = [each.approval.seq + 1 for each in waits.approvals if each.approval.seq < FAR]
     return max([base.number, there.next_approval if there.restored else 0, *given])

@@ -1,6 +1,6 @@
-"""`gitmesh approve`: operators sign what commits of main resolve to, each on their own machine.
+"""`gitmesh approve`: each operator signs the resolved result of main on their own machine.
 
-They sign the result and not the commit, so that a node compares digests and needs neither main nor a
+Operators sign the result instead of the commit, so a node only compares digests and needs neither main nor a
 resolver. See docs/development/decisions/0016-how-operators-approve.md.
 """
 
@@ -23,11 +23,11 @@ from gitmesh.trust.keys import Signer
 from gitmesh.trust.sshsig import VerifyingKey, verifying_key
 
 ATTEMPTS = 5
-"""How often an approval is read anew when another operator signed meanwhile."""
+"""The maximum number of push attempts when other operators sign concurrently."""
 
 
 class AlreadyApprovedError(Exception):
-    """What main says is approved already, by what stands: there is nothing to sign."""
+    """The current approval already covers main, so there is nothing to sign."""
 
     def __init__(self, standing: PendingApproval) -> None:
         super().__init__("main is approved")
@@ -35,8 +35,7 @@ class AlreadyApprovedError(Exception):
 
 
 class Operator(Struct, frozen=True):
-    """An operator who looks at `origin` and signs with `signer`. `renew`: what stands, for longer; `anew`:
-    what main says now, in the place of all that waits."""
+    """An operator who signs approvals on `origin`. See `Reviewer` for `renew` and `anew`."""
 
     origin: Origin
     signer: Signer
@@ -44,13 +43,12 @@ class Operator(Struct, frozen=True):
     anew: bool = False
 
     def approve(self, agreed: Callable[[Proposal], bool]) -> tuple[PendingApproval, ...]:
-        """Sign, in order, what `agreed` says yes to, up to its first no, and put it on origin; returns all
-        that waits then, nothing where it was not agreed to.
+        """Sign and push proposals in order until `agreed` declines one. Return all pending approvals.
 
-        Where another operator signed meanwhile, both signatures stand in the end. Raises
-        `AlreadyApprovedError`, `UnsignableError`, `UnresolvedMainError`, `Refused` where what stands on
-        origin does not count, `InvalidKeyError`, RepoError, and `PushRaceError` where others came first each
-        time.
+        The result is empty if the first proposal is declined. Concurrent signatures are preserved. Raises
+        `AlreadyApprovedError`, `UnsignableError`, `UnresolvedMainError`, `InvalidKeyError`, `RepoError`,
+        `VerificationError` if the current deploy is invalid, and `PushRaceError` if every attempt loses a
+        race.
         """
         seen = self.look()
         asked = self._asked(seen)
@@ -62,13 +60,15 @@ class Operator(Struct, frozen=True):
             try:
                 return self._sign(agenda, chosen)
             except PushRaceError:
-                # Whoever came first is not overwritten, also where this one began anew.
+                # Never overwrite the operator who pushed first, even with --anew.
                 agenda = replace(self, anew=False)._again(chosen)
         return self._sign(agenda, chosen)
 
     def _asked(self, seen: Agenda) -> list[Proposal]:
-        """What this operator has not signed. Raises `AlreadyApprovedError` and `UnresolvedMainError` where
-        nothing waits."""
+        """Return the proposals that lack this operator's signature.
+
+        If the agenda is empty, raises the error that blocks main, or `AlreadyApprovedError`.
+        """
         if not seen.all:
             if seen.refused is not None:
                 raise seen.refused
@@ -76,13 +76,12 @@ class Operator(Struct, frozen=True):
         return [each for each in seen.all if each.waits is None or each.waits.lacks(self._key)]
 
     def _stands(self, seen: Agenda) -> bool:
-        """Whether no other deploy came while a person looked at this one, which is made upon what stands."""
+        """Return whether origin still has the deploy that the reviewed agenda is based on."""
         at = remote_refs(self.origin.url, [WHOLE_REF], access=self.origin.access)
         return at.get(WHOLE_REF) == seen.stands.seen.refs.get(WHOLE_REF)
 
     def _again(self, chosen: Sequence[Proposal]) -> Agenda:
-        """What there is to sign now, of main as it was looked at. Raises `UnsignableError` where what was
-        agreed to is not among it."""
+        """Refetch the agenda at the reviewed commit. Raise `UnsignableError` if it lacks any of `chosen`."""
         agenda = self.look(chosen[-1].approval.source.commit if chosen else "")
         if all(each.is_in(agenda.all) for each in chosen):
             return agenda
@@ -90,7 +89,7 @@ class Operator(Struct, frozen=True):
         raise UnsignableError(message, "gitmesh approve --key FILE")
 
     def _sign(self, agenda: Agenda, chosen: Sequence[Proposal]) -> tuple[PendingApproval, ...]:
-        """Sign what was `chosen`, and put all that waits on origin."""
+        """Sign the `chosen` proposals, push the queue if it changed, and return its approvals."""
         waits = [each.waits for each in agenda.wait if each.waits is not None]
         blobs = [
             add_signature(each.waits.blob, DocumentKind.APPROVAL, self.signer)
@@ -114,12 +113,12 @@ class Operator(Struct, frozen=True):
         return verifying_key(self.signer.public_text)
 
     def look(self, tip: str = "") -> Agenda:
-        """What there is to sign now, of main as it is, or was at the commit `tip`."""
+        """Return this operator's agenda for the commit `tip` (default: main's tip)."""
         return Reviewer(self.origin, self.signer.public_text, self.renew, self.anew).look(tip)
 
 
 def _standing(remote_state: RemoteState) -> PendingApproval:
-    """The approval that stands."""
+    """Return the deployed approval with its signers."""
     assert remote_state.head is not None
     found = open_pending(
         remote_state.seen.files["approval.json"], remote_state.head.trusted.root.roles.approver

@@ -1,7 +1,7 @@
-"""`gitmesh audit`: makes a deploy again from the commit that its approval names, and compares every byte.
+"""`gitmesh audit`: rebuild a deploy from its approved commit and compare every byte.
 
-Nobody's word is taken: not the deploy branch's for what main said, nor the controller's for what that
-resolves to. The record that a commit was resolved with is held by a chain of digests from the signed deploy.
+The audit trusts neither the deploy branch about main's content nor the controller about the resolved result.
+A chain of digests binds the input record to the signed deploy.
 """
 
 from __future__ import annotations
@@ -36,14 +36,15 @@ from gitmesh.trust.sshsig import VerifyingKey, verifying_keys
 from gitmesh.trust.verify import Bundle, Head, verify_head
 
 NEWEST = 0
-"""The number that stands for whichever deploy is the newest."""
+"""The deploy number that selects the newest deploy."""
 
 
 class AuditResult(Struct, frozen=True):
-    """What a deploy turned out to be: what it says, who signed its approval, whose keys these were by then,
-    and the paths that are not what its commit resolves to. `own_record`: the deploy before it is kept no
-    more, so that the commit was resolved with its own record, which shows what follows from that and not what
-    led to it."""
+    """An audited deploy, its approval's signers, the keys' owners at the time, and the mismatched paths.
+
+    `own_record` means that the previous deploy is gone and the deploy's own record was the input. The audit
+    then checks the files derived from that record, but not how the record came about.
+    """
 
     head: Head
     signers: tuple[VerifyingKey, ...]
@@ -53,17 +54,17 @@ class AuditResult(Struct, frozen=True):
 
 
 class _DeployCommit(Struct, frozen=True):
-    """One commit of the deploy branch, and the one before it, None where that is kept no more."""
+    """A commit of the deploy branch and its parent, which is None if the history ends there."""
 
     commit: str
     before: str | None
 
 
 def audit(origin: Origin, number: int = NEWEST) -> AuditResult:
-    """Audit the deploy `number`. Main's own roots say who may sign, from the first on.
+    """Audit deploy `number`, taking the authorised signers from main's whole chain of trust roots.
 
-    Raises `VerificationError` where its signatures don't count or a digest is another, and RepoError where it
-    or its commit is not there.
+    Raises `VerificationError` for an invalid signature or digest, and `RepoError` if the deploy or its source
+    commit is missing.
     """
     with origin.in_turn():
         remote_state = origin.look(readers=False)
@@ -88,8 +89,11 @@ def _audited(
     record: Record,
     roots: Mapping[str, bytes],
 ) -> tuple[str, ...]:
-    """The paths that are not what its commit resolves to with `record`. After a restore that was brought
-    forward through main's commits, but not by release 0.1.0. Raises as `audit` does."""
+    """Return the published paths that differ from resolving the approved commit with `record`.
+
+    After a restore, a record replayed through main's commits is also accepted; release 0.1.0 did not replay.
+    Raises the same errors as `audit`.
+    """
     before = None if kept.before is None else _approval_at(origin, kept.before)
     if head.approval.seq > (0 if before is None else before.seq) + SKIPPED:
         starts: list[tuple[Record, str] | None] = []
@@ -106,9 +110,11 @@ def _audited(
 
 
 def before_hasty_deploy(origin: Origin, commit: str, roots: Mapping[str, bytes]) -> tuple[Record, str] | None:
-    """The record that the deploy at `commit` of the deploy branch was made upon, and the commit of main that
-    this is of, where it took several commits at once as if nothing had been restored; else None. Raises
-    `VerificationError` and RepoError."""
+    """Return the input record and previous source commit of a deploy that may have missed a restore.
+
+    Such a deploy covers several commits of main without skipping sequence numbers. Returns None if the deploy
+    at `commit` is of any other kind. Raises `VerificationError` and `RepoError`.
+    """
     parent = next(iter(parents_of(origin.cache, commit)), None)
     if parent is None:
         return None
@@ -121,13 +127,13 @@ def before_hasty_deploy(origin: Origin, commit: str, roots: Mapping[str, bytes])
 
 
 def _approval_at(origin: Origin, commit: str) -> Approval:
-    """The approval in a commit of the deploy branch, not verified: `_record` holds it to the chain."""
+    """Return the unverified approval in a deploy commit. `_input_record` checks the digest chain."""
     blob = read_file(origin.cache, commit, "approval.json", size_limits.HEAD) or b""
     return unverified_document(Approval, blob, size_limits.HEAD)
 
 
 def _find(origin: Origin, number: int) -> _DeployCommit:
-    """The deploy branch's commit of the deploy `number`. Raises RepoError where it is kept no more."""
+    """Return the deploy branch's commit for deploy `number`. Raise `RepoError` if it is missing."""
     commit = fetch(origin.cache, origin.url, [WHOLE_REF], access=origin.access).get(WHOLE_REF)
     if commit is None:
         raise RepoError("nothing has been deployed yet", "gitmesh deploy")
@@ -144,7 +150,7 @@ def _find(origin: Origin, number: int) -> _DeployCommit:
 
 
 def _number(origin: Origin, commit: str) -> int:
-    """What a commit says that its deploy's number is."""
+    """Return the unverified sequence number of the deploy in `commit`."""
     blob = read_file(origin.cache, commit, "deploy.json", size_limits.HEAD)
     found = None if blob is None else read_unverified(blob, DocumentKind.DEPLOY).payload.get("seq")
     if not isinstance(found, int):
@@ -153,7 +159,7 @@ def _number(origin: Origin, commit: str) -> int:
 
 
 def _verified(files: Mapping[str, bytes], roots: Mapping[str, bytes]) -> Head:
-    """The deploy's documents as they counted when it was made, under the one of `roots` of that time."""
+    """Verify a deploy's signed documents as of their issue time, under the trust root of that time."""
     blob = files.get("deploy.json", b"")
     payload = read_unverified(blob, DocumentKind.DEPLOY, size_limits.HEAD).payload
     version, issued = payload.get("root_version"), payload.get("issued")
@@ -169,9 +175,9 @@ def _verified(files: Mapping[str, bytes], roots: Mapping[str, bytes]) -> Head:
 def _record(
     origin: Origin, kept: _DeployCommit, head: Head, files: Mapping[str, bytes]
 ) -> tuple[Record, bool]:
-    """The record that its commit was resolved with, and whether that is its own, for want of the one before.
+    """Return the deploy's input record, and whether its own record substitutes for a missing predecessor.
 
-    Raises `VerificationError` where the deploy before is not the one that it names.
+    Raises `VerificationError` if the previous deploy on the branch is not the one that `head` references.
     """
     if not head.deploy.prev:
         return EMPTY, False
@@ -181,7 +187,7 @@ def _record(
     deploy = read_unverified(before.get("deploy.json", b""), DocumentKind.DEPLOY, size_limits.HEAD)
     approval = read_unverified(before.get("approval.json", b""), DocumentKind.APPROVAL, size_limits.HEAD)
     blob = before.get(RECORD, b"")
-    # A renewal carries on the approval itself, anything else says which one it was made upon.
+    # A renewal reuses the previous approval. Any other approval references it as `prev`.
     chained = approval.digest in (head.approval.prev, head.approval_sha256)
     if deploy.digest != head.deploy.prev or not chained:
         raise VerificationError(
@@ -199,12 +205,12 @@ def _record(
     approved = from_payload(Approval, approval.payload)
     record = full_record(record_in(before), approved, before)
     if same_content(approved, head.approval):
-        return record, False  # published again, and resolved when it was published first
+        return record, False  # a renewal, which was resolved when it was first published
     return confirm_provider_moves(record, from_payload(Deploy, deploy.payload).confirmed or ()), False
 
 
 def _made(origin: Origin, head: Head, record: Record) -> dict[str, bytes]:
-    """What the approved commit resolves to here. Raises RepoError."""
+    """Resolve the approved commit locally and return the resulting files. Raises `RepoError`."""
     source = head.approval.source
     if head.approval.resolver_spec != SPEC:
         spec = head.approval.resolver_spec
@@ -226,8 +232,11 @@ def _made(origin: Origin, head: Head, record: Record) -> dict[str, bytes]:
 
 
 def _differing(expected: Mapping[str, bytes], files: Mapping[str, bytes]) -> Iterator[str]:
-    """The paths that are not the same. A node without a slice has a declaration for people to look at, which
-    nobody approves and a renewal leaves out."""
+    """Yield the paths whose published content differs from `expected`.
+
+    The declaration of a node without a slice may be absent: it is informational, not approved, and omitted by
+    renewals.
+    """
     there = unsigned_files(files)
     for path in expected.keys() | there.keys():
         slice_ = path.removesuffix("declaration.json") + "slice.json"

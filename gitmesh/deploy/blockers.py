@@ -1,5 +1,7 @@
-"""Why a main that resolves is not approved yet: somebody who is put out would get its secrets (G14), the
-vault that it needs is not named, or nodes are not ready for it."""
+"""Reasons why a commit that resolves cannot be approved yet.
+
+A revoked party would receive secrets (G14), the trust root lacks the required vault, or nodes are not ready.
+"""
 
 from __future__ import annotations
 
@@ -28,9 +30,11 @@ NAME_VAULT = "gitmesh trust vault --node NODE --public FILE --key FILE"
 
 
 class Blocker(Struct, frozen=True):
-    """Why main's tip, or even what stands, is not published: in words, with the command that goes on.
-    `refused`: main itself has to change, somebody approved what can't be published, or nothing that stands is
-    approved any more."""
+    """The reason why main or a renewal is not published, with the command to run next.
+
+    `refused` marks a failure: main must change, an approval cannot be published, or the current deploy is no
+    longer approved.
+    """
 
     message: str
     command: str
@@ -38,7 +42,7 @@ class Blocker(Struct, frozen=True):
 
 
 def find_blocker(there: RemoteState) -> Blocker | None:
-    """What has to happen before this commit of main, which resolves, can be approved."""
+    """Return the trust problem that blocks approval of a commit that resolves, or None."""
     unsigned = awaits_root(there.mesh) or _rotates_too_early(there)
     return Blocker(unsigned, SIGN_ROOT) if unsigned else _lets_back_in(there) or _names_gone_vault(there)
 
@@ -58,12 +62,14 @@ def held_by_nodes(
 def held_approval(
     origin: Origin, tip: Mesh, there: RemoteState, resolution: Resolution | None, files: Mapping[str, bytes]
 ) -> Blocker | None:
-    """What the nodes' reports have against the commit `there` that operators signed, which may be older than
-    main's `tip`. A renewal has no `resolution`. Raises DamagedRepoError."""
+    """Return why nodes could not read the approved commit in `state`, or None if they can.
+
+    The commit may be older than main's `tip`. A renewal has no `resolution`. Raises `DamagedRepoError`.
+    """
     if resolution is None:
         return None
-    # A node that main has revoked or paused since must not hold up the approval that says so. Nor does
-    # main, which nobody has signed, take back a revocation that operators have.
+    # A node that main has since revoked or paused must not block the approval of that change. But main is
+    # unsigned, so it must not undo a revocation that operators have signed.
     revoked = {name: each for name, each in there.mesh.nodes.items() if each.state == "revoked"}
     there = replace(there, mesh=replace(there.mesh, nodes={**tip.nodes, **revoked}))
     hold = held_by_nodes(origin, there, resolution.formats, files)
@@ -77,14 +83,14 @@ def held_approval(
 
 
 def _unread(origin: Origin, there: RemoteState, formats: str) -> Blocker | None:
-    """That nodes could not read a deploy in these `formats`."""
+    """Return a blocker if nodes cannot read `formats`, or cannot be checked before a format change."""
     try:
         behind = nodes_behind(origin, there, formats)
     except DamagedRepoError:
         raise
     except RepoError as wrong:
         if formats == there.record.formats:
-            return None  # all are silent
+            return None  # treat every node as not reporting
         message = (
             f"mesh.yaml specifies gitmesh {formats}, but the nodes' versions cannot be read: {wrong.message}"
         )
@@ -101,17 +107,17 @@ def _unread(origin: Origin, there: RemoteState, formats: str) -> Blocker | None:
 
 
 def pending_root_in(there: RemoteState) -> Root | None:
-    """The root that waits to be signed in this commit of main, if any."""
+    """Return the trust root that awaits signatures in this commit of main, or None."""
     if NEXT not in there.tree.files:
         return None
     try:
         return read_pending_root(there.trusted, there.tree.files[NEXT]).root
     except VerificationError:
-        return None  # it was signed or replaced since this commit
+        return None  # the pending root was signed or replaced after this commit
 
 
 def _rotates_too_early(there: RemoteState) -> str:
-    """That new values would be stored for a key which the root that waits takes out; else empty."""
+    """Return a message if new secrets would be readable by a key that the pending root removes, or ""."""
     root, following = there.trusted.root, pending_root_in(there)
     if following is None or _readers(root) <= _readers(following):
         return ""
@@ -119,7 +125,7 @@ def _rotates_too_early(there: RemoteState) -> str:
     vault = None if head is None else approved_slice(there.seen.files, head.approval, node)
     secrets = {} if vault is None else vault.secrets
     deployed = {id_: each.generation for id_, each in secrets.items()}
-    # The vault keeps a handed value in its store too, whomever the file is encrypted to.
+    # The vault also stores handed values, regardless of the handed file's recipients.
     handed = {each.handed: each.handed_sha256 for each in secrets.values()}
     same = all(handed.get(name, digest) == digest for name, digest in there.mesh.handed.items())
     if same and all(generation <= deployed.get(id_, 0) for id_, generation in there.mesh.rotations.items()):
@@ -131,12 +137,12 @@ def _rotates_too_early(there: RemoteState) -> str:
 
 
 def _readers(root: Root) -> set[str]:
-    """The keys that open the vault's store."""
+    """Return the age recipients that can decrypt the vault's store."""
     return {root.roles.vault.age, *root.recovery.age}
 
 
 def _lets_back_in(there: RemoteState) -> Blocker | None:
-    """That a node has keys again which were revoked or replaced, as after a revert."""
+    """Return a blocker if a node has revoked or replaced keys again, for example after a revert."""
     if there.seen.commit is None:
         return None
     for name, epoch in readmitted_nodes(there.mesh, there.seen.files, there.cache, there.seen.commit):
@@ -146,14 +152,14 @@ def _lets_back_in(there: RemoteState) -> Blocker | None:
 
 
 def _names_gone_vault(there: RemoteState) -> Blocker | None:
-    """That every node would take its secrets from a machine which was put out."""
+    """Return a blocker if nodes would take their secrets from a revoked or replaced machine."""
     if not vault_is_gone(there):
         return None
     return Blocker(describe_lost_vault(there.trusted.root), NAME_VAULT, refused=True)
 
 
 def describe_lost_vault(root: Root) -> str:
-    """What is wrong with a root whose vault's machine was put out before it was published, and the way on."""
+    """Return the problem and fix for an unpublished trust root whose vault machine was revoked."""
     return (
         f"trust root {root.version} would put the vault on a machine that was revoked or replaced "
         f"({root.roles.vault.node}); name the current vault or another one in the next trust root, and move "

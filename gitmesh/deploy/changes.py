@@ -1,7 +1,7 @@
-"""What an approver has to see before anything else of two deploys: what gives power.
+"""The security-sensitive differences between two deploys, which approvers see first.
 
-It is read from the files that an approval binds, so that what is shown is what is signed. Everything
-that they say counts, but for what is left out here by name: a field that is new tomorrow is shown as well.
+They are read from the files that an approval binds, so approvers see exactly what they sign. Every field is
+included unless explicitly excluded here, so future fields are shown too.
 """
 
 from __future__ import annotations
@@ -37,16 +37,16 @@ from gitmesh.trust.documents import Slice, SliceSecret
 TITLES = (
     "users", "commands", "files", "ports", "mounts", "grants", "images", "recipients", "keys", "settings",
 )  # fmt: skip
-"""The kinds of what is shown, in this order; a setting is whatever has no kind of its own."""
+"""The change categories in display order. `settings` is the catch-all."""
 _LINES = 12
-"""So many lines of a file are shown, from the first that differs; the others are counted."""
+"""The number of lines shown per file, starting at the first difference."""
 
 Fact = tuple[str, str, str]
-"""Its kind, what it is of, and what it says."""
+"""A (category, subject, value) tuple."""
 
 
 class SensitiveChange(Struct, frozen=True):
-    """What is said of `subject`, as it was and as it will be; None where nothing was or will be."""
+    """The old and new value of `subject`. None means that the subject is absent on that side."""
 
     title: str
     subject: str
@@ -55,8 +55,10 @@ class SensitiveChange(Struct, frozen=True):
 
 
 def sensitive_changes(before: Mapping[str, bytes], after: Mapping[str, bytes]) -> tuple[SensitiveChange, ...]:
-    """What differs between two contents of a deploy, as `approved_files` or `content` give them, by kind and
-    subject. Raises `Refused` for other files."""
+    """Return the differences between two deploys, sorted by category and subject.
+
+    Pass results of `approved_files` or `build_deploy_files`. Other files raise `VerificationError`.
+    """
     was, will_be = _facts(before), _facts(after)
     subjects = sorted(was.keys() | will_be.keys(), key=lambda each: (TITLES.index(each[0]), each[1]))
     return tuple(
@@ -67,7 +69,7 @@ def sensitive_changes(before: Mapping[str, bytes], after: Mapping[str, bytes]) -
 
 
 def _facts(files: Mapping[str, bytes]) -> dict[tuple[str, str], str]:
-    """What counts as power, by kind and subject."""
+    """Return the security-sensitive values in a deploy's files, keyed by (category, subject)."""
     found: dict[tuple[str, str], list[str]] = {}
     for path, blob in files.items():
         match path.split("/"):
@@ -76,10 +78,10 @@ def _facts(files: Mapping[str, bytes]) -> dict[tuple[str, str], str]:
             case ["nodes", _, "declaration.json"]:
                 facts = _of_declaration(read_declaration(blob))
             case _:
-                continue  # digests of these, the controller's memory, and values that a slice has a digest of
+                continue  # shards, the record, and handed files, whose digests are in slices
         for title, subject, fact in facts:
             there = found.setdefault((title, subject), [])
-            if fact not in there:  # a secret stands in the slice of each node that has it
+            if fact not in there:  # a secret appears in the slice of every recipient
                 there.append(fact)
     return {key: " and ".join(sorted(fact)) for key, fact in found.items()}
 
@@ -100,19 +102,19 @@ def _of_slice(mine: Slice) -> Iterator[Fact]:
 
 
 def _describe_secret(secret: SliceSecret) -> str:
-    """What a secret is beside who gets it. The plan names what gets another value."""
+    """Describe a secret's settings without its recipients. The plan reports rotations separately."""
     fields = encode(replace(secret, recipients=None, reveal=None, role=None))
     return _text({key: each for key, each in fields.items() if key not in ("generation", "contract-sha256")})
 
 
 def _of_declaration(mine: Declaration) -> Iterator[Fact]:
-    # What secrets and answers are held against is what their own nodes' slices and contracts say.
+    # The constraints on secrets and answers repeat their own nodes' slices and contracts.
     rest = replace(mine, assignments={}, secrets={}, answers={})
     yield from _others(encode(rest), mine.node, ("node", "wireguard"))
     if mine.wireguard is not None:
         peers = ", ".join(mine.wireguard.peers) or "nobody"
         yield "ports", f"{mine.node} WireGuard", f"{mine.wireguard.port}/udp, for {peers}"
-        # By the peer alone: what all nodes are told alike is said once.
+        # Keyed by peer only, so that an entry shared by all nodes is shown once.
         for name, peer in mine.wireguard.peers.items():
             yield "keys", f"{name} as a WireGuard peer", _text(encode(peer))
     yield from chain.from_iterable(_of_assignment(id_, spec) for id_, spec in mine.assignments.items())
@@ -129,7 +131,7 @@ def _of_assignment(id_: str, spec: AssignmentSpec) -> Iterator[Fact]:
         of = f"{id_} {name}{' on the machine itself' if job.where == 'host' else ''}"
         yield from _of_container(of, job.spec)
         yield from _others(encode(job), of, ("spec",))
-    # Whom it waits for, and how it holds a credential against its provider, gives nobody anything.
+    # Start-up dependencies and credential checks confer no privilege.
     rest = replace(spec, directories={}, containers={}, jobs={}, needs=(), checks={})
     yield from _others(encode(rest), id_)
 
@@ -158,7 +160,7 @@ def _of_container(of: str, container: ContainerSpec) -> Iterator[Fact]:
 
 
 def _others(value: Json, of: str, without: tuple[str, ...] = ()) -> Iterator[Fact]:
-    """Whatever else plain JSON says, each leaf by its place. `without`: what was said already."""
+    """Yield a fact for each leaf of a JSON object, skipping the top-level keys in `without`."""
     for key, each in value.items():
         if key in without:
             continue
@@ -178,7 +180,7 @@ def _text(value: Json) -> str:
 
 
 def _filled(text: FillableText) -> str:
-    """Text with the name of what fills a hole in its place, told apart from text that says the same."""
+    """Render holes as `${name}`, escaping literal `${` so that text cannot imitate a hole."""
     pieces = (text,) if isinstance(text, str) else text.pieces
     return "".join(each.replace("${", "$${") if isinstance(each, str) else _hole(each) for each in pieces)
 
@@ -197,7 +199,7 @@ def _hole(hole: Hole) -> str:
 
 
 def _file(file: FileSpec) -> str:
-    """Whose a file is, then its lines: any may be run, whatever it is called and begins with."""
+    """Describe a file's owner, mode and content. Any file may be run, whatever its name or first line."""
     about = f"{file.owner} {file.mode}"
     if file.content is not None:
         copied = base64.b64decode(file.content)
@@ -219,7 +221,7 @@ def _below(about: str, text: str) -> str:
 
 
 def _differing(was: str | None, will_be: str | None) -> tuple[str | None, str | None]:
-    """Both without the lines that they begin and end with alike, and no more of them than can be read."""
+    """Return both texts without their common leading and trailing lines, truncated for display."""
     one, other = (None if each is None else each.split("\n") for each in (was, will_be))
     if one is not None and other is not None and len(one) + len(other) > 2:
         while one and other and one[0] == other[0]:

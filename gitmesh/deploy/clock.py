@@ -1,4 +1,4 @@
-"""Whether this machine's clock is set yet: one that was off begins with whatever its battery kept."""
+"""Detect an unsynchronised clock after boot, when the time comes from the hardware clock."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ import ctypes
 import time
 
 SOON = 600
-"""So many seconds after a boot a time service has set the clock, or there is none."""
+"""The time after boot by which a time service, if there is one, has set the clock."""
 _TIMEX = 512
-"""More bytes than adjtimex(2) writes."""
+"""A buffer size larger than the struct that adjtimex(2) writes."""
 _ERROR = 5
-"""What it answers while no time service has set the clock; systemd's time-sync.target waits for the same."""
+"""The result of adjtimex(2) for an unsynchronised clock. systemd's time-sync.target uses it too."""
 
 
 def may_be_set_yet() -> bool:
-    """Whether the machine has just booted, and its kernel says that nobody has set its clock since."""
+    """Return whether the machine has just booted and the kernel reports an unsynchronised clock."""
     if time.clock_gettime(time.CLOCK_BOOTTIME) > SOON:
         return False
     adjtimex = getattr(ctypes.CDLL(None), "adjtimex", None)

@@ -1,4 +1,4 @@
-"""What a deploy learns from nodes' signed reports and says, so that the next one is made from what stands."""
+"""Facts from signed node reports that a deploy publishes, so the next depends only on published state."""
 
 from __future__ import annotations
 
@@ -22,9 +22,10 @@ from gitmesh.trust.verify import Head
 
 
 def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
-    """`remote_state` with all that the next deploy learns: how the first nodes of a rollout do, which
-    consumers work with the provider that they moved to, which data is purged, and what time it is. Raises
-    DamagedRepoError."""
+    """Return `remote_state` with the node reports, confirmed facts and issue time for the next deploy.
+
+    The reports cover rollout progress, completed moves and completed purges. Raises `DamagedRepoError`.
+    """
     head, least = remote_state.head, max(remote_state.last.newest, remote_state.trusted.root.issued)
     if head is None:
         return replace(remote_state, time=max(origin.now, least))
@@ -47,7 +48,7 @@ def with_reports(origin: Origin, remote_state: RemoteState) -> RemoteState:
         old
         for old, id_ in left.items()
         if _has_stopped(found.get(node_of(old)), head, old)
-        # Its new node asks about keys only the machines that the record names (S49).
+        # The new node checks for keys only on the machines listed in the record (S49).
         and (_works(found, head, id_) or not _had_key(found[node_of(old)], record.assignments[id_].as_))
     ]
     # Unlike the other facts, this one is withdrawn as soon as the node stops reporting it.
@@ -63,7 +64,7 @@ def revertible_upgrades(record: Record) -> dict[str, str]:
 
 
 def _lacks_image(report: Report | None, head: Head, assignment: str) -> bool:
-    """Whether the node reports that it has not applied the deployed assignment for lack of an image."""
+    """Return whether the node reports that a missing image keeps it from applying the assignment."""
     # Publishing the fact is itself a deploy, which must not invalidate the report that it came from.
     published = not_started_fact(assignment) in (head.deploy.confirmed or ())
     if report is None or not (published or report.deploy_seq == head.deploy.seq):
@@ -73,7 +74,7 @@ def _lacks_image(report: Report | None, head: Head, assignment: str) -> bool:
 
 
 def unconfirmed_moves(record: Record) -> list[str]:
-    """The requirements that still leave a provider or a place, where a deploy may say that they have left."""
+    """Return the requirements with an unconfirmed move, or none if the format has no confirmations."""
     if not can_read(record.formats or FIRST, V0_2):
         return []
     return [
@@ -84,32 +85,33 @@ def unconfirmed_moves(record: Record) -> list[str]:
 
 
 def _purging(record: Record) -> dict[str, str]:
-    """The orphans that are being purged, by id the node that says when they are gone."""
+    """Map the id of each orphan being purged to the node that must confirm the deletion."""
     if not can_read(record.formats or FIRST, V0_2):
         return {}
     return {id_: each.node for id_, each in record.purging.items() if not each.gone}
 
 
 def _works(found: Mapping[str, Report], head: Head, requirement: str) -> bool:
-    """Whether its assignment works as the deploy that stands declares it, by its node's report."""
+    """Return whether the requirement's assignment is reported healthy under the current deploy."""
     report = found.get(node_of(requirement))
     assignment = assignment_of(requirement)
     return report is not None and report.deploy_seq == head.deploy.seq and report.works(assignment)
 
 
 def _has_stopped(report: Report | None, head: Head, assignment: str) -> bool:
-    """Whether its node has seen the deploy that stands, and has nothing of it any more."""
+    """Return whether the node has seen the current deploy and no longer runs `assignment`."""
     return (
         report is not None and report.deploy_seq == head.deploy.seq and may_run(report, assignment) is False
     )
 
 
 def _had_key(report: Report, identity: str) -> bool:
+    """Return whether the report lists a key that belongs to `identity`."""
     return any(each.startswith(f"{identity}.") for each in report.keys or ())
 
 
 def _few(confirmed: Iterable[str]) -> tuple[str, ...]:
-    """As many as a deploy has room for; the others come with a later one."""
+    """Return the sorted facts that fit in a deploy document. A later deploy publishes the rest."""
     found, room = [], size_limits.HEAD // 2
     for each in sorted(confirmed):
         room -= len(each) + 3
@@ -119,11 +121,11 @@ def _few(confirmed: Iterable[str]) -> tuple[str, ...]:
 
 
 def _time(origin: Origin, remote_state: RemoteState, head: Head, least: int) -> int:
-    """What the next deploy says that it is, in seconds: never less than `least`, what was signed last. To who
-    went by that, whatever a right clock says then has expired (S6).
+    """Return the next deploy's issue time in seconds, normally no earlier than `last_issued`.
 
-    A deploy that is ahead by more than it lives is taken back where the nodes' clocks agree with this one.
-    Raises RepoError.
+    Readers that adopted `last_issued` would treat a correctly dated deploy as expired (S6). The time moves
+    back only if `last_issued` is ahead by more than a deploy's lifetime and the nodes' clocks agree with this
+    machine's. Raises `RepoError`.
     """
     root = remote_state.trusted.root
     others = max(root.issued, 0 if root.roles.merges else head.approval.issued)
@@ -131,6 +133,6 @@ def _time(origin: Origin, remote_state: RemoteState, head: Head, least: int) -> 
         return max(origin.now, least)
     node_reports = reports(origin, remote_state, head, active_nodes(remote_state))
     lately = [each for each in node_reports if abs(origin.now - each.issued) < SILENT]
-    # Older ones take no deploy that says an earlier time than the last.
+    # Older releases reject a deploy that is dated before the previous one.
     agreed = lately and all(can_read(each.client, V0_2) for each in lately)
     return origin.now if agreed else least

@@ -1,4 +1,4 @@
-"""What a deploy publishes beside its signed documents: made from a resolution, or kept as it was approved."""
+"""Build a deploy's unsigned files from a resolution, or verify them against an approval."""
 
 from __future__ import annotations
 
@@ -21,14 +21,16 @@ from gitmesh.trust.verify import Head, open_record, open_slice, open_slice_among
 
 RECORD = "record.json"
 SIGNED = ("approval.json", "deploy.json")
-"""The two documents that stand for all the others."""
+"""The two signed documents, whose digests cover all other files."""
 _SHARD = "shards/"
 _DECLARATION = "/declaration.json"
 
 
 def content(resolution: Resolution, files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """Everything that a deploy publishes but its signed documents and the roots: the same inputs give the
-    same bytes. `files` are main's, of which the handed ones that a slice names are published as they are."""
+    """Return all files of a deploy except the signed documents and trust roots, deterministically.
+
+    `files` are main's files. Handed files that a slice references are copied from them unchanged.
+    """
     declarations = compose(resolution)
     declared = {name: declaration_blob(each) for name, each in declarations.items()}
     found = {f"nodes/{name}/declaration.json": blob for name, blob in declared.items()}
@@ -44,14 +46,14 @@ def content(resolution: Resolution, files: Mapping[str, bytes]) -> dict[str, byt
 
 
 def unsigned_files(files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """The content of a deploy's files: all but the signed documents and the roots."""
+    """Return a deploy's files without the signed documents and trust roots."""
     return {
         path: blob for path, blob in files.items() if path not in SIGNED and not path.startswith("trust/")
     }
 
 
 def bound_files(files: Mapping[str, bytes]) -> dict[str, bytes]:
-    """Those of a deploy's files that an approval binds: not the declaration of a node that has no slice."""
+    """Return the files that an approval binds, omitting declarations of nodes without a slice."""
     return {
         path: blob
         for path, blob in files.items()
@@ -60,7 +62,7 @@ def bound_files(files: Mapping[str, bytes]) -> dict[str, bytes]:
 
 
 def shard_digests(files: Mapping[str, bytes]) -> dict[str, str]:
-    """The digest of every shard among a deploy's files, by its name."""
+    """Return the digest of each shard in a deploy's files, by shard name."""
     return {
         path.removeprefix(_SHARD).removesuffix(".json"): canonical.digest(blob)
         for path, blob in sorted(files.items())
@@ -69,18 +71,20 @@ def shard_digests(files: Mapping[str, bytes]) -> dict[str, str]:
 
 
 def record_in(files: Mapping[str, bytes]) -> Record:
-    """The record among a deploy's files, held against no digest."""
+    """Decode the record in a deploy's files without checking its digest."""
     return from_json(canonical.decode(files[RECORD], size_limits.RECORD))
 
 
 def approved_record(files: Mapping[str, bytes], head: Head) -> Record:
-    """The record that was approved, without the providers that were left since. Raises `VerificationError`
-    for any other, and for one of a later format."""
+    """Return the approved record with the deploy's confirmations applied.
+
+    Raises `VerificationError` if the record does not match the approval or has a newer format.
+    """
     return confirm_provider_moves(open_record(head.approval, files.get(RECORD)), head.deploy.confirmed or ())
 
 
 def approved_slice(files: Mapping[str, bytes], approval: Approval, node: str) -> Slice | None:
-    """The slice of `node` among a deploy's files; None where `approval` holds none, or another."""
+    """Return the node's slice, or None if it is missing or does not match `approval`."""
     try:
         return open_slice_among(files, approval, node)
     except VerificationError:
@@ -88,9 +92,11 @@ def approved_slice(files: Mapping[str, bytes], approval: Approval, node: str) ->
 
 
 def approved_files(files: Mapping[str, bytes], head: Head) -> dict[str, bytes]:
-    """What `head` approves of a deploy's files, which is what a renewal publishes again: record, shards,
-    slices, declarations, and handed files, which deploys did not always have. Raises `VerificationError`
-    where one of the others is missing, or any is not the bytes that were approved."""
+    """Return the approved record, shards, slices, declarations and handed files, which a renewal republishes.
+
+    Raises `VerificationError` if a file is altered or missing. Only handed files may be missing, because
+    older deploys did not include them.
+    """
     approved_record(files, head)
     found = {RECORD: files[RECORD]}
     for name in head.approval.shards:
@@ -110,8 +116,7 @@ def approved_files(files: Mapping[str, bytes], head: Head) -> dict[str, bytes]:
 def _approved_node(
     files: Mapping[str, bytes], approval: Approval, node: str, shard: bytes | None
 ) -> tuple[dict[str, bytes], Slice]:
-    """A node's slice and declaration, by path, and what the slice says. Raises `VerificationError` for any
-    other."""
+    """Return a node's approved files by path and its decoded slice. Raises `VerificationError`."""
     path, place = f"nodes/{node}/slice.json", f"nodes/{node}/declaration.json"
     found = {path: files.get(path, b""), place: files.get(place, b"")}
     slice_ = open_slice(approval, node, shard, found[path])
@@ -121,8 +126,10 @@ def _approved_node(
 
 
 def full_record(record: Record, approval: Approval, files: Mapping[str, bytes]) -> Record:
-    """The `record` that `approval` holds, with what older formats leave out of it and others of `files` tell.
-    Those that are not as they were approved tell nothing: the next deploy mends them."""
+    """Complete an approved `record` with the details that older formats keep only in node files.
+
+    Files that do not match the approval are ignored. The next deploy repairs them.
+    """
     found: dict[str, bytes] = {}
     worth = (path for path in supplement_paths(record) if is_supplement(files.get(path, b"")))
     for node in sorted({path.split("/")[1] for path in worth}):
@@ -135,7 +142,7 @@ def full_record(record: Record, approval: Approval, files: Mapping[str, bytes]) 
 
 
 def _approved_handed(files: Mapping[str, bytes], slice_: Slice) -> Iterator[tuple[str, bytes]]:
-    """The handed files that a slice names, as far as they are there."""
+    """Yield (path, content) for each published handed file of a slice, checking its digest."""
     for secret in slice_.secrets.values():
         path = "" if secret.handed is None else _handed_path(secret.handed)
         if path not in files:
@@ -146,7 +153,7 @@ def _approved_handed(files: Mapping[str, bytes], slice_: Slice) -> Iterator[tupl
 
 
 def _handed_names(node_slices: Iterable[Mapping[str, Json]]) -> set[str]:
-    """The handed values that any of these slices names."""
+    """Return the names of the handed secrets that the slices reference."""
     return {
         secret["handed"] for each in node_slices for secret in each["secrets"].values() if "handed" in secret
     }

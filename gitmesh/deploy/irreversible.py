@@ -1,7 +1,7 @@
-"""What no commit undoes, as a revert would: a root that main had, and the end of a node's keys (F3, G14).
+"""Detect commits that undo the irreversible: a new trust root or a key revocation (F3, G14).
 
-The controller asks what it has verified. A check asks what its clone has fetched, and verifies no deploy: it
-only tells early what no deploy would take.
+The controller uses verified state. `gitmesh check` uses the clone's fetched refs without verifying the
+deploy, because it only gives early warning of changes that a deploy would reject.
 """
 
 from __future__ import annotations
@@ -30,24 +30,28 @@ _REVOKED = b'"revoked"'
 def find_reversals(
     clone: Path, deployed: str, tip: str | None, mesh: Mesh, files: Mapping[str, bytes]
 ) -> tuple[Refusal, ...]:
-    """What `files`, which go on from the commit `tip`, undo of origin as `clone` last fetched it. A commit
-    that is only older than what stands undoes nothing; None stands for the `deployed` one."""
+    """Return refusals for the trust roots and revocations that `files` undo, as of the last fetch.
+
+    `files` are based on the commit `tip` (default: `deployed`). A commit that merely predates the deployed
+    one undoes nothing.
+    """
     if not _descends(clone, tip or deployed, deployed):
         return ()
     try:
         return _undone(clone, deployed, tip or deployed, mesh, files)
     except DamagedRepoError:
-        return ()  # a clone whose history can't be read leaves it to the controller
+        return ()  # if the history is unreadable, leave the check to the controller
 
 
 def _descends(clone: Path, tip: str, commit: str) -> bool:
-    """As `is_ancestor`, but `tip` may lie in the quarantine of a push."""
+    """Return whether `tip` descends from `commit`. Unlike `is_ancestor`, this works in a push quarantine."""
     return ask_git(clone, "merge-base", "--is-ancestor", commit, tip).returncode == 0
 
 
 def _undone(
     clone: Path, deployed: str, tip: str, mesh: Mesh, files: Mapping[str, bytes]
 ) -> tuple[Refusal, ...]:
+    """Return refusals for removed trust roots and readmitted node keys."""
     branch = _fetched(clone, mesh.branch, "approval.json")
     main = _fetched(clone, "main", "mesh.yaml")
     had = [branch, main] if _descends(clone, tip, main) else [branch]
@@ -59,7 +63,7 @@ def _undone(
 
 
 def _fetched(clone: Path, branch: str, path: str) -> str:
-    """The ref of origin's `branch`, which has the file `path`; a bare repository is an origin itself."""
+    """Return the remote-tracking ref of `branch` if it has `path`, or the local ref (for a bare origin)."""
     ref = f"refs/remotes/origin/{branch}"
     (found,) = files_at(clone, [f"{ref}:{path}"])
     return f"refs/heads/{branch}" if found is None else ref
@@ -69,19 +73,21 @@ def _fetched(clone: Path, branch: str, path: str) -> str:
 
 
 def first_missing_root(files: Mapping[str, bytes]) -> tuple[int, str]:
-    """The number and the path of the first root that is not among `files`."""
+    """Return the version and path of the first trust root that `files` lack."""
     return next((each, path) for each in count(1) if (path := f"trust/{each}.root.json") not in files)
 
 
 def missing_root_refusal(wrong: str, path: str) -> Refusal:
-    """That main lacks the root in `path`, which it had."""
+    """Return the refusal for a trust root that was removed from main."""
     answer = Fix(f"restore the file: git checkout $(git rev-list -1 HEAD -- {path})^ -- {path}")
     return Refusal(Code.ROOT_BAD, path, wrong, At(path), answers=(answer,))
 
 
 def has_next_root(files: Mapping[str, bytes], blobs: Iterable[bytes | None]) -> bool:
-    """Whether one of `blobs` is the root that `files` lack next, signed by enough: a broken file may go, and
-    so may the roots of a mesh that begins anew."""
+    """Return whether one of `blobs` is the fully signed successor of the trust roots in `files`.
+
+    Broken files and the roots of a recreated mesh do not qualify, so they may be removed.
+    """
     version, path = first_missing_root(files)
     for blob in filter(None, blobs) if version > 1 else ():
         with suppress(VerificationError):
@@ -92,11 +98,11 @@ def has_next_root(files: Mapping[str, bytes], blobs: Iterable[bytes | None]) -> 
 def _roots_taken_away(
     clone: Path, had: list[str], spans: list[str], files: Mapping[str, bytes]
 ) -> Iterator[Refusal]:
-    """That one of the commits `had` has the root which `files` lack next, or one in `spans` removed it."""
+    """Yield a refusal if the first root missing from `files` is in `refs` or was removed in `spans`."""
     version, path = first_missing_root(files)
     blobs = list(files_at(clone, [f"{each}:{path}" for each in had]))
     for span in spans:
-        with suppress(DamagedRepoError):  # it may end in the quarantine of a push
+        with suppress(DamagedRepoError):  # the range may end in a push quarantine
             blobs += [each for each in removed_files(clone, span, path) if each != files.get(NEXT)]
     if has_next_root(files, blobs):
         yield missing_root_refusal(
@@ -111,9 +117,11 @@ def _roots_taken_away(
 def readmitted_nodes(
     mesh: Mesh, deployed: Mapping[str, bytes], repo: Path, deploy: str
 ) -> Iterator[tuple[str, int]]:
-    """Each node that has keys again which were revoked or replaced, and the epoch with which they would
-    count. `deployed` are files of the commit `deploy` of the deploy branch in `repo`, the nodes' slices among
-    them. No slice is verified: one that is forged lets nobody in. Raises RepoError."""
+    """Yield each node that has revoked or replaced keys again, with the epoch that would make them valid.
+
+    `deployed` holds files, including the slices, of the deploy branch's commit `deploy`. The slices are not
+    verified, because a forged slice cannot admit anyone. Raises `RepoError`.
+    """
     arriving = {
         name: node.keys
         for name, node in sorted(mesh.nodes.items())
@@ -129,7 +137,7 @@ def readmitted_nodes(
 
 
 def describe_readmission(node: str) -> str:
-    """What is wrong with the file of a node that is let back in."""
+    """Return the message for a node file that restores revoked or replaced keys."""
     return (
         f"nodes/{node}.yaml restores keys that were revoked or replaced, so anyone who has them would "
         "receive the node's secrets"
@@ -137,7 +145,7 @@ def describe_readmission(node: str) -> str:
 
 
 def readmission_hint(epoch: int) -> str:
-    """How its keys count again all the same."""
+    """Return instructions for deliberately trusting a node's old keys again."""
     return (
         "if nobody else ever had access to that machine and it has not renewed its keys since, set `epoch: "
         f"{epoch}` under the node's `keys`"
@@ -145,7 +153,7 @@ def readmission_hint(epoch: int) -> str:
 
 
 def slice_in(files: Mapping[str, bytes], node: str) -> Slice | None:
-    """The slice of `node` among a deploy's files, not verified."""
+    """Decode the node's slice without verification. Return None if it is missing or malformed."""
     try:
         return read_slice(files.get(f"nodes/{node}/slice.json", b""))
     except VerificationError:
@@ -163,13 +171,16 @@ def _keys_back(mesh: Mesh, node: str, epoch: int) -> Refusal:
 
 
 def _counts(deployed: Mapping[str, bytes], node: str, key: str) -> bool:
-    """Whether `key` plainly stands as that of `node`: to open every slice of a large mesh takes seconds."""
+    """Return whether the node's slice contains `key` and is not revoked.
+
+    This searches the raw bytes, because decoding every slice of a large mesh takes seconds.
+    """
     blob = deployed.get(f"nodes/{node}/slice.json", b"")
     return key.encode() in blob and _REVOKED not in blob
 
 
 def _revoked(deployed: Mapping[str, bytes], repo: Path, deploy: str) -> Iterator[Slice]:
-    """The slices of nodes that are revoked, or were when they left the mesh."""
+    """Yield the slices of revoked nodes, including those since removed from the mesh."""
     standing = (blob for path, blob in deployed.items() if fnmatchcase(path, _SLICES))
     for blob in chain(standing, removed_files(repo, deploy, _SLICES)):
         with suppress(VerificationError):

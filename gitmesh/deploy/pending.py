@@ -1,7 +1,7 @@
-"""The approvals that wait on origin for signatures, or to be published: `refs/gitmesh/approval`.
+"""The queue of approvals that await signatures or publication, in `refs/gitmesh/approval`.
 
-Each is made upon the one before. Nodes never read them. Whoever can write to origin can put anything there,
-so that only what an approver of the newest root signed counts as an approval, and anything else as nothing.
+Each approval is based on the previous one. Nodes never read the queue. Anyone with push access can write to
+it, so entries are ignored unless an approver of the newest trust root signed them.
 """
 
 from __future__ import annotations
@@ -25,20 +25,20 @@ from gitmesh.trust.sshsig import VerifyingKey, raw_of, verifying_keys
 
 APPROVAL = "refs/gitmesh/approval"
 FILE = "approval.json"
-"""The one that is to be published first; release 0.1.0 reads and writes no other."""
+"""The head of the queue, and the only file that release 0.1.0 reads and writes."""
 APPROVAL_LIFE = 90 * 86400
-"""For how many seconds an approval is valid, where the root allows as much. It bounds how long a stolen
-controller's key can keep nodes on an old one."""
+"""An approval's lifetime in seconds, unless the trust root allows less. It limits how long a stolen
+controller key can keep nodes on an old approval."""
 WARN_BEFORE = 30 * 86400
-"""From so many seconds before an approval of operators expires, each deploy and status say so."""
+"""Seconds before an operator approval expires at which `deploy` and `status` start to warn."""
 SPEC = "1"
-"""The version of what a resolution means; part of every approval, so that it can be reproduced."""
+"""The version of the resolver's semantics, recorded in each approval for reproducibility."""
 _AHEAD = 86400
-"""So many seconds an approval may be ahead of the clock here: nodes take their time from what is issued."""
+"""Seconds by which an approval may be future-dated. Limited because nodes adopt issue times."""
 
 
 class PendingApproval(Struct, frozen=True):
-    """An approval with the signatures it has: `signers` are those of the approvers' `role`, each once."""
+    """An approval with its distinct `signers` from the approver `role`."""
 
     approval: Approval
     digest: str
@@ -48,36 +48,34 @@ class PendingApproval(Struct, frozen=True):
 
     @property
     def complete(self) -> bool:
-        """Whether enough approvers signed it."""
+        """Whether the signatures meet the threshold."""
         return len(self.signers) >= self.role.threshold
 
     @property
     def missing(self) -> tuple[VerifyingKey, ...]:
-        """The approvers who have not signed it."""
+        """The keys of the approvers who have not signed yet."""
         signed = {raw_of(each) for each in self.signers}
         return tuple(each for each in verifying_keys(self.role.keys) if raw_of(each) not in signed)
 
     @property
     def wanting(self) -> int:
-        """How many more signatures it needs."""
+        """The number of signatures still needed to meet the threshold."""
         return max(0, self.role.threshold - len(self.signers))
 
     def lacks(self, key: VerifyingKey) -> bool:
-        """Whether `key` may sign it and has not."""
+        """Return whether `key` belongs to an approver who has not signed yet."""
         return raw_of(key) in map(raw_of, self.missing)
 
 
 class ApprovalQueue(Struct, frozen=True):
-    """What waits on origin: the `approvals`, each made upon the one before, and the `commit` that has them,
-    empty where there is none."""
+    """The chain of pending approvals on origin and its commit, which is empty if there is no queue."""
 
     commit: str = ""
     approvals: tuple[PendingApproval, ...] = ()
 
 
 def fetch_pending(origin: Origin, root: Root, least: int) -> ApprovalQueue:
-    """What waits on origin, fetched into its cache. An approval with a number below `least`, the next
-    one's, was published. Raises RepoError."""
+    """Fetch the approval queue, skipping published approvals (below `min_seq`). Raises `RepoError`."""
     if APPROVAL not in remote_refs(origin.url, [APPROVAL], access=origin.access):
         return ApprovalQueue()
     commit = fetch(origin.cache, origin.url, [APPROVAL], access=origin.access).get(APPROVAL, "")
@@ -103,7 +101,7 @@ def _opened(blob: bytes, root: Root) -> PendingApproval | None:
 
 
 def open_pending(blob: bytes, role: Role) -> PendingApproval | None:
-    """The approval in an envelope, None where none of the approvers signed it. Raises `VerificationError`."""
+    """Decode an approval envelope, or return None if no approver signed it. Raises `VerificationError`."""
     signers = signed_by(blob, DocumentKind.APPROVAL, verifying_keys(role.keys))
     opened = read_unverified(blob, DocumentKind.APPROVAL, size_limits.HEAD)
     approval = from_payload(Approval, opened.payload)
@@ -111,8 +109,10 @@ def open_pending(blob: bytes, role: Role) -> PendingApproval | None:
 
 
 def push_pending(origin: Origin, blobs: Sequence[bytes], over: str) -> None:
-    """Put these approvals in the place of the commit `over`, or where nothing is. Raises `PushRaceError`
-    where others came first, and RepoError."""
+    """Replace the queue at `expected_commit` (empty for no queue) with the envelopes in `blobs`.
+
+    Raises `PushRaceError` if someone else pushed first, and `RepoError`.
+    """
     files = {FILE if not number else f"{number}.json": blob for number, blob in enumerate(blobs)}
     commit = write_commit(origin.cache, files, (), "pending approvals", origin.now, "approve")
     push(origin.cache, origin.url, [Update(APPROVAL, commit, over)], access=origin.access)
@@ -121,7 +121,7 @@ def push_pending(origin: Origin, blobs: Sequence[bytes], over: str) -> None:
 def approval_of(
     files: Mapping[str, bytes], source: SourceCommit, root: Root, seq: int, prev: str, now: int
 ) -> Approval:
-    """The approval of a deploy's `files`, upon the one with the digest `prev`."""
+    """Return an unsigned approval of a deploy's `files`. `prev` is the previous approval's digest."""
     return Approval(
         mesh=root.mesh,
         issued=now,
@@ -136,22 +136,21 @@ def approval_of(
 
 
 def same_content(one: Approval, other: Approval) -> bool:
-    """Whether two approvals approve the same files of the same commit."""
+    """Return whether two approvals cover the same files and the same source commit."""
     return one.source == other.source and same_files(one, other)
 
 
 def same_files(one: Approval, other: Approval) -> bool:
-    """Whether two approvals approve the same files."""
+    """Return whether two approvals cover the same files."""
     return (one.resolver_spec, one.record_sha256, one.shards) == (
         other.resolver_spec, other.record_sha256, other.shards,
     )  # fmt: skip
 
 
 def why_differs(approval: Approval, expected: Approval, now: int, most: int) -> str | None:
-    """What keeps an approval from being what it has to be here, in words; None where nothing does.
+    """Describe how `approval` differs from the locally built `expected`, or return None if it matches.
 
-    `expected` is what would be made here and now, and `most` the longest life that the root allows. Its time
-    and its life are its own.
+    The times may differ, provided that the approval is not future-dated and lasts at most `max_age` seconds.
     """
     if not approval.issued <= approval.expires <= approval.issued + most or approval.issued > now + _AHEAD:
         return (
@@ -164,7 +163,7 @@ def why_differs(approval: Approval, expected: Approval, now: int, most: int) -> 
 
 
 def expiry_warning(expires: int, now: int) -> str | None:
-    """That an approval of operators expires soon, in words; None where it does not."""
+    """Return a warning if an operator approval has expired or expires soon, otherwise None."""
     if expires > now + WARN_BEFORE:
         return None
     if expires <= now:

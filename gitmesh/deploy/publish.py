@@ -1,7 +1,7 @@
-"""What a deploy writes: the deploy branch for people, and one small ref for each reader.
+"""Publish a deploy: the deploy branch for people, and one small ref for each reader.
 
-mesh.yaml names the branch, and so can rename it or fail to load. The next deploy and the vault therefore
-find the branch's commit under a name that is always the same, `WHOLE_REF`.
+The branch name comes from mesh.yaml, which can change or fail to load. The next deploy and the vault
+therefore find the branch's commit under the fixed name `WHOLE_REF`.
 """
 
 from __future__ import annotations
@@ -37,23 +37,25 @@ from gitmesh.repo.git.transport import (
 from gitmesh.trust.documents import FRESH_REF, WHOLE_REF, node_ref, shard_ref
 
 LAST_WHOLE, LAST_MAIN = "refs/last/whole", "refs/last/main"
-"""The newest deploy and main seen, in the cache of whoever saw them: a backup of origin is older."""
+"""Cache refs for the newest deploy and main seen locally, which a backup of origin would lack."""
 _ALL_REFS = ResourceLimits(seconds=1800)
-"""A mesh of 10,000 nodes has as many refs, which takes git minutes."""
+"""A mesh of 10,000 nodes has as many refs, and git needs minutes to transfer them."""
 _MAIN = "refs/heads/main"
 _ABSENT = ""
-"""The lease on a ref that must not be there yet."""
+"""The push lease for a ref that must not exist yet."""
 _AUTHOR = "deploy"
 
 
 def branch_refs(mesh: Mesh) -> tuple[str, ...]:
-    """The refs that are at the deploy branch's commit. A mesh.yaml that does not load has no id, and does not
-    say which branch it is: that then stays where it is."""
+    """Return the refs that point to the complete deploy.
+
+    If mesh.yaml failed to load, the mesh has no id and the branch name is unknown, so the branch is omitted.
+    """
     return (f"refs/heads/{mesh.branch}", WHOLE_REF) if mesh.id else (WHOLE_REF,)
 
 
 class FetchedRefs(Struct, frozen=True):
-    """What stood on origin at the last fetch: commits by ref, and the last deploy's commit and files."""
+    """Origin's deploy refs at the last fetch, with the latest deploy's commit and files."""
 
     refs: Mapping[str, str]
     commit: str | None
@@ -61,12 +63,12 @@ class FetchedRefs(Struct, frozen=True):
 
     @property
     def lost(self) -> bool:
-        """Whether something was deployed, and its whole is gone."""
+        """Whether reader refs exist but the complete deploy is missing."""
         return self.commit is None and bool(self.refs)
 
 
 def fetch_main(cache: Path, origin: str, access: Access | None = None) -> str | None:
-    """The tip of origin's main, fetched into the bare repo `cache`, which is made where it is missing."""
+    """Fetch main into the bare repository `cache`, creating it if needed. Return the tip, or None."""
     if not cache.exists():
         init_bare(cache)
     return fetch(cache, origin, [_MAIN], access=access).get(_MAIN)
@@ -75,11 +77,10 @@ def fetch_main(cache: Path, origin: str, access: Access | None = None) -> str | 
 def fetch_deploy_refs(
     cache: Path, origin: str, branch: Sequence[str], access: Access | None = None, *, readers: bool = True
 ) -> FetchedRefs:
-    """Fetch what stands of earlier deploys on `origin` into `cache`; `readers`: the refs of nodes and shards
-    too."""
+    """Fetch origin's deploy refs into `cache`, including node and shard refs if `readers` is set."""
     patterns = (*branch, FRESH_REF, *((shard_ref("*"), node_ref("*")) if readers else ()))
     listed = remote_refs(origin, patterns, access=access)
-    # All or none: one connection shows them as they stood at one moment.
+    # Fetch all refs or none, because a single connection gives a consistent snapshot.
     refs = (
         listed
         if up_to_date_refs(cache, listed) == listed
@@ -90,7 +91,7 @@ def fetch_deploy_refs(
 
 
 def small_refs(files: Mapping[str, bytes]) -> dict[str, dict[str, bytes]]:
-    """The files of each small ref, from those of the deploy branch."""
+    """Group the deploy branch's files by the head, shard or node ref that publishes them."""
     refs: dict[str, dict[str, bytes]] = {}
     for path, blob in files.items():
         match path.split("/"):
@@ -102,7 +103,7 @@ def small_refs(files: Mapping[str, bytes]) -> dict[str, dict[str, bytes]]:
                 refs.setdefault(node_ref(node), {})[name] = blob
             case _:
                 pass
-    # A node that has not enrolled has a declaration to look at, and no slice: nothing for it to read yet.
+    # A node that has not enrolled has only an informational declaration, so it gets no ref.
     return {
         ref: content
         for ref, content in refs.items()
@@ -120,11 +121,11 @@ def publish(
     now: int,
     access: Access | None = None,
 ) -> tuple[str, ...]:
-    """Push the deploy branch and every small ref that differs, all or nothing; returns the refs pushed.
+    """Atomically push the deploy branch and every changed reader ref. Return the pushed refs.
 
-    A ref whose content is as it was keeps its commit, so that a node with nothing new receives nothing. The
-    cache is not synced to disk: it holds nothing that origin lacks, and a broken one is made anew.
-    Raises `PushRaceError` where another deploy came first.
+    An unchanged ref keeps its commit, so unaffected nodes download nothing. The cache is not synced to disk:
+    origin has all of its content, and a damaged cache is rebuilt. Raises `PushRaceError` if another deploy
+    was pushed first.
     """
     whole = _advance(cache, branch, refs, files, note, now)
     updates = [
@@ -132,7 +133,7 @@ def publish(
     ]
     wanted = small_refs(files)
     trees = trees_of(cache, {refs.refs[ref] for ref in wanted if ref in refs.refs})
-    # A node's ref holds what the whole has in the node's folder, so that its tree needs no second look.
+    # A node's ref has the same tree as its folder on the deploy branch, so comparing ids is enough.
     folders = {node_ref(node): tree for node, tree in folders_of(cache, whole, "nodes").items()}
     for ref, ref_files in sorted(wanted.items()):
         old = refs.refs.get(ref, _ABSENT)
@@ -147,22 +148,24 @@ def publish(
     if updates:
         push(cache, origin, updates, atomic=True, limits=_ALL_REFS, access=access)
     keep_last(cache, whole)
-    # So that the next deploy need not fetch them. One that can't be named is fetched.
+    # Save the next deploy from fetching these refs. It still fetches any that cannot be set here.
     with suppress(DamagedRepoError):
         set_refs(cache, {each.ref: each.new for each in updates if each.new is not None})
     return tuple(each.ref for each in updates)
 
 
 def keep_last(cache: Path, whole: str | None, main: str | None = None) -> None:
-    """Let `cache` keep the newest deploy and main, whatever origin shows later. Raises DamagedRepoError."""
+    """Keep the newest deploy and main in `cache`, even if origin loses them. Raises `DamagedRepoError`."""
     set_refs(cache, {ref: at for ref, at in ((LAST_WHOLE, whole), (LAST_MAIN, main)) if at is not None})
 
 
 def _advance(
     cache: Path, branch: Sequence[str], refs: FetchedRefs, files: Mapping[str, bytes], note: str, now: int
 ) -> str:
-    """The commit of `files`, a new one where they differ, upon what is on the branch: a server may refuse
-    anything else. What somebody else put there stays in its history."""
+    """Return a deploy branch commit with `files`, reusing the last commit if nothing changed.
+
+    Commits that others pushed to the branch become parents, because a server may accept only fast-forwards.
+    """
     last = refs.commit
     if last is None:
         return _commit(cache, files, (), note, now)

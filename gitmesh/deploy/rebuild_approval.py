@@ -1,4 +1,4 @@
-"""An approval that waits, made again from its commit: whether it may be signed, and published."""
+"""Rebuild a pending approval from its commit to decide whether it may be signed and published."""
 
 from __future__ import annotations
 
@@ -30,18 +30,18 @@ from gitmesh.trust.verify import open_record
 
 
 class StaleApprovalError(Exception):
-    """Why an approval can't be published any more: it counts as if nobody had signed it."""
+    """An approval can no longer be published and is treated as unsigned."""
 
 
 class ApprovalMismatchError(Exception):
-    """What an approval says that is not so here: nobody signs or publishes it."""
+    """An approval differs from the local rebuild and must not be signed or published."""
 
 
 class ApprovalBase(Struct, frozen=True):
-    """What the next approval is made upon: the one that stands, one that waits, or nothing yet.
+    """The predecessor of the next approval: the deployed approval, a pending one, or nothing.
 
-    `files` are those that it approves, `record` is the one to resolve with, `root` the version of the root
-    that they are published under, and `number` the least that the next approval may have.
+    `files` are the approved files and `root` is the version of their trust root. The next approval is
+    resolved with `record` and has a sequence number of at least `number`.
     """
 
     number: int
@@ -54,35 +54,39 @@ class ApprovalBase(Struct, frozen=True):
 
     @property
     def commit(self) -> str:
-        """The commit of main that it approves; empty where there is none."""
+        """The approved commit of main, or an empty string before the first approval."""
         return "" if self.approval is None else self.approval.source.commit
 
     def approves(self, other: Approval) -> bool:
-        """Whether this one approves the same files as another."""
+        """Return whether the base approves the same files as `other`."""
         return self.approval is not None and same_files(self.approval, other)
 
     def record_for(self, remote_state: RemoteState, commit: str, number: int) -> Record:
-        """The record to resolve `commit` with, for the approval `number`. One that leaps follows a restore,
-        and whoever makes it again tells by that. Raises RepoError."""
+        """Return the record with which to resolve `commit` for approval `number`.
+
+        A jump in the number signals a restore to every verifier, and the record is then replayed. Raises
+        `RepoError`.
+        """
         if number <= (0 if self.approval is None else self.approval.seq) + SKIPPED:
             return self.record
         return replayed_record(remote_state.cache, self.record, self.commit, commit)
 
     def is_past(self, remote_state: RemoteState, commit: str) -> bool:
-        """Whether this one approves a later commit of main than `commit`. Not where main was reset to before
-        its own: then the earlier one is what main says."""
+        """Return whether the base approves a commit that is later than `commit` and still on main.
+
+        If main was reset to before the approved commit, the earlier commit is current again.
+        """
         later = commit != self.commit and is_ancestor(remote_state.cache, commit, self.commit)
         return later and is_ancestor(remote_state.cache, self.commit, remote_state.commit)
 
     def says(self, there: RemoteState, approval: Approval) -> bool:
-        """Whether this one approves the same as `approval` of main as it is `there`, which goes on from it: a
-        commit that changes nothing needs nobody's approval."""
+        """Return whether `approval` is unnecessary: its commit descends from the base and changes nothing."""
         same = self.approves(approval) and self.root == there.trusted.root.version
         return same and is_ancestor(there.cache, self.commit, there.commit)
 
 
 def base_of(remote_state: RemoteState) -> ApprovalBase:
-    """What stands, as the next approval is made upon it. Raises `VerificationError` and RepoError."""
+    """Return the current deploy as an approval base. Raises `VerificationError` and `RepoError`."""
     head = remote_state.head
     if head is None:
         return ApprovalBase(remote_state.least_approval)
@@ -98,8 +102,10 @@ def base_of(remote_state: RemoteState) -> ApprovalBase:
 
 
 class RebuiltApproval(Struct, frozen=True):
-    """An approval that `waits`, over its `base`, as it is made here: `there` is what its commit says, `files`
-    are those that it approves, `resolution` is None where it approves for another term what stands."""
+    """A pending approval with its locally rebuilt `files` and the `state` of main at its commit.
+
+    `resolution` is None for a renewal.
+    """
 
     waits: PendingApproval
     base: ApprovalBase
@@ -109,7 +115,7 @@ class RebuiltApproval(Struct, frozen=True):
 
     @property
     def next_base(self) -> ApprovalBase:
-        """This one, for an approval that is made upon it."""
+        """This approval as the base of the next one."""
         approval = self.waits.approval
         same = self.files[RECORD] == self.base.files.get(RECORD)
         record = self.base.record if same else open_record(approval, self.files[RECORD])
@@ -128,7 +134,7 @@ class RebuiltApproval(Struct, frozen=True):
 def rebuild_approval(
     remote_state: RemoteState, base: ApprovalBase, waits: PendingApproval, now: int
 ) -> RebuiltApproval:
-    """The approval `waits`, whose signers are those who may approve it under its own root and under main's.
+    """Rebuild and check a pending approval, counting only signers in both its trust root and main's.
 
     Raises `StaleApprovalError` and `ApprovalMismatchError`.
     """
@@ -165,7 +171,11 @@ def rebuild_approval(
 
 
 def _at(remote_state: RemoteState, base: ApprovalBase, commit: str, number: int) -> RemoteState:
-    """Main as of `commit`, which it still stands by, for approval `number`. Raises `StaleApprovalError`."""
+    """Return main at `commit` for approval `number`.
+
+    Raises `StaleApprovalError` if the commit was dropped, superseded or reverted, or its trust root is
+    unusable.
+    """
     if not is_ancestor(remote_state.cache, commit, remote_state.commit):
         raise StaleApprovalError("is for a commit that is no longer on main")
     if base.is_past(remote_state, commit):
@@ -186,8 +196,11 @@ def _at(remote_state: RemoteState, base: ApprovalBase, commit: str, number: int)
 
 
 def _by_both(waits: PendingApproval, root: Root, newest: Root) -> PendingApproval:
-    """With the signers who may approve under both roots: nodes go by `root`, and whoever has left since by
-    `newest` signs nothing more. Raises `StaleApprovalError` where too few are left."""
+    """Return the approval with only the signers that both trust roots authorise.
+
+    Nodes verify against `root`, but an operator removed in `newest` must no longer count. Raises
+    `StaleApprovalError` if too few approvers remain.
+    """
     one, other = root.roles.approver, newest.roles.approver
     if one == other:
         return waits

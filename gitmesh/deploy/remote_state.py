@@ -1,4 +1,4 @@
-"""What main says, and what stands of it on origin: where a deploy, an approval and an audit begin."""
+"""Fetch main and the current deploy from origin: the first step of `deploy`, `approve` and `audit`."""
 
 from __future__ import annotations
 
@@ -50,18 +50,18 @@ T = TypeVar("T")
 
 
 class RemoteState(Struct, frozen=True):
-    """Main's tip `commit` as it was loaded, with what its files are refused for, and what stands on origin:
-    the deploy's `head`, None before the first. `roots` are main's by path, without one that still waits to be
-    signed, and `trusted` is the newest; `counters` are the newest that was ever seen here, which is more than
-    `head` where an origin was `restored`. `skipped` is how many numbers the next approval leaves out after
-    the one that stands, since nodes may have seen them before a restore, and `leap` how many a restore that
-    is said now leaves out.
+    """Main at `commit`, with its load refusals, and the verified current deploy.
 
-    The controller alone has the rest, by `with_reports`: the `reports` of the nodes that it has to ask, why
-    they are `unheard`, what they have `confirmed`, as `Deploy` says it, and the `time` that the next deploy
-    says, in seconds.
+    - `head`: the deploy's signed documents, or None before the first deploy.
+    - `roots`, `trusted`: main's signed trust roots by path, and the newest of them.
+    - `counters`: the highest values seen locally, which may exceed `head` if origin was `restored`.
+    - `skipped`: sequence numbers that the next approval skips, since nodes may have seen them before a
+      restore.
+    - `leap`: sequence numbers to skip for a restore that is declared in this run.
+    - `upon`: a record to resolve with instead of the deployed one.
 
-    `upon` is the record to resolve with, where that is not the one that stands.
+    Only the controller sets the rest, through `with_reports`: the relevant node `reports`, the error that
+    prevented fetching them (`unheard`), and the next deploy's `confirmed` facts and issue `time` in seconds.
     """
 
     cache: Path
@@ -85,13 +85,12 @@ class RemoteState(Struct, frozen=True):
 
     @property
     def source(self) -> SourceCommit:
-        """Main's tip, as an approval names it."""
+        """The commit and tree ids of main, as recorded in an approval."""
         return SourceCommit(self.commit, tree_of(self.cache, self.commit))
 
     @property
     def record(self) -> Record:
-        """The record to resolve with: the one that was approved last. Raises `VerificationError` where
-        another stands there."""
+        """The record to resolve with. Raises `VerificationError` if the deployed record was altered."""
         if self.upon is not None:
             return self.upon
         if self.head is None:
@@ -101,15 +100,16 @@ class RemoteState(Struct, frozen=True):
 
     @property
     def published(self) -> RemoteState:
-        """The same under the root that stands, or one after it that only lives longer. One that changes
-        anything is published with the approval of a commit that has it."""
+        """This state under the deployed trust root, or a successor that only extends its expiry.
+
+        Any other new root is published only with the approval of a commit that contains it.
+        """
         if self.head is None:
             return self
         return self._under(_only_roots(self.seen.files), self.head.trusted)
 
     def _under(self, roots: Mapping[str, bytes], trusted: TrustedRoot) -> RemoteState:
-        """The same under `roots`, whose newest is `trusted`, and those of main that follow it and only live
-        longer."""
+        """Return this state under `roots` (newest: `trusted`) plus main's expiry-only successors."""
         found = dict(roots)
         while blob := self.roots.get(path := f"trust/{trusted.root.version + 1}.root.json"):
             following = open_root(blob)
@@ -119,8 +119,10 @@ class RemoteState(Struct, frozen=True):
         return replace(self, roots=found, trusted=trusted)
 
     def at(self, commit: str, record: Record) -> RemoteState:
-        """The same as main was at `commit`, upon another record. Raises `VerificationError` and RepoError
-        where that has no root that counts."""
+        """Return this state with main at `commit`, to be resolved with `record`.
+
+        Raises `VerificationError` or `RepoError` if that commit has no valid trust root.
+        """
         if commit == self.commit:
             return replace(self, upon=record)
         tree = open_tree(self.cache, commit)
@@ -131,17 +133,17 @@ class RemoteState(Struct, frozen=True):
 
     @property
     def next_deploy(self) -> int:
-        """The next deploy's number. Raises RepoError where there is none left."""
+        """The next deploy's sequence number. Raises `RepoError` if the numbers are exhausted."""
         return _after(self.last.deploy, "deploy", "deployer --set KEY") + self.leap
 
     @property
     def next_approval(self) -> int:
-        """The next approval's number. Raises RepoError where there is none left."""
+        """The next approval's sequence number. Raises `RepoError` if the numbers are exhausted."""
         return max(self.least_approval, self._after_approvals + self.leap)
 
     @property
     def least_approval(self) -> int:
-        """The least number that the next approval may have. Raises RepoError where there is none left."""
+        """The lowest valid number for the next approval. Raises `RepoError` if the numbers are exhausted."""
         if self.head is None or not self.skipped:
             return self._after_approvals
         return max(self._after_approvals, self.head.approval.seq + 1 + self.skipped)
@@ -154,8 +156,11 @@ class RemoteState(Struct, frozen=True):
 
     @property
     def last(self) -> Counters:
-        """The last numbers that were given out. One that was run up with a stolen key is forgotten as soon as
-        main has a root without that key: nodes forget it with that root too (S8)."""
+        """The highest sequence numbers issued so far.
+
+        A number inflated with a stolen key is dropped once main has a trust root without that key, because
+        nodes drop it with that root too (S8).
+        """
         head, seen = self.head, self.counters
         if head is None:
             return seen
@@ -175,15 +180,13 @@ class RemoteState(Struct, frozen=True):
         return replace(kept, deploy=deploy if deploy.seq < FAR else kept.deploy)
 
     def resolve(self) -> tuple[Resolution, tuple[Refusal, ...]]:
-        """Main's resolution with the approved record, and everything it is refused for. Raises
-        `VerificationError`."""
+        """Resolve main with `record`. Return the resolution and all refusals. Raises `VerificationError`."""
         resolution = resolve(self.mesh, self.record)
         return resolution, sort_refusals([*self.tree.refusals, *self.refused, *resolution.refusals])
 
 
 def _after(last: HighWaterMark, what: str, change: str) -> int:
-    """The number after `last`. Raises RepoError where that was the last there is, with the `change` of the
-    root that begins anew."""
+    """Return the number after `last`. If none is left, raise `RepoError` suggesting the trust `change`."""
     if last.seq + SKIPPED >= canonical.LARGEST:
         message = f"{what} {last.seq} has exhausted the sequence numbers, which indicates a stolen key"
         raise RepoError(message, f"gitmesh trust {change} --key FILE")
@@ -191,12 +194,11 @@ def _after(last: HighWaterMark, what: str, change: str) -> int:
 
 
 class Origin(Struct, frozen=True):
-    """A mesh repo as one person or controller sees it: their own bare repo `cache`, where it is, the time in
-    seconds, and how it is reached.
+    """A mesh repository at `url`, accessed through the local bare repository `cache` at time `now` (seconds).
 
-    What was seen of it is kept beside the cache, not in it, since a broken cache is emptied. `restored`: it
-    was restored from a backup, so that what stands there may be older than what was seen. `on_wait` hears who
-    else is at work with the cache, where somebody is.
+    Counters and root digests are stored beside the cache, because a damaged cache is emptied. `restored`
+    means that origin comes from a backup and may be older than previously seen. `on_wait` is called with the
+    lock's holder if the cache is in use.
     """
 
     cache: Path
@@ -207,13 +209,13 @@ class Origin(Struct, frozen=True):
     on_wait: Callable[[str], None] | None = None
 
     def in_turn(self) -> AbstractContextManager[None]:
-        """The second of two waits: at once they would take each other's deploys for a rollback."""
+        """Lock the cache. Concurrent runs would mistake each other's deploys for a rollback."""
         if not self.cache.parent.is_dir():
             fsops.make_directory(self.cache.parent)
         return fsops.exclusive_lock(self._beside("lock"), self.on_wait)
 
     def mended(self, work: Callable[[], T]) -> T:
-        """What `work` returns; where it finds the cache damaged, that is made anew and it runs once more."""
+        """Return the result of `work`. If the cache is damaged, rebuild it and retry once."""
         try:
             return work()
         except DamagedRepoError:
@@ -221,10 +223,9 @@ class Origin(Struct, frozen=True):
             return work()
 
     def look(self, *, readers: bool = True) -> RemoteState:
-        """Fetch, load and verify; `readers`: the refs of nodes and shards too.
+        """Fetch and load main and verify the current deploy. `readers` also fetches node and shard refs.
 
-        Raises `VerificationError` where what stands there is not this mesh's, or is older than what was seen,
-        and `RepoError`.
+        Raises `RepoError`, and `VerificationError` if the deploy is not this mesh's or was rolled back.
         """
         commit = fetch_main(self.cache, self.url, self.access)
         if commit is None:
@@ -234,13 +235,13 @@ class Origin(Struct, frozen=True):
         refs = fetch_deploy_refs(self.cache, self.url, branch_refs(mesh), self.access, readers=readers)
         roots, wrong = self._roots(commit, tree.files, refs.files)
         if wrong and all(each.code is not Code.ROOT_BAD for each in refused):
-            # What .sops.yaml has to name follows from the roots: it is not what is wrong.
+            # The required .sops.yaml recipients derive from the roots, so that refusal is only a symptom.
             refused = [each for each in refused if each.code is not Code.SOPS_RULES]
             refused.append(missing_root_refusal(wrong, first_missing_root(tree.files)[1]))
         trusted, counters = newest_root(roots), self._kept()
         against = Counters(root_version=1) if self.restored else counters
         if self.restored and began_anew(refs.files, roots):
-            # Its own roots say who signed what stands, and the record lives on (G1).
+            # Verify the deploy against its own roots, so that the record survives (G1).
             under = deployed_root(refs.files, refs.files, newest_root(refs.files))
         else:
             under = deployed_root(refs.files, roots, trusted)
@@ -268,8 +269,11 @@ class Origin(Struct, frozen=True):
         )
 
     def _leap(self, head: Head | None, counters: Counters) -> int:
-        """How many numbers to leave out now. Where nothing newer than the backup was seen, one more for each
-        minute of its age: the same backup may have been restored before."""
+        """Return how many sequence numbers to skip for a restore declared in this run.
+
+        If nothing newer than the backup was seen, add one per minute of its age, because the same backup may
+        have been restored before.
+        """
         if not self.restored:
             return 0
         if head is None or counters.deploy.seq > head.deploy.seq:
@@ -277,9 +281,10 @@ class Origin(Struct, frozen=True):
         return SKIPPED + max(0, self.now - head.deploy.issued) // 60
 
     def _skipped(self, refs: FetchedRefs, head: Head | None) -> int:
-        """How many numbers deploys have left out since the approval that stands was published, or do now.
+        """Return how many numbers were skipped since the current approval was published, including now.
 
-        The controller is told of a restore once, and can't sign for operators: its leap tells everybody else.
+        Only the controller is notified of a restore, once, and it cannot sign for operators. The gap in its
+        deploy numbers informs everyone else.
         """
         if head is None or refs.commit is None or max(head.approval.seq, head.deploy.seq) >= FAR:
             return 0
@@ -289,10 +294,11 @@ class Origin(Struct, frozen=True):
     def _roots(
         self, tip: str, main: Mapping[str, bytes], deployed: Mapping[str, bytes]
     ) -> tuple[dict[str, bytes], str]:
-        """Main's roots, by path. Where one was broken or taken away there: those that stand, and what is
-        wrong with main's, since one bad merge freezes nothing (G5).
+        """Return the trust roots to use, by path, and the problem with main's roots (or "").
 
-        Raises `VerificationError` where others were seen before, and where there are none that count.
+        If a root on main is broken or removed, use the deployed roots, so that one bad merge cannot freeze
+        the mesh (G5). Raises `VerificationError` if the roots differ from those seen before or none are
+        valid.
         """
         anchor = Anchor(self._beside("roots.json"))
         wrong: VerificationError | RepoError
@@ -305,7 +311,7 @@ class Origin(Struct, frozen=True):
             anchor.check(chain)
             wrong = VerificationError(VerificationReason.ROLLBACK, f"trust root {len(chain) + 1} was removed")
             if not self.restored and _only_roots(deployed) and self._reverted(tip, main, deployed, anchor):
-                # It may never have been published, so that fewer stand than were seen.
+                # The removed root may be unpublished, so fewer roots may be deployed than were seen.
                 anchor.check(root_chain(deployed))
                 return _only_roots(deployed), wrong.message
             if self.restored or len(chain) >= len(root_chain(deployed)):
@@ -319,8 +325,10 @@ class Origin(Struct, frozen=True):
     def _reverted(
         self, tip: str, main: Mapping[str, bytes], deployed: Mapping[str, bytes], anchor: Anchor
     ) -> bool:
-        """Whether a commit of main took away the root that it lacks next, as no backup does: one that was
-        seen here, or any since the approved commit, so that the answer is the same for whoever looks."""
+        """Return whether a commit, as opposed to a restored backup, removed main's next trust root.
+
+        This covers roots seen locally and any root removed since the approved commit, so all readers agree.
+        """
         version, path = first_missing_root(main)
         if version <= anchor.count():
             return any(removed_files(self.cache, tip, path))
@@ -328,10 +336,11 @@ class Origin(Struct, frozen=True):
         if approved in ("", tip) or not is_ancestor(self.cache, approved, tip):
             return False
         gone = removed_files(self.cache, f"{approved}..{tip}", path)
-        return has_next_root(main, [each for each in gone if each != main.get(NEXT)])  # that one waits again
+        # A root that is pending again was not removed.
+        return has_next_root(main, [each for each in gone if each != main.get(NEXT)])
 
     def keep(self, counters: Counters) -> None:
-        """Keep what was seen, so that nothing older is taken again."""
+        """Store `counters` so that older documents are rejected from now on."""
         blob = canonical.encode(encode_document(counters, strict=True))
         if not self._file.exists() or self._file.read_bytes() != blob:
             fsops.write(self._file, blob, 0o600)
@@ -344,7 +353,7 @@ class Origin(Struct, frozen=True):
         return self.cache.with_name(f"{self.cache.name.removesuffix('.git')}.{ending}")
 
     def _kept(self) -> Counters:
-        """What was seen before. Raises RepoError for a file that is no counters."""
+        """Return the stored counters, or initial ones. Raise `RepoError` if the file is damaged."""
         try:
             return decode_document(Counters, json.loads(self._file.read_bytes()), "counters", strict=True)
         except FileNotFoundError:
@@ -358,7 +367,7 @@ class Origin(Struct, frozen=True):
 
 
 def _approved_commit(deployed: Mapping[str, bytes]) -> str:
-    """The commit of main that a deploy's files name, not verified; empty where they name none."""
+    """Return the unverified source commit of a deploy, or "" if its approval is unreadable."""
     try:
         return unverified_document(Approval, deployed.get("approval.json", b"")).source.commit
     except VerificationError:
@@ -366,8 +375,11 @@ def _approved_commit(deployed: Mapping[str, bytes]) -> str:
 
 
 def first_deploy(cache: Path, tip: str) -> int:
-    """The number of the first deploy with the approval that the deploy branch has at `tip`. It is not
-    verified: a forged one costs operators a signature. Raises `DamagedRepoError`."""
+    """Return the number of the first deploy that used the approval at `tip`.
+
+    The number is not verified: a forgery only costs operators another signature. An unreadable number gives
+    `IMPLAUSIBLE_SEQ`. Raises `DamagedRepoError`.
+    """
     history = first_parents(cache, tip)
     _, first = next(groupby(blob_ids_at(cache, history, "approval.json")))
     same = len(list(first))
@@ -384,13 +396,13 @@ def _only_roots(files: Mapping[str, bytes]) -> dict[str, bytes]:
 
 
 def verify_standing(refs: FetchedRefs, trusted: TrustedRoot, counters: Counters, now: int) -> Head | None:
-    """What stands on origin, verified; None before the first deploy. What only expired counts here, also what
-    an earlier gitmesh published under a root that had.
+    """Verify origin's current deploy and return its head, or None before the first deploy.
 
-    Raises `VerificationError`, also where what was seen is gone.
+    An expired deploy is accepted, as is one that an older release published under an expired root. Raises
+    `VerificationError`, including when a previously seen deploy is gone.
     """
     if refs.lost:
-        # To begin anew would give out identities and ports anew as well (G1).
+        # Starting over would reallocate identities and ports (G1).
         raise VerificationError(
             VerificationReason.MISSING,
             f"{WHOLE_REF} is missing, including the record of ports, providers and data locations; run "
@@ -409,7 +421,7 @@ def verify_standing(refs: FetchedRefs, trusted: TrustedRoot, counters: Counters,
 
 
 def last_valid_head(bundle: Bundle, trusted: TrustedRoot, counters: Counters, now: int) -> Head:
-    """What counts `now`, or did until it expired. Raises `VerificationError`."""
+    """Verify the head as of `now`, or as of its issue time if expired. Raises `VerificationError`."""
     try:
         return verify_head(bundle, trusted, counters, now)
     except VerificationError as refused:
@@ -418,13 +430,12 @@ def last_valid_head(bundle: Bundle, trusted: TrustedRoot, counters: Counters, no
         issued = read_unverified(bundle.deploy, DocumentKind.DEPLOY).payload.get("issued")
         if not isinstance(issued, int):
             raise
-    # Nor does it count here that its root had expired: no node took it, and the next one is made upon it.
+    # Also tolerate an expired root: no node accepted that deploy, but the next one is based on it.
     return verify_head(bundle, trusted, replace(counters, newest=0), min(issued, trusted.root.expires - 1))
 
 
 def newest_root(files: Mapping[str, bytes]) -> TrustedRoot:
-    """The newest root on main, reached from its first one by one. Raises `VerificationError` and
-    `RepoError`."""
+    """Verify the chain from trust root 1 and return the newest. Raises `VerificationError`, `RepoError`."""
     roots = Bundle.from_files(files).roots
     if 1 not in roots and NEXT in files:
         raise RepoError(
@@ -438,27 +449,26 @@ def newest_root(files: Mapping[str, bytes]) -> TrustedRoot:
 
 
 def describe_pending_root(files: Mapping[str, bytes]) -> str:
-    """That a change of who is trusted waits on main to be signed, and by whom; empty where none does."""
+    """Describe the pending trust root and its missing signatures, or return "" if none is pending."""
     if NEXT not in files:
         return ""
     try:
         waits = read_pending_root(newest_root(files), files[NEXT])
     except (VerificationError, RepoError):
-        return ""  # `gitmesh check` says what is wrong with it
+        return ""  # `gitmesh check` reports the problem
     if not waits.lacks:
         return f"trust root {waits.root.version} is fully signed but not yet saved under its version number"
     return describe_missing_signatures(waits, People.read(files))
 
 
 def began_anew(seen: Mapping[str, bytes], main: Mapping[str, bytes]) -> bool:
-    """Whether main's first root is another than that of what stands. Raises `VerificationError`."""
+    """Return whether main's first trust root differs from the deploy's. Raises `VerificationError`."""
     before, after = (root_chain(without_later_roots(files, 1)) for files in (seen, main))
     return bool(before and after) and before[0].digest != after[0].digest
 
 
 def deployed_root(seen: Mapping[str, bytes], main: Mapping[str, bytes], newest: TrustedRoot) -> TrustedRoot:
-    """The root that what stands was made under: main may have a newer one since, and the next deploy is made
-    under that. Raises `VerificationError`."""
+    """Return the current deploy's trust root, which may predate `newest`. Raises `VerificationError`."""
     deploy = seen.get("deploy.json")
     if deploy is None:
         return newest
@@ -469,6 +479,6 @@ def deployed_root(seen: Mapping[str, bytes], main: Mapping[str, bytes], newest: 
 
 
 def without_later_roots(files: Mapping[str, bytes], version: int) -> dict[str, bytes]:
-    """The files without the roots after `version`."""
+    """Return `files` without the trust roots newer than `version`."""
     later = {f"trust/{each}.root.json" for each in Bundle.from_files(files).roots if each > version}
     return {path: blob for path, blob in files.items() if path not in later}

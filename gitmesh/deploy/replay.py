@@ -1,8 +1,8 @@
-"""The record as it was before origin went back to a backup, made again from main's commits since (G1, G8).
+"""Rebuild the record after origin is restored, by replaying main's commits since the backup (G1, G8).
 
-It follows from those commits and the backup's record alone, so that operators and an audit come to the same.
-What no commit says is taken on the safe side: a move is confirmed only where a later commit needs that, and
-else by the nodes once more; an orphan gets an id that no other had.
+The result depends only on those commits and the backup's record, so operators and audits agree. Unknowns are
+handled conservatively: nodes must confirm a move again unless a later commit requires it to be confirmed, and
+each orphan gets an id that was never used.
 """
 
 from __future__ import annotations
@@ -27,17 +27,23 @@ from gitmesh.trust.counters import SKIPPED
 
 
 def replayed_record(cache: Path, record: Record, since: str, commit: str) -> Record:
-    """The record to resolve `commit` with, where `record` is that of the earlier commit `since`, which is
-    empty for main's beginning. One between them that is refused or has no root was never deployed, and is
-    left out. Where one of them says which was deployed first, `record` does not count. Raises RepoError."""
+    """Return the record with which to resolve `commit`, given the `record` of the earlier commit `since`.
+
+    An empty `since` means the start of main. Commits that are refused or lack a trust root were never
+    deployed and are skipped. If a commit marks the first deployed commit, `record` is ignored. Raises
+    `RepoError`.
+    """
     if since and not says_first(cache, since, commit):
         return _replayed(cache, record, main_line(cache, since, commit))[0]
     return _from_beginning(cache, commit)[0]
 
 
 def says_first(cache: Path, since: str, commit: str) -> tuple[str, ...]:
-    """Main's commits up to `commit`, from the one on that the latest word after `since` calls the first that
-    was deployed; none where nobody said so. Raises RepoError."""
+    """Return main's commits from the one marked as first deployed up to `commit`, oldest first.
+
+    The latest mark in a commit message after `since` applies; without one, the result is empty. Raises
+    `RepoError`.
+    """
     for each in commits(cache, since, commit):
         for prefix in find_first_deployed(each.message):
             line = first_parents(cache, commit)[::-1]
@@ -48,13 +54,15 @@ def says_first(cache: Path, since: str, commit: str) -> tuple[str, ...]:
 
 
 def first_deployed_command(cache: Path, commit: str) -> str:
-    """What has the record made again from main's beginning, whatever origin has. Raises RepoError."""
+    """Return the shell command that forces a replay from the start of main. Raises `RepoError`."""
     return _saying([*_from_beginning(cache, commit)[1], commit][0])
 
 
 def drafts_advice(cache: Path, commit: str) -> tuple[str, str] | None:
-    """What is to be asked, and the command that says yes, where `commit` is refused only for what may have
-    been drafts before the first deploy. Raises RepoError."""
+    """Return (advice, command) if `commit` resolves once early commits count as undeployed drafts.
+
+    Returns None otherwise. Raises `RepoError`.
+    """
     line, taken = first_parents(cache, commit)[::-1], _from_beginning(cache, commit)[1]
     while taken and (last := taken[-1]) != commit:
         taken = _replayed(cache, EMPTY, line[line.index(last) + 1 :])[1]
@@ -68,17 +76,18 @@ def drafts_advice(cache: Path, commit: str) -> tuple[str, str] | None:
 
 
 def _saying(first: str) -> str:
+    """Return the shell command that marks `first` as the first deployed commit."""
     return f"git commit --allow-empty -m '{FIRST_DEPLOYED}{first[:12]}' && git push origin main"
 
 
 def _from_beginning(cache: Path, commit: str) -> tuple[Record, list[str]]:
-    """As `_replayed`, for all of main's commits that may have been deployed."""
+    """Replay all commits up to `commit` that may have been deployed. See `_replay_commits` for the result."""
     if first := says_first(cache, "", commit):
         return _replayed(cache, EMPTY, first)
     line = first_parents(cache, commit)[::-1]
     record, taken = _replayed(cache, EMPTY, line)
-    # Drafts before the first deploy may have all that follows refused, so that the beginning counts after
-    # which more commits resolve.
+    # Drafts from before the first deploy can cause every later commit to be refused, so choose the starting
+    # point from which more commits resolve.
     while taken and len(rest := line[line.index(taken[-1]) + 1 :]) > len(taken):
         later, more = _replayed(cache, EMPTY, rest)
         if len(more) <= len(taken):
@@ -88,7 +97,7 @@ def _from_beginning(cache: Path, commit: str) -> tuple[Record, list[str]]:
 
 
 def _replayed(cache: Path, record: Record, line: Sequence[str]) -> tuple[Record, list[str]]:
-    """The record to resolve the last of the commits `line` with, and those of them that resolve."""
+    """Replay `history`. Return the input record for its last commit, and the commits that resolved."""
     first, owed, taken = record.next_orphan, set[str](), []
     for each in line:
         tree = open_tree(cache, each)
@@ -97,7 +106,7 @@ def _replayed(cache: Path, record: Record, line: Sequence[str]) -> tuple[Record,
         mesh, refused = load(tree.files, unread=tree.refusals)
         if tree.refusals or {one.code for one in refused} - CANNOT_RUN:
             continue
-        if record != EMPTY:  # which alone begins in the newest formats
+        if record != EMPTY:  # only an empty record starts in the newest formats
             record = replace(record, next_orphan=max(record.next_orphan, first + SKIPPED))
         record = confirm_provider_moves(record, record.purging.keys() - set(mesh.purges))
         if new := set(mesh.purges) - record.orphans.keys() - record.purging.keys() - owed:
@@ -116,7 +125,7 @@ def _replayed(cache: Path, record: Record, line: Sequence[str]) -> tuple[Record,
 
 
 def _guesses(record: Record, owed: Collection[str]) -> Iterator[Record]:
-    """What may have stood when a commit was deployed, the one that takes least for granted first."""
+    """Yield the records that a commit may have been deployed with, fewest assumptions first."""
     yield record
     confirmed = _all_confirmed(record)
     yield confirmed
@@ -129,17 +138,18 @@ def _guesses(record: Record, owed: Collection[str]) -> Iterator[Record]:
 
 
 def _all_confirmed(record: Record) -> Record:
-    """Once nodes have confirmed every move that was said to be done. The machines that were left stay named:
-    one may have a key that the vault has forgotten (S49)."""
+    """Return `record` as if nodes had confirmed every move that was declared complete.
+
+    Previous machines stay listed, because one may hold a key that the vault has lost (S49).
+    """
     return confirm_provider_moves(record, unconfirmed_moves(record))
 
 
 def _identified(record: Record, mesh: Mesh, owed: set[str], first: int) -> tuple[Record, set[str]]:
-    """With the orphans that are meant by `owed`, ids that were purged and that the record does not have, and
-    those that are still owed. `first` is the first number that was given after the backup.
+    """Match purged ids unknown to the record to replayed orphans. Return the record and unmatched ids.
 
-    In which order ids were given depends on when deploys ran. So they are told only where they name all that
-    was orphaned since: a guess would purge other data.
+    `first` is the first orphan number allocated after the backup. Allocation order depends on when deploys
+    ran, so ids are matched only if they cover every orphan since then: a guess could purge the wrong data.
     """
     new = {_lost_id(id_): id_ for id_ in record.orphans if int(id_[1:]) >= first + SKIPPED}
     if not new or not new.keys() <= owed:
@@ -150,5 +160,5 @@ def _identified(record: Record, mesh: Mesh, owed: set[str], first: int) -> tuple
 
 
 def _lost_id(id_: str) -> str:
-    """What an orphan was called before the restore, if deploys went as they do here."""
+    """Return an orphan's id before the restore, assuming that deploys ran as in the replay."""
     return f"o{int(id_[1:]) - SKIPPED}"

@@ -1,4 +1,4 @@
-"""Which nodes have said, in signed reports, that they were shown a deploy: a freeze is seen in minutes."""
+"""Read signed reports to learn which nodes received a deploy, exposing a freeze within minutes."""
 
 from __future__ import annotations
 
@@ -17,20 +17,21 @@ from gitmesh.trust.verify import MACHINE, Head, open_slice_among, open_slices, v
 
 _REPORTS = "refs/gitmesh/report/*"
 SILENT = 86400
-"""After so many seconds without a report nobody waits for a node. One that works reports hourly."""
+"""Seconds without a report after which a node is no longer awaited. Healthy nodes report hourly."""
 
 
 class Acknowledgements(Struct, frozen=True):
-    """The first deploy of an approval, 0 where it is not published yet, and by node what is missing of those
-    that have not said that they were shown it."""
+    """An approval's first deploy (0 if unpublished), and why each `missing` node has not acknowledged it."""
 
     seq: int
     missing: Mapping[str, str]
 
 
 def reports(origin: Origin, remote_state: RemoteState, head: Head, nodes: Collection[str]) -> list[Report]:
-    """The reports of these nodes that count, which none does whose slice was changed at origin: that must not
-    hold up the deploy that mends it. Raises RepoError where the mailbox can't be reached."""
+    """Return the valid reports of `nodes`. Raise `RepoError` if the mailbox is unreachable.
+
+    A node whose slice was altered on origin is skipped, so that it cannot block the deploy that repairs it.
+    """
     refs = _fetched(origin, remote_state, [_REPORTS.replace("*", node) for node in nodes])
     found = []
     for node in sorted(nodes):
@@ -46,22 +47,22 @@ def reports(origin: Origin, remote_state: RemoteState, head: Head, nodes: Collec
 
 
 def active_nodes(remote_state: RemoteState) -> list[str]:
-    """The nodes that somebody may wait for."""
+    """Return the names of the nodes whose state on main is `active`."""
     return [name for name, node in remote_state.mesh.nodes.items() if node.state == "active"]
 
 
 def _fetched(origin: Origin, remote_state: RemoteState, refs: Sequence[str]) -> dict[str, str]:
-    """The commits of these refs of the mailbox."""
+    """Fetch `refs` from the mailbox and return their commits, by ref."""
     mailbox = remote_state.mesh.mailbox
     url = origin.url if mailbox in ("", remote_state.mesh.origin) else mailbox
     return fetch(origin.cache, url, refs, access=origin.access)
 
 
 def nodes_behind(origin: Origin, remote_state: RemoteState, formats: str) -> dict[str, str]:
-    """By node, the release that it runs, of those that could not read a deploy in these `formats`.
+    """Map each node that cannot read `formats` to the release that it runs. Raises `RepoError`.
 
-    One that is paused or was silent for a day holds nobody up: it goes on with what it has, and says so once
-    it is back. Nor does a machine that main replaces. Raises RepoError.
+    Nodes that are paused or have not reported for a day are omitted: they keep their deployment and report
+    the problem when they return. Machines that main replaces are also omitted.
     """
     head = remote_state.head
     if head is None:
@@ -81,9 +82,9 @@ def nodes_behind(origin: Origin, remote_state: RemoteState, formats: str) -> dic
 
 
 def fetch_acknowledgements(origin: Origin, approval: Approval, since: int = 0) -> Acknowledgements:
-    """Who has seen the deploy `since`, or, where that is 0, the first one seen here with `approval`.
+    """Check which unrevoked nodes have acknowledged deploy `since` of `approval` (0: the current deploy).
 
-    A revoked node is not asked. Raises `VerificationError` where what stands does not count, and RepoError.
+    Raises `RepoError`, and `VerificationError` if the current deploy is invalid.
     """
     with origin.in_turn():
         remote_state = origin.look(readers=False)
@@ -102,13 +103,13 @@ def fetch_acknowledgements(origin: Origin, approval: Approval, since: int = 0) -
 
 
 def _slices(remote_state: RemoteState, head: Head) -> dict[str, Slice]:
-    """The approved slice of every node that may run anything, by node."""
+    """Return the approved slices of all nodes that are not revoked, by node."""
     found = open_slices(dict(sorted(remote_state.seen.files.items())), head.approval)
     return {node: mine for node, mine in found.items() if mine.state is not NodeState.REVOKED}
 
 
 def _missing(origin: Origin, commit: str | None, mine: Slice, head: Head, since: int) -> str | None:
-    """What is missing until `mine` has said that it was shown deploy `since`; None where nothing is."""
+    """Return why the node's report at `commit` does not acknowledge deploy `since`, or None if it does."""
     try:
         blob = None if commit is None else read_file(origin.cache, commit, "report.json", MACHINE)
         if blob is None:

@@ -1,4 +1,4 @@
-"""What an origin that was restored from a backup lacks, from the cache of whoever saw it or from main."""
+"""Recover the deploys that a restored origin has lost, from a local cache or from main."""
 
 from __future__ import annotations
 
@@ -26,11 +26,10 @@ from gitmesh.trust.errors import RESTORED, VerificationError
 
 
 def restore_deploy(origin: Origin, remote_state: RemoteState) -> tuple[str, ...]:
-    """Publish the newest deploy that was seen here as it was, byte for byte; returns the refs that origin
-    lacked, none where this cache has nothing newer.
+    """Republish the newest cached deploy byte for byte. Return the pushed refs, if origin was behind.
 
-    So nobody has to sign anything, and no identity or port is given out twice (G1). Raises RepoError where
-    main lacks the commit that it is of, since the next deploy would take back what was merged.
+    This needs no signature and allocates no identity or port twice (G1). Raises `RepoError` if main lacks the
+    deploy's source commit, because the next deploy would undo merged changes.
     """
     whole = read_ref(origin.cache, LAST_WHOLE)
     if whole is None or (
@@ -52,18 +51,18 @@ def restore_deploy(origin: Origin, remote_state: RemoteState) -> tuple[str, ...]
             "Push main from a clone that has the commit, or push this machine's cached copy of main",
             f"git --git-dir={cache} push {url} {LAST_MAIN}:refs/heads/main",
         )
-    # Upon the commit of then, so that the branch has every deploy since the backup, for an audit.
+    # Build on the cached commit, so that every deploy since the backup remains auditable.
     refs = replace(remote_state.seen, commit=whole, files=files)
     branch = branch_refs(remote_state.mesh)
     return publish(origin.cache, origin.url, branch, refs, files, f"deploy {seq}", origin.now, origin.access)
 
 
 def check_not_behind(origin: Origin, remote_state: RemoteState) -> None:
-    """Raises RepoError where a node took a later or another deploy than stands: under ever higher numbers it
-    would take the backup's in the end. `PushRaceError` where that one was published meanwhile.
+    """Raise `RepoError` if a node accepted a later or different deploy than origin has.
 
-    Nothing holds deploys for good: not a mailbox that can't be read, a machine that main revokes or replaces,
-    or a number that was run up with a stolen key.
+    Otherwise, rising numbers would eventually make the node accept the backup's state. Raises `PushRaceError`
+    if that deploy was published concurrently. To avoid blocking deploys permanently, this ignores an
+    unreadable mailbox, machines that main revokes or replaces, and numbers inflated with a stolen key.
     """
     head = remote_state.head
     epochs = {
@@ -102,8 +101,10 @@ def check_not_behind(origin: Origin, remote_state: RemoteState) -> None:
 
 
 def _check_first(origin: Origin, remote_state: RemoteState) -> None:
-    """Raises RepoError where origin has no deploy, and main's commits tell of a rename or a move that only a
-    mesh with data makes. A hook deploys before any node has reported to a new host."""
+    """Raise `RepoError` before a first deploy if main's history has a rename or move, implying existing data.
+
+    Reports cannot show this, because a hook on a new git host deploys before any node has reported there.
+    """
     replayed = replayed_record(origin.cache, EMPTY, "", remote_state.commit)
     anew = remote_state.resolve()[0].record
     ran = replace(remote_state, upon=replayed).resolve()[0].record
@@ -119,16 +120,16 @@ def _check_first(origin: Origin, remote_state: RemoteState) -> None:
 
 
 def advice_on_refusal(remote_state: RemoteState) -> tuple[str, str] | None:
-    """`drafts_advice`, where the record is made again from main's beginning. Raises RepoError."""
+    """Return `drafts_advice` if a restore replays all of main, otherwise None. Raises `RepoError`."""
     head, cache, commit = remote_state.head, remote_state.cache, remote_state.commit
     anew = head is None or not head.approval.prev or says_first(cache, head.approval.source.commit, commit)
     return drafts_advice(cache, commit) if remote_state.restored and anew else None
 
 
 def caught_up(origin: Origin, remote_state: RemoteState) -> RemoteState:
-    """`remote_state`, after a restore upon the record as it was before that (`deploy.replay`).
+    """Return `remote_state`, with the record rebuilt by `deploy.replay` if origin was restored.
 
-    Raises RepoError where main is the backup's too, and nodes say that they run something newer.
+    Raises `RepoError` if main also comes from the backup and nodes report a newer deploy.
     """
     head, whole = remote_state.head, remote_state.seen.commit
     if not (remote_state.restored or remote_state.skipped):
@@ -136,14 +137,15 @@ def caught_up(origin: Origin, remote_state: RemoteState) -> RemoteState:
     if head is None or whole is None:
         return replace(remote_state, upon=replayed_record(origin.cache, EMPTY, "", remote_state.commit))
     record, since = remote_state.record, head.approval.source.commit
-    # Where a merge approves, the first approval lasts a day: it is of a host that was given main alone.
+    # With approval by merge, the first approval is replaced after a day. If it is still current, the git host
+    # was set up from main alone.
     first = head.trusted.root.roles.merges and not head.approval.prev
     if remote_state.restored and since == remote_state.commit:
         node_reports = reports(origin, remote_state, head, active_nodes(remote_state))
         hasty = None
         taken = any(each.deploy_sha256 == head.deploy_sha256 for each in node_reports)
         if head.trusted.root.roles.merges and not taken:
-            # A hook deploys as soon as main is pushed again, before anybody can tell it of the restore.
+            # A hook deploys as soon as main is pushed, before anyone can pass --restored.
             with suppress(VerificationError):
                 hasty = before_hasty_deploy(origin, whole, remote_state.roots)
         record, since = hasty or (record, since)

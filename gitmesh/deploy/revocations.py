@@ -1,4 +1,4 @@
-"""Whoever main has put out gets nothing by what was merged, or signed, before that (G14)."""
+"""Keep changes merged or signed before a revocation from giving secrets to the revoked party (G14)."""
 
 from __future__ import annotations
 
@@ -18,23 +18,24 @@ from gitmesh.trust.succession import NEXT, read_pending_root
 
 
 def coming_vault(there: RemoteState) -> VaultRole | None:
-    """The vault of main's newest root, where nodes do not go by it yet."""
+    """Return the vault of main's newest trust root if it differs from the deployed vault, or None."""
     vault = there.trusted.root.roles.vault
     return None if there.head is None or vault == there.head.trusted.root.roles.vault else vault
 
 
 def vault_is_gone(there: RemoteState) -> bool:
-    """Whether the machine of the coming vault was put out since the root named it.
+    """Return whether the unpublished vault's machine was revoked after a trust root named it.
 
-    Main's history tells, since the node may have another machine by now. A token stands for the next machine:
-    where the node had one already or the vault stays on it, the root may name the keys of that one.
+    This reads main's history, because the node may have a new machine by now. An enrolment token represents
+    the next machine: if the node already had a token or the vault stays on the node, the root may name that
+    machine's keys.
     """
     vault, head = coming_vault(there), there.head
     if vault is None or head is None:
         return False
     named = next(each.root.version for each in root_chain(there.roots) if each.root.roles.vault == vault)
     if named == 1:
-        return False  # the mesh begins anew, on a machine that is there
+        return False  # the mesh is being recreated on an existing machine
     versions = list(_node_since(there, head.approval.source.commit, named, vault.node))
     revoked = [each for each in versions if each.get("state") == "revoked"]
     moves = vault.node != head.trusted.root.roles.vault.node
@@ -42,7 +43,7 @@ def vault_is_gone(there: RemoteState) -> bool:
 
 
 def _node_since(there: RemoteState, after: str, version: int, node: str) -> Iterator[Mapping[str, Json]]:
-    """What the node's file says in each commit since `after` that has the root `version`, newest first."""
+    """Yield the node's settings in the commits since `after` that have trust root `version`, newest first."""
     root, path = f"trust/{version}.root.json", f"nodes/{node}.yaml"
     since = [each.id for each in commits(there.cache, after, there.commit)] or [there.commit]
     blobs = list(files_at(there.cache, [f"{commit}:{each}" for commit in since for each in (root, path)]))
@@ -54,8 +55,10 @@ def _node_since(there: RemoteState, after: str, version: int, node: str) -> Iter
 def revoked_recipients(
     remote_state: RemoteState, there: RemoteState, before: Mapping[str, bytes], files: Mapping[str, bytes]
 ) -> str:
-    """Who was put out by main as it `remote_state`, and would get something by the `files` of main as it was
-    `there` that those `before` did not give them; empty where nobody would."""
+    """Describe a party revoked on main that `files` would give more secrets than `before`, or return "".
+
+    `remote_state` is the current main, and `state` is the earlier commit that `files` were built from.
+    """
     vault = coming_vault(there)
     for name in _gone(remote_state, there):
         if (vault is not None and vault.node == name) or _secrets(files, name) - _secrets(before, name):
@@ -70,7 +73,7 @@ def revoked_recipients(
 
 
 def _gone(remote_state: RemoteState, there: RemoteState) -> Iterator[str]:
-    """The nodes whose machine counted `there`, and no longer does."""
+    """Yield the nodes that were trusted in `state` but are revoked or replaced in `remote_state`."""
     for name, before in sorted(there.mesh.nodes.items()):
         after = remote_state.mesh.nodes.get(name)
         if after is None or before.keys is None or before.state == "revoked":
@@ -80,19 +83,20 @@ def _gone(remote_state: RemoteState, there: RemoteState) -> Iterator[str]:
 
 
 def _secrets(files: Mapping[str, bytes], node: str) -> set[tuple[str, int]]:
+    """Return (secret id, generation) for each secret in the node's slice."""
     found = slice_in(files, node)
     return set() if found is None else {(id_, each.generation) for id_, each in found.secrets.items()}
 
 
 def _revealed(files: Mapping[str, bytes], vault: str) -> set[tuple[str, str]]:
-    """Each secret that is revealed, with the key as a root spells it."""
+    """Return (secret id, recipient key without comment) for each reveal in the vault node's slice."""
     found = slice_in(files, vault)
     secrets = {} if found is None else found.secrets
     return {(id_, " ".join(each.reveal.split()[:2])) for id_, each in secrets.items() if each.reveal}
 
 
 def _newest(remote_state: RemoteState, there: RemoteState) -> Iterator[Root]:
-    """Main's newest root, and one that has come to wait for signatures since main was as it is `there`."""
+    """Yield main's newest trust root, and any root that has become pending since `state`."""
     yield remote_state.trusted.root
     blob = remote_state.tree.files.get(NEXT)
     if blob is not None and blob != there.tree.files.get(NEXT):

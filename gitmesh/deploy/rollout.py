@@ -1,7 +1,7 @@
-"""What a deploy says of a rollout (G16): the controller holds back by time alone, and decides no content.
+"""Staged rollouts (G16). The controller decides only when nodes apply a change, never its content.
 
-What is approved is the same for every node from the start. A node that is not among the first goes on with
-what it runs of a module until a later deploy does not name that module any more.
+All nodes share one approval from the start. Nodes outside the first group keep their running version of a
+module until a later deploy no longer lists that module.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from gitmesh.trust.verify import Head
 
 
 def remaining_rollout(remote_state: RemoteState) -> Rollout | None:
-    """What is left of the rollout that stands, by what the first nodes have reported."""
+    """Return the current rollout without the modules proven on the first nodes, or None if none remain."""
     head = remote_state.head
     if head is None or head.deploy.rollout is None:
         return None
@@ -34,8 +34,7 @@ def remaining_rollout(remote_state: RemoteState) -> Rollout | None:
 def rollout_of(
     remote_state: RemoteState, files: Mapping[str, bytes], source: SourceCommit, seq: int
 ) -> Rollout | None:
-    """The rollout that the deploy `seq` of `files`, made from `source`, has to say; None where each node
-    takes everything at once, as at a first deploy."""
+    """Return the rollout for deploy `seq` of `files`, or None if all nodes apply it at once."""
     head, policy = remote_state.head, remote_state.mesh.rollout
     left = remaining_rollout(remote_state)
     if head is None or all(remote_state.seen.files.get(path) == blob for path, blob in files.items()):
@@ -51,8 +50,10 @@ def rollout_of(
 
 
 def _changed(remote_state: RemoteState, before: SourceCommit, after: SourceCommit) -> set[str]:
-    """The modules whose folder differs between two commits, or the whole catalogue that they are from; every
-    module where the commit before is gone. One that differs in nothing a node runs waits for nobody."""
+    """Return the modules whose folder or catalogue differs between two commits (all if `before` is gone).
+
+    A change that does not affect a node's services causes no wait.
+    """
     same = set()
     try:
         for folder in ("modules", "catalogue"):
@@ -68,7 +69,7 @@ def _changed(remote_state: RemoteState, before: SourceCommit, after: SourceCommi
 
 
 def _proven(remote_state: RemoteState, head: Head, rollout: Rollout) -> set[str]:
-    """The modules that have worked for long enough on each of the first nodes that has them."""
+    """Return the modules that have been healthy long enough on every first node that runs them."""
     runs = nodes_by_module(approved_record(remote_state.seen.files, head).assignments)
     reports = remote_state.reports
     return {

@@ -1,7 +1,7 @@
-"""`gitmesh deploy`: resolve main, compose and publish, or renew what stands.
+"""`gitmesh deploy`: resolve and publish main, or renew the current deploy.
 
-Where a merge approves, the controller signs the approval too. Where operators approve it publishes what they
-signed, and signs nothing but which approval is the newest.
+With approval by merge, the controller also signs the approval. With operator approval, it publishes their
+approval and signs only the statement of which approval is the newest.
 """
 
 from __future__ import annotations
@@ -51,21 +51,21 @@ from gitmesh.trust.people import People
 from gitmesh.trust.verify import Head
 
 DEPLOY_LIFE = 14 * 86400
-"""Seconds for which a deploy is valid, and so the longest that the git host can withhold news unnoticed."""
+"""A deploy's lifetime in seconds, which limits how long the git host can withhold updates unnoticed."""
 RENEW_AFTER = 86400
-"""Seconds after which a deploy is signed anew: a daily run then keeps it far from expiring."""
+"""The age in seconds at which a deploy is renewed, so that a daily run keeps it far from expiry."""
 ATTEMPTS = 5
-"""How often a deploy resolves anew when another one was published meanwhile."""
+"""The maximum number of attempts when other deploys are published concurrently."""
 _APPROVE = "gitmesh approve --key FILE"
 
 
 class DeployResult(Struct, frozen=True):
-    """What a deploy did. `refusals` are main's; where there are some, at most what stood was renewed.
+    """The outcome of a deploy. If main has `refusals`, at most a renewal was published.
 
-    `seq` is the deploy that stands now, 0 for none, `pushed` are the refs that changed, `absent` the nodes
-    that have not enrolled, `files` main's. `held` says what operators have to do; `expires` is when their
-    approval expires, in seconds, 0 where a merge approves. `rollout` says what is for the first nodes alone,
-    `unheard` why nobody can tell how it does there.
+    `seq` is the current deploy (0 for none), `pushed` the changed refs, `absent` the unenrolled nodes and
+    `files` main's files. `held` is the action required from operators, and `expires` their approval's expiry
+    in seconds (0 with approval by merge). `rollout` lists changes limited to the first nodes, and `unheard`
+    is the error that prevented reading their reports.
     """
 
     commit: str
@@ -81,15 +81,13 @@ class DeployResult(Struct, frozen=True):
 
 
 class ClockNotSetError(RepoError):
-    """This machine has just booted, and its clock is far ahead of what stands: it may be set in a moment."""
+    """The clock is far ahead of the last deploy just after boot, and may be synchronised shortly."""
 
 
 class Controller(Struct, frozen=True):
-    """The controller: its own bare repo `cache`, where origin is and how it is reached, its key, and the time
-    in seconds.
+    """The publisher of deploys, which signs with `key`.
 
-    `restored`: origin was restored from a backup. `on_wait` hears who else deploys with this cache, and
-    `unset` returns whether the clock may be set in a moment.
+    `unset` returns whether clock synchronisation is pending. See `Origin` for the other fields.
     """
 
     cache: Path
@@ -102,12 +100,11 @@ class Controller(Struct, frozen=True):
     unset: Callable[[], bool] | None = None
 
     def deploy(self) -> DeployResult:
-        """Deploy origin's main, after another deploy with this cache. A damaged cache is made anew.
+        """Deploy origin's main while holding the cache lock, rebuilding a damaged cache.
 
-        Where another deploy came first it resolves anew upon that one, so that what stands in the end is what
-        the two would have made one after the other; nothing is ever forced. Raises `Refused` where what
-        stands on origin is not this mesh's or is older than what was seen, `RepoError`, and `PushRaceError`
-        where others came first each time.
+        After losing a race, resolve again on top of the winner, so the result equals two sequential deploys.
+        Nothing is overwritten by force. Raises `RepoError`, `VerificationError` if the current deploy is not
+        this mesh's or was rolled back, and `PushRaceError` if every attempt loses a race.
         """
         with self._seen.in_turn():
             for _ in range(ATTEMPTS - 1):
@@ -127,6 +124,7 @@ class Controller(Struct, frozen=True):
         )
 
     def _deploy(self) -> DeployResult:
+        """Fetch and resolve main, then publish or renew. The caller holds the lock and handles retries."""
         seen = self._seen.look()
         if self.restored and (brought := restore_deploy(self._seen, seen)):
             return self._then(brought)
@@ -167,10 +165,12 @@ class Controller(Struct, frozen=True):
         return self._publish_approved(remote_state, done, bound_files(files), waits)
 
     def _say_first(self, remote_state: RemoteState) -> tuple[str, ...]:
-        """The refs that were pushed to say first what main may count on: that data is gone whose line has
-        left purges.yaml, or it would be orphaned again; that a directory has arrived, or its next move would
-        be from the old place; whether an upgrade can still be reverted. Operators approve upon what stands,
-        which has said it by then."""
+        """Publish the confirmations that main may depend on before resolving it. Return the pushed refs.
+
+        These are completed purges no longer in purges.yaml (or the data would be orphaned again), completed
+        moves (or the next move would start from the old location), and whether an upgrade is revertible.
+        Operator approvals need no such step: they are based on a deploy that already has the confirmations.
+        """
         head = remote_state.head
         if head is None or not merge_approves(remote_state.trusted.root, self.key.public_text):
             return ()
@@ -189,7 +189,7 @@ class Controller(Struct, frozen=True):
         ).pushed
 
     def _check_key(self, remote_state: RemoteState) -> None:
-        """A deploy signed by a key without the role would be published, and every node would refuse it."""
+        """Raise `RepoError` if the key lacks the deployer role, since every node would reject its deploy."""
         key, root = self.key.public_text, remote_state.trusted.root
         if key in root.roles.deployer.keys:
             return
@@ -204,7 +204,7 @@ class Controller(Struct, frozen=True):
         )
 
     def _check_clock(self) -> None:
-        """So long after the last deploy the clock itself may be what is wrong. Raises `ClockNotSetError`."""
+        """Raise `ClockNotSetError` if an unsynchronised clock may explain the time since the last deploy."""
         if self.unset is not None and self.unset():
             day = f"{datetime.fromtimestamp(self.now, UTC):%Y-%m-%d}"
             message = (
@@ -218,14 +218,14 @@ class Controller(Struct, frozen=True):
     def _approve(
         self, remote_state: RemoteState, done: DeployResult, files: Mapping[str, bytes]
     ) -> DeployResult:
-        """Approve and publish what main resolves to, or renew what stands."""
+        """Sign and publish an approval of `files`. If `files` is empty, renew the current deploy."""
         head = remote_state.head
         if files:
             source = remote_state.source
         elif head is None:
             return done
         elif self.restored:
-            # Under a new number nodes would take what stands, and go back to the backup's day.
+            # Nodes would accept a renewal under a new number and roll back to the backup.
             why = "" if done.held is None else f"{done.held.message} ({done.held.command}); "
             message = (
                 f"{why}nothing was published, and nodes keep their current deployment; fix the problem "
@@ -234,10 +234,10 @@ class Controller(Struct, frozen=True):
             hold = Blocker(message, "gitmesh deploy --restored", refused=True)
             return replace(done, seq=head.deploy.seq, held=hold)
         else:
-            # One bad merge freezes nothing: what was approved last stays so while main is mended (G5).
+            # Renew the last approval while main is broken, so one bad merge cannot freeze the mesh (G5).
             files, source = approved_files(remote_state.seen.files, head), head.approval.source
             if vault_is_gone(remote_state):
-                # Main's roots are published even so, but not one that hands the vault to whoever was put out.
+                # Main's roots are normally still published, but not one with a revoked vault machine.
                 remote_state = remote_state.published
                 if _expired(remote_state) or not merge_approves(
                     remote_state.trusted.root, self.key.public_text
@@ -256,14 +256,14 @@ class Controller(Struct, frozen=True):
     def _publish_approved(
         self, remote_state: RemoteState, done: DeployResult, files: Mapping[str, bytes], waits: ApprovalQueue
     ) -> DeployResult:
-        """Publish what operators approved, one after the other, or renew what they approved last."""
+        """Publish the fully signed approvals in order, or renew the current deploy if there are none."""
         if waits.approvals and remote_state.head is not None:
-            # They were made upon what stands, which has to say the same until they are published.
+            # Pending approvals depend on the current confirmations, so freeze those until publication.
             remote_state = replace(remote_state, confirmed=remote_state.head.deploy.confirmed or ())
         base = base_of(remote_state)
         restored = self.restored or remote_state.skipped > 0
         is_same = bool(files) and _says(base, remote_state, files) and not restored
-        # What does not resolve has to be mended first; nobody could approve it.
+        # A main that does not resolve cannot be approved and must be fixed first.
         awaited = Blocker(
             f"commit {remote_state.commit[:12]} on main is waiting for operator approval", _APPROVE
         )
@@ -277,7 +277,7 @@ class Controller(Struct, frozen=True):
         for first in waits.approvals[:1]:
             number = first.approval.seq
             if is_same and not base.approves(first.approval):
-                break  # main says again what stands
+                break  # main matches the current deploy again
             try:
                 found = rebuild_approval(remote_state, base, first, self.now)
             except StaleApprovalError:
@@ -303,7 +303,7 @@ class Controller(Struct, frozen=True):
     def _renew_term(
         self, remote_state: RemoteState, done: DeployResult, waits: ApprovalQueue
     ) -> DeployResult:
-        """While main is held: publish an approval of what stands for another term, and no other."""
+        """Renew while main is blocked, publishing a pending approval only if it extends the current one."""
         head = remote_state.head
         if head is None or not any(same_content(e.approval, head.approval) for e in waits.approvals[:1]):
             return self._renew(remote_state, done)
@@ -311,7 +311,7 @@ class Controller(Struct, frozen=True):
         return renewed if renewed.held and renewed.held.refused else replace(renewed, held=done.held)
 
     def _publish_first(self, found: RebuiltApproval, done: DeployResult, *, more: bool) -> DeployResult:
-        """Publish an approval, and what was approved upon it; `more` wait, signed by enough or not."""
+        """Publish the first pending approval, then deploy again if `more` are queued or main has advanced."""
         approval = found.waits.approval
         done = replace(done, expires=approval.expires)
         published = self._publish(found.there, done, found.files, approval, found.waits.blob)
@@ -320,12 +320,12 @@ class Controller(Struct, frozen=True):
         return self._then(published.pushed)
 
     def _then(self, pushed: tuple[str, ...]) -> DeployResult:
-        """What is deployed upon a first step that `pushed` these refs."""
+        """Run another deploy and add the refs `pushed` by the previous step to its result."""
         then = replace(self, restored=False)._deploy()
         return replace(then, pushed=tuple(dict.fromkeys([*pushed, *then.pushed])))
 
     def _renew(self, remote_state: RemoteState, done: DeployResult) -> DeployResult:
-        """Publish again what stands, under the root that stands, as long as its approval counts."""
+        """Renew the current deploy under the deployed trust root, if due and the approval is still valid."""
         head = remote_state.head
         if head is None:
             return done
@@ -342,7 +342,7 @@ class Controller(Struct, frozen=True):
                 )
                 return replace(done, held=hold)
         if self.key.public_text not in root.roles.deployer.keys:
-            # What main's root names as the controller's key counts once operators have approved that root.
+            # A new controller key on main takes effect only once operators approve its trust root.
             return done
         files = approved_files(remote_state.seen.files, head)
         if self._fresh(remote_state, head, files):
@@ -354,7 +354,7 @@ class Controller(Struct, frozen=True):
     # --- either way --------------------------------------------------------------------------------------
 
     def _fresh(self, remote_state: RemoteState, head: Head, files: Mapping[str, bytes]) -> bool:
-        """Whether `files` are what stands, and nothing is due: no renewal, and no next step of a rollout."""
+        """Return whether `files` are deployed and no renewal, rollout step or confirmation is due."""
         seen = {path: blob for path, blob in remote_state.seen.files.items() if path not in SIGNED}
         deploy = head.deploy
         due = (
@@ -365,7 +365,7 @@ class Controller(Struct, frozen=True):
         return seen == {**files, **remote_state.roots} and not due and not remote_state.restored
 
     def _mend(self, remote_state: RemoteState, head: Head, done: DeployResult) -> DeployResult:
-        """Refs that a killed deploy left behind are mended; the branch's commit stays."""
+        """Repair refs left inconsistent by an interrupted deploy, without signing a new deploy."""
         deploy = head.deploy
         pushed = self._push(remote_state, remote_state.seen.files, deploy.seq)
         return replace(done, seq=deploy.seq, pushed=pushed, rollout=deploy.rollout)
@@ -378,7 +378,7 @@ class Controller(Struct, frozen=True):
         approval: Approval,
         blob: bytes,
     ) -> DeployResult:
-        """Publish `files` with their approval, whose envelope is `blob`, under a deploy made now."""
+        """Sign a new deploy and publish it with `files` and the approval's envelope `blob`."""
         if not self.restored:
             check_not_behind(self._seen, remote_state)
         root = remote_state.trusted.root
@@ -419,12 +419,12 @@ class Controller(Struct, frozen=True):
 
 
 def _mark_of(document: Approval | Deploy) -> HighWaterMark:
-    """A document is named by the digest of its payload: anyone can change an envelope's `keyid`."""
+    """Return the document's number and payload digest. Not the envelope's: anyone can change `keyid`."""
     return HighWaterMark(document.seq, canonical.digest(canonical.encode(payload_of(document))))
 
 
 def _awaited(remote_state: RemoteState) -> Blocker | None:
-    """That something has to happen before main can be approved."""
+    """Return the result of `find_blocker` with main's commit added to the message."""
     found = find_blocker(remote_state)
     if found is None:
         return None
@@ -432,12 +432,12 @@ def _awaited(remote_state: RemoteState) -> Blocker | None:
 
 
 def _expired(remote_state: RemoteState) -> bool:
-    """Whether the newest root has expired by the time that the next deploy would say."""
+    """Return whether the newest trust root has expired at the next deploy's issue time."""
     return remote_state.trusted.root.expires <= remote_state.time
 
 
 def _under_expired_root(remote_state: RemoteState) -> DeployResult:
-    """What a deploy does then: nothing, since no node would take it."""
+    """Return the result of publishing nothing, because nodes reject deploys under an expired root."""
     message = f"trust root {remote_state.trusted.root.version} has expired, so nodes reject new deploys"
     hold = Blocker(
         message,
@@ -451,13 +451,13 @@ def _under_expired_root(remote_state: RemoteState) -> DeployResult:
 
 
 def merge_approves(root: Root, controller: str) -> bool:
-    """Whether the controller's key alone, `ed25519:…`, makes an approval count."""
+    """Return whether the `controller` key (`ed25519:…`) alone meets the approval threshold."""
     role = root.roles.approver
     return role.threshold == 1 and controller in role.keys
 
 
 def _says(base: ApprovalBase, remote_state: RemoteState, files: Mapping[str, bytes]) -> bool:
-    """Whether main, which gives `files`, says what stands already."""
+    """Return whether `base` already covers main, which resolves to `files`."""
     root, now = remote_state.trusted.root, remote_state.time
     return base.says(
         remote_state, approval_of(files, remote_state.source, root, base.number, base.digest, now)
@@ -465,7 +465,7 @@ def _says(base: ApprovalBase, remote_state: RemoteState, files: Mapping[str, byt
 
 
 def _same_record(remote_state: RemoteState, files: Mapping[str, bytes]) -> bool:
-    """Whether `files` have the record that stands; another was made by what that one confirmed."""
+    """Return whether `files` have the deployed record. A new record already includes its confirmations."""
     return files[RECORD] == remote_state.seen.files.get(RECORD)
 
 

@@ -1,8 +1,8 @@
-"""What a node or a person ever received, as the history of the deploy branch tells it (G14).
+"""Determine from the deploy branch which secrets a node or person has ever received (G14).
 
-A slice names what its node receives at that time; the one of the vault's node names every secret, and to whom
-its value is revealed. Each deploy names the digest of the one before it, up to the signed one that stands, so
-that no git host leaves one out unseen.
+A slice lists the secrets that its node receives. The vault node's slice lists every secret and every reveal.
+Each deploy holds its predecessor's digest and the current deploy is signed, so a git host cannot omit a
+deploy undetected.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from gitmesh.trust.people import is_person_key
 
 
 class ReceivedSecret(Struct, frozen=True):
-    """A secret that somebody received: what it was called then, its greatest generation, and its source."""
+    """A received secret: its id at the time, the highest generation received, and its source."""
 
     id: str
     generation: int
@@ -43,11 +43,11 @@ class ReceivedSecret(Struct, frozen=True):
 
 
 class SecretHistory(Struct):
-    """What somebody `had`, by what each secret is known by wherever it stands (`Record.known_as`).
+    """The secrets that a node or person `received`, keyed by stable id (`Record.known_as`).
 
-    `all_of_it`: the vault's store, and with it every file that was handed over. `handed` are the digests of
-    the handed files whose values it got, and `opens` the age recipients whose files it can open. `gap` says
-    in words what is not known.
+    `whole_store` means access to the vault's store and therefore to every handed file. `handed` holds the
+    digests of the handed files received, and `opens` the age recipients whose files the party can decrypt.
+    `gap` describes any missing history.
     """
 
     had: dict[str, ReceivedSecret] = field(default_factory=dict)
@@ -57,7 +57,7 @@ class SecretHistory(Struct):
     opens: set[str] = field(default_factory=set)
 
     def note(self, known_as: str, id_: str, entry: Json) -> None:
-        """It received this too, of which a slice says so much."""
+        """Record that the secret in a slice `entry` was received, keeping the highest generation."""
         before, generation = self.had.get(known_as), entry["generation"]
         if "handed_sha256" in entry:
             self.handed.add(entry["handed_sha256"])
@@ -84,7 +84,7 @@ class RotationRequest(Struct, frozen=True):
 
 
 class _PastDeploy(Struct, frozen=True):
-    """One deploy: its commit in the repository `cache`, its number, and under which root and approval."""
+    """A deploy's commit in `cache`, with its number, trust root version and approval digest."""
 
     cache: Path
     commit: str
@@ -96,8 +96,10 @@ class _PastDeploy(Struct, frozen=True):
 
 
 def received_by_node(origin: Origin, names: Collection[str]) -> SecretHistory:
-    """What a machine received under any of its `names` and keys, while it was not revoked. Raises
-    `VerificationError`, `RepoError`."""
+    """Return the secrets that a machine received while not revoked, under any of its names and keys.
+
+    Raises `VerificationError` and `RepoError`.
+    """
     with origin.in_turn():
         remote, found = origin.look(readers=False), SecretHistory()
         return _of_node(_roots(remote), _deploys(remote, found), found, names)
@@ -110,6 +112,7 @@ def _roots(remote_state: RemoteState) -> list[Root]:
 def _of_node(
     roots: Sequence[Root], deploys: Sequence[_PastDeploy], found: SecretHistory, names: Collection[str]
 ) -> SecretHistory:
+    """Add the secrets received under `names` or earlier names of the machine to `found`, and return it."""
     waiting, done = list(names), set[str]()
     while waiting:
         name = waiting.pop()
@@ -119,15 +122,17 @@ def _of_node(
             waiting += _called_before(deploys, name)
     vaults = [each for each in roots if each.roles.vault.node in done]
     found.all_of_it = bool(vaults)
-    # A later vault under its name is another machine's.
+    # A later vault with the same node name belongs to another machine.
     under = {each.root for each in deploys}
     found.opens = {each.roles.vault.age for each in vaults if each.version in under}
     return found
 
 
 def received_by_person(origin: Origin, keys: Collection[str]) -> SecretHistory:
-    """What was revealed to one of `keys`, public ones as the root has them; everything, where one of them was
-    a recovery key. Raises `VerificationError`, `RepoError`."""
+    """Return the secrets revealed to any of the public `keys`, or all secrets for a recovery key.
+
+    Keys are spelled as in the trust root. Raises `VerificationError` and `RepoError`.
+    """
     with origin.in_turn():
         remote, found = origin.look(readers=False), SecretHistory()
         return _of_person(_roots(remote), _deploys(remote, found), found, keys)
@@ -136,10 +141,11 @@ def received_by_person(origin: Origin, keys: Collection[str]) -> SecretHistory:
 def _of_person(
     roots: Sequence[Root], deploys: Sequence[_PastDeploy], found: SecretHistory, keys: Collection[str]
 ) -> SecretHistory:
+    """Add the secrets revealed to or recoverable by `keys` to `found`, and return it."""
     recovers = {each.version for each in roots if not set(keys).isdisjoint(each.recovery.age)}
     found.all_of_it = bool(recovers)
     found.opens = {key for each in roots for key in each.recovery.age if key in keys}
-    # Nothing is revealed to a key under a root that lacks it.
+    # Secrets are revealed only to keys in the trust root.
     named = {each.version for each in roots if not keys_of(each).isdisjoint(keys)}
 
     def received(root: int, slice_: Json) -> Collection[str]:
@@ -152,13 +158,15 @@ def _of_person(
 
 
 def keys_of(root: Root) -> set[str]:
-    """The keys of `root` that are people's, or kept by people."""
+    """Return the keys in `root` that people hold: their signing keys and the recovery keys."""
     return {*filter(is_person_key, (*root.roles.root.keys, *root.roles.approver.keys)), *root.recovery.age}
 
 
 class DeployHistory:
-    """The deploys up to the one that `remote_state`, read once for all who have gone. Everything here raises
-    `VerificationError` and `RepoError`."""
+    """All deploys up to the current one, read once to answer queries about several nodes or people.
+
+    Every method may raise `VerificationError` and `RepoError`.
+    """
 
     def __init__(self, remote_state: RemoteState) -> None:
         self._remote_state = remote_state
@@ -169,11 +177,11 @@ class DeployHistory:
         return _deploys(self._remote_state, SecretHistory())
 
     def of_person(self, keys: Collection[str]) -> SecretHistory:
-        """As `received_by_person`."""
+        """Return the secrets revealed to or recoverable by `keys`."""
         return _of_person(self.roots, self._deploys, SecretHistory(), keys)
 
     def of_node(self, name: str) -> SecretHistory:
-        """As `received_by_node`."""
+        """Return the secrets that the machine called `name` received while not revoked."""
         return _of_node(self.roots, self._deploys, SecretHistory(), [name])
 
     def find_requests(self, generations: Mapping[str, int]) -> dict[str, RotationRequest]:
@@ -203,7 +211,7 @@ class DeployHistory:
             yield from zip(changes, _approved(changes, node), strict=True)
 
     def leaving(self, mesh: Mesh) -> list[str]:
-        """The nodes of the deploy that stands which `mesh` has under no name."""
+        """Return the deployed nodes that were removed from `mesh`, excluding renamed nodes."""
         files = self._remote_state.seen.files
         names = {path.split("/")[1] for path in files if path.startswith("nodes/")}
         names -= {*mesh.nodes, *(each.was for each in mesh.nodes.values())}
@@ -213,8 +221,7 @@ class DeployHistory:
         )
 
     def left(self, mesh: Mesh) -> Iterator[tuple[str, SecretHistory]]:
-        """Each machine that a deploy took out, and that `mesh` has not taken in again: its last name, and
-        what it received until then."""
+        """Yield (last name, received secrets) for each machine removed by a deploy and not back in `mesh`."""
         remote_state = self._remote_state
         if remote_state.seen.commit is None:
             return
@@ -235,7 +242,7 @@ def _signs(mesh: Mesh) -> set[str]:
 
 
 def _stays(node: str, before: _PastDeploy, after: _PastDeploy, signs: Collection[str]) -> bool:
-    """Whether the machine that was `node` until `before` has another name `after` it, or one of `signs`."""
+    """Return whether `node` was only renamed between two deploys, or its key is in `signing_keys`."""
     cache = before.cache
     new = set(folders_of(cache, after.commit, "nodes")) - set(folders_of(cache, before.commit, "nodes"))
     places = [f"{before.commit}:nodes/{node}", *(f"{after.commit}:nodes/{each}" for each in new)]
@@ -245,8 +252,10 @@ def _stays(node: str, before: _PastDeploy, after: _PastDeploy, signs: Collection
 
 
 def made_while_trusted(origin: Origin) -> SecretHistory:
-    """What the vault that stands was asked for until its node was first revoked. Raises `VerificationError`,
-    `RepoError`."""
+    """Return the secrets requested from the deployed vault before its node was first revoked.
+
+    Raises `VerificationError` and `RepoError`.
+    """
     with origin.in_turn():
         remote, found = origin.look(readers=False), SecretHistory()
         vault = remote.published.trusted.root.roles.vault
@@ -254,7 +263,7 @@ def made_while_trusted(origin: Origin) -> SecretHistory:
 
         def received(root: int, slice_: Json) -> Collection[str]:
             if slice_["state"] == NodeState.REVOKED:
-                found.had.clear()  # the newest is read first: all of that came after
+                found.had.clear()  # deploys are read newest first, so these followed the revocation
             return _unless_revoked(root, slice_)
 
         _read(
@@ -268,8 +277,7 @@ def _unless_revoked(_: int, slice_: Json) -> Collection[str]:
 
 
 def _deploys(remote_state: RemoteState, found: SecretHistory) -> Sequence[_PastDeploy]:
-    """Every deploy from the one that stands to the first, each held against the digest that the next one
-    names. Where that ends early `found` says so."""
+    """Return the deploys newest first, following the digest chain. Set `found.gap` if the chain breaks."""
     if remote_state.head is None or remote_state.seen.commit is None:
         return ()
     commits = first_parents(remote_state.cache, remote_state.seen.commit)
@@ -279,7 +287,7 @@ def _deploys(remote_state: RemoteState, found: SecretHistory) -> Sequence[_PastD
     for commit, blob in zip(commits, blobs, strict=True):
         deploy = read_unverified(blob or b"", DocumentKind.DEPLOY, size_limits.HEAD)
         if deploy.digest == last:
-            continue  # somebody else's push was merged, and nothing deployed
+            continue  # a merge of someone else's push, with no new deploy
         if deploy.digest != wanted:
             break
         payload = deploy.payload
@@ -306,8 +314,8 @@ def _read(
     node: str,
     received: Callable[[int, Json], Collection[str]],
 ) -> None:
-    """Note what every slice of `node` says that was `received`, under the root of that number."""
-    # One that stayed as it was for a thousand deploys is read once.
+    """Add to `found` the secrets that `received(root version, slice)` selects from each slice of `node`."""
+    # Read a slice only once while it stays unchanged across deploys.
     runs = groupby(_named(deploys, node), lambda each: (each[1], each[0].root))
     last = [next(run)[0] for (name, _), run in runs if name is not None]
     for deployed, (slice_, record) in zip(last, _approved(last, node), strict=True):
@@ -317,21 +325,21 @@ def _read(
 
 
 def _known_as(record: Json, secret: str) -> str:
-    """As `Record.known_as`: to decode thousands of records whole would take minutes."""
+    """Return a secret's stable id like `Record.known_as`. Decoding thousands of records takes minutes."""
     assignment, _, name = secret.partition(".")
     kept = record["assignments"].get(assignment)
     return secret if kept is None else f"{kept['as']}.{kept.get('was', {}).get(name, name)}"
 
 
 def _named(deploys: Sequence[_PastDeploy], node: str) -> Iterator[tuple[_PastDeploy, str | None]]:
-    """Each deploy with the id of the node's slice in it."""
+    """Yield each deploy with the blob id of the node's slice, or None if it has no such slice."""
     if deploys:
         path, commits = f"nodes/{node}/slice.json", [each.commit for each in deploys]
         yield from zip(deploys, blob_ids_at(deploys[0].cache, commits, path), strict=True)
 
 
 def _approved(deploys: Sequence[_PastDeploy], node: str) -> Iterator[tuple[Json, Json]]:
-    """The slice of `node` and the record in each of `deploys`, held against the digests of its approval."""
+    """Yield (the node's slice, the record) for each deploy, verified against its approval's digests."""
     if not deploys:
         return
     cache, approvals = deploys[0].cache, []
@@ -367,7 +375,7 @@ def _check(digest: str, approved: str, deployed: _PastDeploy) -> None:
 
 
 def _called_before(deploys: Sequence[_PastDeploy], node: str) -> Iterator[str]:
-    """What the machine was called in the deploy before those that know it as `node`: it kept its keys."""
+    """Yield the names that the machine had just before it became `node`, matched by signing key."""
     for (after, there), (before, missing) in pairwise(_named(deploys, node)):
         if there is None or missing is not None:
             continue

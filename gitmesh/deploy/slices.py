@@ -1,7 +1,7 @@
-"""What an approval says of each node: its keys, its declaration's digest, its secrets.
+"""Build each node's part of an approval: its keys, its declaration's digest and its secrets.
 
-The vault works from approvals alone, so the slice of its node names every secret of the mesh: how it is
-made, and who receives it. Any other node's slice names the secrets it receives.
+The vault works only from approvals, so its node's slice lists every secret in the mesh, with how to generate
+it and who receives it. Other slices list only the secrets that their node receives.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from gitmesh.trust.documents import Slices, shard_of
 def slices(
     resolution: Resolution, declarations: Mapping[str, Declaration], blobs: Mapping[str, bytes]
 ) -> dict[str, Json]:
-    """The slice of each node that has enrolled; `blobs` are the declarations as they are published."""
+    """Return the slice of each enrolled node. `blobs` are the declarations' published bytes."""
     mesh = resolution.mesh
     holder = resolution.holders.get("mesh-vault")
     vault = None if holder is None else mesh.assignments[holder].node
@@ -46,7 +46,7 @@ def slices(
 
 
 def shard_count(nodes: int) -> int:
-    """The least power of two that keeps a shard at 128 nodes or fewer."""
+    """Return the smallest power of two that gives an average of at most 128 nodes per shard."""
     count = 1
     while count * 128 < nodes:
         count *= 2
@@ -54,7 +54,7 @@ def shard_count(nodes: int) -> int:
 
 
 def shards(slice_blobs: Mapping[str, bytes]) -> dict[str, Slices]:
-    """Every shard, by its number."""
+    """Distribute the slices' digests over shards and return the shards by number."""
     count = shard_count(len(slice_blobs))
     found: dict[str, dict[str, str]] = {str(number): {} for number in range(count)}
     for node, blob in sorted(slice_blobs.items()):
@@ -98,9 +98,11 @@ def _slice(
 
 
 def _left(resolution: Resolution) -> dict[str, dict[str, Json]]:
-    """By node who has no resource there any more, each with the key of its own node, if that has one yet:
-    whose is orphaned, and who has `moved` to another provider, or away from a directory that is to be
-    purged (D5, D9). Also who has to stop on another node before its data comes to this one (G8)."""
+    """Return, by node, the assignments that left it, each with its own node's key if available.
+
+    An assignment has left if its resource is orphaned, or it `moved` to another provider or from a directory
+    being purged (D5, D9). Assignments that must stop elsewhere before their data arrives are included (G8).
+    """
     mesh, record = resolution.mesh, resolution.record
     found: dict[str, dict[str, Json]] = {}
 
@@ -112,7 +114,7 @@ def _left(resolution: Resolution) -> dict[str, dict[str, Json]]:
     grown = can_read(resolution.formats, V0_2)
     for each in (*record.orphans.values(), *record.purging.values()):
         if each.kind == "resource":
-            # One that stands has moved to another provider, or does without: nobody waits until it stops.
+            # An existing assignment changed or dropped its provider, so do not wait for it to stop.
             moved = {"moved": True} if grown and each.assignment in record.assignments else {}
             found.setdefault(each.node, {})[each.assignment] = {**leaves(each.assignment), **moved}
     for each in record.purging.values():
@@ -127,6 +129,7 @@ def _left(resolution: Resolution) -> dict[str, dict[str, Json]]:
 
 
 def _secret(mesh: Mesh, secret: ResolvedSecret, recipients: Mapping[str, SecretSpec]) -> dict[str, Json]:
+    """Return a secret's slice entry. Only the vault's slice passes `recipients`."""
     entry: dict[str, Json] = {
         "kind": secret.kind,
         "generation": generation_of(mesh, secret),
@@ -158,14 +161,16 @@ def _secret(mesh: Mesh, secret: ResolvedSecret, recipients: Mapping[str, SecretS
             entry["cut_off"] = list(mesh.cut_off[secret.id])
         if secret.max_age is not None:
             entry["max_age"] = secret.max_age
-        if secret.id in mesh.reveals:  # without the comment that the key may have
+        if secret.id in mesh.reveals:  # strip the key's comment
             entry["reveal"] = " ".join(mesh.reveals[secret.id].split()[:2])
     return entry
 
 
 def _cut_off(mesh: Mesh, secret: ResolvedSecret) -> list[str] | None:
-    """The nodes that lose a login at once, with their sessions, where there is any hurry: who was stolen is
-    one of them, and an emergency may have none."""
+    """Return the nodes that immediately lose the login and its sessions, or None if nothing is urgent.
+
+    A revoked consumer node is always included. An emergency rotation may have an empty list.
+    """
     node = node_of(secret.assignment)
     stolen = [node] if mesh.nodes[node].state == "revoked" else []
     nodes = mesh.cut_off.get(secret.id)
@@ -173,19 +178,22 @@ def _cut_off(mesh: Mesh, secret: ResolvedSecret) -> list[str] | None:
 
 
 def _hashed(resolution: Resolution, secrets: Iterable[str]) -> set[str]:
-    """What any of `secrets` is a hash of: the vault makes them also where nobody reads them."""
+    """Return the secrets that `secrets` are hashes of. The vault generates them even without recipients."""
     found = (resolution.secrets[each].of for each in secrets)
     return {each for each in found if each is not None}
 
 
 def _role(spec: SecretSpec) -> str:
-    """Where applier and reader share a node, one file serves both, and the index's phase says when the
-    reader may have it."""
+    """Return a node's role for a secret, reducing `apply+present` to `apply`.
+
+    If applier and reader share a node, one file serves both and the index's phase controls the reader's
+    access.
+    """
     return "apply" if spec.role == "apply+present" else spec.role
 
 
 def _recipients(declarations: Mapping[str, Declaration]) -> dict[str, dict[str, SecretSpec]]:
-    """By secret: the nodes that have a hole for it or apply it."""
+    """Return, by secret, the nodes that use or apply it, with their specs."""
     found: dict[str, dict[str, SecretSpec]] = {}
     for node, declaration in sorted(declarations.items()):
         for secret, spec in declaration.secrets.items():
@@ -194,7 +202,7 @@ def _recipients(declarations: Mapping[str, Declaration]) -> dict[str, dict[str, 
 
 
 def _answers_from(mesh: Mesh, declaration: Declaration) -> dict[str, Json]:
-    """Whose answers the node takes; those of a revoked one are nobody's to take (F4)."""
+    """Return the key and epoch of each node whose answers are accepted, excluding revoked nodes (F4)."""
     found: dict[str, Json] = {}
     for spec in declaration.answers.values():
         node = mesh.nodes[spec.node]
