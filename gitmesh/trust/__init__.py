@@ -1,1 +1,1 @@
-"""What is signed and sealed: canonical JSON, envelopes, keys, the documents and their verification."""
+"""Signing and sealing: canonical JSON, envelopes, keys, trust documents and their verification."""

@@ -1,9 +1,8 @@
-"""The roots that a clone or a controller saw before: other ones in their place are refused.
+"""Pin the trust roots that a clone or controller has seen, and reject substitutes.
 
-A node is given the sha256 of its first root by hand. A person has a clone, and whoever can write to its
-origin could show them other roots from the first one on, and with them everything that follows from a root:
-other approvers, a plan against another record, another vault to encrypt to. So a root that was seen once
-stays what it was.
+A node receives its first root's sha256 out of band. A person has only a clone, so anyone with push access to
+origin could show them a different chain of roots, and with it different approvers, a plan against a different
+record, and a different vault to encrypt to. A root is therefore pinned on first use.
 """
 
 from __future__ import annotations
@@ -22,8 +21,10 @@ from gitmesh.trust.root import TrustedRoot, next_root, open_root, version_of
 
 
 def root_chain(files: Mapping[str, bytes]) -> tuple[TrustedRoot, ...]:
-    """The roots among `files` from the first to the newest, each signed by the one before it; none where
-    there is no first. Raises `VerificationError`."""
+    """Return the trust roots in `files`, oldest first, each verified against its predecessor.
+
+    The result is empty if root 1 is missing. Raises `VerificationError`.
+    """
     roots = {version: blob for path, blob in files.items() if (version := version_of(path))}
     chain: list[TrustedRoot] = []
     while (blob := roots.get(len(chain) + 1)) is not None:
@@ -32,12 +33,12 @@ def root_chain(files: Mapping[str, bytes]) -> tuple[TrustedRoot, ...]:
 
 
 class Anchor(Struct, frozen=True):
-    """The digests of the roots that were seen, in a file of one's own."""
+    """A local file with the digests of the trust roots seen so far."""
 
     file: Path
 
     def check(self, chain: Sequence[TrustedRoot]) -> None:
-        """Refuse a root that stands in another's place. Raises `VerificationError`: root, malformed."""
+        """Raise `VerificationError` if a root differs from its pin (root) or the file is malformed."""
         for root, seen in zip(chain, self._seen(), strict=False):
             if root.digest == seen:
                 continue
@@ -56,8 +57,10 @@ class Anchor(Struct, frozen=True):
             )
 
     def hold(self, chain: Sequence[TrustedRoot], *, restored: bool) -> None:
-        """The same, and keep those that are new. Fewer than were seen are refused, unless their place was
-        `restored` from a backup. Raises `VerificationError`: root, rollback, malformed."""
+        """Check `chain` and pin its new roots. A shortened chain is allowed only if origin was `restored`.
+
+        Raises `VerificationError`: root, rollback, malformed.
+        """
         self.check(chain)
         seen = self._seen()
         if len(chain) < len(seen) and not restored:
@@ -69,7 +72,7 @@ class Anchor(Struct, frozen=True):
             self._keep(chain)
 
     def begin(self, chain: Sequence[TrustedRoot]) -> None:
-        """Check them, and keep the first where none was seen: those after it may not have been pushed yet.
+        """Check `chain` and pin its first root if none is pinned. Later roots may not be pushed yet.
 
         Raises `VerificationError`: root, malformed.
         """
@@ -78,11 +81,11 @@ class Anchor(Struct, frozen=True):
             self._keep(chain[:1])
 
     def count(self) -> int:
-        """How many roots were seen. Raises `VerificationError`: malformed."""
+        """Return the number of pinned roots. Raises `VerificationError`: malformed."""
         return len(self._seen())
 
     def _keep(self, chain: Sequence[TrustedRoot]) -> None:
-        if not self.file.parent.is_dir():  # one that is there keeps its mode
+        if not self.file.parent.is_dir():  # an existing directory keeps its mode
             fsops.make_directory(self.file.parent)
         fsops.write(self.file, canonical.encode({"v": 1, "roots": [each.digest for each in chain]}), 0o600)
 

@@ -1,7 +1,8 @@
-"""The one byte form of a JSON value, so that digests and diffs are stable.
+"""Canonical JSON: one encoding per value, so that digests and diffs are stable.
 
-UTF-8 without a BOM, keys sorted by code point, no spaces, NFC strings without lone surrogates, integers below
-2^53 in size, no floats, no duplicate keys. A reader requires that encoding what it read gives the same bytes.
+The form is UTF-8 without a BOM, with keys sorted by code point, no spaces, NFC strings without lone
+surrogates, integers of magnitude below 2^53, no floats and no duplicate keys. Decoding requires that
+re-encoding yields the same bytes.
 """
 
 from __future__ import annotations
@@ -14,30 +15,29 @@ import unicodedata
 from gitmesh.core.model.mesh import Json
 
 LIMIT = 1 << 20
-"""The longest document that is read where the caller names no other limit, in bytes."""
+"""The default maximum document size in bytes."""
 
 DEPTH = 64
-"""How deep lists and objects may stand in one another."""
+"""The maximum nesting depth of lists and objects."""
 
 LARGEST = (1 << 53) - 1
-"""The largest integer, and the size of the smallest. A reader of JSON that has only doubles rounds larger
-ones."""
+"""The maximum magnitude of an integer. JSON parsers that use doubles round larger ones."""
 
 
 _TEXT_ALONE = {str}
-"""The types of most keys and of many values; a set of them is made faster than each is looked at."""
+"""The usual set of key or value types. Comparing type sets is faster than checking each item."""
 
 
 class NotCanonicalError(Exception):
-    """A value or bytes outside the form; the text says what is wrong and quotes nothing."""
+    """A value or encoding that is not canonical. The message never quotes the input."""
 
 
 def encode(value: Json) -> bytes:
-    """The bytes of a JSON value; a tuple is written as a list. Raises `NotCanonicalError`."""
+    """Encode a value as canonical JSON, with tuples as lists. Raises `NotCanonicalError`."""
     _check(value)
     text = json.dumps(value, sort_keys=True, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
     if not text.isascii() and not unicodedata.is_normalized("NFC", text):
-        # An escape such as `\n` before a combining mark looks composable in the text and is not.
+        # An escape such as `\n` before a combining mark only looks composable, so check the raw strings.
         _check_strings(value)
     try:
         return text.encode("utf-8")
@@ -46,8 +46,7 @@ def encode(value: Json) -> bytes:
 
 
 def decode(blob: bytes, limit: int = LIMIT) -> Json:
-    """The value that canonical bytes say. Raises `NotCanonicalError`, and nothing else, for any others
-    (S27)."""
+    """Decode canonical JSON. Any other input raises `NotCanonicalError` and no other error (S27)."""
     if len(blob) > limit:
         raise NotCanonicalError(f"{len(blob)} bytes exceed the limit of {limit}")
     try:
@@ -62,30 +61,30 @@ def decode(blob: bytes, limit: int = LIMIT) -> Json:
 
 
 def digest(blob: bytes) -> str:
-    """The sha256 of `blob` in lower-case hex."""
+    """Return the sha256 of `blob` in lower-case hex."""
     return hashlib.sha256(blob).hexdigest()
 
 
 def to_base64(blob: bytes) -> str:
-    """Standard padded base64."""
+    """Encode `blob` as standard padded base64."""
     return base64.b64encode(blob).decode("ascii")
 
 
 def from_base64(text: Json) -> bytes:
-    """The bytes of standard padded base64, of which each has one spelling. Raises `NotCanonicalError`."""
+    """Decode standard padded base64. Raise `NotCanonicalError` for any alternative encoding."""
     if not isinstance(text, str):
         raise NotCanonicalError("expected a base64 string")
     try:
         blob = base64.b64decode(text, validate=True)
     except ValueError:
         raise NotCanonicalError("not base64") from None
-    if to_base64(blob) != text:  # unused bits of the last character may not be set
+    if to_base64(blob) != text:  # unused bits of the last character must be zero
         raise NotCanonicalError("base64 with stray bits")
     return blob
 
 
 def _check(value: Json) -> None:
-    """Refuse types, numbers and depths outside the form. A stack of its own, so that no depth overflows."""
+    """Reject non-canonical types, numbers and depths. Iterative, so deep input cannot overflow the stack."""
     pending: list[tuple[Json, int]] = [(value, 0)]
     while pending:
         item, depth = pending.pop()
@@ -109,7 +108,7 @@ def _check(value: Json) -> None:
 
 
 def _check_strings(value: Json) -> None:
-    """Refuse a string that is not NFC. `value` passed `_check`."""
+    """Reject strings that are not NFC. `value` must have passed `_check_structure`."""
     if isinstance(value, str):
         if not unicodedata.is_normalized("NFC", value):
             raise NotCanonicalError("a string is not in Unicode NFC form")

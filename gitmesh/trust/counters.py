@@ -1,7 +1,7 @@
-"""What a node has seen of each authority, so that nothing goes back.
+"""Rollback protection: the newest document that a node has seen from each signer.
 
-Each authority has its own mark; the node keeps them between pulls (`Counters`). An old document is as
-well signed as a new one: without the marks, whoever may push could serve it again.
+A node keeps these marks between pulls. An old document's signature is still valid, so without them anyone
+with push access could replay it.
 """
 
 from __future__ import annotations
@@ -15,24 +15,26 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.fields import Number, Previous
 
 SKIPPED = 1000
-"""So many numbers are left out after a restore: more than were given since the backup, seen here or not."""
+"""Sequence numbers skipped after a restore: more than were issued since the backup, seen here or not."""
 
 
 def follows_restore(seen: int, seq: int) -> bool:
-    """Whether git was restored between the deploy that a node has `seen`, 0 for none, and deploy `seq`."""
+    """Return whether origin was restored between the last deploy `seen` (0 for none) and deploy `seq`."""
     return 0 < seen <= seq - SKIPPED
 
 
 class HighWaterMark(Struct, frozen=True):
-    """The newest document seen of one authority: its epoch (0 where it has none), number and digest."""
+    """The number, digest and epoch (0 if unused) of the newest document seen from one signer."""
 
     seq: Number = 0
     digest: Previous = ""
     epoch: Number = 0
 
     def advance(self, new: HighWaterMark, name: str) -> HighWaterMark:
-        """`new`, which may be newer or the same. Raises `VerificationError`: rollback, equivocation (S1–S3,
-        S10)."""
+        """Return `new` if it is newer than or identical to this mark.
+
+        Raises `VerificationError`: rollback, equivocation (S1–S3, S10).
+        """
         if (new.epoch, new.seq) < (self.epoch, self.seq):
             raise VerificationError(
                 VerificationReason.ROLLBACK,
@@ -48,16 +50,19 @@ class HighWaterMark(Struct, frozen=True):
 
 NEVER = HighWaterMark()
 FAR = 1 << 40
-"""No authority counts so far by itself: a number from here on was run up with a stolen key (S8).
+"""No signer legitimately reaches this number, so it indicates inflation with a stolen key (S8).
 
-An approval's is forgotten only with a root in which too few of the old approvers' keys stay to meet the
-threshold: with any new root, an operator who leaves would let every earlier approval count again.
+An inflated approval number is reset only by a trust root that keeps too few of the old approver keys to meet
+the threshold. If any new root reset it, an operator's departure would make all earlier approvals valid again.
 """
 
 
 class Counters(Struct, frozen=True):
-    """Every mark that a node keeps. `secrets` are versions by secret; `newest` is the newest time that the
-    root, an approval or a deploy was issued at, in seconds: the clock never counts as earlier (S6)."""
+    """A node's high-water marks, with the version of each secret in `secrets`.
+
+    `newest` is the latest issue time of a root, approval or deploy, in seconds. It is a lower bound for the
+    clock (S6).
+    """
 
     root_version: Number
     approval: HighWaterMark = NEVER
@@ -68,7 +73,7 @@ class Counters(Struct, frozen=True):
     newest: Number = 0
 
     def answered(self, node: str, mark: HighWaterMark) -> Counters:
-        """With the answers of `node` seen as far as `mark`. Raises `VerificationError`: rollback,
+        """Return a copy with `mark` for the node's answers. Raises `VerificationError`: rollback,
         equivocation."""
         seen = self.answers.get(node, NEVER).advance(mark, f"answers of {node}")
         return replace(self, answers={**self.answers, node: seen})

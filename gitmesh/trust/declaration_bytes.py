@@ -1,4 +1,4 @@
-"""A node's declaration to bytes and back: plain canonical JSON, bound by the digest in its slice."""
+"""Encode and decode declarations: unsigned canonical JSON, bound by the digest in the node's slice."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 
 
 def declaration_blob(declaration: Declaration) -> bytes:
-    """The bytes of a declaration as they are published and approved. Raises `NotCanonicalError`."""
+    """Encode a declaration as it is approved and published. Raises `NotCanonicalError`."""
     return canonical.encode(encode_document(declaration))
 
 
 def read_declaration(blob: bytes) -> Declaration:
-    """The declaration that approved bytes say. Raises `VerificationError`: malformed, version."""
+    """Decode an approved declaration. Raises `VerificationError`: malformed, version."""
     try:
         value = canonical.decode(blob, size_limits.DECLARATION)
         check_version(value, "the declaration")

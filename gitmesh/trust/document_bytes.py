@@ -1,7 +1,7 @@
-"""Trust documents to their bytes and back.
+"""Encode and decode trust documents.
 
-Signed ones are opened with the keys that may sign them (`read_signed`); plain ones are bound by a digest that
-a signed one holds (`read_slice`, `read_shard`, and `read_declaration` in `declaration_bytes`).
+`read_signed` verifies signed documents against their authorised keys. Unsigned documents are bound by a
+digest in a signed one: see `read_slice`, `read_shard` and `declaration_bytes.read_declaration`.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from gitmesh.trust.sshsig import VerifyingKey
 
 
 class SignedDocument(Protocol):
-    """A document that is signed, or whose payload is."""
+    """A document that is the payload of a signed envelope."""
 
     KIND: ClassVar[DocumentKind]
 
     @property
     def mesh(self) -> str:
-        """The id of the mesh it is for."""
+        """The id of the document's mesh."""
 
 
 Document = TypeVar("Document", bound=SignedDocument)
@@ -38,18 +38,20 @@ Noun = TypeVar("Noun")
 
 
 def payload_of(document: SignedDocument) -> dict[str, Json]:
-    """The payload that says `document`."""
+    """Return `document` as a JSON payload."""
     return encode_document(document, strict=True)
 
 
 def sign_document(document: SignedDocument, keys: Sequence[Signer]) -> bytes:
-    """`document` as an envelope signed by each of `keys`. Raises `NotCanonicalError`, and `InvalidKeyError`
-    where one does not sign."""
+    """Return `document` in an envelope signed by all `keys`.
+
+    Raises `NotCanonicalError`, and `InvalidKeyError` if a key fails to sign.
+    """
     return sign(document.KIND, payload_of(document), keys)
 
 
 def from_payload(kind: type[Document], payload: Mapping[str, Json]) -> Document:
-    """The document that an opened payload says. Raises `VerificationError`: version, malformed."""
+    """Decode an envelope's payload as `kind`. Raises `VerificationError`: version, malformed."""
     return _noun(kind, payload, kind.KIND)
 
 
@@ -62,7 +64,7 @@ def _noun(kind: type[Noun], payload: Json, name: str) -> Noun:
 
 
 def check_version(payload: Json, name: str) -> None:
-    """Refuse a payload of a format that this gitmesh does not read (S65)."""
+    """Raise `VerificationError` if the payload's format version is missing or unsupported (S65)."""
     version = payload.get("v") if isinstance(payload, dict) else None
     if type(version) is not int:
         raise VerificationError(
@@ -84,7 +86,7 @@ def read_signed(
     threshold: int = 1,
     limit: int = canonical.LIMIT,
 ) -> tuple[Document, str]:
-    """The document, and its payload's digest, once `threshold` of the `keys` signed it for `mesh`.
+    """Verify that `threshold` of `keys` signed a document for `mesh`. Return it and its payload digest.
 
     Raises `VerificationError`: malformed, kind, signature, threshold, version, mesh.
     """
@@ -96,23 +98,22 @@ def read_signed(
 
 
 def unverified_document(kind: type[Document], blob: bytes, limit: int = canonical.LIMIT) -> Document:
-    """The document with no signature checked. Raises `VerificationError`: malformed, kind, version."""
+    """Decode a document without checking signatures. Raises `VerificationError`: malformed, kind, version."""
     return from_payload(kind, read_unverified(blob, kind.KIND, limit).payload)
 
 
 def unsigned_bytes(document: Slice | Slices) -> bytes:
-    """The bytes of a slice or a shard. Raises `NotCanonicalError`."""
+    """Encode a slice or shard. Raises `NotCanonicalError`."""
     return canonical.encode(encode_document(document, strict=True))
 
 
 def read_slice(blob: bytes) -> Slice:
-    """The slice that `blob` says. Raises `VerificationError`: malformed, version."""
+    """Decode a slice without checking its digest. Raises `VerificationError`: malformed, version."""
     return _read_plain(Slice, blob, "slice", size_limits.SLICE)
 
 
 def read_shard(blob: bytes, limit: int = canonical.LIMIT) -> Mapping[str, str]:
-    """The shard that `blob` says: by node, the digest of its slice. Raises `VerificationError`: malformed,
-    version."""
+    """Decode a shard into slice digests by node. Raises `VerificationError`: malformed, version."""
     return _read_plain(Slices, blob, "shard", limit).nodes
 
 

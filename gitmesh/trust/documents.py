@@ -1,5 +1,4 @@
-"""What each trust document says: the nouns. `document_bytes` reads and writes them, and `verify` decides
-whether one counts."""
+"""The trust document types. `document_bytes` encodes and decodes them, and `verify` checks them."""
 
 from __future__ import annotations
 
@@ -45,20 +44,20 @@ from gitmesh.trust.fields import (
 
 
 class Role(Struct, frozen=True):
-    """Who may sign: `threshold` of these keys, each counted once: machines' or people's."""
+    """The machine or personal keys of a role, of which `threshold` distinct keys must sign."""
 
     keys: tuple[PersonKey, ...]
     threshold: Count
 
 
 class DeployerRole(Struct, frozen=True):
-    """Who signs deploys: any one of these keys."""
+    """The keys that may sign deploys. One signature is enough."""
 
     keys: tuple[SignKey, ...]
 
 
 class VaultRole(Struct, frozen=True):
-    """The vault: what it signs with, what is sealed to it, its epoch and the node it runs on."""
+    """The vault's public signing and encryption keys, its epoch and its node."""
 
     sign: SignKey
     seal: SealKey
@@ -77,25 +76,25 @@ class Roles(Struct, frozen=True):
 
     @property
     def merges(self) -> bool:
-        """Whether a merge approves: nobody's key but the controller's does."""
+        """Whether the mesh approves by merging: every approver key is a controller key."""
         return set(self.approver.keys) <= set(self.deployer.keys)
 
 
 class Recovery(Struct, frozen=True):
-    """Who can read the vault's store beside the vault."""
+    """The age recipients, other than the vault, that can decrypt the vault's store."""
 
     age: tuple[AgeRecipient, ...]
 
 
 class ValidityLimits(Struct, frozen=True):
-    """For how long, in seconds, an approval and a deploy may be valid at most."""
+    """The maximum lifetimes of approvals and deploys, in seconds."""
 
     approval_max_age: Count
     deploy_max_age: Count
 
 
 class Root(Struct, frozen=True):
-    """Who may sign what in a mesh: `trust/<version>.root.json`."""
+    """The trust root (`trust/<version>.root.json`), which assigns keys to roles."""
 
     KIND: ClassVar[DocumentKind] = DocumentKind.ROOT
     mesh: MeshId
@@ -108,7 +107,7 @@ class Root(Struct, frozen=True):
     min_client: Release
 
 
-# --- what the controller publishes ---------------------------------------------------------------------
+# --- documents published by the controller -------------------------------------------------------------
 
 
 class SourceCommit(Struct, frozen=True):
@@ -119,7 +118,7 @@ class SourceCommit(Struct, frozen=True):
 
 
 class Approval(Struct, frozen=True):
-    """What may run, through the digests of its shards: `approval.json`. `prev` is empty at seq 1."""
+    """The authorisation of declarations through shard digests (`approval.json`). `prev` is empty at seq 1."""
 
     KIND: ClassVar[DocumentKind] = DocumentKind.APPROVAL
     mesh: MeshId
@@ -134,8 +133,10 @@ class Approval(Struct, frozen=True):
 
 
 class Rollout(Struct, frozen=True):
-    """A change of `modules`, each since the deploy of that number, is for the nodes `first` alone until it
-    has been `healthy` there for so many seconds (G16). Others go on with what they run of these modules."""
+    """Module changes limited to the `first` nodes until they are healthy for `healthy` seconds (G16).
+
+    `modules` maps each module to the deploy that changed it. Other nodes keep their running version.
+    """
 
     first: tuple[Name, ...]
     healthy: Count
@@ -143,12 +144,12 @@ class Rollout(Struct, frozen=True):
 
 
 class Deploy(Struct, frozen=True):
-    """Which approval is the newest, that it still is, and for whom first: `deploy.json`.
+    """The controller's statement of which approval is current, with any rollout (`deploy.json`).
 
-    `confirmed` is what nodes reported: the requirements, `gitea@athens.database`, that work where they
-    moved to (D9), the assignments that stopped where they were, and the orphans, `o3`, that are purged (D5).
-    `gitea@athens:not-started` means that the node still lacks the image of an upgrade (G8).
-    The next resolution goes by it, so that anybody can make it again.
+    `confirmed` lists facts that nodes reported: requirements (`gitea@athens.database`) that work after a move
+    (D9), assignments that stopped on their old node, and purged orphans (`o3`, D5).
+    `gitea@athens:not-started` means that the node still lacks the image for an upgrade (G8). The next
+    resolution uses these published facts, so anyone can reproduce it.
     """
 
     KIND: ClassVar[DocumentKind] = DocumentKind.DEPLOY
@@ -165,7 +166,7 @@ class Deploy(Struct, frozen=True):
 
 
 class NodeState(StrEnum):
-    """What a node may do: all, nothing new for now, or nothing any more."""
+    """A node's state. A paused node applies no changes, and a revoked node is no longer trusted."""
 
     ACTIVE = "active"
     PAUSED = "paused"
@@ -173,8 +174,7 @@ class NodeState(StrEnum):
 
 
 class SecretKind(StrEnum):
-    """Where a secret comes from: the vault makes it, an operator hands it, a provider's backend issues it, or
-    the vault hashes another."""
+    """A secret's source: generated, supplied by an operator, issued by a backend, or hashed from another."""
 
     MADE = "made"
     HANDED = "handed"
@@ -183,7 +183,7 @@ class SecretKind(StrEnum):
 
 
 class SecretRole(StrEnum):
-    """What a recipient does with a secret: presents it, sets it at a backend, or it is the module's own."""
+    """A recipient's use of a secret: to authenticate, to set it at a backend, or as a module's own secret."""
 
     PRESENT = "present"
     APPLY = "apply"
@@ -191,21 +191,23 @@ class SecretRole(StrEnum):
 
 
 class Recipient(Struct, frozen=True):
-    """A node that a secret is sealed to; its key and epoch stand in its own slice."""
+    """A node that a secret is sealed to. The node's key and epoch are in its own slice."""
 
     node: Name
     role: SecretRole
 
 
 class SliceSecret(Struct, frozen=True):
-    """A secret, in the slice of a node that receives it or of the vault's node.
+    """A secret's entry in the slice of a recipient or of the vault's node.
 
-    `schema`, `form`, `length` are what its value must be (the contract's field as narrowed), `takes` and
-    `rotation` how it may change, `applier` the provider assignment that sets it. A hash is `of` the secret
-    that it hashes, in the way of its `form`. A handed one is what `handed/<handed>.yaml` holds, by its bytes'
-    digest. `role` is this node's own; only the vault's slice has `recipients`, and the key of a person that
-    its value is to be revealed to, once. A value older than `max_age` seconds is rotated; an emergency waits
-    for none of the nodes that it has `cut_off`.
+    - `schema`, `form`, `length`: constraints on the value, from the narrowed contract field.
+    - `takes`, `rotation`: how the value may change. It is rotated once older than `max_age` seconds.
+    - `applier`: the provider assignment that sets the value.
+    - `of`: for a hash, the source secret. `form` is then the algorithm.
+    - `handed`, `handed_sha256`: the name and digest of `handed/<handed>.yaml`.
+    - `role`: this node's use of the secret.
+    - `recipients`, `reveal`: only in the vault's slice. The value is revealed once to the key `reveal`.
+    - `cut_off`: the nodes that an emergency rotation does not wait for.
     """
 
     kind: SecretKind
@@ -239,9 +241,11 @@ class AnswersFrom(Struct, frozen=True):
 
 
 class FormerConsumer(Struct, frozen=True):
-    """A consumer that a provider of this node has no more: how its node signs the report that it stopped or,
-    where it has `moved` to another provider, works there; no key where that node is gone, and nobody is to be
-    waited for. An assignment whose earlier directory is to be purged here has `moved` as well."""
+    """A consumer that left a provider on this node, with the key that verifies its node's reports.
+
+    The report must show that the consumer stopped or, if it `moved`, works with its new provider. Without a
+    key, the node is gone and is not awaited. `moved` is also set if the old directory is to be purged here.
+    """
 
     sign: SignKey | None = None
     epoch: Count | None = None
@@ -249,7 +253,7 @@ class FormerConsumer(Struct, frozen=True):
 
 
 class ReportedPause(Struct, frozen=True):
-    """Why a node is left as it is, and until when. `here`: somebody said so on the machine, not in git."""
+    """A pause's reason and end time. `here` means that it was set on the machine instead of in git."""
 
     reason: str
     until: Time
@@ -257,7 +261,7 @@ class ReportedPause(Struct, frozen=True):
 
 
 class Slice(Struct, frozen=True):
-    """What an approval says of one node: `slice.json`, plain, bound by its shard; `pause` of a paused one."""
+    """One node's part of an approval (`slice.json`), unsigned and bound by the digest in its shard."""
 
     node: Name
     sign: SignKey
@@ -273,16 +277,16 @@ class Slice(Struct, frozen=True):
 
 
 class Slices(Struct, frozen=True):
-    """The digest of each of some nodes' slices: a shard, plain, bound by the approval."""
+    """A shard: the slice digests of a group of nodes, unsigned and bound by the approval."""
 
     nodes: Mapping[Name, Digest]
 
 
-# --- what the vault and the nodes write ----------------------------------------------------------------
+# --- documents written by the vault and the nodes ------------------------------------------------------
 
 
 class SealedHeader(Struct, frozen=True):
-    """Where a sealed value belongs; all of it is bound inside the ciphertext too."""
+    """A sealed value's identity and recipient. Every field is also bound inside the ciphertext."""
 
     mesh: MeshId
     node: Name
@@ -296,8 +300,7 @@ class SealedHeader(Struct, frozen=True):
 
 
 class Answers(Struct, frozen=True):
-    """What providers on `node` answer consumers on the node `for_`: by the consumer's assignment and its
-    requirement, the fields."""
+    """The answers of providers on `node` to consumers on `for_`, by assignment and requirement."""
 
     KIND: ClassVar[DocumentKind] = DocumentKind.ANSWERS
     mesh: MeshId
@@ -311,7 +314,7 @@ class Answers(Struct, frozen=True):
 
 
 class Confirms(Struct, frozen=True):
-    """What a node confirms to the vault; `ct` is sealed to it (`seal.open_confirms`)."""
+    """A node's confirmations, sealed to the vault in `ct` (see `seal.open_confirms`)."""
 
     KIND: ClassVar[DocumentKind] = DocumentKind.CONFIRMS
     mesh: MeshId
@@ -323,12 +326,11 @@ class Confirms(Struct, frozen=True):
 
 
 class Confirm(Struct, frozen=True):
-    """What a node did with one value: it set it, authenticated with it, stopped using any other. `wrong` is
-    what the backend said where that did not work, without a secret.
+    """A node's confirmation that it applied a value, authenticated with it, or stopped using any other.
 
-    `issued`: its backend issued a value that is to be this version, and here it is, sealed to the vault
-    (`seal.seal_issued`): in the clear it stands in no document, nor in what the node keeps (C5, C10).
-    `made` is when a key was made that the node gives back (`trust.witness`).
+    `wrong` is the backend's error, without secrets. `issued` is a value that the backend issued for this
+    version, sealed to the vault (`seal.seal_issued`); its plaintext is in no document and not in the node's
+    state (C5, C10). `made` is the creation time of a key that the node returns (`trust.witness`).
     """
 
     slot: Slot
@@ -342,14 +344,14 @@ class Confirm(Struct, frozen=True):
 
 
 class ApplyReport(Struct, frozen=True):
-    """The declaration that a node runs, and how applying it went."""
+    """The digest of the declaration that a node runs, and the result of applying it."""
 
     sha256: Digest
     result: Word
 
 
 class ReportedWait(Struct, frozen=True):
-    """`assignment` waits on `on` for `requirement`, since the pull that found it first."""
+    """A `requirement` for which `assignment` awaits `on`, `since` the first pull that noticed."""
 
     assignment: str
     on: str
@@ -358,15 +360,14 @@ class ReportedWait(Struct, frozen=True):
 
 
 class ApplyFailure(Struct, frozen=True):
-    """What could not be applied, and why; never with a value in it."""
+    """A failure to apply `subject`. The message never contains a secret value."""
 
     subject: str
     message: str
 
 
 class RunState(StrEnum):
-    """How an assignment runs that does not simply run as declared: it was just started, was put back to what
-    worked before, is held back by a rollout, or had drifted and was repaired."""
+    """An assignment's unusual state: starting, rolled back, held by a rollout, or repaired after drift."""
 
     STARTING = "starting"
     ROLLED_BACK = "rolled-back"
@@ -375,7 +376,7 @@ class RunState(StrEnum):
 
 
 class AssignmentNote(Struct, frozen=True):
-    """An assignment that does not simply run as declared, since when, and why."""
+    """An assignment's `RunState`, with its start time and reason."""
 
     assignment: str
     way: RunState
@@ -384,12 +385,13 @@ class AssignmentNote(Struct, frozen=True):
 
 
 class Report(Struct, frozen=True):
-    """What a node tells people: the deploy it saw, what it runs, what waits, failed, drifted, is orphaned.
+    """A node's signed status: its latest deploy, services, waits, failures, drift and orphans.
 
-    `runs` are the assignments that anything is there of: the login of one that is not may be removed (D5).
-    `proven` are the modules of a rollout that have worked here for as long as it asks. `stale` says why
-    newer documents do not count. `conditions` say all that is the matter with its reason, in a mesh that
-    names a release which reads them. `keys` tells when each key was made that a service had here last (S49).
+    - `runs`: the assignments with anything left on the node. The logins of others may be removed (D5).
+    - `proven`: the rollout's modules that have been healthy here for the required time.
+    - `stale`: why newer documents were rejected.
+    - `conditions`: all problems with reason codes, if the mesh specifies a release that reads them.
+    - `keys`: the creation time of each key last given to a service here (S49).
     """
 
     KIND: ClassVar[DocumentKind] = DocumentKind.REPORT
@@ -416,25 +418,27 @@ class Report(Struct, frozen=True):
     keys: Mapping[Identity, Time] | None = None
 
     def works(self, assignment: str) -> bool:
-        """Whether it runs as it is declared now, waits for nothing and could sign in everywhere."""
+        """Return whether `assignment` runs as declared, with nothing awaited and no failed login."""
         troubled = {each.assignment for each in self.waiting} | {each.subject for each in self.failed}
         troubled |= {each.assignment for each in self.stands or () if each.way is not RunState.DRIFTED}
         return self.paused is None and assignment in (self.runs or ()) and assignment not in troubled
 
     def purged(self, orphan: str) -> bool:
-        """Whether it says that an orphan is gone."""
+        """Return whether the report confirms that `orphan` was purged."""
         return purged_message(orphan) in (self.remarks or ())
 
 
 def with_purge_command(remark: str) -> str:
-    """A remark for a person: a `purged_message` names the command, since a purge may have its own file."""
+    """Add the follow-up command to a purge remark. It names no file, since a purge may have its own."""
     id_ = parse_purged(remark)
     return remark if id_ is None else f"{id_} is purged; remove the purge request: gitmesh purge {id_} --done"
 
 
 class Backup(Struct, frozen=True):
-    """The vault's store as it was saved last: `backup.json`, with the digest of each file beside it, by its
-    path. `epoch` is the vault's; `seq` counts up within the store's life, over all epochs."""
+    """The manifest of a vault backup (`backup.json`), with each file's digest by path.
+
+    `epoch` is the vault's epoch. `seq` increases over the store's whole life, across epochs.
+    """
 
     KIND: ClassVar[DocumentKind] = DocumentKind.BACKUP
     mesh: MeshId
@@ -445,10 +449,9 @@ class Backup(Struct, frozen=True):
 
 
 class Enrol(Struct, frozen=True):
-    """A node's keys, signed by its new key and its token's.
+    """An enrolment request: a node's public keys, signed by its new key and its token's key.
 
-    `git` is the key of its account, where git is reached over ssh; `wireguard` its key on the mesh's own
-    network, where it is on that.
+    `git` is set if the node reaches git over SSH, and `wireguard` if it joins the mesh's network.
     """
 
     KIND: ClassVar[DocumentKind] = DocumentKind.ENROL
@@ -462,30 +465,30 @@ class Enrol(Struct, frozen=True):
     wireguard: WireGuardKey | None = None
 
 
-# --- bytes ---------------------------------------------------------------------------------------------
+# --- refs and paths ------------------------------------------------------------------------------------
 
 
 def shard_of(node: str, count: int) -> str:
-    """The shard of `count` that names a node's slice. An approval without any is for its reader to refuse."""
+    """Return which of `count` shards lists `node`. The caller must reject an approval with no shards."""
     return str(int.from_bytes(hashlib.sha256(node.encode()).digest(), "big") % max(count, 1))
 
 
 FRESH_REF = "refs/gitmesh/fresh"
 """The ref that every node reads: the roots, the approval and the deploy."""
 WHOLE_REF = "refs/gitmesh/whole"
-"""The deploy branch's commit, under the name that no mesh.yaml changes."""
+"""The deploy branch's commit, under a name that does not depend on mesh.yaml."""
 
 
 def node_ref(node: str) -> str:
-    """The ref that a node reads its own slice and declaration from."""
+    """Return the ref that holds a node's slice and declaration."""
     return f"refs/gitmesh/node/{node}"
 
 
 def shard_ref(shard: str) -> str:
-    """The ref of one shard."""
+    """Return the ref that holds a shard."""
     return f"refs/gitmesh/shard/{shard}"
 
 
 def sealed_name(secret: str, slot: str) -> str:
-    """The path of a sealed value below its node's `sealed` ref."""
+    """Return the path of a sealed value within its node's `sealed` ref."""
     return f"sealed/{secret}.{slot}.json"

@@ -1,8 +1,8 @@
-"""Enrolment: how a machine's keys come to be a node's (C7).
+"""Enrolment: binding a machine's keys to a node (C7).
 
-The machine signs its keys with the new signing key, which shows that it has it, and with a second key that
-the mesh knows already: that of its one-time token, whose public half stands in the node's file, or the one
-that the node had before. Git and the controller have neither, so they can check an enrolment and make none.
+The machine signs its keys twice: with the new signing key, to prove possession, and with a key that the mesh
+already knows. That is the one-time token's key, whose public half is in the node's file, or the node's
+previous key. The git host and the controller have neither, so they can verify an enrolment but not forge one.
 """
 
 from __future__ import annotations
@@ -23,32 +23,31 @@ from gitmesh.trust.keys import SIZE, InvalidKeyError, SigningKey, raw_sign
 from gitmesh.trust.secret import Secret
 
 FILE = "enrol.json"
-"""The document's name in its ref of the mailbox."""
+"""The request's file name in its mailbox ref."""
 LIMIT = 16 << 10
-"""The longest enrolment that is read, in bytes."""
-_TOKEN = "gitmesh-enrol-1"  # noqa: S105 - how the text of every token begins
+"""The maximum size of an enrolment request in bytes."""
+_TOKEN = "gitmesh-enrol-1"  # noqa: S105 - a public prefix
 _LONGEST = 256
-"""Characters that are read of a token: room for `_TOKEN`, a node's name of 63 and a key in base64."""
+"""Enough for the prefix, a 63-character node name and a base64 key."""
 _CONSONANTS, _VOWELS = "bdfghjklmnprstvz", "aiou"
 _QUINTS = 5
-"""Words of a fingerprint, of 16 bits each."""
+"""The number of 16-bit words in a fingerprint."""
 
 
 class Token(Struct, frozen=True):
-    """The one-time token of a node: a signing key that the machine is given, and nobody keeps (C7)."""
+    """A node's one-time token: a signing key that is given to the machine and never stored (C7)."""
 
     node: str
     key: SigningKey
 
     @classmethod
     def generate(cls, node: str) -> Self:
-        """A new one for `node`."""
+        """Generate a token for `node`."""
         return cls(node, SigningKey.generate())
 
     @classmethod
     def parse(cls, given: Secret) -> Self:
-        """The token whose text was given, with blanks around it or without. Raises `InvalidKeyError`, which
-        repeats nothing of it."""
+        """Parse a token, ignoring outer whitespace. Raises `InvalidKeyError` without quoting the input."""
         try:
             start, node, encoded = given.text().strip()[:_LONGEST].split(":")
             seed = from_base64(encoded)
@@ -60,7 +59,7 @@ class Token(Struct, frozen=True):
 
     @property
     def text(self) -> Secret:
-        """The token as it is carried to the machine."""
+        """The token's text form, to be copied to the machine."""
         seed = self.key.to_file().decode("ascii").strip().partition(":")[2]
         return Secret(f"{_TOKEN}:{self.node}:{seed}")
 
@@ -68,8 +67,10 @@ class Token(Struct, frozen=True):
 def make_enrolment(
     mesh: str, node: str, keys: Keys, sign: SigningKey, known: SigningKey, issued: int
 ) -> bytes:
-    """The enrolment of `keys` as the node's, signed by its new key `sign` and by the `known` one: its
-    token's, or the one that it had before. `issued` is in seconds."""
+    """Return an enrolment request for `keys`, signed by the new key `sign` and by `known`.
+
+    `known` is the token's key or the node's previous key. `issued` is in seconds.
+    """
     document = Enrol(
         mesh=mesh,
         issued=issued,
@@ -84,8 +85,7 @@ def make_enrolment(
 
 
 def open_enrolment(blob: bytes, mesh: str, node: str, known: str, epoch: int) -> Keys:
-    """The keys that an enrolment brings, once its own key and the one spelled `known` have both signed it
-    for this node, mesh and epoch.
+    """Return a request's keys if both its new key and `known` signed it for this mesh, node and epoch.
 
     Raises `VerificationError`: malformed, kind, signature, threshold, version, mesh, not-in-mesh, epoch.
     """
@@ -107,13 +107,12 @@ def open_enrolment(blob: bytes, mesh: str, node: str, known: str, epoch: int) ->
 
 
 def one_line(blob: bytes) -> str:
-    """The document as one line, to be handed over where no mailbox can be reached."""
+    """Encode a request as one line, for manual transfer when the mailbox is unreachable."""
     return to_base64(blob)
 
 
 def from_line(text: bytes) -> bytes:
-    """The document in a file or a line: as it stands in the mailbox, or as `one_line` spells it. What is
-    neither is left for `open_enrolment` to refuse."""
+    """Return the request in JSON or one-line `text`. Invalid input is left for `open_enrolment` to reject."""
     stripped = text.strip()
     try:
         return stripped if stripped.startswith(b"{") else from_base64(stripped.decode("ascii"))
@@ -122,10 +121,9 @@ def from_line(text: bytes) -> bytes:
 
 
 def fingerprint(mesh: str, node: str, keys: Keys) -> str:
-    """What a person compares on both sides, in syllables that can be said on a telephone: 80 bits of a digest
-    of everything that the enrolment brings.
+    """Return a pronounceable 80-bit digest of the enrolled keys, for a person to compare on both sides.
 
-    Each group is 16 bits as a consonant, a vowel, a consonant, a vowel, a consonant ("proquints").
+    Each word is a proquint: 16 bits as five alternating consonants and vowels, easy to read over the phone.
     """
     fields = {"mesh": mesh, "node": node, "epoch": keys.epoch, "sign": keys.sign, "seal": keys.seal}
     fields |= {} if keys.git is None else {"git": keys.git}
@@ -146,5 +144,5 @@ def _quint(number: int) -> str:
 
 
 def next_epoch(keys: Keys | None) -> int:
-    """The epoch of the keys that come after `keys`."""
+    """Return the epoch for the keys that replace `keys`, or 1 for a node without keys."""
     return 1 if keys is None else keys.epoch + 1

@@ -1,8 +1,8 @@
-"""Signed documents: DSSE 1.0.2 envelopes.
+"""Signed documents as DSSE 1.0.2 envelopes.
 
-The type of a document's kind is part of what is signed, so that no signature counts for another kind. The
-bytes that were verified are the bytes that are parsed. A document is known by the digest of its payload,
-never of its envelope: `keyid` is a hint that anyone can change.
+The payload type is signed, so a signature is never valid for another kind of document. Exactly the verified
+bytes are parsed. A document is identified by its payload's digest, never its envelope's, because `keyid` is a
+hint that anyone can change.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from gitmesh.trust.keys import Signer
 from gitmesh.trust.sshsig import VerifyingKey, raw_key, raw_of
 
 SIGNATURES = 32
-"""How many signatures an envelope may carry."""
+"""The maximum number of signatures in an envelope."""
 
 
 class DocumentKind(StrEnum):
@@ -42,27 +42,27 @@ class DocumentKind(StrEnum):
 
     @property
     def type(self) -> str:
-        """Its DSSE payload type."""
+        """The DSSE payload type."""
         return f"application/vnd.gitmesh.{self.value}.v1+json"
 
 
 class Payload(Struct, frozen=True):
-    """What an envelope held: the payload, and the digest of its bytes."""
+    """An envelope's decoded payload and the digest of the payload's bytes."""
 
     payload: dict[str, Json]
     digest: str
 
 
 def pae(type_: str, body: bytes) -> bytes:
-    """DSSE's pre-authentication encoding: what is signed."""
+    """Return DSSE's pre-authentication encoding, the bytes that are signed."""
     name = type_.encode("utf-8")
     return b"DSSEv1 %d %s %d %s" % (len(name), name, len(body), body)
 
 
 def sign(kind: DocumentKind, payload: Mapping[str, Json], keys: Sequence[Signer]) -> bytes:
-    """The envelope of `payload` signed by each of `keys`; by machines' keys the same bytes each time.
+    """Return `payload` in an envelope signed by all `keys`. With machine keys, this is deterministic.
 
-    Raises `NotCanonicalError`, and `InvalidKeyError` where a person's key does not sign.
+    Raises `NotCanonicalError`, and `InvalidKeyError` if a person's key fails to sign.
     """
     body = canonical.encode(dict(payload))
     message = pae(kind.type, body)
@@ -71,9 +71,9 @@ def sign(kind: DocumentKind, payload: Mapping[str, Json], keys: Sequence[Signer]
 
 
 def add_signature(blob: bytes, kind: DocumentKind, key: Signer) -> bytes:
-    """The envelope with `key`'s signature beside those that are there, in the place of its own earlier one.
+    """Return the envelope with a signature by `key` added, replacing any earlier one by that key.
 
-    Raises `VerificationError`: malformed, kind; `InvalidKeyError` where the key does not sign.
+    Raises `VerificationError` (malformed, kind), and `InvalidKeyError` if signing fails.
     """
     body, entries = _read(blob, kind, canonical.LIMIT)
     signatures = {hint: signature for hint, signature in entries if hint != _hint(key.public_text)}
@@ -85,7 +85,7 @@ def add_signature(blob: bytes, kind: DocumentKind, key: Signer) -> bytes:
 
 
 def signed_by(blob: bytes, kind: DocumentKind, keys: Sequence[VerifyingKey]) -> tuple[VerifyingKey, ...]:
-    """Which of `keys` signed, each raw key once. Raises `VerificationError`: malformed, kind."""
+    """Return the `keys` that signed, one per raw key. Raises `VerificationError`: malformed, kind."""
     body, entries = _read(blob, kind, canonical.LIMIT)
     return tuple(_signers(pae(kind.type, body), [signature for _, signature in entries], keys).values())
 
@@ -109,10 +109,9 @@ def open_envelope(
     threshold: int = 1,
     limit: int = canonical.LIMIT,
 ) -> Payload:
-    """The payload, once `threshold` of the public `keys`, each raw key counted once, signed it (S13).
+    """Return the payload if at least `threshold` distinct raw `keys` signed it (S13).
 
-    `limit` is the longest envelope read, in bytes. Raises `VerificationError`: malformed, kind, signature,
-    threshold.
+    `limit` is the maximum size in bytes. Raises `VerificationError`: malformed, kind, signature, threshold.
     """
     body, entries = _read(blob, kind, limit)
     signed = _signers(pae(kind.type, body), [signature for _, signature in entries], keys)
@@ -130,14 +129,16 @@ def open_envelope(
 
 
 def read_unverified(blob: bytes, kind: DocumentKind, limit: int = canonical.LIMIT) -> Payload:
-    """The payload with no signature checked: to see which keys a root names for itself, or which node an
-    enrolment is for, before it is opened with them. Raises `VerificationError`: malformed, kind."""
+    """Return the payload without checking signatures. Raises `VerificationError`: malformed, kind.
+
+    Use this to find the keys to verify with, such as a root's own keys or those of an enrolment's node.
+    """
     body, _ = _read(blob, kind, limit)
     return _payload(body, kind, limit)
 
 
 def _read(blob: bytes, kind: DocumentKind, limit: int) -> tuple[bytes, list[tuple[str, bytes]]]:
-    """The payload's bytes and the signatures with their hints, none of them verified."""
+    """Return the payload bytes and the (key id, signature) pairs, all unverified."""
     try:
         match canonical.decode(blob, limit):
             case {"payload": str(payload), "payloadType": str(type_), "signatures": list(entries), **rest}:
@@ -167,7 +168,7 @@ def _signature(entry: Json) -> tuple[str, bytes]:
 def _signers(
     message: bytes, signatures: list[bytes], keys: Collection[VerifyingKey]
 ) -> dict[bytes, VerifyingKey]:
-    """Which of `keys` signed, by their raw keys; what an entry says of its key counts for nothing."""
+    """Return the `keys` with a valid signature, by raw key. The envelope's key ids are ignored."""
     return {raw_of(key): key for key in keys if any(_verifies(key, message, each) for each in signatures)}
 
 

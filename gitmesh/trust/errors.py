@@ -1,4 +1,4 @@
-"""What a signed document is refused for."""
+"""Verification errors and their reasons."""
 
 from __future__ import annotations
 
@@ -6,56 +6,56 @@ from enum import StrEnum
 
 
 class VerificationReason(StrEnum):
-    """The closed set of reasons."""
+    """The closed set of reasons for rejecting a document."""
 
     MALFORMED = "malformed"
-    """not of its kind's shape, not canonical, or too large"""
+    """The document has the wrong structure, is not canonical, or is too large."""
     KIND = "kind"
-    """signed as another kind of document"""
+    """The document was signed as a different kind."""
     SIGNATURE = "signature"
-    """no signature of a key that may sign it"""
+    """No authorised key signed the document."""
     THRESHOLD = "threshold"
-    """fewer signatures by distinct keys than the role needs"""
+    """Fewer distinct keys signed than the role requires."""
     MESH = "mesh"
-    """another mesh's"""
+    """The document belongs to another mesh."""
     VERSION = "version"
-    """a format this gitmesh does not read"""
+    """This release does not support the document's format."""
     MIN_CLIENT = "min-client"
-    """the root asks for a newer gitmesh"""
+    """The trust root requires a newer gitmesh."""
     ROOT = "root"
-    """not the next root, or made under another root than the newest"""
+    """A trust root is out of sequence, or the document was not signed under the newest root."""
     EXPIRED = "expired"
     LIFETIME = "lifetime"
-    """valid for longer than the root allows"""
+    """The document is valid for longer than the trust root allows."""
     ROLLBACK = "rollback"
-    """older than what was seen before"""
+    """The document is older than one seen before."""
     EQUIVOCATION = "equivocation"
-    """the number seen before with another content: somebody shows two worlds"""
+    """The number was seen before with different content: someone is serving two histories."""
     MISSING = "missing"
     DIGEST = "digest"
-    """not the bytes that the approval or the deploy names"""
+    """The content does not match the digest in the approval or deploy."""
     NOT_IN_MESH = "not-in-mesh"
     NOT_MY_KEY = "not-my-key"
     EPOCH = "epoch"
-    """signed in another epoch of its node or of the vault"""
+    """The document was signed in a different epoch of its node or the vault."""
     RECIPIENT = "recipient"
-    """the approval does not name this node as a reader"""
+    """The approval does not list this node as a recipient."""
     SEALED_HEADER = "sealed-header"
-    """sealed for another place, slot or version"""
+    """The value was sealed for a different destination, slot or version."""
     UNSEAL = "unseal"
-    """does not open with this key, or its content is not of the form"""
+    """The value cannot be decrypted with this key, or its plaintext is malformed."""
     BINDING = "context"
-    """its content was sealed under another header"""
+    """The plaintext is bound to a different header."""
     FIELDS = "fields"
-    """an answer outside its contract"""
+    """An answer violates its contract."""
 
 
 RESTORED = "docs/how-to/restore-git-host.md"
-"""Where people read how a backup is told from an attack, which a rollback may be."""
+"""The page that explains whether a rollback is a restored backup or an attack."""
 
 
 class VerificationError(Exception):
-    """A document that must not be used: `why`, and a `message` that names it and quotes none of it."""
+    """A document must not be used, for reason `why`. The `message` names it but never quotes it."""
 
     def __init__(self, why: VerificationReason, detail: str, *, document: str = "") -> None:
         self.why = why

@@ -1,4 +1,4 @@
-"""What the fields of trust documents may hold, by name: each text and number has its rule."""
+"""Validated string and number types for the fields of trust documents."""
 
 from __future__ import annotations
 
@@ -15,33 +15,33 @@ from gitmesh.trust.sshsig import SshKey, verifying_key
 
 
 class Matches(Struct, frozen=True):
-    """The rule of a text: all of it matches `pattern`, ASCII only."""
+    """A constraint that a whole string matches `pattern`, in ASCII mode."""
 
     pattern: str
     what: str
 
     def check(self, value: Json) -> str | None:
-        """What was expected, where `value` is not that."""
+        """Return a description of the expected value, or None if `value` is valid."""
         return None if re.fullmatch(self.pattern, value, re.ASCII) else self.what
 
 
 class AtLeast(Struct, frozen=True):
-    """The rule of a number: `least` or more."""
+    """A constraint that a number is `least` or greater."""
 
     least: int
 
     def check(self, value: Json) -> str | None:
-        """What was expected, where `value` is not that."""
+        """Return a description of the expected value, or None if `value` is valid."""
         return None if self.least <= value <= LARGEST else f"a number of {self.least} or more"
 
 
 class KeyOf(Struct, frozen=True):
-    """The rule of a text that spells a public key."""
+    """A constraint that a string is a public key of `algorithm`."""
 
     algorithm: Algorithm
 
     def check(self, value: Json) -> str | None:
-        """What was expected, where `value` is not that."""
+        """Return a description of the expected value, or None if `value` is valid."""
         try:
             PublicKey.parse(value, self.algorithm)
         except InvalidKeyError:
@@ -50,10 +50,10 @@ class KeyOf(Struct, frozen=True):
 
 
 class RoleKey(Struct, frozen=True):
-    """The rule of a text that spells a key of a role that people may hold."""
+    """A constraint that a string is an `ed25519:` key, or an OpenSSH key without a comment."""
 
     def check(self, value: Json) -> str | None:
-        """What was expected, where `value` is not that."""
+        """Return a description of the expected value, or None if `value` is valid."""
         expected = "ed25519:<base64>, or an OpenSSH key as `ssh-ed25519 <base64>` without a comment"
         try:
             key = verifying_key(value)
@@ -79,8 +79,7 @@ Identity = Annotated[
     str,
     Matches(r"[a-z0-9_@-]{1,127}(\.[a-z0-9-]{1,63}){1,2}", "an application's identity and a requirement"),
 ]
-"""What a secret is known by, wherever its application stands and whatever that is called
-(`vault.secret_renames`)."""
+"""A secret's stable identifier, which survives moves and renames (`vault.secret_renames`)."""
 Confirmed = Annotated[
     str,
     Matches(

@@ -1,6 +1,6 @@
-"""Keys: public ones as documents spell them, private ones in files only their owner reads.
+"""Public keys in their document form, and private keys in files that only their owner can read.
 
-Signing and sealing keys are separate; neither is derived from the other. No private byte is in any repr.
+Signing and sealing keys are independent; neither is derived from the other. No repr contains private bytes.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from gitmesh import fsops
 from gitmesh.trust.canonical import NotCanonicalError, from_base64, to_base64
 
 SIZE = 32
-"""The bytes of a raw key, public or private."""
+"""The size of a raw public or private key."""
 
 
 class InvalidKeyError(Exception):
-    """A key, or the file of one, that is not used: `message`, and `fix`, a command, where there is one."""
+    """An unusable key or key file, with an optional `fix` command."""
 
     def __init__(self, message: str, fix: str | None = None) -> None:
         super().__init__(message if fix is None else f"{message}; try: {fix}")
@@ -37,14 +37,14 @@ class InvalidKeyError(Exception):
 
 
 class Algorithm(StrEnum):
-    """What a public key is for: ed25519 signs, x25519 seals."""
+    """A key's algorithm: ed25519 for signing, x25519 for sealing."""
 
     ED25519 = "ed25519"
     X25519 = "x25519"
 
 
 class PublicKey(Struct, frozen=True):
-    """A public key; `str` is its spelling in documents, `ed25519:<base64>` or `x25519:<base64>`."""
+    """A public key. `str()` gives its document form, `ed25519:<base64>` or `x25519:<base64>`."""
 
     algorithm: Algorithm
     raw: bytes
@@ -54,17 +54,17 @@ class PublicKey(Struct, frozen=True):
 
     @classmethod
     def parse(cls, text: str, algorithm: Algorithm) -> Self:
-        """The key that `text` spells. Raises `InvalidKeyError`."""
+        """Parse a key's document form. Raises `InvalidKeyError`."""
         return cls(algorithm, _parse(text, algorithm, f"a public {algorithm} key"))
 
 
 def raw_sign(text: str) -> bytes:
-    """The raw bytes of `ed25519:<base64>`. Raises `InvalidKeyError`."""
+    """Return the raw bytes of `ed25519:<base64>`. Raises `InvalidKeyError`."""
     return PublicKey.parse(text, Algorithm.ED25519).raw
 
 
 def raw_seal(text: str) -> bytes:
-    """The raw bytes of `x25519:<base64>`. Raises `InvalidKeyError`."""
+    """Return the raw bytes of `x25519:<base64>`. Raises `InvalidKeyError`."""
     return PublicKey.parse(text, Algorithm.X25519).raw
 
 
@@ -83,7 +83,7 @@ def _parse(text: str, prefix: str, what: str) -> bytes:
 
 
 class _Private(ABC):
-    """What the kinds of private key share: they are shown by their public half, and never pickled."""
+    """The base of private keys, which show only the public key in a repr and cannot be pickled."""
 
     __slots__ = ()
 
@@ -96,19 +96,19 @@ class _Private(ABC):
     @property
     @abstractmethod
     def public_text(self) -> str:
-        """The public half as documents spell it."""
+        """The public key in its document form."""
 
 
 class Signer(Protocol):
-    """Whoever signs a document: a machine's key, or a person's by their own ssh-keygen."""
+    """A source of signatures: a machine key, or a person's key used through ssh-keygen."""
 
     @property
     def public_text(self) -> str:
-        """The public key as a role spells it."""
+        """The public key as listed in the trust root."""
         ...
 
     def sign(self, message: bytes) -> bytes:
-        """The signature of `message` as an envelope holds it. Raises `InvalidKeyError`."""
+        """Return the signature of `message` for an envelope. Raises `InvalidKeyError`."""
         ...
 
 
@@ -123,7 +123,7 @@ class SigningKey(_Private):
 
     @classmethod
     def generate(cls) -> Self:
-        """A new one."""
+        """Generate a random key."""
         return cls(nacl.utils.random(SIZE))
 
     @property
@@ -133,20 +133,20 @@ class SigningKey(_Private):
 
     @property
     def public_text(self) -> str:
-        """`ed25519:<base64>`."""
+        """The public key as `ed25519:<base64>`."""
         return str(PublicKey(Algorithm.ED25519, self.public))
 
     def sign(self, message: bytes) -> bytes:
-        """The signature of `message`, the same each time."""
+        """Return the deterministic signature of `message`."""
         return self._key.sign(message).signature
 
     def to_file(self) -> bytes:
-        """The content of its file: private."""
+        """Return the key file's content, which is secret."""
         return f"{self.PREFIX}:{to_base64(bytes(self._key))}\n".encode()
 
     @classmethod
     def from_file(cls, text: str) -> Self:
-        """The key that a file's content says. Raises `InvalidKeyError`."""
+        """Parse a key file's content. Raises `InvalidKeyError`."""
         return cls(_parse(text.removesuffix("\n"), cls.PREFIX, "a private ed25519 key"))
 
 
@@ -161,7 +161,7 @@ class SealingKey(_Private):
 
     @classmethod
     def generate(cls) -> Self:
-        """A new one."""
+        """Generate a random key."""
         return cls(nacl.utils.random(SIZE))
 
     @property
@@ -171,34 +171,33 @@ class SealingKey(_Private):
 
     @property
     def public_text(self) -> str:
-        """`x25519:<base64>`."""
+        """The public key as `x25519:<base64>`."""
         return str(PublicKey(Algorithm.X25519, self.public))
 
     def open(self, ciphertext: bytes) -> bytes:
-        """What was sealed to this key; it does not say by whom. Raises `InvalidKeyError` if it does not
-        open."""
+        """Decrypt a sealed box, which does not authenticate its sender. Raises `InvalidKeyError`."""
         try:
             return nacl.public.SealedBox(self._key).decrypt(ciphertext)
         except nacl.exceptions.CryptoError:
             raise InvalidKeyError("cannot be decrypted with this key") from None
 
     def to_file(self) -> bytes:
-        """The content of its file: private."""
+        """Return the key file's content, which is secret."""
         return f"{self.PREFIX}:{to_base64(bytes(self._key))}\n".encode()
 
     @classmethod
     def from_file(cls, text: str) -> Self:
-        """The key that a file's content says. Raises `InvalidKeyError`."""
+        """Parse a key file's content. Raises `InvalidKeyError`."""
         return cls(_parse(text.removesuffix("\n"), cls.PREFIX, "a private x25519 key"))
 
 
 class AgeKey(_Private):
-    """An age X25519 identity: the vault's for handed values, or a recovery key."""
+    """An age X25519 identity: the vault's key for handed secrets, or a recovery key."""
 
     __slots__ = ("_identity", "_recipient")
 
     def __init__(self, identity: str) -> None:
-        import pyrage  # only the vault and a recovery need it; a pull does not
+        import pyrage  # imported lazily: only the vault and recovery need it
 
         try:
             key = pyrage.x25519.Identity.from_str(identity)
@@ -209,7 +208,7 @@ class AgeKey(_Private):
 
     @classmethod
     def generate(cls) -> Self:
-        """A new one."""
+        """Generate a random key."""
         import pyrage
 
         return cls(str(pyrage.x25519.Identity.generate()))
@@ -220,16 +219,16 @@ class AgeKey(_Private):
         return self._recipient
 
     def identity(self) -> str:
-        """The private `AGE-SECRET-KEY-1…`; for the environment of a `sops` that is started."""
+        """Return the private `AGE-SECRET-KEY-1…`, for example for the environment of `sops`."""
         return self._identity
 
     def to_file(self) -> bytes:
-        """The content of its file, as age-keygen writes it: private."""
+        """Return the key file's content in age-keygen's format, which is secret."""
         return f"# public key: {self._recipient}\n{self._identity}\n".encode()
 
     @classmethod
     def from_file(cls, text: str) -> Self:
-        """The one key of an age identity file. Raises `InvalidKeyError`."""
+        """Parse an age identity file with exactly one key. Raises `InvalidKeyError`."""
         lines = [line.strip() for line in text.splitlines()]
         keys = [line for line in lines if line and not line.startswith("#")]
         if len(keys) != 1:
@@ -238,7 +237,7 @@ class AgeKey(_Private):
 
 
 def is_age_recipient(text: str) -> bool:
-    """Whether `text` is an age X25519 recipient, `age1…`."""
+    """Return whether `text` is an age X25519 recipient (`age1…`)."""
     import pyrage
 
     try:
@@ -259,11 +258,11 @@ def write_key(path: Path, key: SigningKey | SealingKey | AgeKey) -> None:
 
 
 def read_key(path: Path, kind: type[Key]) -> Key:
-    """The private key in a file that only its owner, who runs this, can read or replace (S56).
+    """Read a private key from a file that only the current user can read or replace (S56).
 
-    Raises `InvalidKeyError`, which says the command that repairs it: a file that others may read, another
-    owner's, a link, one in a directory that others may write, one that holds no such key; FileNotFoundError
-    and other OSErrors.
+    Raises `InvalidKeyError` with a fix command if the file is readable by others, has another owner, is a
+    symlink or is in a directory that others can write, and without one if it has no such key. Also raises
+    `OSError`, including `FileNotFoundError`.
     """
     directory = path.parent.stat()
     if directory.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
@@ -294,7 +293,7 @@ _CONTENT: dict[type, str] = {
 
 
 def _exposed(path: Path) -> InvalidKeyError:
-    """Which of the two it was; only the message hangs on this second look."""
+    """Return the error for a wrong owner or mode. Only the message depends on this second stat."""
     if path.lstat().st_uid != os.geteuid():
         return _refused(path, "the key file belongs to another user", "chown", os.geteuid(), path)
     return _refused(path, "the private key is accessible to other users", "chmod", "600", path)

@@ -1,4 +1,4 @@
-"""What a node's report tells of an assignment that has moved away from it (G8)."""
+"""Check a node's report for an assignment that has moved away (G8)."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ from gitmesh.trust.documents import Report
 
 
 def may_run(report: Report | None, assignment: str) -> bool | None:
-    """Whether anything of it is still there; None where the report does not tell. A machine that was renamed
-    may have it under its name of before."""
+    """Return whether the node still has any part of `assignment`, or None if unknown.
+
+    Only module names are compared, because a renamed machine may report the assignment under its old name.
+    """
     if report is None or report.runs is None:
         return None
     return any(module_of(each) == module_of(assignment) for each in report.runs)

@@ -1,6 +1,7 @@
-"""Whose key is whose: `trust/NAME.pub` has a person's public keys, one a line, as OpenSSH and age write them.
+"""Key owners. `trust/NAME.pub` lists a person's OpenSSH and age public keys, one per line.
 
-A root names keys alone, and nobody signs these files: a name stands beside a fingerprint, never in its place.
+The trust root has only keys and these files are unsigned, so a name is shown next to a fingerprint, never
+instead of it.
 """
 
 from __future__ import annotations
@@ -20,37 +21,37 @@ from gitmesh.trust.sshsig import SshKey, verifying_key
 _FILE = re.compile(rf"trust/({NAME})\.pub", re.ASCII)
 _AGE = "age1"
 CONTROLLER = "the controller"
-"""What the key is called that is no person's."""
+"""The display name of the controller key's owner."""
 
 
 class People(Struct, frozen=True):
-    """The keys that each person has or had, by name, spelled as a root spells them."""
+    """Each person's current and former keys, by name, in the trust root's notation."""
 
     keys: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
     @classmethod
     def read(cls, files: Mapping[str, bytes]) -> Self:
-        """From the files of a mesh repo; a line that is no public key names nobody's."""
+        """Load key owners from a mesh repository's files, ignoring lines that are not public keys."""
         found = {name[1]: blob for path, blob in sorted(files.items()) if (name := _FILE.fullmatch(path))}
         return cls(
             {name: tuple(filter(None, map(canonical_key, _lines(blob)))) for name, blob in found.items()}
         )
 
     def named(self, key: str) -> str:
-        """Whose key it is; empty where nobody's. One that stands under two names has both."""
+        """Return the name of the key's owner, or "". Several names are joined with "and"."""
         return " and ".join(name for name, keys in self.keys.items() if key in keys)
 
     def nameless(self, root: Root) -> tuple[str, ...]:
-        """The people's keys in `root` that sign, and of which nobody said whose they are."""
+        """Return the personal signing keys in `root` that have no recorded owner."""
         keys = dict.fromkeys([*root.roles.root.keys, *root.roles.approver.keys])
         return tuple(key for key in keys if is_person_key(key) and not self.named(key))
 
     def describe(self, key: str) -> str:
-        """A key as people compare it, and whose it is. Raises `InvalidKeyError`."""
+        """Return the key's display form and its owner's name. Raises `InvalidKeyError`."""
         return self._beside(key, display_key(key))
 
     def whole(self, key: str) -> str:
-        """A whole key, as commands take it, and whose it is."""
+        """Return the full key, as commands accept it, and its owner's name."""
         return self._beside(key, key)
 
     def _beside(self, key: str, shown: str) -> str:
@@ -62,17 +63,16 @@ NOBODY = People()
 
 
 def people_file(name: str) -> str:
-    """Where the keys of `name` stand; empty where that is no name."""
+    """Return the path of a person's key file, or "" if `name` is invalid."""
     path = f"trust/{name}.pub"
     return path if _FILE.fullmatch(path) else ""
 
 
 def with_names(files: Mapping[str, bytes], paths: Sequence[Path]) -> dict[str, bytes]:
-    """`trust/NAME.pub` for each person's public key in `paths` that `files` give no name yet: the one of its
-    file, or else of whom its comment names.
+    """Return a new `trust/NAME.pub` file for each personal key in `paths` that has no owner in `files`.
 
-    A name that somebody has already is not taken: two people would be told apart no more. Such a key stays
-    without one until somebody says whose it is.
+    The name comes from the key's file name or, failing that, its comment. A name in use is skipped, because
+    two people would become indistinguishable. Such a key stays unnamed until someone records its owner.
     """
     people, new = People.read(files), dict[str, bytes]()
     for path in paths:
@@ -88,8 +88,7 @@ def with_names(files: Mapping[str, bytes], paths: Sequence[Path]) -> dict[str, b
 
 
 def _names(path: Path, line: str) -> Iterator[str]:
-    """What whoever has a key may be called. What ssh-keygen calls every file, and a machine everybody who
-    signs in, is nobody's name."""
+    """Yield owner names from a key's file name and comment, except the generic `id_*` and `root`."""
     names = [] if path.name.startswith("id_") else [path.stem]
     names += [each.partition("@")[0] for each in line.split()[2:3]]
     for each in names:
@@ -99,12 +98,12 @@ def _names(path: Path, line: str) -> Iterator[str]:
 
 
 def is_person_key(key: str) -> bool:
-    """Whether a key of a root that signs is a person's, and no machine's or file's."""
+    """Return whether a trust root key is a person's SSH key, as opposed to a gitmesh or age key."""
     return not key.startswith(("ed25519:", _AGE))
 
 
 def canonical_key(line: str) -> str | None:
-    """The public key in a line, without its comment, as a root spells it; None where there is none."""
+    """Return the public key in `line` in the trust root's notation (no comment), or None."""
     first = line.split()[:1]
     if first and first[0].startswith(_AGE):
         return first[0]
@@ -116,10 +115,7 @@ def canonical_key(line: str) -> str | None:
 
 
 def display_key(key: str) -> str:
-    """A key of a root as people compare it: an SSH key by its fingerprint, another as it is.
-
-    Raises `InvalidKeyError`.
-    """
+    """Return an SSH key's fingerprint, or any other key unchanged. Raises `InvalidKeyError`."""
     if key.startswith((_AGE, "x25519:")):
         return key
     found = verifying_key(key)

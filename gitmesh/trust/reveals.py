@@ -1,7 +1,7 @@
-"""A value that the vault seals to a person, who asked for it in git.
+"""Secret values that the vault seals to a person who requested them in git.
 
-It is encrypted by age, to the person's SSH key or to a recovery key, and signed by the vault: anyone can
-encrypt to a public key. Where it belongs is bound inside too, as in every sealed value.
+A value is encrypted with age to the person's SSH key or a recovery key. The vault signs it, because anyone
+can encrypt to a public key. As in every sealed value, the header is also bound inside the ciphertext.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ if TYPE_CHECKING:
     import pyrage
 
 _FILE = 8 * LARGEST
-"""The longest file that is read, in bytes: room for the largest value, encrypted and encoded."""
+"""Enough for the largest value after encryption and encoding."""
 _SSH = "ssh-ed25519 "
 _BEGIN = b"-----BEGIN OPENSSH PRIVATE KEY-----"
 
 
 class RevealedValue(Struct, frozen=True):
-    """One value of a secret, sealed `to` a person's key; `ct` is age's, in base64. `epoch` is the vault's."""
+    """A secret value encrypted `to` a person's key. `ct` is base64 age ciphertext; `epoch` is the vault's."""
 
     KIND: ClassVar[DocumentKind] = DocumentKind.REVEAL
     mesh: MeshId
@@ -48,8 +48,10 @@ class RevealedValue(Struct, frozen=True):
 
 
 def may_read(root: Root) -> tuple[str, ...]:
-    """The public keys of a root that a value can be revealed to: approvers' of OpenSSH, but for a
-    token's, which only signs, and recovery keys."""
+    """Return the keys that secrets may be revealed to: approvers' SSH keys and recovery keys.
+
+    FIDO keys are excluded, because they can only sign.
+    """
     people = (key for key in root.roles.approver.keys if key.startswith("ssh-"))
     return tuple(key for key in (*people, *root.recovery.age) if _takes(key))
 
@@ -57,7 +59,7 @@ def may_read(root: Root) -> tuple[str, ...]:
 def seal_revealed(
     value: Secret, mesh: str, issued: int, epoch: int, secret: str, version: int, to: str, vault: SigningKey
 ) -> bytes:
-    """The file that reveals a value. Raises `InvalidKeyError` for a key that nothing can be encrypted to."""
+    """Return a signed file with `value` encrypted to `to`. Raises `InvalidKeyError` for an unusable key."""
     import pyrage
 
     bound = RevealedValue(mesh=mesh, issued=issued, epoch=epoch, secret=secret, version=version, to=to, ct="")
@@ -67,15 +69,14 @@ def seal_revealed(
 
 
 def read_revealed(blob: bytes, mesh: str, vault: bytes) -> RevealedValue:
-    """What the vault, by its raw signing key, revealed in a file, still encrypted. Raises
-    `VerificationError`."""
+    """Verify a reveal against the vault's raw signing key, without decrypting. Raises `VerificationError`."""
     return read_signed(RevealedValue, blob, mesh, [vault], limit=_FILE)[0]
 
 
 def open_revealed(document: RevealedValue, key_file: Path) -> Secret:
-    """The value, opened with a private key: of OpenSSH without a passphrase, or an age identity.
+    """Decrypt a reveal with an age identity or an OpenSSH private key that has no passphrase.
 
-    Raises `InvalidKeyError`, `VerificationError` where it does not open, and OSError.
+    Raises `InvalidKeyError`, `OSError`, and `VerificationError` if decryption fails.
     """
     import pyrage
 
@@ -91,7 +92,7 @@ def open_revealed(document: RevealedValue, key_file: Path) -> Secret:
 
 
 def _spelt(value: Secret) -> Json:
-    """Text where canonical JSON says it plainly, else base64."""
+    """Return the value as a string if canonical JSON allows it, otherwise as `{"b64": …}`."""
     try:
         text = value.text()
         canonical.encode({"value": text})

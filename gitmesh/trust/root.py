@@ -1,6 +1,6 @@
-"""The root: who may sign what, how it is made, and how a newer one takes its place.
+"""Create and verify trust roots and their successors.
 
-What each role is trusted with: docs/development/threat-tests.md#trusted-roles.
+For the authority of each role, see docs/development/threat-tests.md#trusted-roles.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from gitmesh.trust.sshsig import raw_key, verifying_keys
 
 DAY = 86400
 LIFETIME = 5 * 365 * DAY
-"""For how long a root is valid unless it is made otherwise, in seconds."""
+"""A trust root's default lifetime in seconds."""
 LIMITS = ValidityLimits(approval_max_age=90 * DAY, deploy_max_age=14 * DAY)
-"""What a first root allows unless it is made otherwise. It bounds how long whoever holds git can pass
-old documents off as the newest; `gitmesh deploy` has to renew them sooner."""
+"""The first root's default limits. They bound how long the git host can present old documents as current.
+`gitmesh deploy` must renew the documents sooner."""
 SIZE = 64 << 10
-"""The longest root that is read, in bytes."""
+"""The maximum size of a trust root's envelope."""
 KEYS = 32
-"""How many keys a role may name."""
+"""The maximum number of keys in a role."""
 
 
 class TrustedRoot(Struct, frozen=True):
@@ -39,15 +39,15 @@ class TrustedRoot(Struct, frozen=True):
 
 
 def version_of(path: str) -> int:
-    """The version that `trust/<version>.root.json` names; 0 for another path."""
+    """Return the version in `trust/<version>.root.json`, or 0 for any other path."""
     found = re.fullmatch(r"trust/([1-9][0-9]{0,8})\.root\.json", path, re.ASCII)
     return 0 if found is None else int(found[1])
 
 
 def genesis_root(mesh: str, issued: int, roles: Roles, recovery: Sequence[str]) -> Root:
-    """The first root of a mesh. `mesh` is its id, `recovery` are age recipients, times are seconds.
+    """Return the first trust root for the mesh id `mesh`, with the age recipients `recovery`.
 
-    Raises `VerificationError` (malformed) where a role could never be met.
+    `issued` is in seconds. Raises `VerificationError` (malformed) if a role's threshold cannot be met.
     """
     root = Root(
         mesh=mesh,
@@ -64,16 +64,17 @@ def genesis_root(mesh: str, issued: int, roles: Roles, recovery: Sequence[str]) 
 
 
 def open_root(blob: bytes) -> TrustedRoot:
-    """A root that its own keys signed: says that it is whole, not that it is ours. Raises
-    `VerificationError`."""
+    """Verify a root against its own keys. Raises `VerificationError`.
+
+    This proves that the root is intact, not that it belongs to this mesh.
+    """
     root = unverified_document(Root, blob, SIZE)
     check_roles(root)
     return TrustedRoot(root, _signed_by(root, blob), blob)
 
 
 def pinned_root(blob: bytes, sha256: str) -> TrustedRoot:
-    """The root that a node was enrolled with, by the digest it was given by hand. Raises
-    `VerificationError`."""
+    """Verify a root against the digest given out of band at enrolment. Raises `VerificationError`."""
     found = open_root(blob)
     if found.digest != sha256:
         raise VerificationError(
@@ -86,7 +87,7 @@ def pinned_root(blob: bytes, sha256: str) -> TrustedRoot:
 
 
 def next_root(current: TrustedRoot, blob: bytes) -> TrustedRoot:
-    """The root after `current`: exactly one version on, signed by enough keys of both (S14).
+    """Verify the successor of `current`: one version higher, and meeting both roots' thresholds (S14).
 
     Raises `VerificationError`: malformed, kind, signature, threshold, version, mesh, root.
     """
@@ -97,7 +98,7 @@ def next_root(current: TrustedRoot, blob: bytes) -> TrustedRoot:
 
 
 def check_follows(current: TrustedRoot | None, root: Root) -> None:
-    """Refuse a root that is not the next after `current`, or without one the first of a mesh."""
+    """Raise `VerificationError` unless `root` is the same mesh's next version (1 if `current` is None)."""
     if current is not None and root.mesh != current.root.mesh:
         raise VerificationError(
             VerificationReason.MESH, "belongs to another mesh", document=DocumentKind.ROOT
@@ -112,7 +113,7 @@ def check_follows(current: TrustedRoot | None, root: Root) -> None:
 
 
 def check_root(root: Root, now: int, client: str = __version__) -> None:
-    """Refuse an expired root, and one that asks for a newer gitmesh than `client` (S14, S65)."""
+    """Raise `VerificationError` if `root` has expired or needs a release newer than `client` (S14, S65)."""
     if root.expires <= now:
         raise VerificationError(VerificationReason.EXPIRED, "expired", document=DocumentKind.ROOT)
     if not can_read(client, root.min_client):
@@ -124,13 +125,13 @@ def check_root(root: Root, now: int, client: str = __version__) -> None:
 
 
 def _signed_by(root: Root, blob: bytes) -> str:
-    """The digest of the root in `blob`, once the root role of `root` signed it."""
+    """Verify `blob` against the root role of `root` and return its payload digest."""
     role = root.roles.root
     return open_envelope(blob, DocumentKind.ROOT, verifying_keys(role.keys), role.threshold, SIZE).digest
 
 
 def check_roles(root: Root) -> None:
-    """Refuse a root whose roles could never be met, or be met by one key counted twice."""
+    """Raise `VerificationError` if a role has too few or too many keys, or a key that would count twice."""
     roles = root.roles
     needs = {
         "root": (roles.root.keys, roles.root.threshold),
@@ -148,5 +149,5 @@ def check_roles(root: Root) -> None:
 
 
 def is_vault(root: Root, node: str) -> bool:
-    """Whether `node` is the one that the root says the vault runs on."""
+    """Return whether the trust root places the vault on `node`."""
     return root.roles.vault.node == node

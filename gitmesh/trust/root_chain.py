@@ -1,4 +1,4 @@
-"""The roots of one commit, from the first to the newest and the one that waits (S14)."""
+"""Validate a commit's chain of trust roots, including the pending root (S14)."""
 
 from __future__ import annotations
 
@@ -11,10 +11,7 @@ from gitmesh.trust.succession import NEXT, read_pending_root
 
 
 def check_chain(files: Mapping[str, bytes], mesh: str) -> list[tuple[str, str]]:
-    """The file, and what is wrong, of the first root that does not follow, and of one that waits and can't.
-
-    `mesh` is the id that all of them have to be made for.
-    """
+    """Return [(path, problem)] for the first invalid trust root of the mesh id `mesh`, or an empty list."""
     numbers = sorted(number for path in files if (number := version_of(path)))
     current: TrustedRoot | None = None
     for position, number in enumerate(numbers, 1):
@@ -35,6 +32,7 @@ def check_chain(files: Mapping[str, bytes], mesh: str) -> list[tuple[str, str]]:
 
 
 def _waiting(files: Mapping[str, bytes], mesh: str, current: TrustedRoot | None) -> list[tuple[str, str]]:
+    """Return [(path, problem)] if the pending root cannot follow `current`, or an empty list."""
     if NEXT not in files:
         return []
     try:

@@ -1,4 +1,4 @@
-"""What a root means for the people who live with it: whose loss stops everything, and who decides alone."""
+"""Warn about trust roots in which one lost key blocks everything or one person can decide alone."""
 
 from __future__ import annotations
 
@@ -11,19 +11,21 @@ from gitmesh.trust.people import People, display_key, is_person_key
 
 
 def root_risks(root: Root, people: People) -> tuple[str, ...]:
-    """What somebody should know of a root before it is too late, each in a sentence."""
+    """Return warnings about key loss, bypassable thresholds and keys without an owner."""
     return (*_lost(root), *_undone(root, people), *_nameless(root, people))
 
 
 def removed_keys(roots: Sequence[Root]) -> dict[str, int]:
-    """Each key that the last of `roots` no longer has, and the version of the root that took it out."""
+    """Map each former key that the last of `roots` lacks to the version that removed it."""
     ended = {key: each.version + 1 for each in roots for key in _keys(each)}
     return {key: version for key, version in ended.items() if key not in _keys(roots[-1])}
 
 
 def readmitted_keys(earlier: Sequence[Root], root: Root, people: People) -> Iterator[str]:
-    """The keys of `root` that may have been stolen: one of the `earlier` roots, oldest first, took them out,
-    or they are those of the vault that it replaces."""
+    """Yield a warning for keys in `root` that may be stolen.
+
+    These were removed by one of the `earlier` roots (oldest first), or belong to the vault being replaced.
+    """
     out = removed_keys(earlier)
     before = earlier[-1]
     for key in sorted(_keys(root) & out.keys()):
@@ -51,7 +53,7 @@ def _vault_keys(root: Root) -> set[str]:
 
 
 def _lost(root: Root) -> Iterator[str]:
-    """Where every key is needed, and one that is lost can't be made up for."""
+    """Yield a warning for each role that needs all of its keys and so cannot survive losing one."""
     for name, role, then in (
         ("root", root.roles.root, "the trust root can never be updated and the mesh must be recreated"),
         (
@@ -66,7 +68,7 @@ def _lost(root: Root) -> Iterator[str]:
 
 
 def _undone(root: Root, people: People) -> Iterator[str]:
-    """Who could still decide alone, or with fewer than have to approve, where more than one has to."""
+    """Yield a warning for each way in which fewer people than intended could make a change."""
     roles = root.roles
     asked, many = roles.approver.threshold, len(roles.root.keys)
     if roles.root.threshold == 1 and many > 2:
@@ -107,6 +109,7 @@ def _nameless(root: Root, people: People) -> Iterator[str]:
 
 
 def _alone(role: Role, people: People) -> Iterator[str]:
+    """Yield the people who hold enough keys to meet a multi-signature threshold alone."""
     if role.threshold > 1:
         for person, keys in people.keys.items():
             if len(set(keys) & set(role.keys)) >= role.threshold:

@@ -1,12 +1,12 @@
-"""Sealed values: encrypt, then sign, with the header inside too.
+"""Sealed values: encrypt, then sign, with the header also bound inside the ciphertext.
 
     header = canon({v, mesh, node, node_epoch, vault_epoch, secret, assignment, field, slot, version, alg})
     inner  = canon({ctx: sha256(header), value: "<text>" | {"b64": "..."}})
     ct     = crypto_box_seal(sodium_pad(inner, 256), node.seal)
     file   = DSSE(sealed, header + {ct}, vault.sign)
 
-Anyone can seal to a public key, so the vault signs; and who holds a ciphertext could be given it under
-another signed header, so the header stands inside too. Confirms go the other way in the same form.
+The vault signs because anyone can seal to a public key. The inner digest keeps a ciphertext from being
+reused under another signed header. Confirmations use the same format, from a node to the vault.
 """
 
 from __future__ import annotations
@@ -33,20 +33,19 @@ from gitmesh.trust.secret import Secret
 
 ALGORITHM = "sealedbox-pad256"
 BLOCK = 256
-"""What is sealed is padded to a multiple of this, in bytes. So a ciphertext in git does not tell how long a
-password is."""
+"""The padding block size in bytes. Padding keeps a ciphertext in git from revealing a password's length."""
 LARGEST = 1 << 20
-"""The longest value, in bytes."""
+"""The maximum size of a secret value."""
 _INNER = 4 * LARGEST
-"""The longest JSON within a ciphertext, in bytes: room for the largest value as JSON spells it."""
+"""The maximum size of the JSON inside a ciphertext: enough for the largest value once encoded."""
 _FILE = 8 * LARGEST
-"""The longest sealed file, in bytes: room for `_INNER` in base64 twice, as ciphertext and as payload."""
+"""The maximum size of a sealed file: the inner JSON in base64 twice, as ciphertext and as payload."""
 
 
 def seal(header: SealedHeader, value: Secret, recipient: bytes, vault: SigningKey) -> bytes:
-    """The file of a value sealed to the raw X25519 key `recipient`; other bytes each time.
+    """Return a signed file with `value` sealed to the raw X25519 key `recipient`. Not deterministic.
 
-    Raises `ValueError` for a value longer than `LARGEST` and for a key that nothing can be sealed to.
+    Raises `ValueError` if the value exceeds `MAX_VALUE_BYTES` or the key is unusable.
     """
     bound = _bound(header)
     ct = _encrypt_value(value, header.secret, bound, recipient)
@@ -54,7 +53,7 @@ def seal(header: SealedHeader, value: Secret, recipient: bytes, vault: SigningKe
 
 
 def open_sealed(blob: bytes, expected: SealedHeader, key: SealingKey, vault: bytes) -> Secret:
-    """The value in a file that the vault (raw Ed25519 key) signed for exactly the place `expected`.
+    """Decrypt a value that the `vault` (raw Ed25519 key) signed with exactly the `expected` header.
 
     Raises `VerificationError`: malformed, kind, signature, version, sealed-header, unseal, context (F2,
     S16–S18, S68).
@@ -79,7 +78,7 @@ def open_sealed(blob: bytes, expected: SealedHeader, key: SealingKey, vault: byt
 
 
 class OpenedConfirms(Struct, frozen=True):
-    """What a node confirmed, by secret, with its document's counters and digest."""
+    """A node's decrypted confirmations by secret, with their document and its digest."""
 
     document: Confirms
     digest: str
@@ -96,7 +95,7 @@ def seal_confirms(
     key: SigningKey,
     vault: bytes,
 ) -> bytes:
-    """The file of a node's confirms, signed by it and sealed to the vault's raw X25519 key."""
+    """Return a node's confirmations, sealed to the vault's raw X25519 key and signed with `key`."""
     empty = Confirms(mesh=mesh, issued=issued, node=node, epoch=epoch, seq=seq, ct="")
     bound = header_of(empty)
     ct = _encrypt({"ctx": binding_of(bound), "confirms": encode(confirms, strict=True)}, vault)
@@ -104,10 +103,10 @@ def seal_confirms(
 
 
 def open_confirms(blob: bytes, of: Slice, mesh: str, key: SealingKey) -> OpenedConfirms:
-    """What the node of the approved slice `of` confirmed to the vault whose key is `key`.
+    """Verify a node's confirmations against its approved slice and decrypt them with the vault's `key`.
 
-    The caller holds the document's (epoch, seq) against what it saw before. Raises `VerificationError`:
-    malformed, kind, signature, version, mesh, epoch, unseal, context.
+    The caller must check the document's (epoch, seq) for rollback. Raises `VerificationError`: malformed,
+    kind, signature, version, mesh, epoch, unseal, context.
     """
     document, digest = read_signed(Confirms, blob, mesh, [raw_sign(of.sign)], limit=_FILE)
     name = f"confirmations from {of.node}"
@@ -122,14 +121,15 @@ def open_confirms(blob: bytes, of: Slice, mesh: str, key: SealingKey) -> OpenedC
 
 
 def seal_issued(value: Secret, mesh: str, node: str, epoch: int, secret: str, vault: bytes) -> str:
-    """A value that a backend on `node` issued, sealed to the vault's raw X25519 key, for `Confirm.issued`;
-    other text each time. Raises `ValueError` as `seal` does."""
+    """Seal a value issued by a backend on `node` to the vault's raw X25519 key, for `Confirm.issued`.
+
+    Not deterministic. Raises `ValueError` like `seal`.
+    """
     return _encrypt_value(value, secret, _issued_bound(mesh, node, epoch, secret), vault)
 
 
 def open_issued(text: str, mesh: str, node: str, epoch: int, secret: str, key: SealingKey) -> Secret:
-    """The value in a `Confirm.issued` that `node` said in that epoch. Raises `VerificationError`: unseal,
-    context."""
+    """Decrypt a `Confirm.issued` that `node` sent in `epoch`. Raises `VerificationError`: unseal, context."""
     where = f"{secret} as delivered by {node}"
     binding = binding_of(_issued_bound(mesh, node, epoch, secret))
     return value_from_json(_decrypt(text, key, binding, "value", where), where)
@@ -152,12 +152,12 @@ def _bound(header: SealedHeader) -> dict[str, Json]:
 
 
 def header_of(document: SignedDocument) -> dict[str, Json]:
-    """All that a document says beside its ciphertext."""
+    """Return all fields of a document except its ciphertext."""
     return {key: value for key, value in payload_of(document).items() if key != "ct"}
 
 
 def binding_of(bound: Mapping[str, Json]) -> str:
-    """What a ciphertext holds of the header that it is made under."""
+    """Return the header digest that is embedded in a ciphertext to bind the two."""
     return canonical.digest(canonical.encode(dict(bound)))
 
 
@@ -177,7 +177,7 @@ def _encrypt(inner: Mapping[str, Json], recipient: bytes) -> str:
 
 
 def _decrypt(ct: Json, key: SealingKey, binding: str, name: str, where: str) -> Json:
-    """What stands under `name` in a ciphertext that was made under the header `binding` is the digest of."""
+    """Decrypt `ct`, check that it is bound to the header digest `binding`, and return its field `name`."""
     try:
         padded = key.open(canonical.from_base64(ct))
         inner = canonical.decode(_unpad(padded), _INNER)
@@ -189,7 +189,7 @@ def _decrypt(ct: Json, key: SealingKey, binding: str, name: str, where: str) -> 
 
 
 def bound_content(inner: Json, binding: str, name: str, where: str) -> Json:
-    """The same of what was decrypted. Raises `VerificationError`: unseal, context."""
+    """Return field `name` of a plaintext bound to `binding`. Raises `VerificationError`: unseal, context."""
     if not isinstance(inner, dict) or inner.keys() != {"ctx", name}:
         raise VerificationError(VerificationReason.UNSEAL, f"{where}: the decrypted content is malformed")
     if inner["ctx"] != binding:
@@ -209,7 +209,7 @@ def _unpad(padded: bytes) -> bytes:
 
 
 def _value_to_json(value: Secret) -> Json:
-    """Text where JSON can say it plainly; any other bytes in base64, so that all come back the same."""
+    """Return plain NFC text as a string and anything else as base64, so that all bytes round-trip."""
     try:
         text = value.text()
     except ValueError:
@@ -221,7 +221,7 @@ def _value_to_json(value: Secret) -> Json:
 
 
 def value_from_json(value: Json, where: str) -> Secret:
-    """The value that a ciphertext spells as text or in base64. Raises `VerificationError`: unseal."""
+    """Decode a secret from a string or `{"b64": …}`. Raises `VerificationError`: unseal."""
     match value:
         case str(text):
             found = Secret(text)

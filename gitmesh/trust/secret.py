@@ -1,4 +1,4 @@
-"""A plaintext secret, in a type that shows nothing of it."""
+"""A wrapper that keeps plaintext secrets out of output."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import hmac
 
 
 class Secret:
-    """Bytes that no repr, log, format or traceback shows; compared in constant time."""
+    """Bytes that are hidden from reprs, logs, formatting and tracebacks, and compared in constant time."""
 
     __slots__ = ("_value",)
 
@@ -14,16 +14,16 @@ class Secret:
         self._value = value.encode("utf-8") if isinstance(value, str) else bytes(value)
 
     def reveal(self) -> bytes:
-        """The bytes; for whoever writes them to their file or seals them."""
+        """Return the plaintext bytes, for sealing or for writing to their file."""
         return self._value
 
     def text(self) -> str:
-        """The bytes as text. Raises `ValueError`, which says nothing of them, where they are none."""
+        """Return the plaintext as a string. Raise `ValueError`, without the bytes, if it is not UTF-8."""
         try:
             return self._value.decode("utf-8")
         except UnicodeDecodeError:
             pass
-        # Raised out here, it does not carry the error that holds the bytes.
+        # Raise outside the handler, because the chained UnicodeDecodeError would contain the bytes.
         raise ValueError("this secret is not UTF-8 text")
 
     def __eq__(self, other: object) -> bool:

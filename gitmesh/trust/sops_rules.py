@@ -1,7 +1,7 @@
-"""`.sops.yaml` of a mesh repo: to whom plain `sops` encrypts what stands below handed/.
+"""Generate `.sops.yaml`, which lists the recipients that `sops` uses for files in handed/.
 
-The keys stand in the root and nowhere else; this file repeats them for a tool that reads no roots, so that
-`sops edit handed/relay.yaml` works. A check refuses one that says anything else.
+The trust root is the only authority for these keys. This file repeats them so that `sops edit
+handed/relay.yaml` works, and `gitmesh check` refuses any other content.
 """
 
 from __future__ import annotations
@@ -9,11 +9,11 @@ from __future__ import annotations
 from gitmesh.trust.documents import Root
 
 RULES = ".sops.yaml"
-"""Its path in a mesh repo."""
+"""The file's path in a mesh repository."""
 
 
 def sops_rules(root: Root) -> bytes:
-    """The content of `.sops.yaml` under `root`: the vault's age key, then the recovery keys."""
+    """Return `.sops.yaml` for `root`, listing the vault's age key and then the recovery keys."""
     recipients = ",".join((root.roles.vault.age, *root.recovery.age))
     return (
         "# Written by gitmesh from the newest root in trust/; gitmesh check refuses any other.\n"

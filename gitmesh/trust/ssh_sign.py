@@ -1,6 +1,6 @@
-"""Signatures of people, made by their own `ssh-keygen -Y sign`: of a key in a file, an agent or a token.
+"""Sign through `ssh-keygen -Y sign`, with a key in a file, an agent or a FIDO token.
 
-The private key is never read here: ssh-keygen asks for a passphrase or a touch on the terminal itself.
+gitmesh never loads the private key. ssh-keygen prompts for the passphrase or touch itself.
 """
 
 from __future__ import annotations
@@ -14,25 +14,25 @@ from gitmesh.trust.keys import InvalidKeyError, Signer, SigningKey, read_key
 from gitmesh.trust.sshsig import NAMESPACE, SshKey, parse_armoured
 
 _PATIENCE = 120
-"""Seconds that a person has for a passphrase or a touch."""
+"""Seconds allowed for entering a passphrase or touching a token."""
 
 
 class SshSigner(Struct, frozen=True):
-    """An operator's key: `file` is the private key, or the public one whose private half an agent holds."""
+    """An operator's SSH key. `file` is the private key, or the `.pub` of a key in an agent."""
 
     public: SshKey
     file: Path
 
     @property
     def public_text(self) -> str:
-        """The key as a role spells it."""
+        """The public key as listed in the trust root."""
         return str(self.public)
 
     def sign(self, message: bytes) -> bytes:
-        """The signature of `message`. Raises `InvalidKeyError` where ssh-keygen makes none."""
+        """Sign `message` with ssh-keygen and verify the result. Raises `InvalidKeyError` on failure."""
         command = ["ssh-keygen", "-Y", "sign", "-q", "-n", NAMESPACE, "-f", str(self.file)]
         try:
-            # Its words are the person's to read: the token that wants a touch, the passphrase that was wrong.
+            # Leave stderr on the terminal, so the user sees touch prompts and passphrase errors.
             done = subprocess.run(command, input=message, stdout=subprocess.PIPE, timeout=_PATIENCE)
         except FileNotFoundError:
             raise InvalidKeyError("ssh-keygen is not installed", "apt-get install openssh-client") from None
@@ -53,10 +53,12 @@ class SshSigner(Struct, frozen=True):
 
 
 def ssh_signer(path: Path) -> SshSigner:
-    """The operator's key in the file `path`: a private key with its `.pub` beside it, or a `.pub` whose
-    private half an agent holds. Raises `InvalidKeyError`, and OSError where a file is not there."""
+    """Return the signer for a private key with its `.pub` beside it, or for the `.pub` of an agent's key.
+
+    Raises `InvalidKeyError`, and `OSError` if `path` is missing.
+    """
     public = path if path.suffix == ".pub" else path.with_name(f"{path.name}.pub")
-    path.stat()  # ssh-keygen's own words for a file that is not there tell less
+    path.stat()  # gives a clearer error for a missing file than ssh-keygen does
     try:
         return SshSigner(SshKey.parse(public.read_text("utf-8")), path)
     except FileNotFoundError:
@@ -75,7 +77,7 @@ def ssh_signer(path: Path) -> SshSigner:
 
 
 def any_signer(path: Path) -> Signer:
-    """Whoever signs with the key in `path`: a machine's, or a person's. Raises `InvalidKeyError`, OSError."""
+    """Return the signer for a gitmesh or SSH key file. Raises `InvalidKeyError` and `OSError`."""
     with path.open("rb") as file:
         ours = file.read(len(SigningKey.PREFIX)) == SigningKey.PREFIX.encode()
     return read_key(path, SigningKey) if ours else ssh_signer(path)

@@ -1,7 +1,7 @@
-"""SSH signatures of people: public keys as OpenSSH spells them, and what `ssh-keygen -Y sign` makes.
+"""Parse OpenSSH public keys and verify signatures from `ssh-keygen -Y sign`.
 
-Read here and not by `ssh-keygen -Y verify`: a node checks a root without starting a program, and what a
-program prints is no proof. The format is OpenSSH's PROTOCOL.sshsig; keys of FIDO tokens are PROTOCOL.u2f's.
+This avoids `ssh-keygen -Y verify`: a node checks a root without a subprocess, and a program's output is not
+proof. The format is OpenSSH's PROTOCOL.sshsig, with PROTOCOL.u2f for FIDO keys.
 """
 
 from __future__ import annotations
@@ -19,27 +19,27 @@ from msgspec import Struct
 from gitmesh.trust.keys import SIZE, InvalidKeyError, raw_sign
 
 NAMESPACE = "gitmesh"
-"""What a signature is for: one that was made for git, a file or another program counts for nothing."""
+"""The signature namespace. Signatures made for git, files or other programs are rejected."""
 PLAIN = "ssh-ed25519"
 TOKEN = "sk-ssh-ed25519@openssh.com"  # noqa: S105 - the name of a key type
 _MAGIC = b"SSHSIG"
 _VERSION = 1
-"""Of OpenSSH's SSHSIG format; a signature of another version does not count."""
+"""The only accepted version of the SSHSIG format."""
 _HASHES = {"sha256": hashlib.sha256, "sha512": hashlib.sha512}
 _PRESENT = 0x01
-"""The flag of a token that somebody touched."""
+"""The FIDO flag that is set when the user touched the token."""
 _LONGEST = 4096
-"""The longest signature or key that is read, in bytes."""
+"""The maximum accepted size of a signature."""
 
 
 class _WireFormatError(Exception):
-    """Bytes that are not the structure that was expected."""
+    """Bytes that do not have the expected SSH wire format."""
 
 
 class SshKey(Struct, frozen=True):
-    """An operator's public key: an Ed25519 key in a file or an agent, or one that a FIDO token holds.
+    """An operator's Ed25519 public key, whose private key is in a file, an agent or a FIDO token.
 
-    `raw` are its 32 bytes, `application` is what a token's key was made for, empty for a plain one.
+    `raw` is the 32-byte key. `application` is the FIDO application string, empty for other keys.
     """
 
     type: str
@@ -51,7 +51,7 @@ class SshKey(Struct, frozen=True):
 
     @property
     def blob(self) -> bytes:
-        """The key as OpenSSH's wire format has it."""
+        """The key in OpenSSH's wire format."""
         parts = [self.type.encode(), self.raw]
         return b"".join(_string(each) for each in [*parts, *([self.application.encode()] * self.token)])
 
@@ -62,12 +62,12 @@ class SshKey(Struct, frozen=True):
 
     @property
     def fingerprint(self) -> str:
-        """As `ssh-keygen -l` prints it: `SHA256:` and base64 without padding."""
+        """The fingerprint as `ssh-keygen -l` prints it: `SHA256:` and unpadded base64."""
         return "SHA256:" + base64.b64encode(hashlib.sha256(self.blob).digest()).decode("ascii").rstrip("=")
 
     @classmethod
     def parse(cls, line: str) -> Self:
-        """The key of an OpenSSH public key line, with or without a comment. Raises `InvalidKeyError`."""
+        """Parse an OpenSSH public key line with an optional comment. Raises `InvalidKeyError`."""
         if line.startswith("-----BEGIN"):
             raise InvalidKeyError("this is a private key; use the public key from its .pub file")
         words = line.strip().split(None, 2)
@@ -89,7 +89,7 @@ class SshKey(Struct, frozen=True):
 
     @classmethod
     def _read(cls, blob: bytes) -> Self:
-        """The key in wire format. Raises `_WireFormatError`."""
+        """Parse a key in wire format. Raises `_WireFormatError`."""
         type_, rest = _take(blob)
         raw, rest = _take(rest)
         application = b""
@@ -100,8 +100,10 @@ class SshKey(Struct, frozen=True):
         return cls(_text(type_), raw, _text(application))
 
     def verifies(self, message: bytes, signature: bytes, namespace: str = NAMESPACE) -> bool:
-        """Whether `signature`, the bytes within ssh-keygen's armour, is this key's of `message`, made for
-        `namespace`; a token's counts only where somebody touched it (S66)."""
+        """Return whether the unarmoured `signature` is this key's signature of `message` in `namespace`.
+
+        A FIDO signature is valid only if the user touched the token (S66).
+        """
         try:
             return self._verifies(message, signature, namespace.encode())
         except (_WireFormatError, nacl.exceptions.CryptoError, nacl.exceptions.ValueError):
@@ -135,34 +137,34 @@ class SshKey(Struct, frozen=True):
 
 
 VerifyingKey = bytes | SshKey
-"""What a signature is checked with: a machine's raw Ed25519 key, or a person's SSH key."""
+"""A key that verifies signatures: a machine's raw Ed25519 key or a person's SSH key."""
 
 
 def verifying_key(text: str) -> VerifyingKey:
-    """The key that a role names: `ed25519:<base64>`, or an OpenSSH public key. Raises `InvalidKeyError`."""
+    """Parse `ed25519:<base64>` or an OpenSSH public key. Raises `InvalidKeyError`."""
     return SshKey.parse(text) if text.startswith((f"{PLAIN} ", f"{TOKEN} ")) else raw_sign(text)
 
 
 def verifying_keys(texts: Sequence[str]) -> tuple[VerifyingKey, ...]:
-    """The keys of a role. Raises `InvalidKeyError`."""
+    """Parse the keys of a role. Raises `InvalidKeyError`."""
     return tuple(verifying_key(each) for each in texts)
 
 
 def raw_of(key: VerifyingKey) -> bytes:
-    """The raw public key: by it keys are told apart, however they are spelled.
+    """Return the raw public key, which identifies a key regardless of its notation.
 
-    A threshold that counted spellings or key ids could be met by one key twice.
+    If thresholds counted notations or key ids, one key could count twice.
     """
     return key.raw if isinstance(key, SshKey) else key
 
 
 def raw_key(text: str) -> bytes:
-    """The same of a key as a role names it. Raises `InvalidKeyError`."""
+    """Return the raw public key of a key listed in a role. Raises `InvalidKeyError`."""
     return raw_of(verifying_key(text))
 
 
 def parse_armoured(text: bytes) -> bytes:
-    """The signature within the armour that `ssh-keygen -Y sign` writes. Raises `InvalidKeyError`."""
+    """Return the signature inside the armour from `ssh-keygen -Y sign`. Raises `InvalidKeyError`."""
     lines = text.decode("ascii", "replace").split()
     body = "".join(lines).removeprefix("-----BEGINSSHSIGNATURE-----")
     body = body.removesuffix("-----ENDSSHSIGNATURE-----")
@@ -176,7 +178,7 @@ def parse_armoured(text: bytes) -> bytes:
 
 
 def _of_plain(inner: bytes) -> bytes:
-    """The raw signature of a plain key. Raises `_WireFormatError`."""
+    """Return the raw signature of a non-FIDO key. Raises `_WireFormatError`."""
     named, rest = _take(inner)
     signature, rest = _take(rest)
     if rest or named != PLAIN.encode():
@@ -185,8 +187,10 @@ def _of_plain(inner: bytes) -> bytes:
 
 
 def _of_token(inner: bytes) -> tuple[bytes, bytes]:
-    """A token's raw signature, and the flags and the counter that it signed too. Raises
-    `_WireFormatError`."""
+    """Return a FIDO key's raw signature and its signed flags and counter.
+
+    Raises `_WireFormatError`, including when the token was not touched.
+    """
     named, rest = _take(inner)
     signature, counted = _take(rest)
     if named != TOKEN.encode() or len(counted) != 5 or not counted[0] & _PRESENT:
@@ -205,7 +209,7 @@ def _number(blob: bytes) -> tuple[int, bytes]:
 
 
 def _take(blob: bytes) -> tuple[bytes, bytes]:
-    """The first string of `blob`, and what follows it. Raises `_WireFormatError`."""
+    """Return the first length-prefixed string and the remaining bytes. Raises `_WireFormatError`."""
     length, rest = _number(blob)
     if length > len(rest):
         raise _WireFormatError

@@ -1,7 +1,7 @@
-"""How a root follows another: what changes, and who still has to sign it.
+"""Trust root updates: the proposed changes and the signatures that they still need.
 
-A root that is not signed by enough keys yet waits on main as `trust/next.root.json`, where no node reads it:
-each holder of a root key adds a signature, and the last one gives it its number.
+A partly signed root is kept on main as `trust/next.root.json`, which nodes ignore. Root key holders add their
+signatures, and the last one saves it under its version number.
 """
 
 from __future__ import annotations
@@ -24,8 +24,7 @@ NEXT = "trust/next.root.json"
 
 
 class MissingSignatures(Struct, frozen=True):
-    """A root role that has not signed enough: of which root's version it is, how many signatures it still
-    lacks, and whose it may be."""
+    """The `count` of signatures that the root role of `version` still needs, and the eligible `keys`."""
 
     version: int
     count: int
@@ -33,7 +32,7 @@ class MissingSignatures(Struct, frozen=True):
 
 
 class PendingRoot(Struct, frozen=True):
-    """A root that waits to be signed, in its envelope, and whose signatures it lacks."""
+    """A proposed trust root, its envelope, and the signatures that it lacks."""
 
     root: Root
     blob: bytes
@@ -41,28 +40,27 @@ class PendingRoot(Struct, frozen=True):
 
     @property
     def path(self) -> str:
-        """Where it belongs in the mesh repo: under its number once it is signed by enough."""
+        """The root's repository path: the pending path until fully signed, then the versioned path."""
         return NEXT if self.lacks else f"trust/{self.root.version}.root.json"
 
 
 def successor_root(current: TrustedRoot, now: int) -> Root:
-    """The same root under the next number, valid for `LIFETIME` seconds from `now`."""
+    """Return a copy of the current root with the next version, valid for `LIFETIME` seconds from `now`."""
     root = current.root
     return replace(root, version=root.version + 1, issued=now, expires=now + LIFETIME)
 
 
 def propose(current: TrustedRoot | None, root: Root) -> PendingRoot:
-    """`root` as nobody signed it yet. `current` is the one before it, None for the first of a mesh.
+    """Return `root` as an unsigned successor of `current`, which is None for a mesh's first root.
 
-    Raises `VerificationError` (malformed) where a role could never be met.
+    Raises `VerificationError` (malformed) if a role's threshold cannot be met.
     """
     check_roles(root)
     return _pending(current, root, sign_document(root, []), NOBODY)
 
 
 def read_pending_root(current: TrustedRoot | None, blob: bytes, people: People = NOBODY) -> PendingRoot:
-    """The root in `blob`, which waits to follow `current`. Raises `VerificationError`: malformed, kind, mesh,
-    root."""
+    """Decode the pending successor of `current`. Raises `VerificationError`: malformed, kind, mesh, root."""
     root = unverified_document(Root, blob, SIZE)
     check_roles(root)
     check_follows(current, root)
@@ -72,8 +70,11 @@ def read_pending_root(current: TrustedRoot | None, blob: bytes, people: People =
 def with_signature(
     current: TrustedRoot | None, waits: PendingRoot, key: Signer, people: People = NOBODY
 ) -> PendingRoot:
-    """`waits` with `key`'s signature. Raises `VerificationError` (signature) where no root role names that
-    key, and `InvalidKeyError` where it does not sign."""
+    """Return the pending root with a signature by `key` added.
+
+    Raises `VerificationError` (signature) if neither root role has the key, and `InvalidKeyError` if signing
+    fails.
+    """
     roots = [waits.root] if current is None else [current.root, waits.root]
     if raw_key(key.public_text) not in {raw_key(each) for root in roots for each in root.roles.root.keys}:
         raise VerificationError(
@@ -91,8 +92,10 @@ def _pending(current: TrustedRoot | None, root: Root, blob: bytes, people: Peopl
 
 
 def _lacking(root: Root, blob: bytes, people: People) -> MissingSignatures | None:
-    """Whose signatures of `root`'s keys are missing. Two keys of one person count once, unless there are
-    too few people for that: nodes know keys alone."""
+    """Return the signatures that `blob` still needs from the root role of `root`, or None.
+
+    One person's keys count once, unless there are too few people for the threshold: nodes count only keys.
+    """
     role = root.roles.root
     did = {raw_of(each) for each in signed_by(blob, DocumentKind.ROOT, verifying_keys(role.keys))}
     whose = {key: people.named(key) or key for key in role.keys}
@@ -107,7 +110,7 @@ def _lacking(root: Root, blob: bytes, people: People) -> MissingSignatures | Non
 
 
 def signers(current: TrustedRoot | None, waits: PendingRoot) -> tuple[str, ...]:
-    """The root keys, of the root before it or its own, that have signed one that waits."""
+    """Return the current and proposed root keys that have signed the pending root."""
     before = () if current is None else current.root.roles.root.keys
     keys = dict.fromkeys([*before, *waits.root.roles.root.keys])
     did = {raw_of(each) for each in signed_by(waits.blob, DocumentKind.ROOT, verifying_keys(tuple(keys)))}
@@ -115,8 +118,8 @@ def signers(current: TrustedRoot | None, waits: PendingRoot) -> tuple[str, ...]:
 
 
 def describe_missing_signatures(waits: PendingRoot, people: People) -> str:
-    """Whom a root that waits needs to sign it, in words."""
-    # Whoever satisfies the narrower of two demands satisfies the other with it.
+    """Return a message listing who still has to sign the pending root."""
+    # Omit a requirement that is implied by a stricter one.
     needed = [
         each
         for each in waits.lacks
@@ -127,9 +130,9 @@ def describe_missing_signatures(waits: PendingRoot, people: People) -> str:
 
 
 def differences(before: Root, after: Root, people: People = NOBODY) -> dict[str, tuple[str, str]]:
-    """What a person has to look at before signing `after`: each thing that differs, as it was and will be.
+    """Return (old, new) descriptions of each changed setting, for review before signing `after`.
 
-    Its number and the time it was made at differ always, and are not among them.
+    The version and timestamps always differ and are omitted.
     """
     old, is_ = _describe_roles(before, people), _describe_roles(after, people)
     return {name: (old[name], is_[name]) for name in old if old[name] != is_[name]}
@@ -154,5 +157,5 @@ def _of(threshold: int, keys: tuple[str, ...], people: People) -> str:
 
 
 def describe_vault(vault: VaultRole) -> str:
-    """The vault in words: its node, epoch, and keys."""
+    """Describe the vault's node, epoch and keys."""
     return f"on {vault.node}, epoch {vault.epoch}: {vault.sign}, {vault.seal}, {vault.age}"

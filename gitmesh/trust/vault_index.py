@@ -1,4 +1,4 @@
-"""The vault's index for a node: which values it sealed, and where each secret stands."""
+"""The vault's index for a node: the sealed values and the rotation state of each secret."""
 
 from __future__ import annotations
 
@@ -13,21 +13,23 @@ from gitmesh.trust.errors import VerificationError, VerificationReason
 from gitmesh.trust.fields import AssignmentId, Count, Identity, MeshId, Name, SecretId, Slot, Time, Word
 
 INDEX = "index.json"
-"""Its name in a node's `sealed` ref."""
+"""The index's file name in a node's `sealed` ref."""
 
 
 class NextValue(Struct, frozen=True):
-    """The value that a rotation moves to."""
+    """A value's slot and version, such as the target of a rotation."""
 
     slot: Slot
     version: Count
 
 
 class KeyOrigin(Struct, frozen=True):
-    """Tells one value of a key from another, and nothing of either: by when the vault `made` it. A key is a
-    module's own secret whose value lies in data. The vault knowingly `replaces` those made up to that time,
-    which it can't say of one that it has forgotten (S49). `restored`: it made the first that it knows of as
-    soon as git was restored, so that it may have forgotten one."""
+    """The creation time (`made`) that identifies a key's value without revealing anything about it.
+
+    A key is a module's own secret on which its data depends. The vault deliberately `replaces` values created
+    up to that time, which it cannot claim for a value it has lost (S49). `restored` means that the first
+    known value was created right after a git restore, so an earlier one may have been lost.
+    """
 
     identity: Identity
     made: Time
@@ -35,14 +37,16 @@ class KeyOrigin(Struct, frozen=True):
     restored: bool | None = None
 
     def follows(self, made: int) -> bool:
-        """Whether it is the value that was `made` then, or is meant to take that one's place."""
+        """Return whether this is the value created at `made`, or its deliberate replacement."""
         return made == self.made or made <= (self.replaces or 0)
 
 
 class IndexSecret(Struct, frozen=True):
-    """Which value of a secret is current, and where its rotation stands `since` when. `by` is the provider at
-    which the current value works: after a re-pin not the one that the declaration names, for a while (D9).
-    `key` is for the node whose service has it as a key."""
+    """A secret's current value and rotation phase, with the phase's start time in `since`.
+
+    `by` is the provider that accepts the current value; after a re-pin it temporarily differs from the
+    declared provider (D9). `key` is set for the node whose service uses the secret as a key.
+    """
 
     slot: Slot
     version: Count
@@ -69,8 +73,10 @@ class VaultIndex(Struct, frozen=True):
 def entry_of(
     state: RotationState, by: str | None, since: int | None, key: KeyOrigin | None = None
 ) -> IndexSecret:
-    """The entry of an index; a first value, which none stands before, is in the place of the current one.
-    `by` is the provider at which the current value works, and `since` when a rotation is in its phase."""
+    """Return the index entry for `state`, listing a pending first value as the current one.
+
+    `by` is the provider that accepts the current value, and `since` is the start of the rotation phase.
+    """
     first = state.current or state.next
     assert first is not None
     following = None if state.current is None else state.next
@@ -86,8 +92,7 @@ def entry_of(
 
 
 def rotation_state_of(secret: str, entry: IndexSecret) -> RotationState:
-    """Where `entry` says that `secret` stands. Raises `VerificationError`: version, for a phase of a later
-    gitmesh."""
+    """Return an entry's rotation state. Raises `VerificationError` (version) for an unknown phase."""
     try:
         phase = Phase(entry.phase)
     except ValueError:
@@ -102,10 +107,10 @@ def rotation_state_of(secret: str, entry: IndexSecret) -> RotationState:
 
 
 def value_of(noted: IndexSecret | NextValue) -> SecretVersion:
-    """The value that a document notes."""
+    """Return the slot and version in a document entry."""
     return SecretVersion("b" if noted.slot == "b" else "a", noted.version)
 
 
 def encode_version(value: SecretVersion | None) -> NextValue | None:
-    """As documents note a value."""
+    """Return a slot and version in document form, passing None through."""
     return None if value is None else NextValue(value.slot, value.version)

@@ -1,7 +1,7 @@
-"""Whether what was fetched counts: the checks of a pull in order, which is that of TUF's client.
+"""Verify the documents that a pull fetches, in the order that a TUF client uses.
 
-Pure: bytes, what was trusted before and the time in; a verdict and new counters out. Everything is checked
-again at each pull, against the newest root, whatever was accepted earlier.
+The functions are pure: they take bytes, previously trusted state and the time, and return a result with new
+counters. Every pull checks everything against the newest trust root, regardless of earlier results.
 """
 
 from __future__ import annotations
@@ -42,13 +42,13 @@ from gitmesh.trust.sshsig import raw_key, verifying_keys
 from gitmesh.trust.vault_index import VaultIndex
 
 _APART = 86_400
-"""So many seconds two clocks may be apart that agree."""
+"""Seconds by which two clocks may differ and still be considered in agreement."""
 MACHINE = 4 << 20
-"""The longest document of the vault or of another node that is read."""
+"""The maximum size in bytes of a document from the vault or another node."""
 
 
 class Bundle(Struct, frozen=True):
-    """What a node fetched of the controller's; None where a file is missing. `roots` are by version."""
+    """The unverified deploy files that a node fetched (None if missing), with `roots` by version."""
 
     approval: bytes | None
     deploy: bytes | None
@@ -59,7 +59,7 @@ class Bundle(Struct, frozen=True):
 
     @classmethod
     def from_files(cls, files: Mapping[str, bytes]) -> Bundle:
-        """From the files of the refs `fresh`, the shard and the node, put together."""
+        """Build a bundle from the combined files of the `fresh`, shard and node refs."""
         return cls(
             approval=files.get("approval.json"),
             deploy=files.get("deploy.json"),
@@ -71,7 +71,7 @@ class Bundle(Struct, frozen=True):
 
 
 class OwnKeys(Struct, frozen=True):
-    """A node's own public keys, `ed25519:…` and `x25519:…`; `epoch` None where it keeps none."""
+    """A node's public keys (`ed25519:…`, `x25519:…`). `epoch` is None if the node does not store one."""
 
     sign: str
     seal: str
@@ -79,7 +79,7 @@ class OwnKeys(Struct, frozen=True):
 
 
 class Head(Struct, frozen=True):
-    """The root, deploy and approval that count now, before any node's slice is looked at."""
+    """The verified trust root, deploy and approval, independent of any node's slice."""
 
     trusted: TrustedRoot
     approval: Approval
@@ -90,7 +90,7 @@ class Head(Struct, frozen=True):
 
 
 class VerifiedBundle(Head, frozen=True):
-    """What counts now for one node, with the counters to keep. `declaration` is the approved bytes."""
+    """A verified head with one node's slice and approved declaration bytes, and the counters to store."""
 
     slice: Slice
     declaration: bytes
@@ -110,11 +110,10 @@ def verify(
     now: int,
     client: str = __version__,
 ) -> VerifiedBundle:
-    """Check root, deploy, approval, slice, own keys and declaration, for the node `node` at the system's
-    time `now`, in seconds.
+    """Verify the root, deploy, approval, slice, keys and declaration for `node` at `now` (seconds).
 
-    Raises `VerificationError` with any reason but those of sealed values and answers. The caller keeps
-    running what it runs (75), and keeps the roots that `walk_roots` accepts even then.
+    Raises `VerificationError` with any reason except those for sealed values and answers. The caller then
+    leaves its services running (exit code 75) and still stores the roots that `walk_roots` accepts.
     """
     head = verify_head(bundle, trusted, counters, now, client)
     mine = open_slice(head.approval, node, bundle.shard, bundle.slice)
@@ -123,9 +122,9 @@ def verify(
 
 
 def verify_earlier(bundle: Bundle, trusted: TrustedRoot, node: str) -> bytes:
-    """The declaration of a bundle that counted once, and that the approvers of the newest root signed (S15).
+    """Return a previously accepted declaration if the newest root's approvers signed it (S15).
 
-    Its number and its age do not count: it is what the node ran before, and goes on with. Raises
+    Sequence number and expiry are ignored, because the node only continues to run this declaration. Raises
     `VerificationError`.
     """
     approval, _ = _signed_approval(bundle.approval, trusted.root)
@@ -145,8 +144,7 @@ def _declaration(bundle: Bundle, mine: Slice) -> bytes:
 def verify_head(
     bundle: Bundle, trusted: TrustedRoot, counters: Counters, now: int, client: str = __version__
 ) -> Head:
-    """The root, the deploy and the approval, which need no node: the vault, a deploy and `status` start with
-    it. Raises `VerificationError`."""
+    """Verify the trust roots, deploy and approval, which all nodes share. Raises `VerificationError`."""
     trusted, counters, _ = walk_roots(trusted, bundle.roots, counters)
     counters = discard_future_times(bundle.deploy, trusted, counters, now)
     now = max(now, counters.newest)
@@ -158,7 +156,7 @@ def verify_head(
         counters,
         approval=HighWaterMark(approval.seq, approval_sha256),
         deploy=HighWaterMark(deploy.seq, deploy_sha256),
-        # The vault and the nodes have no part in this: their clocks must not stop the mesh's.
+        # Exclude the vault's and nodes' issue times, so that their clocks cannot halt the mesh.
         newest=max(counters.newest, root.issued, approval.issued, deploy.issued),
     )
     return Head(
@@ -172,11 +170,11 @@ def verify_head(
 
 
 def discard_future_times(blob: bytes | None, trusted: TrustedRoot, counters: Counters, now: int) -> Counters:
-    """The counters without a time that the controller signed while its clock was wrong: one that is ahead of
-    `now` by more than a deploy lives, where a newer deploy agrees with this machine's clock.
+    """Reset `counters.newest` if the controller signed that time while its clock was wrong.
 
-    That takes the controller's key. Without it a clock set back brings nothing back: every other deploy that
-    is newer says a later time (S6).
+    The time must be ahead of `now` by more than a deploy's lifetime, and `blob` must be a newer deploy that
+    agrees with the local clock. That requires the controller key. Without it, setting a clock back revives
+    nothing, because every other newer deploy has a later issue time (S6).
     """
     root = trusted.root
     if blob is None or counters.newest <= now + root.limits.deploy_max_age:
@@ -192,10 +190,10 @@ def discard_future_times(blob: bytes | None, trusted: TrustedRoot, counters: Cou
 def walk_roots(
     trusted: TrustedRoot, roots: Mapping[int, bytes], counters: Counters
 ) -> tuple[TrustedRoot, Counters, tuple[TrustedRoot, ...]]:
-    """From the trusted root to the newest of `roots`, one by one; also those accepted on the way.
+    """Verify each successor of `trusted`. Return the newest root, new counters, and the accepted roots.
 
-    Whoever lost its root begins at the first one again, and undoes no counter on the way to the one that it
-    trusted last (S42). The caller keeps the result before it verifies anything else. Raises
+    A node that lost its root restarts from the first, and resets no counter until it passes the version that
+    it last trusted (S42). The caller must store the result before verifying anything else. Raises
     `VerificationError`.
     """
     accepted: list[TrustedRoot] = []
@@ -213,7 +211,7 @@ def walk_roots(
 
 
 def _after_root(counters: Counters, old: TrustedRoot, new: TrustedRoot) -> Counters:
-    """A root that replaces a stolen key also undoes how far it ran ahead, in number and in time (S8)."""
+    """Reset the numbers and time that a stolen key, replaced by `new`, could have inflated (S8)."""
     before, after = old.root.roles, new.root.roles
     newest = max(counters.newest, new.root.issued)
     if set(verifying_keys(before.deployer.keys)) != set(verifying_keys(after.deployer.keys)):
@@ -226,12 +224,13 @@ def _after_root(counters: Counters, old: TrustedRoot, new: TrustedRoot) -> Count
 
 
 def _all_lapse(old: Role, new: Role) -> bool:
-    """Whether nothing that `old` approved can count by `new`, so that no older approval comes back."""
+    """Return whether too few `old` keys remain to meet the `new` threshold, ruling out replays."""
     stay = set(map(raw_key, old.keys)) & set(map(raw_key, new.keys))
     return len(stay) < new.threshold
 
 
 def _deploy(blob: bytes | None, trusted: TrustedRoot, counters: Counters, now: int) -> tuple[Deploy, str]:
+    """Check a deploy's signature, number, validity and root version. Return it with its digest."""
     root = trusted.root
     deploy, digest = _signed_deploy(blob, root)
     counters.deploy.advance(HighWaterMark(deploy.seq, digest), "deploy")
@@ -253,6 +252,7 @@ def _deploy(blob: bytes | None, trusted: TrustedRoot, counters: Counters, now: i
 def _approval(
     blob: bytes | None, trusted: TrustedRoot, deploy: Deploy, counters: Counters, now: int
 ) -> tuple[Approval, str]:
+    """Check an approval's signatures, number, validity and match with `deploy`. Return it and its digest."""
     root = trusted.root
     approval, digest = _signed_approval(blob, root)
     if (approval.seq, digest) != (deploy.approval_seq, deploy.approval_sha256):
@@ -289,6 +289,7 @@ def _check_age(name: str, issued: int, expires: int, most: int, now: int) -> Non
 
 
 def _present(blob: bytes | None, name: str, limit: int) -> bytes:
+    """Return `blob`. Raise `VerificationError` if it is missing or exceeds `limit` bytes."""
     if blob is None:
         raise VerificationError(
             VerificationReason.MISSING, f"{name}: missing because the fetch was incomplete"
@@ -301,7 +302,7 @@ def _present(blob: bytes | None, name: str, limit: int) -> bytes:
 
 
 def open_slice(approval: Approval, node: str, shard: bytes | None, slice_: bytes | None) -> Slice:
-    """The slice that `approval` holds of `node`, through its shard, whatever its state.
+    """Verify a node's slice against `approval` through its shard, regardless of the node's state.
 
     Raises `VerificationError`: missing, malformed, digest, not-in-mesh.
     """
@@ -328,21 +329,22 @@ def open_slice(approval: Approval, node: str, shard: bytes | None, slice_: bytes
 
 
 def open_slice_among(files: Mapping[str, bytes], approval: Approval, node: str) -> Slice:
-    """The same among the files of the deploy branch."""
+    """Return the node's verified slice from the deploy branch's files. Raises like `open_slice`."""
     shard = files.get(f"shards/{shard_of(node, len(approval.shards))}.json")
     return open_slice(approval, node, shard, files.get(f"nodes/{node}/slice.json"))
 
 
 def open_slices(files: Mapping[str, bytes], approval: Approval) -> dict[str, Slice]:
-    """The same of every node that has a slice there, in the order of `files`."""
+    """Return all verified slices from the deploy branch's files, by node, in file order."""
     found = (re.fullmatch(r"nodes/([^/]*)/slice\.json", path) for path in files)
     return {each[1]: open_slice_among(files, approval, each[1]) for each in found if each}
 
 
 def open_record(approval: Approval, blob: bytes | None) -> Record:
-    """The record that `approval` holds. Raises `VerificationError` for any other: whoever can write to origin
-    would else move ports, identities and providers; and for one of a format that this gitmesh does not
-    read."""
+    """Decode the record. Raise `VerificationError` if it is not approved or has an unsupported format.
+
+    Without the digest check, anyone with push access could change ports, identities and providers.
+    """
     if blob is None or canonical.digest(blob) != approval.record_sha256:
         raise VerificationError(VerificationReason.DIGEST, "record.json does not match the approved digest")
     try:
@@ -352,7 +354,10 @@ def open_record(approval: Approval, blob: bytes | None) -> Record:
 
 
 def _check_own(mine: Slice, node: str, keys: OwnKeys) -> None:
-    """A paused node is let through: its vault goes on, and its host looks at the slice's state."""
+    """Raise `VerificationError` if the node is revoked or its keys differ from the approved ones.
+
+    A paused node passes: its vault keeps running, and the host code checks the slice's state.
+    """
     if mine.state is NodeState.REVOKED:
         raise VerificationError(VerificationReason.NOT_IN_MESH, f"{node}: revoked")
     if (mine.sign, mine.seal) != (keys.sign, keys.seal) or keys.epoch not in (None, mine.epoch):
@@ -362,12 +367,15 @@ def _check_own(mine: Slice, node: str, keys: OwnKeys) -> None:
         )
 
 
-# --- what the vault and other nodes wrote --------------------------------------------------------------
+# --- documents from the vault and other nodes ----------------------------------------------------------
 
 
 def verify_index(blob: bytes, verified: VerifiedBundle, counters: Counters) -> tuple[VaultIndex, Counters]:
-    """The vault's index for this node, and the counters with it. Raises `VerificationError`: malformed, kind,
-    signature, version, mesh, epoch, not-in-mesh, rollback, equivocation (S3)."""
+    """Verify the vault's index for this node. Return the index and the updated counters (S3).
+
+    Raises `VerificationError`: malformed, kind, signature, version, mesh, epoch, not-in-mesh, rollback,
+    equivocation.
+    """
     vault = verified.trusted.root.roles.vault
     index, digest = read_signed(VaultIndex, blob, verified.mesh, [raw_sign(vault.sign)], limit=MACHINE)
     if index.node != verified.slice.node:
@@ -389,8 +397,10 @@ def verify_index(blob: bytes, verified: VerifiedBundle, counters: Counters) -> t
 
 
 def expected_header(verified: VerifiedBundle, secret: str, value: SecretVersion) -> SealedHeader:
-    """Where this `value` of `secret` must have been sealed to. Raises `VerificationError`: recipient where
-    the approval gives this node no such secret."""
+    """Return the header that this `value` of `secret` must be sealed with.
+
+    Raises `VerificationError` (recipient) if the approval does not give the secret to this node.
+    """
     mine = verified.slice
     approved = mine.secrets.get(secret)
     if approved is None or approved.role is None:
@@ -411,8 +421,11 @@ def expected_header(verified: VerifiedBundle, secret: str, value: SecretVersion)
 def verify_answers(
     blob: bytes, verified: VerifiedBundle, from_node: str, counters: Counters
 ) -> tuple[Answers, Counters]:
-    """What `from_node` answers this node, and the counters with it (F4, S19). Raises `VerificationError`:
-    malformed, kind, signature, version, mesh, epoch, not-in-mesh, rollback, equivocation."""
+    """Verify the answers from `from_node` to this node. Return them and the updated counters (F4, S19).
+
+    Raises `VerificationError`: malformed, kind, signature, version, mesh, epoch, not-in-mesh, rollback,
+    equivocation.
+    """
     mine = verified.slice
     source = mine.answers_from.get(from_node)
     if source is None:
@@ -435,8 +448,10 @@ def verify_answers(
 def accept_answers(
     answers: Answers, declared: Mapping[str, AnswersSpec]
 ) -> tuple[dict[str, dict[str, Json]], tuple[VerificationError, ...]]:
-    """The answered fields by the consumer's requirement (`gitea@athens.stats`), of those that `declared` says
-    this node gives; and a refusal (fields) for each requirement outside its contract (S20)."""
+    """Return the valid answers by requirement, and an error (fields) for each that breaks its contract.
+
+    Only requirements, such as `gitea@athens.stats`, that `declared` expects from the sender are read (S20).
+    """
     taken: dict[str, dict[str, Json]] = {}
     refusals: list[VerificationError] = []
     for to, spec in sorted(declared.items()):
@@ -457,7 +472,7 @@ def accept_answers(
 
 
 def _wrong_fields(spec: AnswersSpec, fields: Mapping[str, Json]) -> Iterator[str]:
-    """What is wrong, without a word of the provider's: a name of its making could be anything."""
+    """Yield each contract violation without quoting the provider, whose field names are untrusted too."""
     if fields.keys() - spec.fields.keys():
         yield "a field that the contract does not define"
     for name, schema in sorted(spec.fields.items()):
@@ -468,8 +483,10 @@ def _wrong_fields(spec: AnswersSpec, fields: Mapping[str, Json]) -> Iterator[str
 
 
 def verify_report(blob: bytes, of: Slice, mesh: str) -> tuple[Report, str]:
-    """A node's report, by its approved slice, and its digest. Raises `VerificationError`: malformed, kind,
-    signature, version, mesh, epoch."""
+    """Verify a node's report against its approved slice. Return the report and its digest.
+
+    Raises `VerificationError`: malformed, kind, signature, version, mesh, epoch.
+    """
     report, digest = read_signed(Report, blob, mesh, [raw_sign(of.sign)], limit=MACHINE)
     if (report.node, report.epoch) != (of.node, of.epoch):
         raise VerificationError(

@@ -1,6 +1,6 @@
-"""What a node tells a vault that has forgotten what it gave out: the values that the node has (S49).
+"""Let a node return its secret values to a vault that has lost them (S49).
 
-It stands among its confirms, as a value that did not work and one that was issued.
+A held value is encoded as a confirmation with both an error and an issued value.
 """
 
 from __future__ import annotations
@@ -11,17 +11,23 @@ from gitmesh.trust.documents import Confirm
 
 
 def held_confirm(slot: Slot, version: int, sealed: str | None, made: int | None = None) -> Confirm:
-    """That a node has seen `version`, and uses in `slot` the value that is `sealed` by `seal_issued`; None
-    where it has none any more. Of a key it tells when that was `made`."""
+    """Return a confirmation that the node has seen `version` and uses the `sealed` value in `slot`.
+
+    `sealed` comes from `seal_issued`, or is None if the node has no value left. `made` is a key's creation
+    time.
+    """
     return Confirm(slot, version, issued=sealed, wrong=VALUE_HELD, made=made)
 
 
 def is_held(confirm: Confirm) -> bool:
-    """Whether a confirm says that."""
+    """Return whether `confirm` reports a value that the node holds and the vault may have lost."""
     return confirm.wrong == VALUE_HELD
 
 
 def is_bound_to_data(takes: str, applier: str | None) -> bool:
-    """Whether a secret's value lies in data, so that no other one works: a key, the password of a first
-    start, or that of a server's administrator. `applier` is the provider that sets it, if any."""
+    """Return whether stored data depends on the secret's value, so that no other value works.
+
+    This covers keys, first-start passwords and server administrator passwords. `applier` is the provider that
+    sets the secret, if any.
+    """
     return takes in ("never", "first-start") or (takes == "apply" and applier is None)
