@@ -1,1 +1,1 @@
-"""The mesh's secrets: made in `store_update.py`, kept in `store.py`, sealed in `seal_for_nodes.py`."""
+"""The vault, which generates (`store_update`), stores (`store`) and seals (`seal_for_nodes`) secrets."""

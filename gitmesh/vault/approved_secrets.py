@@ -1,7 +1,7 @@
-"""What the approval that stands orders of the vault: whose keys, which secrets, how made, who receives them.
+"""The vault's instructions from the current approval: node keys, secrets and their recipients.
 
-Nothing else tells the vault what to do: each slice is held against the approval's digests, and
-where the store is says the approved declaration of the vault's own node.
+The vault takes no other instructions. Each slice is verified against the approval's digests, and the store's
+location comes from the approved declaration of the vault's node.
 """
 
 from __future__ import annotations
@@ -29,9 +29,11 @@ from gitmesh.trust.verify import Bundle, Head, open_record, open_slices, verify_
 
 
 class ApprovedSecrets(Struct, frozen=True):
-    """One approval, as the vault reads it. `secrets` are all of the mesh, and `record` says whose they are;
-    `handed` the files of operators on the deploy branch, by name, held against no digest yet; `signers` the
-    raw signing keys of this vault and of those before it, which say what nodes may have seen."""
+    """The vault's view of an approval: all `secrets` of the mesh, and the `record` of their owners.
+
+    `handed` has the handed files on the deploy branch by name, not yet verified. `signers` has the raw
+    signing keys of this and earlier vaults, whose indexes show which versions nodes may have seen.
+    """
 
     head: Head
     slices: Mapping[str, Slice]
@@ -47,26 +49,28 @@ class ApprovedSecrets(Struct, frozen=True):
 
     @property
     def vault(self) -> VaultRole:
-        """The vault as the newest root has it."""
+        """The vault role in the newest trust root."""
         return self.head.trusted.root.roles.vault
 
     def readers(self) -> dict[str, Slice]:
-        """The slices of the nodes that may have something sealed to them, by name: a revoked one may not."""
+        """Return the slices of the nodes that may receive secrets (all but revoked ones), by name."""
         return {node: of for node, of in sorted(self.slices.items()) if of.state is not NodeState.REVOKED}
 
     def roles(self, secret: str, node: str) -> tuple[SecretRole, ...]:
-        """What `node` does with a secret; nothing where the approval does not give it to that node."""
+        """Return the node's roles for `secret`. Empty if the node is not an approved recipient."""
         return tuple(each.role for each in self.secrets[secret].recipients or () if each.node == node)
 
     def appliers(self, secret: str) -> tuple[str, ...]:
-        """The nodes that set a secret at its backend, or have it issued there."""
+        """Return the nodes that set `secret` at its backend or have the backend issue it."""
         found = self.secrets[secret].recipients or ()
         return tuple(each.node for each in found if each.role is SecretRole.APPLY)
 
 
 def fetch_approved_secrets(cache: Path, origin: str, access: Access | None, listed: str | None) -> str:
-    """The deploy branch's commit, fetched into `cache` unless that has the one which origin has just
-    `listed`. Raises `VerificationError` where there is none, `RepoError`."""
+    """Return the deploy branch's commit, fetching unless `cache` has the commit that origin just `listed`.
+
+    Raises `RepoError`, and `VerificationError` if origin has no deploy.
+    """
     known = {} if listed is None else up_to_date_refs(cache, {WHOLE_REF: listed})
     commit = (known or fetch(cache, origin, [WHOLE_REF], access=access)).get(WHOLE_REF)
     if commit is None:
@@ -77,9 +81,9 @@ def fetch_approved_secrets(cache: Path, origin: str, access: Access | None, list
 def read_approved_secrets(
     cache: Path, commit: str, head: Head, roots: Mapping[int, bytes]
 ) -> ApprovedSecrets | None:
-    """The orders in the deploy branch's `commit`; None where the approval does not name the vault's node.
+    """Read the approved secrets from a deploy `commit`. Return None if the vault's node is not approved.
 
-    Raises `VerificationError` where that is not the deploy that `head` verified, and `RepoError`.
+    Raises `RepoError`, and `VerificationError` if the files do not match `head`.
     """
     files = read_files(cache, commit, size_limits.RECORD)
     slices = open_slices(files, head.approval)
@@ -100,7 +104,7 @@ def read_approved_secrets(
 
 
 def is_later_deploy(cache: Path, commit: str, head: Head, now: int) -> bool:
-    """Whether the deploy branch's `commit` has a valid deploy that follows `head`. Raises `RepoError`."""
+    """Return whether `commit` has a valid deploy newer than `head`. Raises `RepoError`."""
     bundle = Bundle.from_files(read_files(cache, commit, size_limits.RECORD))
     try:
         found = verify_head(bundle, head.trusted, head.counters, now)
@@ -118,8 +122,7 @@ def _handed(files: Mapping[str, bytes]) -> dict[str, bytes]:
 
 
 def all_roots(roots: Mapping[int, bytes], newest: TrustedRoot) -> tuple[TrustedRoot, ...]:
-    """Every root that a mesh had, by the `roots` that lead to its `newest` one, which comes first; where they
-    don't lead there, that one alone."""
+    """Return all trust roots, newest first, or only `newest` if `roots` are not a valid chain to it."""
     try:
         first = open_root(roots[1])
         reached, _, after = walk_roots(first, roots, Counters(root_version=1))
@@ -129,18 +132,18 @@ def all_roots(roots: Mapping[int, bytes], newest: TrustedRoot) -> tuple[TrustedR
 
 
 def vault_signers(roots: Mapping[int, bytes], newest: TrustedRoot) -> tuple[bytes, ...]:
-    """The raw signing keys of every vault that a mesh had, the newest first."""
+    """Return the raw signing keys of all the mesh's past and present vaults, newest first."""
     keys = dict.fromkeys(each.root.roles.vault.sign for each in all_roots(roots, newest))
     return tuple(raw_sign(each) for each in keys)
 
 
 def store_location(root_folder: Path, files: Mapping[str, bytes]) -> Path | None:
-    """Where the declaration in `files`, the vault's own node's, places the vault's store."""
+    """Return the store's path from the node's declaration in `files`, or None if it declares no vault."""
     return store_places(root_folder, files)[0]
 
 
 def store_places(root_folder: Path, files: Mapping[str, bytes]) -> tuple[Path | None, Path | None]:
-    """That place, and the one on the same node that the store is moving from."""
+    """Return the store's declared path and the local path it is moving from. Either may be None."""
     try:
         value = canonical.decode(files.get("declaration.json", b""), size_limits.DECLARATION)
         declaration = decode_document(Declaration, value, "declaration")
@@ -157,5 +160,5 @@ def store_places(root_folder: Path, files: Mapping[str, bytes]) -> tuple[Path | 
 
 
 def roots_of(files: Mapping[str, bytes]) -> Mapping[int, bytes]:
-    """The roots among fetched files, by version."""
+    """Return the trust root envelopes in `files`, by version."""
     return Bundle.from_files(files).roots

@@ -1,9 +1,9 @@
-"""The store saved in the mailbox, and brought back from there with a recovery key (C9).
+"""Back up the store to the mailbox, and recover it with a recovery key (C9).
 
-What is saved is ciphertext to the vault and the root's recovery keys, with a list that the vault signs: else
-whoever can write to the mailbox could put a store of their own there, since anyone can encrypt to a public
-key (S52). It is saved before anything made since is given out; where the mailbox refuses just that, each run
-says so and goes on, since nodes that wait are worse off than without a copy.
+A backup is encrypted to the vault and the recovery keys, and has a manifest that the vault signs. Anyone can
+encrypt to a public key, so without the signature anyone with mailbox access could plant a store (S52). New
+values are backed up before they are distributed. If the mailbox rejects only the backup, each run warns and
+continues, because blocking nodes is worse than lacking a copy.
 """
 
 from __future__ import annotations
@@ -28,25 +28,25 @@ from gitmesh.vault.state import BackupState, IndexState, VaultState
 from gitmesh.vault.store import RECOVER, STATE, Store, UnstorableValueError
 
 RECOVERED = "var/lib/gitmesh/recovered"
-"""Where a store that was brought back waits for the vault's next run, which knows where it belongs."""
+"""The staging directory for a recovered store. The next vault run knows the final location."""
 REPLACED = "var/lib/gitmesh/replaced-store"
-"""Where the store is kept that another one took the place of; a word for its state follows."""
+"""The path prefix for a replaced store. A digest of its state is appended."""
 _TAKEN_UP = "run/gitmesh/vault-recovered"
-"""Says when a store was last taken up, in seconds."""
+"""The file with the time, in seconds, at which a recovered store was last adopted."""
 _LISTENS = 86400
-"""For so many seconds after that, the values that nodes have count above the store's."""
+"""Seconds after a recovery during which values held by nodes take precedence over the store's."""
 _LIST = "backup.json"
 _FILES = "store/"
 _LIST_LIMIT = 16 << 20
-"""The longest `backup.json` that is read, in bytes; it has a digest for each file of the store."""
+"""The maximum size in bytes of `backup.json`, which has a digest for each store file."""
 _PASSED_OVER = 1 << 20
-"""So many numbers of indexes are left out once a store is brought back: more than a vault gives out between
-two backups, of which the older one may be all that is left (S3)."""
+"""Index numbers skipped after a recovery: more than a vault issues between two backups, since only the older
+backup may have survived (S3)."""
 BEHIND = f"the backup in the mailbox is newer than this store and was not overwritten; recover it: {RECOVER}"
 
 
 class NewerBackupError(Exception):
-    """The mailbox has a newer backup than this store could make; it is not written over."""
+    """The mailbox has a backup that is newer than this store and must not be overwritten."""
 
 
 def backup_due(
@@ -57,8 +57,7 @@ def backup_due(
     sign: SigningKey,
     now: int,
 ) -> tuple[VaultState, dict[str, bytes] | None]:
-    """The state to keep, and the files to save where the mailbox does not have them yet. Raises
-    `NewerBackupError`."""
+    """Return the new state and the backup files to push (None if up to date). Raises `NewerBackupError`."""
     files = _listed(store, state, approved_secrets, sign)
     commit = mailbox.fetch([BACKUP]).get(BACKUP)
     if commit is not None:
@@ -73,7 +72,7 @@ def backup_due(
 def _listed(
     store: Store, state: VaultState, approved_secrets: ApprovedSecrets, sign: SigningKey
 ) -> dict[str, bytes]:
-    """The files of a backup of `state`'s number: the same state gives the same bytes."""
+    """Return the store's files and signed manifest. The same state always gives the same bytes."""
     files = {f"{_FILES}{name}": blob for name, blob in store.files(state.to_json()).items()}
     digests = {name: canonical.digest(blob) for name, blob in files.items()}
     issued, seq = state.backup.issued, max(1, state.backup.seq)
@@ -82,7 +81,7 @@ def _listed(
 
 
 def last_backup_number(mailbox: Mailbox, approved_secrets: ApprovedSecrets) -> int:
-    """The number of the backup that stands in the mailbox, if a vault of this mesh made it; else 0."""
+    """Return the number of the mailbox's backup, or 0 unless a vault of this mesh signed one."""
     commit = mailbox.fetch([BACKUP]).get(BACKUP)
     blob = None if commit is None else mailbox.file(BACKUP, commit, _LIST, _LIST_LIMIT)
     mesh, signers = approved_secrets.mesh, approved_secrets.signers
@@ -92,11 +91,11 @@ def last_backup_number(mailbox: Mailbox, approved_secrets: ApprovedSecrets) -> i
         return 0
 
 
-# --- bringing it back ----------------------------------------------------------------------------------
+# --- recovery ------------------------------------------------------------------------------------------
 
 
 class RecoveryResult(Struct, frozen=True):
-    """What was brought back: the backup's number, when it was made in seconds, how many secrets by node."""
+    """A recovered backup's number, its creation time in seconds, and its count of secrets by node."""
 
     seq: int
     issued: int
@@ -104,8 +103,7 @@ class RecoveryResult(Struct, frozen=True):
 
 
 def open_backup(files: Mapping[str, bytes], mesh: str, signers: Collection[bytes]) -> Backup:
-    """The backup that `files` are, whole and as a vault of this mesh signed it. Raises
-    `VerificationError`."""
+    """Verify a backup's signature and file digests, and return its manifest. Raises `VerificationError`."""
     if _LIST not in files:
         raise VerificationError(VerificationReason.MISSING, f"{BACKUP}: {_LIST} is missing")
     backup, _ = read_signed(Backup, files[_LIST], mesh, signers, limit=_LIST_LIMIT)
@@ -126,11 +124,10 @@ def recover(
     recipients: Collection[str],
     root_folder: Path,
 ) -> RecoveryResult:
-    """Open every file of a backup with the recovery key in `key_file`, encrypt it to `recipients`, of whom
-    the age key in `own` is one, and leave it below `root_folder` for the vault's next run.
+    """Decrypt a backup with the recovery `key_file`, re-encrypt it, and stage it for the next vault run.
 
-    Raises `VerificationError` for a backup that no vault of the mesh made, `SopsReadError`,
-    `SopsEncryptError` and OSError.
+    The age key in `own` must be among the `recipients`. Raises `VerificationError` unless a vault of this
+    mesh signed the backup, and `SopsReadError`, `SopsEncryptError` and `OSError`.
     """
     backup = open_backup(files, mesh, signers)
     folder = root_folder / RECOVERED
@@ -147,7 +144,7 @@ def recover(
         except UnstorableValueError as wrong:
             raise SopsReadError(str(wrong)) from None
         secrets[node] = len(entries)
-    # Last: a folder without it is not taken up.
+    # Write the state last, because a directory without it is not adopted.
     target.write_state(_state_of(files).to_json())
     return RecoveryResult(backup.seq, backup.issued, secrets)
 
@@ -161,12 +158,12 @@ def _state_of(files: Mapping[str, bytes]) -> VaultState:
 
 
 def is_recovered(root_folder: Path) -> bool:
-    """Whether a store that was brought back waits to be taken up."""
+    """Return whether a recovered store is staged and awaits adoption."""
     return (root_folder / RECOVERED / STATE).exists()
 
 
 def misplaced_store_warnings(root_folder: Path, vault: str) -> list[str]:
-    """A remark where a store was brought back on a node that is not the `vault`'s."""
+    """Return a warning if a recovered store is staged here. For nodes other than the `vault` node."""
     where = root_folder / RECOVERED
     warning = (
         f"{where} contains all secrets of the mesh, but the vault is on {vault}; remove it: sudo rm -r "
@@ -176,8 +173,7 @@ def misplaced_store_warnings(root_folder: Path, vault: str) -> list[str]:
 
 
 def number_of(store: Store) -> BackupState:
-    """The last backup that was made of a store; its number is 0 where there is none, or a damaged one. Raises
-    OSError."""
+    """Return the store's last backup, numbered 0 if the state is missing or damaged. Raises `OSError`."""
     try:
         kept = store.read_state()
         return VaultState.from_json(kept).backup if kept else BackupState()
@@ -186,7 +182,7 @@ def number_of(store: Store) -> BackupState:
 
 
 def was_recently_recovered(root_folder: Path, now: int) -> bool:
-    """Whether operators have lately brought a store back. At no other time does a node decide a value."""
+    """Return whether the recovery window is open, the only time when a node may determine a value."""
     try:
         return 0 <= now - int(fsops.read_private(root_folder / _TAKEN_UP, 64)) < _LISTENS
     except (FileNotFoundError, ValueError):
@@ -196,11 +192,10 @@ def was_recently_recovered(root_folder: Path, now: int) -> bool:
 def adopt_recovered_store(
     root_folder: Path, store: Store, epoch: int, nodes: Collection[str], now: int
 ) -> str:
-    """Make a store that was brought back the vault's own, and say so; empty where there was none.
+    """Install a staged recovered store. Return a message, or "" if none is staged.
 
-    A newer one that is there stays, but for its damaged files, and an older one is set aside. What was
-    brought back is there until all of it was taken, so that a killed run does it again. Raises
-    `SopsReadError`, OSError.
+    A newer existing store is kept, except for its damaged files; an older one is archived. The staged copy is
+    removed last, so an interrupted run starts again. Raises `SopsReadError` and `OSError`.
     """
     folder = root_folder / RECOVERED
     found = Store(folder, Path(), ())
@@ -221,8 +216,8 @@ def adopt_recovered_store(
         message += f"; the previous store is in {aside}" if aside else ""
         for node in sorted({*found.nodes(), *store.nodes()}):
             _take_file(found, store, node)
-    # Either way operators have said that what is here counts.
-    # By the time too: the same backup may be brought back twice, and it may not know of all `nodes`.
+    # In both cases, operators have declared this store authoritative. Index numbers also jump to the current
+    # time, because the same backup may be recovered twice and may not list all `nodes`.
     known = {**dict.fromkeys(nodes, IndexState(epoch, 0, "")), **state.indexes}
     indexes = {node: replace(each, seq=max(each.seq + _PASSED_OVER, now)) for node, each in known.items()}
     fsops.make_directory((root_folder / _TAKEN_UP).parent)
@@ -233,7 +228,7 @@ def adopt_recovered_store(
 
 
 def _take_file(found: Store, store: Store, node: str) -> None:
-    """Let `store` have the node's file as it was `found`, or none."""
+    """Replace the node's file in `store` with the recovered one, or delete it if there is none."""
     blob = found.ciphertext(node)
     if blob is None:
         store.write(node, {})
@@ -242,12 +237,12 @@ def _take_file(found: Store, store: Store, node: str) -> None:
 
 
 def _set_aside(root_folder: Path, store: Store) -> Path | None:
-    """Copy a store that is about to be replaced, and say where to; None where there is none."""
+    """Copy a store before it is replaced. Return the copy's path, or None if there is no store."""
     files = store.blobs()
     if STATE not in files:
         return None
     folder = root_folder / f"{REPLACED}-{canonical.digest(files[STATE])[:8]}"
-    if not (folder / STATE).exists():  # else a killed run did it, and what is there now is a mixture
+    if not (folder / STATE).exists():  # if an interrupted run made the copy, the store is now a mixture
         fsops.make_directory(folder, 0o700)
         for name in sorted(files, key=lambda each: each == STATE):
             fsops.write(folder / name, files[name], 0o600)
@@ -255,7 +250,7 @@ def _set_aside(root_folder: Path, store: Store) -> Path | None:
 
 
 def _clear(folder: Path) -> None:
-    """Take away a store that was brought back; its state first, without which it is not taken up."""
+    """Delete a staged store, starting with its state so that a partial store is never adopted."""
     if folder.is_dir():
         fsops.remove(folder / STATE)
         for node in Store(folder, Path(), ()).nodes():

@@ -1,6 +1,6 @@
-"""Values that an operator hands over in git, `handed/<name>.yaml`, encrypted to the vault (C4).
+"""Secrets that operators supply in `handed/<name>.yaml`, encrypted to the vault (C4).
 
-The name is encrypted with the value, so that a file can't be renamed into another's place.
+The name is encrypted with the value, so a file cannot be renamed to replace another secret.
 """
 
 from __future__ import annotations
@@ -23,9 +23,10 @@ from gitmesh.vault.sops import SopsReadError
 
 
 class HandedFiles(Struct, frozen=True):
-    """The handed `files` of an approval, by name, each opened once: one may be for hundreds of nodes (S51).
-    `taken` are by secret the digests of those that it was ever taken from; `seen` and `again` are those of
-    the vault's state."""
+    """An approval's handed `files` by name. Each is decrypted once, as it may serve hundreds of nodes (S51).
+
+    See `VaultState` for `taken`, `seen` and `again`.
+    """
 
     files: Mapping[str, bytes]
     key_file: Path
@@ -35,7 +36,7 @@ class HandedFiles(Struct, frozen=True):
     _opened: dict[tuple[str, str], Secret] = field(default_factory=dict)
 
     def open(self, name: str, digest: str) -> Secret:
-        """The value of the file that was approved. Raises `SopsReadError`, `SopsEncryptError`."""
+        """Decrypt a file after checking its approved `digest`. Raises `SopsReadError`, `SopsEncryptError`."""
         if (name, digest) not in self._opened:
             blob = self.files.get(name)
             if blob is None:
@@ -46,14 +47,14 @@ class HandedFiles(Struct, frozen=True):
         return self._opened[name, digest]
 
     def note(self, secret: str, digest: str) -> None:
-        """The secret was taken from that file."""
+        """Record that a value of `secret` came from the file with `digest`."""
         before = self.taken.get(secret, ())
         if digest not in before:
             self.taken[secret] = (*before, digest)
 
     def compare(self, name: str, digest: str, value: Secret, last: Secret) -> None:
-        """Keep whether the file with that digest, which follows the value `last`, brings one of before."""
-        # With the vault's key, so that the state lets nobody try a guess.
+        """Remember the replaced value `last`, and flag the file `digest` if its `value` was used before."""
+        # Use an HMAC with the vault's key, so that nobody can test guesses against the state.
         key = self.key_file.read_bytes()
         old, new = (
             hmac.digest(key, f"{name}:".encode() + each.reveal(), "sha256").hex() for each in (last, value)
@@ -63,8 +64,11 @@ class HandedFiles(Struct, frozen=True):
             self.again.add(digest)
 
     def remarks(self) -> list[str]:
-        """A new file ends status's warning that somebody who left knows the value, and only the vault can
-        tell that it is the same."""
+        """Return a warning for each handed file that repeats an earlier value.
+
+        A new file clears the status warning that a departed person knows the value, and only the vault can
+        see that the value is unchanged.
+        """
         return [
             f"handed/{name}.yaml reuses an earlier value, so anyone who knew that value still knows the "
             f"secret; unless existing data needs this value, supply a new one: gitmesh hand {name}"
@@ -73,22 +77,24 @@ class HandedFiles(Struct, frozen=True):
         ]
 
     def replayed(self, secret: str, name: str, digest: str, last: str | None) -> str | None:
-        """What keeps a file from counting that was taken before the `last` one: a commit taken back brings
-        back no old value (G6, S51)."""
+        """Return a message if the file was already accepted before the `last` one, otherwise None.
+
+        Reverting a commit must not restore an old value (G6, S51).
+        """
         if digest in self.taken.get(secret, ()) and digest != last:
             return f"the file is older than the last accepted one; {hand_again_hint(name)}"
         return None
 
 
 def hand_again_hint(name: str) -> str:
-    """What helps where a handed file does not count."""
+    """Return the fix for a rejected handed file."""
     return f"supply the value again: gitmesh hand {name}"
 
 
 def seal_handed(name: str, value: Secret, recipients: Sequence[str]) -> bytes:
-    """The file `handed/<name>.yaml`: text as it is, bytes that are no text as `{b64: …}`.
+    """Return the encrypted `handed/<name>.yaml`, with a binary value stored as `{b64: …}`.
 
-    Raises `SopsEncryptError`, also for an empty value, which sops leaves in the clear.
+    Raises `SopsEncryptError`, including for an empty value, which SOPS would leave unencrypted.
     """
     return sops.encrypt(
         Secret(json.dumps({"id": name, "value": sops.value_to_json(value)})), recipients, "yaml"
@@ -96,18 +102,20 @@ def seal_handed(name: str, value: Secret, recipients: Sequence[str]) -> bytes:
 
 
 def open_handed(name: str, blob: bytes, key_file: Path) -> Secret:
-    """The value in `handed/<name>.yaml`. The caller has held `blob` against the approval's digest, which is
-    what tells an older file or one of a stranger's making (S51, S52). Raises `SopsReadError`,
-    `SopsEncryptError`."""
+    """Decrypt the value in `handed/<name>.yaml`. Raises `SopsReadError` and `SopsEncryptError`.
+
+    The caller must check `blob` against the approved digest, which exposes old or forged files (S51, S52).
+    """
     try:
         return _secret_in(name, sops.decrypt(blob, key_file, "yaml"))
     except SopsReadError as wrong:
         failure = str(wrong)
-    # A vault that took another's place has what that one had taken, and opens nothing that was handed to it.
+    # A replacement vault inherits accepted values, but cannot decrypt files encrypted to its predecessor.
     raise SopsReadError(f"{failure}; {hand_again_hint(name)}")
 
 
 def _secret_in(name: str, found: Mapping[str, Json]) -> Secret:
+    """Return the value in a decrypted handed file. Raise `SopsReadError` unless its id is `name`."""
     match found:
         case {"id": str(id_), "value": str(value), **rest} if not rest and id_ == name:
             return Secret(value)
@@ -126,10 +134,10 @@ def _secret_in(name: str, found: Mapping[str, Json]) -> Secret:
 
 
 def value_problem(schema: Schema, value: Secret) -> str | None:
-    """What keeps a value that was handed or issued from counting, in words that never quote it (C4).
+    """Return why a handed or issued value is invalid, without quoting it, or None if it is valid (C4).
 
-    Where a secret may have many lines and its contract says nothing of their characters, it may be any bytes:
-    a key store, a certificate in DER. `text_problem` says whether it is text too.
+    A multi-line secret without character constraints may be binary, such as a key store or a DER certificate.
+    Use `text_problem` to require text.
     """
     raw = value.reveal()
     if not raw:
@@ -141,8 +149,10 @@ def value_problem(schema: Schema, value: Secret) -> str | None:
 
 
 def text_problem(schema: Schema, value: Secret) -> str | None:
-    """What keeps a value from standing in a text, beside others or in a structure, in words that never quote
-    it: what is no text can only be a file of its own."""
+    """Return why a value is not valid text under `schema`, without quoting it, or None if it is.
+
+    Only text can be embedded in other text or structured data. A binary value needs its own file.
+    """
     try:
         text = value.text()
     except ValueError:

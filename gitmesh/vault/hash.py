@@ -1,7 +1,7 @@
-"""Hashes of secrets, for software that keeps a password so; each by its library, with a salt of its own.
+"""Salted password hashes for software that expects them, each computed by its own library.
 
-What is hashed has the length and the alphabet of a made value, which no number of rounds protects better:
-the costs are the libraries' own, and for sha512-crypt that of crypt(3), whose form every reader knows.
+The input is a generated value, whose length and alphabet make extra rounds pointless. The costs are therefore
+the libraries' defaults; sha512-crypt uses crypt(3)'s default, which every implementation can read.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from gitmesh.trust.secret import Secret
 from gitmesh.vault.make import CannotMakeError
 
 _CRYPT_ROUNDS = 5000
-"""What sha512-crypt takes where a hash names no rounds."""
+"""The number of rounds that sha512-crypt assumes if a hash specifies none."""
 
 
 def make_hash(by: str, value: Secret) -> Secret:
-    """A new hash of `value`: by bcrypt, argon2id or sha512-crypt. Raises `CannotMakeError`."""
+    """Hash `value` with bcrypt, argon2id or sha512-crypt and a new salt. Raises `CannotMakeError`."""
     if by not in _HASHES:
         raise CannotMakeError(f"unknown hash algorithm `{by}`; the vault supports {', '.join(_HASHES)}")
     try:
@@ -25,11 +25,11 @@ def make_hash(by: str, value: Secret) -> Secret:
         failure = CannotMakeError(
             f"{by} cannot hash this value because it is too long or contains a NUL character"
         )
-    raise failure  # out here it carries no frames, whose locals hold the value (S53)
+    raise failure  # outside the handler, to drop frames whose locals hold the value (S53)
 
 
 def _bcrypt(value: bytes) -> bytes:
-    import bcrypt  # here and below: most pulls of the vault make no hash
+    import bcrypt  # hash libraries are imported lazily, because most vault runs hash nothing
 
     if b"\0" in value:
         raise ValueError("many bcrypt implementations truncate at a NUL character")

@@ -1,8 +1,7 @@
-"""Whether the vault has anything to do: its last run left a note of what it went by, and found nothing (E1).
+"""Skip a vault run whose inputs match those of an earlier run that had nothing to do (E1).
 
-What is a function of the same bytes comes out the same. So where the approval, every ref of the mailbox and
-every file of the store are as they were, none of it is opened, decrypted or verified once more. Time alone
-makes a value old too, so that the note counts for an hour.
+If the approval, the mailbox refs and the store's files are unchanged, the result is too, so nothing is
+decrypted or verified again. Values also expire with time, so the shortcut lasts at most an hour.
 """
 
 from __future__ import annotations
@@ -19,18 +18,18 @@ from gitmesh import fsops
 from gitmesh.core.model.mesh import Json
 
 _NOTE = "run/gitmesh/vault.json"
-"""It goes with a boot, after which everything is looked at."""
+"""The record of the last idle run. A reboot clears it and so forces a full run."""
 LONGEST = 3600
-"""Seconds for which a note counts."""
+"""The maximum time between full runs."""
 
 
 def inputs_digest(store: Path, others: Json) -> str:
-    """A digest of what a run goes by: the files in `store`, each with the time of its last change, and
-    `others`. Raises OSError."""
+    """Return a digest of the store's file metadata and the other inputs of a run. Raises `OSError`."""
     return hashlib.sha256(json.dumps([sorted(_marks(store)), others]).encode()).hexdigest()
 
 
 def _marks(folder: Path) -> Iterator[tuple[str, int, int]]:
+    """Yield (path, inode, ctime) for every file below `folder`."""
     for entry in os.scandir(folder) if folder.is_dir() else ():
         found = entry.stat(follow_symlinks=False)
         if stat.S_ISDIR(found.st_mode):
@@ -40,8 +39,7 @@ def _marks(folder: Path) -> Iterator[tuple[str, int, int]]:
 
 
 def idle_remarks(root_folder: Path, by: str, now: int) -> list[str] | None:
-    """What the last run remarked, where a run that goes `by` the same has nothing to do at `now`; else
-    None."""
+    """Return the remarks of a recent idle run with the same input `digest`, or None if a full run is due."""
     with suppress(OSError, ValueError, KeyError, TypeError):
         noted = json.loads(fsops.read_private(root_folder / _NOTE, 1 << 24))
         if noted["by"] == by and noted["at"] <= now < noted["at"] + LONGEST:
@@ -50,8 +48,8 @@ def idle_remarks(root_folder: Path, by: str, now: int) -> list[str] | None:
 
 
 def record_idle_run(root_folder: Path, by: str, now: int, remarks: Sequence[str]) -> None:
-    """Note a run that found nothing to do."""
+    """Store the input digest and remarks of a run that had nothing to do."""
     note = {"by": by, "at": now, "remarks": list(remarks)}
-    with suppress(OSError):  # the next run is a whole one then
+    with suppress(OSError):  # a failure only causes a full run next time
         fsops.make_directory((root_folder / _NOTE).parent)
         fsops.write(root_folder / _NOTE, json.dumps(note).encode(), 0o600)

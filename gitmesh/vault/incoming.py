@@ -1,7 +1,7 @@
-"""What nodes say to the vault: their confirms, each by its own key and about what is approved for it.
+"""Read nodes' confirmations, each signed by its node and limited to the secrets approved for it.
 
-They tell which version is set at a backend, and deliver what a backend issued (C5). They also name the
-versions that a node has seen, from which a vault whose store is older than the mesh finds that out (S49).
+They report which version is set at a backend and deliver issued values (C5). They also list the versions that
+a node has seen, which lets the vault detect an outdated store (S49).
 """
 
 from __future__ import annotations
@@ -25,15 +25,14 @@ from gitmesh.vault.mailbox import BACKUP, CONFIRMS, REVEAL, SEALED, Mailbox
 from gitmesh.vault.state import VaultState
 
 _CONFIRMS_FILE = 8 << 20
-"""The longest file of a node's confirms that is read, in bytes: as much as `trust.seal` opens."""
+"""The maximum size of a node's confirmations file, matching the limit in `trust.seal`."""
 _AHEAD = 1000
-"""A version that is further ahead of what is known than this was never given out: whoever claims it lies, and
-would else let the numbers run out."""
+"""How far a claimed version may exceed the known one. A larger claim is false, and accepting it could exhaust
+the version numbers."""
 
 
 class IssuedValue(Struct, frozen=True):
-    """A value that a backend issued, sealed to the vault, from an applier of its secret; for which login, and
-    the number that it is to have."""
+    """An issued value that an applier sealed to the vault, with its login slot and intended version."""
 
     node: str
     epoch: int
@@ -43,11 +42,14 @@ class IssuedValue(Struct, frozen=True):
 
 
 class IncomingConfirms(Struct):
-    """What counts of it. `confirmed` is, by secret and then by node, the last word, which also says what a
-    node has seen; `signed` are the versions that an index of this mesh's vault names, by secret; `marks` are
-    the newest documents by node, and `published` each node's `sealed` ref as it stands, with its index where
-    that is the vault's own. `held` is, by secret and then by node, what those have that refuse this vault's
-    values as older than theirs."""
+    """The information gathered from the mailbox.
+
+    - `confirmed`: the latest confirmation, and so the version seen, by secret and node.
+    - `signed`: the highest version in an index signed by one of this mesh's vaults, by secret.
+    - `held`: the values of nodes that reject the vault's value as older, by secret and node.
+    - `marks`: the newest confirmations document of each node.
+    - `published`: the files in each node's `sealed` ref, with the index if this vault signed it.
+    """
 
     confirmed: dict[str, dict[str, Confirm]] = field(default_factory=dict)
     signed: dict[str, int] = field(default_factory=dict)
@@ -59,16 +61,16 @@ class IncomingConfirms(Struct):
 
     @property
     def began(self) -> bool:
-        """Whether some node has been given something before."""
+        """Whether any node has received a secret before."""
         return bool(self.signed or self.confirmed)
 
     def claimed(self, secret: str, node: str) -> int:
-        """The version of a secret that a node says it has; 0 for none."""
+        """Return the version of `secret` that `node` claims to have, or 0."""
         confirm = self.confirmed.get(secret, {}).get(node)
         return 0 if confirm is None else confirm.version
 
     def seen(self, secret: str) -> int:
-        """The greatest version of a secret that anything says was given out; 0 for none."""
+        """Return the highest version of `secret` in any index or confirmation, or 0."""
         claims = (each.version for each in self.confirmed.get(secret, {}).values())
         return max(self.signed.get(secret, 0), *claims, 0)
 
@@ -76,11 +78,10 @@ class IncomingConfirms(Struct):
 def fetch_confirms(
     mailbox: Mailbox, approved_secrets: ApprovedSecrets, state: VaultState, key: SealingKey
 ) -> IncomingConfirms:
-    """Everything that nodes said and that the vault published. Raises `RepoError` where the mailbox itself
-    can't be read."""
+    """Fetch and verify confirmations and published indexes. Raise `RepoError` if the mailbox fails."""
     nodes = approved_secrets.readers()
     refs = [f"{kind}{node}" for kind in (CONFIRMS, SEALED) for node in nodes]
-    commits = mailbox.fetch([*refs, BACKUP, REVEAL])  # all at once, the last two for later
+    commits = mailbox.fetch([*refs, BACKUP, REVEAL])  # one fetch; the last two refs are used later
     incoming = IncomingConfirms(marks=dict(state.confirms))
     for node in nodes:
         commit = commits.get(f"{SEALED}{node}")
@@ -118,7 +119,7 @@ def fetch_confirms(
 def _hear_published(
     files: dict[str, bytes], node: str, approved_secrets: ApprovedSecrets, incoming: IncomingConfirms
 ) -> None:
-    """What stands for a node, and which versions a vault of this mesh signed for it."""
+    """Add a node's `sealed` files to `incoming`, with the versions that a vault of this mesh signed."""
     for signer in approved_secrets.signers:
         index = signed_index(files, signer, approved_secrets.mesh, node)
         if index is None:
@@ -132,7 +133,7 @@ def _hear_published(
 
 
 def signed_index(files: Mapping[str, bytes], signer: bytes, mesh: str, node: str) -> VaultIndex | None:
-    """The index among the files of a `sealed` ref, if the raw key `signer` signed it for that node."""
+    """Return the index in `files` if the raw key `signer` signed it for `node`, otherwise None."""
     try:
         index, _ = read_signed(VaultIndex, files.get(INDEX, b""), mesh, [signer], limit=MACHINE)
     except VerificationError:
@@ -151,6 +152,7 @@ def _hear_confirms(
     state: VaultState,
     incoming: IncomingConfirms,
 ) -> None:
+    """Add a node's confirmations to `incoming`, ignoring unapproved secrets and implausible versions."""
     for secret, confirm in sorted(opened.confirms.items()):
         if secret not in approved_secrets.secrets or not approved_secrets.roles(secret, node):
             if confirm.issued is not None and not is_held(confirm):
@@ -181,6 +183,7 @@ def _hear_issued(
     approved_secrets: ApprovedSecrets,
     incoming: IncomingConfirms,
 ) -> None:
+    """Add an issued value to `incoming` if `node` may issue it, otherwise add a remark."""
     if approved_secrets.secrets[secret].kind is SecretKind.ISSUED and node in approved_secrets.appliers(
         secret
     ):

@@ -1,4 +1,4 @@
-"""The vault's own keys, made on the machine that is to run it (C3)."""
+"""The vault's keys, which are generated on the machine that runs the vault (C3)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from gitmesh.vault.run import KEYS
 
 
 class PublicHalves(Struct, frozen=True):
-    """What the root says of a vault, and whether the keys were made just now."""
+    """The vault's public keys for the trust root. `new` means that a key was just generated."""
 
     sign: str
     seal: str
@@ -21,9 +21,9 @@ class PublicHalves(Struct, frozen=True):
 
 
 def make_keys(root_folder: Path) -> PublicHalves:
-    """The public halves of the vault's keys below `root_folder`, which are made where they are missing.
+    """Generate any missing vault keys below `root_folder` and return the public keys.
 
-    A key that is there is written over by none. Raises `InvalidKeyError` and OSError.
+    Existing keys are never overwritten. Raises `InvalidKeyError` and `OSError`.
     """
     folder = root_folder / KEYS
     for each in reversed([folder, *folder.parents]):

@@ -1,4 +1,4 @@
-"""A secret for whoever is root on the vault's node, who could read the store's key anyway."""
+"""Reveal a secret to the root user of the vault's node, who can read the store's key anyway."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from gitmesh.vault.store import Store
 
 
 class UnknownSecretError(Exception):
-    """This node has no such value; `known` are the secrets that it has one of."""
+    """This node does not have the requested value. `known` lists the available secrets."""
 
     def __init__(self, why: str, known: tuple[str, ...] = ()) -> None:
         super().__init__(why)
@@ -23,9 +23,11 @@ class UnknownSecretError(Exception):
 
 
 def value_in_use(root: Path, accepted: Mapping[str, bytes], secret: str, back: int = 0) -> Secret:
-    """The value that readers of `secret` are given now, on the node below `root` that has `accepted` these
-    documents; or the one that was replaced so many values `back`. Raises `UnknownSecretError`,
-    `SopsReadError`, `SopsEncryptError` and OSError."""
+    """Return the value that readers of `secret` now receive, or the one from `back` replacements ago.
+
+    `root` is the node's root directory and `accepted` its accepted documents. Raises `UnknownSecretError`,
+    `SopsReadError`, `SopsEncryptError` and `OSError`.
+    """
     place = store_location(root, accepted)
     if place is None:
         raise UnknownSecretError("no vault runs on this node")

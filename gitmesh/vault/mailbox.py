@@ -1,6 +1,6 @@
-"""What the vault reads of the mailbox and writes there; all of it is hostile until its signature was checked.
+"""The vault's access to the mailbox. All content is untrusted until its signature is verified.
 
-A ref that can't be fetched or is no plain set of files is named, and holds up no other (S60).
+A ref that cannot be fetched or has anything but regular files is reported and does not block others (S60).
 """
 
 from __future__ import annotations
@@ -28,16 +28,19 @@ CONFIRMS, SEALED = (f"refs/gitmesh/{each}/" for each in ("confirms", "sealed"))
 BACKUP, REVEAL = "refs/gitmesh/backup", "refs/gitmesh/reveal"
 AUTHOR = "vault"
 _TOGETHER = 500
-"""So many refs are asked for at once: the length of a command has a limit."""
+"""The number of refs per fetch, limited by the maximum command length."""
 _FAILURES = 64
-"""After so many refs that fail by themselves it is the mailbox that fails."""
+"""If more refs than this fail individually, the mailbox itself is considered to have failed."""
 _LIMITS = ResourceLimits(seconds=60, file=64 << 20)
-"""Of one fetch. Every node can write to the mailbox, and none is to stall the vault or fill its disk."""
+"""Limits per fetch. Every node can write to the mailbox, and none may stall the vault or fill its disk."""
 
 
 class Mailbox(Struct):
-    """The mailbox at `url`, as its refs stood when it was looked at: `there`, by name. `remarks` say what of
-    it does not count. `failed`: some of it could not be had or written, which the next run may."""
+    """The mailbox at `url`, with the commit of each ref as `listed` on connection.
+
+    `remarks` describe ignored content. `failed` means that a fetch or push failed and the next run should
+    retry.
+    """
 
     cache: Path
     url: str
@@ -49,19 +52,19 @@ class Mailbox(Struct):
 
     @classmethod
     def look(cls, cache: Path, url: str, access: Access | None, also: Sequence[str] = ()) -> Mailbox:
-        """Ask which refs there are, of its own and those named `also`. Raises `RepoError`."""
+        """List the vault's mailbox refs and those in `also`. Raises `RepoError`."""
         patterns = [*(f"{each}*" for each in (CONFIRMS, SEALED)), BACKUP, REVEAL, *also]
         return cls(cache, url, access, remote_refs(url, patterns, access=access))
 
     def names(self, prefix: str) -> tuple[str, ...]:
-        """What follows `prefix` in the refs of that kind, in order."""
+        """Return the sorted names of the refs directly below `prefix`."""
         found = (ref.removeprefix(prefix) for ref in sorted(self.there) if ref.startswith(prefix))
         return tuple(each for each in found if "/" not in each)
 
     def fetch(self, refs: Sequence[str]) -> dict[str, str]:
-        """The commits of those refs that are there and can be had, by ref; each is asked for once a run.
+        """Fetch `refs`, at most once per run, and return the commits of those available, by ref.
 
-        Raises `RepoError` where it is the mailbox itself that fails, and `DamagedRepoError` for the cache.
+        Raises `RepoError` if the whole mailbox fails, and `DamagedRepoError` for the cache.
         """
         asked = [ref for ref in refs if ref in self.there and ref not in self._had]
         self._had |= up_to_date_refs(self.cache, {ref: self.there[ref] for ref in asked})
@@ -74,7 +77,7 @@ class Mailbox(Struct):
         return {ref: self._had[ref] for ref in refs if ref in self._had}
 
     def _fetch(self, refs: Sequence[str], failed: list[str]) -> dict[str, str]:
-        """All at once; where one of them can't be had, each half by itself."""
+        """Fetch `refs` together. On failure, bisect to isolate bad refs and add their errors to `failed`."""
         try:
             return fetch(self.cache, self.url, refs, _LIMITS, self.access)
         except DamagedRepoError:
@@ -89,8 +92,10 @@ class Mailbox(Struct):
         return self._fetch(refs[:half], failed) | self._fetch(refs[half:], failed)
 
     def file(self, ref: str, commit: str, name: str, limit: int) -> bytes | None:
-        """One file of a ref that was fetched; None where it has none that is plain and not longer than
-        `limit` bytes. Raises `DamagedRepoError`."""
+        """Return a file of a fetched ref, or None if it is missing, not regular or over `limit` bytes.
+
+        Raises `DamagedRepoError`.
+        """
         try:
             return read_file(self.cache, commit, name, limit)
         except MalformedCommitError as wrong:
@@ -98,8 +103,7 @@ class Mailbox(Struct):
             return None
 
     def files(self, ref: str, commit: str) -> dict[str, bytes]:
-        """All files of a ref that was fetched; none where one of them is not plain. Raises
-        `DamagedRepoError`."""
+        """Return a fetched ref's files, or none if any is not a regular file. Raises `DamagedRepoError`."""
         try:
             return read_files(self.cache, commit)
         except MalformedCommitError as wrong:
@@ -107,7 +111,7 @@ class Mailbox(Struct):
             return {}
 
     def put(self, refs: Mapping[str, Mapping[str, bytes] | None], now: int) -> None:
-        """Set each ref to one commit of its files, or remove it where they are None. Raises `RepoError`."""
+        """Force-push each ref as a single commit of its files, or delete it for None. Raises `RepoError`."""
         updates = []
         for ref, files in sorted(refs.items()):
             what = ref.removeprefix("refs/gitmesh/").partition("/")[0]
@@ -119,6 +123,6 @@ class Mailbox(Struct):
             except RepoError:
                 self.failed = True
                 raise
-            # So that the next run need not fetch them. One that can't be named is fetched.
+            # Save the next run from fetching these refs. It still fetches any that cannot be set here.
             with suppress(DamagedRepoError):
                 set_refs(self.cache, {each.ref: each.new for each in updates if each.new is not None})

@@ -1,8 +1,8 @@
-"""Makes the values of shared secrets; the only module that does (C1).
+"""Generate the values of shared secrets. No other module does (C1).
 
-A length counts characters of the text. A value of `hex` decodes to whole bytes where its length is even. One
-of `base64` or `base64url` has no padding and decodes to the most bytes that its length holds (43 characters
-are 32 bytes, and with a `=` written after them, the padded form); a length of 4n+1 decodes in no base64.
+Lengths count characters. A `hex` value decodes to whole bytes if its length is even. A `base64` or
+`base64url` value is unpadded and encodes as many bytes as fit: 43 characters are 32 bytes, and appending `=`
+gives the padded form. A length of 4n+1 is not valid base64.
 """
 
 from __future__ import annotations
@@ -17,16 +17,18 @@ from gitmesh.core.model.mesh import Schema
 from gitmesh.trust.secret import Secret
 
 _TRIES = 10_000
-"""A pattern that one value in a hundred meets is then missed about once in 10^43 times."""
+"""If one value in a hundred matches a pattern, generation fails about once in 10^43 times."""
 
 
 class CannotMakeError(Exception):
-    """No value of this form fits; the text says why and quotes none. `check` refuses such a commit first."""
+    """No value of this form fits. The message quotes no value. `gitmesh check` refuses such commits."""
 
 
 def make(form: str, length: int | None, schema: Schema) -> Secret:
-    """A new value of `form`, `length` characters long (43 where that is None) but within the schema's
-    minLength and maxLength, that fits the schema. Raises `CannotMakeError`."""
+    """Generate a random value of `form` that matches `schema`. Raises `CannotMakeError`.
+
+    The `length` (default: 43) is clamped to the schema's minLength and maxLength.
+    """
     if form not in ALPHABETS:
         raise CannotMakeError(f"unknown secret form `{form}`; the vault can generate {', '.join(ALPHABETS)}")
     characters = generated_length(schema, MADE_LENGTH if length is None else length)
@@ -49,7 +51,7 @@ _CLASSES = (
     frozenset(string.digits),
     frozenset(ALPHABETS["mixed"]) - frozenset(string.ascii_letters + string.digits),
 )
-"""What a mixed value has at least one of each of."""
+"""A `mixed` value has at least one character from each class."""
 
 
 def _characters_of(form: str) -> Callable[[int], str]:
@@ -57,7 +59,7 @@ def _characters_of(form: str) -> Callable[[int], str]:
 
 
 def _mixed(characters: int) -> str:
-    """Drawn anew until every class is there: no place in it is likelier than another to hold one."""
+    """Draw random values until one has every character class, so that no position is biased."""
     while True:
         value = _characters_of("mixed")(characters)
         if all(each & set(value) for each in _CLASSES):
@@ -65,7 +67,7 @@ def _mixed(characters: int) -> str:
 
 
 def _encoded(form: str, encode: Callable[[bytes], bytes]) -> Callable[[int], str]:
-    """The encoding of random bytes, since strict decoders refuse left-over bits that are not zero."""
+    """Return a generator that encodes random bytes, because strict decoders reject non-zero spare bits."""
 
     def maker(characters: int) -> str:
         value = encode(secrets.token_bytes(characters * 6 // 8)).decode().rstrip("=")

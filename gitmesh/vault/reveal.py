@@ -1,7 +1,7 @@
-"""Values that operators asked for in `reveals.yaml`, each sealed once to the person that the approval names.
+"""Seal each secret requested in `reveals.yaml` once, to the key that the approval specifies.
 
-A person's key has to stand in the root too: an approver's, or a recovery key. So whoever approves what runs
-can't thereby read what the root gives nobody.
+The key must also be an approver or recovery key in the trust root, so approving a deploy cannot grant read
+access that the root does not.
 """
 
 from __future__ import annotations
@@ -19,8 +19,7 @@ from gitmesh.vault.store import StoredValue
 
 
 class RevealUpdate(Struct):
-    """What is revealed now: the files of the ref, by name, as they stand and as they will; by secret, the key
-    that it was revealed to."""
+    """The reveal ref's `published` and new `files`, and the key that each secret was `revealed` to."""
 
     standing: Mapping[str, bytes] = field(default_factory=dict)
     files: dict[str, bytes] = field(default_factory=dict)
@@ -37,8 +36,10 @@ def reveal(
     sign: SigningKey,
     now: int,
 ) -> RevealUpdate:
-    """Seal what the approval says is to be revealed and was not, `before` being what was; the caller
-    publishes the files and then keeps what is revealed. Raises `RepoError`."""
+    """Seal the approved reveals that are not yet recorded in `before`. Raises `RepoError`.
+
+    The caller publishes the files and then stores `revealed`.
+    """
     found = RevealUpdate(standing=_standing(mailbox))
     allowed = may_read(approved_secrets.head.trusted.root)
     for secret, approved in sorted(approved_secrets.secrets.items()):
@@ -49,7 +50,7 @@ def reveal(
         if existing is not None and _is(existing, secret, to, approved_secrets, sign):
             found.files[name] = existing
         elif before.get(secret) == to:
-            pass  # once: whoever took it away has it, or asks anew
+            pass  # reveal only once: whoever deleted the file has the value or must request it again
         elif to not in allowed:
             found.remarks.append(
                 f"{secret}: not revealed to {to[:40]}…, because that key is not in the trust root"
@@ -75,7 +76,7 @@ def _standing(mailbox: Mailbox) -> Mapping[str, bytes]:
 
 
 def _is(blob: bytes, secret: str, to: str, approved_secrets: ApprovedSecrets, sign: SigningKey) -> bool:
-    """Whether a file reveals that secret to that key, and is this vault's own."""
+    """Return whether this vault signed `blob`, in its current epoch, as a reveal of `secret` to `to`."""
     try:
         document = read_revealed(blob, approved_secrets.mesh, sign.public)
     except VerificationError:

@@ -1,7 +1,6 @@
-"""Drives each secret through its rotation: when one begins, whom it waits on, what comes next.
+"""Drive secret rotations: when each starts, which nodes it awaits, and when it advances.
 
-What a phase means and what follows it is `core.model.rotation`'s; here stands what the vault knows beside
-that: the approval, what nodes confirmed, and how old a value is.
+`core.model.rotation` defines the phases. This module supplies the approval, confirmations and value ages.
 """
 
 from __future__ import annotations
@@ -35,14 +34,16 @@ from gitmesh.vault.state import SecretState
 from gitmesh.vault.store import StoredValue
 
 _PATIENCE = 600
-"""So many seconds a provider may refuse a value before it is given another."""
+"""How long a provider may reject a value before the vault tries another."""
 _TRIES = 3
-"""So many values in all; what refuses these refuses any."""
+"""The total number of values to try. A provider that rejects these is assumed to reject any."""
 
 
 class RotationDriver(Struct, frozen=True):
-    """Decides for each secret of `orders`, which are known by their `identities`; `states` is how they stood
-    before this run, and `asked` the secrets whose value is older than what an operator asked for."""
+    """The rotation logic for the `approved` secrets, whose stable ids are in `identities`.
+
+    `states` are from before this run. `requested` has the secrets whose value predates a requested rotation.
+    """
 
     orders: ApprovedSecrets
     identities: Mapping[str, str]
@@ -63,21 +64,20 @@ class RotationDriver(Struct, frozen=True):
         return bool(self.orders.secrets[secret].abandon) and not self.is_forced(secret)
 
     def parties(self, secret: str) -> Parties:
-        """Who has to do with it by the newest approval; a reader that is revoked, has never enrolled or is
-        cut off is not waited for."""
+        """Return the nodes that a rotation awaits, excluding revoked, unenrolled and cut-off readers."""
         spec = self.orders.secrets[secret]
-        # An emergency is one rotation: the next one that begins by itself waits for everybody again.
+        # A cut-off applies to one rotation. The next automatic rotation awaits all nodes again.
         gone = frozenset(spec.cut_off or () if secret in self.asked else ())
         node = node_of(spec.assignment)
         if spec.applier is not None:
             gone -= {node}  # a provider on the reader's node still has to remove the old login
         roles = {each.node: each.role for each in spec.recipients or () if each.node not in gone}
         if spec.applier is None:
-            # A registry's credential has no server in the mesh at which a node would change it.
+            # A registry credential has no server in the mesh at which a node could change it.
             changes = spec.takes == "apply" and node in roles and spec.assignment != f"{MESH}@{node}"
             return Parties(frozenset({node} if changes else ()), in_place=True)
         appliers = frozenset(each for each, role in roles.items() if role is SecretRole.APPLY)
-        # One node may be both: its role then is to apply.
+        # A node that is both reader and applier is listed with the role `apply`.
         readers = frozenset({node} & roles.keys() & self.orders.readers().keys())
         # After a change of provider, the reader's confirmation proves that its data has arrived (D9).
         changes_provider = secret.rpartition(".")[2] in self.orders.record.of(spec.assignment).leaving
@@ -86,7 +86,7 @@ class RotationDriver(Struct, frozen=True):
         return Parties(appliers, readers, in_place=spec.rotation == "in-place")
 
     def due(self, secret: str, stored_value: StoredValue) -> str:
-        """Why a settled secret has to get another value now; empty where nothing asks for it."""
+        """Return why a secret that is not rotating needs a new value now, or "" if it does not."""
         spec, before = self.orders.secrets[secret], self.states.get(secret)
         if self._begun(secret) > (0 if before is None else before.begun or 0) and not self._taken_back(
             secret
@@ -105,9 +105,11 @@ class RotationDriver(Struct, frozen=True):
         return ""
 
     def _begun(self, secret: str) -> int:
-        """How often a commit said that a secret begins anew of which its application takes no other value,
-        or the resource that a login reaches. A new login starts the application again once the empty resource
-        is there, so that it makes its tables and its first administrator."""
+        """Return how often a fresh start was requested for a fixed secret or for a login's resource.
+
+        A new login restarts the application once the empty resource exists, so that it creates its tables and
+        first administrator.
+        """
         spec, name = self.orders.secrets[secret], secret.rpartition(".")[2]
         entry = self.orders.record.assignments.get(spec.assignment)
         if entry is None:
@@ -116,23 +118,25 @@ class RotationDriver(Struct, frozen=True):
         return entry.begun.get(name, 0) if counts else 0
 
     def _taken_back(self, secret: str) -> bool:
-        """Whether `fresh` no longer names a secret that data goes by. Its count may be of a commit that was
-        never deployed, in a record that was made again (`deploy.replay`)."""
+        """Return whether a data-bound secret is no longer listed under `fresh`.
+
+        In a replayed record (`deploy.replay`), its count may come from a commit that was never deployed.
+        """
         kept = self.orders.record.of(self.orders.secrets[secret].assignment)
         name = secret.rpartition(".")[2]
         return name in kept.secrets and name not in kept.fresh
 
     def again(self, secret: str) -> str:
-        """Why a rotation that runs has to get another next value; empty where it goes on with the one it has.
+        """Return why an ongoing rotation needs a different next value, or "" if it does not.
 
-        Its consumer may be with another provider by now, or the provider may have refused the value. One that
-        is changed in place is never given up: it may be in force already.
+        The consumer may have changed provider, or the provider may have rejected the value. A value that is
+        changed in place is never discarded, because it may already be in effect.
         """
         spec, before = self.orders.secrets[secret], self.states.get(secret)
         if before is None or before.current is None:
             return ""
         if before.next is None:
-            # Its last phases would end at the next provider, where nobody has set this value.
+            # The remaining phases would run at the new provider, where this value was never set.
             moves = before.by not in (None, spec.applier) and spec.rotation != "never"
             return f"its provider is now {spec.applier}" if moves else ""
         if before.next_by != spec.applier:
@@ -144,23 +148,23 @@ class RotationDriver(Struct, frozen=True):
         return ""
 
     def step(self, secret: str, state: RotationState, version: int) -> RotationState:
-        """The next phase of a secret, whose current value gets the number `version` where readers go back."""
+        """Return the next rotation state. If readers roll back, the current value is renumbered `version`."""
         spec, before = self.orders.secrets[secret], self.states.get(secret)
         if self.is_abandoned(secret) and before is not None and before.by == spec.applier:
             state = abandon(state, version)
         moves = before is not None and before.by not in (None, spec.applier)
         if moves and spec.rotation == "never" and spec.applier is not None and state.current is not None:
-            # The same value, which its new provider sets before anybody signs in there.
+            # Keep the value, but have the new provider set it before any consumer logs in.
             state = initial_state(state.current, applied=True)
         return advance(state, self.parties(secret), self.heard.confirmed.get(secret, {}))
 
     @staticmethod
     def _wrong(confirm: Confirm | None, version: int) -> str:
-        """What a node says did not work with this version."""
+        """Return the error that a node reported for `version`, or an empty string."""
         return "" if confirm is None or confirm.version != version else confirm.wrong or ""
 
     def state(self, secret: str, state: RotationState, version: int, raised: int) -> SecretState:
-        """What is to be kept of it; `version` is the greatest that it ever had."""
+        """Return the secret's persistent state after this run. `version` is its highest version so far."""
         spec, before = self.orders.secrets[secret], self.states.get(secret)
         confirmed, asked = self.heard.confirmed.get(secret, {}), provider_versions(state)[0].version
         waiting = {
@@ -183,16 +187,16 @@ class RotationDriver(Struct, frozen=True):
         )
         if before is None:
             return found
-        # Data that was written with a key needs it, whatever its module says of it later.
+        # Data written with a key still needs it, even if the module's definition changes later.
         fixed = found.fixed or (before.is_key and spec.applier is None) or None
         found = replace(found, was=before.was, fixed=fixed)
         if before.phase in (Phase.MOVE, Phase.BACK, Phase.RETIRE):
-            # Readers may have this login already: what begins anew now gets the next one.
+            # Readers may already have this login, so a fresh start requested now needs the next one.
             found = replace(found, begun=before.begun)
         stays = state.current == before.stands.current and spec.rotation != "never" and before.by is not None
         if state.current is not None and (state.next is not None or stays):
-            # Until readers have left it, the value before works where it did. Nodes take `by` for proof that
-            # their consumer has worked with that provider, and so has its data there.
+            # The old value stays with its provider until readers have switched. Nodes treat `by` as proof
+            # that their consumer has used that provider and so has its data there.
             found = replace(found, by=before.by)
         if state.phase is before.phase and state.next == before.stands.next:
             return replace(found, since=before.since, tries=before.tries)
@@ -201,15 +205,13 @@ class RotationDriver(Struct, frozen=True):
 
 
 def _spread(secret: str, max_age: int) -> int:
-    """The age at which this secret's turn is: between nine tenths of the greatest and all of it, so that what
-    was made on one day is not rotated on one day."""
+    """Return a stable age within 90–100% of `max_age`, so secrets created together rotate apart."""
     part = int.from_bytes(hashlib.sha256(secret.encode()).digest()[:2], "big") / 65536
     return int(max_age * (1 - part * MAX_AGE_SPREAD))
 
 
 def slots_to_keep(before: RotationState | None, after: RotationState) -> set[Slot]:
-    """The slots whose values are kept: also those that the last state still names, since a killed run may
-    have kept the store and not the state."""
+    """Return the slots used by either state. An interrupted run may save the store but not the state."""
     values: list[SecretVersion | None] = [after.current, after.next]
     values += [] if before is None else [before.current, before.next]
     return {each.slot for each in values if each is not None}

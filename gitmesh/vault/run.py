@@ -1,8 +1,7 @@
-"""The vault at work, inside the pull of its node: it makes what approvals ask for, and seals it.
+"""Run the vault during its node's pull: generate the approved secrets and seal them.
 
-It takes orders from approved slices alone: whose keys, which secrets, how they are made, who receives them.
-Everything is kept before it is saved, saved before it is published, and published again byte for byte until
-it has to change.
+Keys, secrets, generation rules and recipients come only from approved slices. Everything is stored locally,
+then backed up, then published, and is republished byte for byte until it has to change.
 """
 
 from __future__ import annotations
@@ -57,25 +56,26 @@ _OVERTAKEN = "a newer deploy was published during this pull; the vault will proc
 
 
 def with_way_back(wrong: SopsReadError) -> str:
-    """What is wrong with the store, and the command that brings it back."""
+    """Return a store error's message, ensuring that it includes the recovery command."""
     return str(wrong) if needs_vault_recovery(str(wrong)) else f"{wrong}; recover the store: {RECOVER}"
 
 
 class VaultResult(Struct):
-    """What the vault did: the files of each node's `sealed` ref, in words what is new, what it can't do; and
-    whether a provider `refused` a value, which gets another one in time."""
+    """A run's `sealed` files by node, its actions (`did`) and its problems (`remarks`).
+
+    `refused` means that a provider rejected a value, which the vault will replace after a delay.
+    """
 
     sealed: dict[str, dict[str, bytes]] = field(default_factory=dict)
     did: list[str] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
     refused: bool = False
     overtaken: bool = False
-    """whether a newer deploy arrived during the pull, so that the vault must run again"""
+    """Whether a newer deploy arrived during the pull, so that the vault must run again."""
 
 
 class Vault(Struct, frozen=True):
-    """The vault's keys and its place. `root_folder` is its node's `/`, and `machine` are the public
-    signing keys that this machine has as a node."""
+    """The vault's keys. `root_folder` is the node's `/`, and `machine` has the node's public signing keys."""
 
     sign: SigningKey
     seal: SealingKey
@@ -85,8 +85,10 @@ class Vault(Struct, frozen=True):
 
     @classmethod
     def of(cls, root_folder: Path, root: Root, machine: tuple[str, ...] = ()) -> Vault:
-        """The vault whose keys genesis left below `root_folder`. Raises `InvalidKeyError`, and
-        `VerificationError` where they are not the root's."""
+        """Load the vault's keys from below `root_folder`.
+
+        Raises `InvalidKeyError`, and `VerificationError` if the keys do not match the trust root.
+        """
         keys = root_folder / KEYS
         try:
             sign, seal = read_key(keys / "sign", SigningKey), read_key(keys / "seal", SealingKey)
@@ -120,11 +122,11 @@ class Vault(Struct, frozen=True):
         now: int,
         access: Access | None = None,
     ) -> VaultResult:
-        """Make, seal and publish what the approval in `files` asks for.
+        """Generate, seal and publish the secrets that the approval in `files` requires.
 
-        Raises `VerificationError` where the deploy that stands is neither that approval's nor a later one,
-        `RepoError`, `InvalidKeyError`, `SopsEncryptError`, and `SopsReadError` for all else: its node's pull
-        goes on whatever stops the vault (G9).
+        Raises `VerificationError` if origin's deploy is neither that approval's nor a later one, `RepoError`,
+        `InvalidKeyError` and `SopsEncryptError`. Any other failure becomes `SopsReadError`, so that the
+        node's pull always continues (G9).
         """
         try:
             return self._run(cache, origin, mailbox, files, trusted, counters, now, access)
@@ -135,10 +137,10 @@ class Vault(Struct, frozen=True):
         except OSError as wrong:
             why = f"{wrong.filename or 'its store'}: {wrong.strerror or type(wrong).__name__}"
         except Exception as wrong:
-            # Its text may quote a value, and this is published in the node's report.
+            # Omit the exception's text: it may quote a secret, and the node's report is published.
             at = traceback.extract_tb(wrong.__traceback__)[-1]
             why = f"{type(wrong).__name__} in {Path(at.filename).name}:{at.lineno} (a bug in gitmesh)"
-        raise SopsReadError(why)  # out here it carries no frames, whose locals hold the values (S53)
+        raise SopsReadError(why)  # outside the handler, to drop frames whose locals hold secrets (S53)
 
     def _run(
         self,
@@ -151,11 +153,12 @@ class Vault(Struct, frozen=True):
         now: int,
         access: Access | None,
     ) -> VaultResult:
+        """Verify the head and run the vault, unless the inputs match those of a recent idle run."""
         bundle = Bundle.from_files(files)
         head = verify_head(bundle, trusted, counters, now)
         (place, left), node = store_places(self.root_folder, files), head.trusted.root.roles.vault.node
         if left is not None and (left / STATE).exists():
-            # It is not lost. One that was recovered here would be replaced by the older one.
+            # The store is not lost. A store recovered here would later be overwritten by the older one.
             raise FileNotFoundError(
                 errno.ENOENT, f"the vault's store must be moved here from {left}", str(place)
             )
@@ -205,11 +208,12 @@ class Vault(Struct, frozen=True):
         *,
         restored: bool,
     ) -> VaultResult:
+        """Adopt any recovered store and do a full run, if the approval makes this machine the vault."""
         if approved_secrets is None:
             return VaultResult(remarks=["the vault's own node is not in the approval"])
         mine = approved_secrets.readers().get(approved_secrets.vault.node)
         if mine is None or mine.sign not in self.machine:
-            # It would make, in a thief's hands, the values that are to put the thief out (G14).
+            # A stolen machine must not generate the values that are meant to lock the thief out (G14).
             return VaultResult(remarks=["the vault is inactive because this machine was revoked or replaced"])
         if place is None:
             return VaultResult(remarks=["the approval does not define a vault store on this node"])
@@ -233,7 +237,7 @@ class Vault(Struct, frozen=True):
 
 
 class _VaultRun(Struct, frozen=True):
-    """One run, step by step."""
+    """The steps of one full vault run."""
 
     vault: Vault
     approved_secrets: ApprovedSecrets
@@ -244,8 +248,10 @@ class _VaultRun(Struct, frozen=True):
     result: VaultResult
 
     def run(self, *, restored: bool) -> None:
-        """All of it, in the order in which a killed run loses nothing (S45). `restored`: git was, since the
-        last run."""
+        """Update, seal, back up and publish, in an order that loses nothing if interrupted (S45).
+
+        `restored` means that origin was restored since the last run.
+        """
         before = self.store.read_state()
         state = VaultState.from_json(before) if before else VaultState()
         incoming = fetch_confirms(self.mailbox, self.approved_secrets, state, self.vault.seal)
@@ -304,8 +310,10 @@ class _VaultRun(Struct, frozen=True):
         self.result.remarks += self.mailbox.remarks
 
     def _refuse_to_begin_anew(self, incoming: IncomingConfirms) -> None:
-        """A store that is missing where a vault was at work before is lost: made anew, every secret would
-        get another value under a number that nodes have seen (S49)."""
+        """Raise `SopsReadError` for a missing store if a vault has run in this mesh before.
+
+        A new store would give every secret a different value under a version that nodes have seen (S49).
+        """
         if (
             incoming.began
             or last_backup_number(self.mailbox, self.approved_secrets)
@@ -316,7 +324,7 @@ class _VaultRun(Struct, frozen=True):
             )
 
     def _save(self, state: VaultState) -> VaultState:
-        """Keep the state, and save the store in the mailbox where it changed; the state that is kept."""
+        """Write the state and back up the store to the mailbox if it changed. Return the written state."""
         try:
             state, files = backup_due(
                 self.mailbox, self.store, state, self.approved_secrets, self.vault.sign, self.now
@@ -334,7 +342,7 @@ class _VaultRun(Struct, frozen=True):
         return state
 
     def _reveal(self, state: VaultState, kept: Mapping[str, StoredValue]) -> None:
-        """Publish what is to be revealed, then keep that it was: a run that is killed between finds it."""
+        """Publish reveals, then record them. If interrupted in between, the next run finds the files."""
         sign = self.vault.sign
         try:
             found = reveal(self.mailbox, self.approved_secrets, kept, state.revealed, sign, self.now)
@@ -349,8 +357,10 @@ class _VaultRun(Struct, frozen=True):
             self.store.write_state(replace(state, revealed=found.revealed).to_json())
 
     def _publish(self, sealed: Mapping[str, Mapping[str, bytes]], incoming: IncomingConfirms) -> None:
-        """Set each node's ref whose content is not there yet; a killed run is finished by the next. What
-        stands for a node that is revoked or left the mesh is taken away."""
+        """Push changed `sealed` refs, and delete those of revoked or removed nodes.
+
+        Comparing with the mailbox lets the next run complete an interrupted one.
+        """
         new = {
             f"{SEALED}{node}": files
             for node, files in sealed.items()

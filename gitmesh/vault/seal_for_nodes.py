@@ -1,7 +1,7 @@
-"""Seals what the store holds to the nodes that receive it: the files of the `sealed` refs.
+"""Seal stored secrets to their recipients, producing the files of the `sealed` refs.
 
-The same bytes go out until what they say has to change. They are kept beside the store before they are
-published; where that folder was lost, what stands in the mailbox is taken up again if it is the vault's own.
+Files keep their bytes until their content must change, and are saved beside the store before publication. If
+that directory is lost, files in the mailbox are reused provided that this vault signed them.
 """
 
 from __future__ import annotations
@@ -28,12 +28,11 @@ from gitmesh.vault.store_update import StoreUpdate
 
 _FOLDER = "sealed"
 _SEALED_FILE = 8 << 20
-"""The longest sealed value's file, in bytes."""
+"""The maximum size of a sealed value's file."""
 
 
 class SealedFiles(Struct):
-    """The files of each node's ref, and the state of its index. A node whose files can't be told now has
-    none here: what stands for it stays."""
+    """Each node's ref files and index state. A node that cannot be served is omitted and keeps its ref."""
 
     files: dict[str, dict[str, bytes]] = field(default_factory=dict)
     indexes: dict[str, IndexState] = field(default_factory=dict)
@@ -42,8 +41,7 @@ class SealedFiles(Struct):
 
 
 class _LastSealedFiles(Struct, frozen=True):
-    """What was sealed for a node last, by name, and the index among it; `reusable` where its values were
-    sealed to the key that the node has now."""
+    """A node's last sealed files and index. `reusable` means that they were sealed to its current key."""
 
     files: Mapping[str, bytes]
     index: VaultIndex | None
@@ -51,7 +49,7 @@ class _LastSealedFiles(Struct, frozen=True):
 
 
 class Sealer(Struct, frozen=True):
-    """One run over all nodes of the approval, which seals what `update` made. `location` is the store's."""
+    """One pass that seals the values in `update` for all approved nodes. `location` is the store's path."""
 
     approved_secrets: ApprovedSecrets
     update: StoreUpdate
@@ -62,8 +60,7 @@ class Sealer(Struct, frozen=True):
     now: int
 
     def seal_all(self) -> SealedFiles:
-        """Seal for every node. The caller keeps the state that comes of it before it publishes. Raises
-        OSError."""
+        """Seal for every node. The caller must save the index states before publishing. Raises `OSError`."""
         sealed = SealedFiles(indexes=dict(self.state.indexes))
         readers = self.approved_secrets.readers()
         for node, of in readers.items():
@@ -91,7 +88,7 @@ class Sealer(Struct, frozen=True):
     # --- one node --------------------------------------------------------------------------------------
 
     def _last(self, node: str, of: Slice) -> _LastSealedFiles:
-        """What was sealed for it last: the newer one of what is kept here and what stands in the mailbox."""
+        """Return the node's last sealed files: the newer of the local copy and the mailbox's copy."""
         local = load_sealed(self.location, node)
         here = self._own_index(local, node)
         there, index = self.incoming.published.get(node, ({}, None))
@@ -101,11 +98,15 @@ class Sealer(Struct, frozen=True):
         return _LastSealedFiles(local, here, reusable)
 
     def _own_index(self, files: Mapping[str, bytes], node: str) -> VaultIndex | None:
-        """The index among `files`, if it is this vault's own, of its epoch and for that node."""
+        """Return the index in `files` if this vault signed it for `node` in this epoch, otherwise None."""
         index = signed_index(files, self.sign.public, self.approved_secrets.mesh, node)
         return index if index is not None and index.epoch == self.approved_secrets.vault.epoch else None
 
     def _node(self, node: str, of: Slice, last: _LastSealedFiles) -> dict[str, bytes] | None:
+        """Return a node's sealed values and index, reusing unchanged files.
+
+        Returns None if the node has a newer value than the store and no sealed copy of it survives.
+        """
         files: dict[str, bytes] = {}
         index: dict[str, IndexSecret] = {}
         numbers = self.update.numbers
@@ -130,7 +131,7 @@ class Sealer(Struct, frozen=True):
             wanted = self._wanted(secret, roles, state.stands, elsewhere)
             for value in wanted:
                 if value.slot not in values:
-                    continue  # its backend is to issue it
+                    continue  # the backend has not issued this value yet
                 header, name = self._header(secret, of, value), sealed_name(secret, value.slot)
                 reusable = last.reusable and secret not in self.update.made.doubted
                 before = last.files.get(name) if reusable else None
@@ -150,7 +151,10 @@ class Sealer(Struct, frozen=True):
     def _wanted(
         self, secret: str, roles: tuple[SecretRole, ...], state: RotationState, elsewhere: bool
     ) -> tuple[SecretVersion, ...]:
-        """The values that a node with these roles gets. A provider is given none that works `elsewhere`."""
+        """Return the versions that a node with `roles` receives.
+
+        A provider does not receive the current value if that is valid `elsewhere`, at another provider.
+        """
         applies = SecretRole.APPLY in roles
         if applies or (SecretRole.OWN in roles and self.approved_secrets.secrets[secret].takes == "apply"):
             return tuple(
@@ -162,7 +166,7 @@ class Sealer(Struct, frozen=True):
     def _carried(
         self, secret: str, of: Slice, last: _LastSealedFiles
     ) -> tuple[IndexSecret, dict[str, bytes]] | None:
-        """Newer values than the store's, as they were sealed when the store had them."""
+        """Return the existing index entry and sealed files for values newer than the store's, or None."""
         entry = None if last.index is None else last.index.secrets.get(secret)
         if entry is None:
             return None
@@ -193,7 +197,7 @@ class Sealer(Struct, frozen=True):
         )
 
     def _next_index(self, node: str, secrets: Mapping[str, IndexSecret], last: _LastSealedFiles) -> bytes:
-        """The node's index: the last one while it says the same of every secret, else the next."""
+        """Return the node's last signed index if its entries are unchanged, otherwise sign the next one."""
         kept = self.state.indexes.get(node)
         seq = kept.seq if kept is not None and kept.epoch == self.approved_secrets.vault.epoch else 0
         if last.index is not None and last.index.seq >= seq:
@@ -224,7 +228,7 @@ class Sealer(Struct, frozen=True):
             fsops.remove(folder / name)
 
     def _sweep(self, readers: Mapping[str, Slice]) -> None:
-        """Take away what was sealed for nodes that are revoked or left the mesh; their numbers are kept."""
+        """Delete the local sealed files of revoked or removed nodes. Their index numbers are kept."""
         folder = self.location / _FOLDER
         for each in sorted(folder.iterdir()) if folder.is_dir() else ():
             if each.is_dir() and each.name not in readers:
@@ -233,7 +237,7 @@ class Sealer(Struct, frozen=True):
 
 
 def _stands(blob: bytes, header: SealedHeader, vault: bytes) -> bool:
-    """Whether a file was sealed under exactly this header; its content only its reader can open."""
+    """Return whether the vault signed `blob` with exactly `header`. Only the node can decrypt it."""
     try:
         payload = open_envelope(blob, DocumentKind.SEALED, [vault], limit=_SEALED_FILE).payload
     except VerificationError:
@@ -243,8 +247,7 @@ def _stands(blob: bytes, header: SealedHeader, vault: bytes) -> bool:
 
 
 def load_sealed(location: Path, node: str) -> dict[str, bytes]:
-    """What the last run sealed for a node, by the name in its ref, as it is kept beside the store at
-    `location`."""
+    """Return the node's sealed files saved beside the store at `location`, by their path in the ref."""
     folder = location / _FOLDER / node
     if not folder.is_dir():
         return {}

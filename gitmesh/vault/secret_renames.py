@@ -1,9 +1,9 @@
-"""What the vault made goes on with its application, wherever that stands and whatever it is called (G8, D5).
+"""Keep secrets with their application when it is moved or renamed (G8, D5).
 
-An id says where a secret is by now: `gitea@athens.key`. For ever it is known by the identity of its
-application and the first name of its requirement: `gitea_athens.key`. Where the approval has that under
-another id, its values go on there. What no assignment has any more is kept for the data that it was made for,
-until that is purged; but for a login, which its provider removes, and which never comes back.
+A secret's id, such as `gitea@athens.key`, gives its current location. Its permanent identity, such as
+`gitea_athens.key`, combines the application's identity and the requirement's first name. If the approval
+gives an identity a new id, the values move to that id. An unassigned secret is kept until its data is purged,
+except for a login, which its provider removes permanently.
 """
 
 from __future__ import annotations
@@ -28,8 +28,10 @@ T = TypeVar("T")
 
 
 class SecretRenames(Struct, frozen=True):
-    """The `state` in which every secret has the id of now, and by that the `identities` of the approval's.
-    `renamed` says what each that changed its id is called now; `did` tells it in words."""
+    """The vault `state` with current secret ids, and the approved secrets' `identities` by id.
+
+    `renamed` maps old ids to new ids, and `actions` describes the renames.
+    """
 
     state: VaultState
     identities: Mapping[str, str]
@@ -40,11 +42,11 @@ class SecretRenames(Struct, frozen=True):
 def follow_secret_renames(
     approved_secrets: ApprovedSecrets, store: Store, state: VaultState
 ) -> SecretRenames:
-    """Let the values in `store` go on under the ids that `approved_secrets` have for them.
+    """Move the values in `store` to the ids that they have in `approved_secrets`.
 
-    A value is copied before the state says where it is, and taken away after that: a killed run loses none,
-    and the next one does the same again. Raises `SopsReadError`, `SopsEncryptError`, `UnstorableValueError`
-    and OSError.
+    A value is copied, then recorded in the state, then deleted from its old location, so an interrupted run
+    loses nothing and the next run repeats the move. Raises `SopsReadError`, `SopsEncryptError`,
+    `UnstorableValueError` and `OSError`.
     """
     secrets = _identified(approved_secrets, state.secrets)
     identities = _identities(approved_secrets, {id_: str(each.identity) for id_, each in secrets.items()})
@@ -72,7 +74,10 @@ def _leave(
     leaving: Mapping[str, SecretState],
     wanted: Collection[str],
 ) -> VaultState:
-    """Put by what no longer has its id: for the id that `wanted` has it under, or for its data."""
+    """Move the `leaving` secrets to the orphan file, then save and return the new state.
+
+    Purged and retired orphans are dropped, unless their identity is `wanted` under a new id.
+    """
     orphans, left = dict(state.orphans), dict(state.left)
     for id_, each in leaving.items():
         last = each.stands.current or each.stands.next
@@ -100,15 +105,20 @@ def _leave(
 
 
 def _is_retired(secret: SecretState) -> bool:
-    """Whether a secret that left is gone for good: a login, which its provider removes, unless it lies in the
-    data of an application that takes no other; and a hash, which is made anew."""
+    """Return whether an unassigned secret can be discarded.
+
+    A hash can be recomputed. A login is removed by its provider, but is kept if application data depends on
+    it.
+    """
     hashed = str(secret.identity).count(".") > 1
     return hashed or (not secret.fixed and (secret.by or secret.login) is not None)
 
 
 def _going(record: Record, orphans: Mapping[str, SecretState]) -> dict[str, SecretState]:
-    """`orphans`, each with a note where its data is being purged: once no orphan is left of that, it is gone.
-    Older formats forget an orphan whose purge was taken back, so that nothing follows from it there."""
+    """Return `orphans` with `going` set if their data is being purged, so they are dropped after the data.
+
+    Older record formats forget an orphan whose purge was withdrawn, so a mere request proves nothing there.
+    """
     kept = _owners(record.orphans.values())
     tells = can_read(record.formats or FIRST, V0_2)
     going = _owners(each for each in record.purging.values() if tells or each.gone)
@@ -123,12 +133,14 @@ def _going(record: Record, orphans: Mapping[str, SecretState]) -> dict[str, Secr
 
 
 def _purged(record: Record, orphans: Mapping[str, SecretState]) -> Iterator[str]:
-    """The orphaned secrets whose data was purged, and of which none is left: a purge may be taken back until
-    the nodes have said that it is done, so the key goes last."""
+    """Yield the identities of orphaned secrets whose data has been completely purged.
+
+    A purge can be withdrawn until nodes confirm it, so the key is deleted last.
+    """
     standing = {each.as_ for each in record.assignments.values()}
     left = (*record.orphans.values(), *record.purging.values())
     there = _owners(each for each in left if not each.gone)
-    # 0.1.0 kept no identity with a directory: it may be of any assignment of its module.
+    # 0.1.0 recorded no identity for a directory, so it may belong to any assignment of its module.
     unknown = tuple(f"{each.assignment.partition('@')[0]}@" for each in left if not (each.gone or each.as_))
     for identity, each in orphans.items():
         needed = any(name in standing or name in there or name.startswith(unknown) for name in _had(each))
@@ -137,12 +149,12 @@ def _purged(record: Record, orphans: Mapping[str, SecretState]) -> Iterator[str]
 
 
 def _owners(orphans: Iterable[Orphan]) -> set[str]:
-    """Whose they are, by assignment and by identity: the first changes when their machine is renamed."""
+    """Return the orphans' assignment ids and identities. Only the latter survive a node rename."""
     return {name for each in orphans for name in (each.assignment, each.as_)}
 
 
 def _had(secret: SecretState) -> set[str]:
-    """The assignments that a secret was of, and the identity of their application."""
+    """Return the secret's former assignments and its application's identity."""
     return {name.partition(".")[0] for name in (*(secret.was or ()), str(secret.identity))}
 
 
@@ -153,7 +165,7 @@ def _come(
     coming: Mapping[str, str],
     leaving: Collection[str],
 ) -> tuple[VaultState, dict[str, str]]:
-    """Let what was put by go on under the ids in `coming`; returns also what each was called before."""
+    """Give orphaned values to the new ids in `coming`. Return the saved state and each id's previous id."""
     found = _sources(approved_secrets, state, coming)
     if not found:
         return state, {}
@@ -164,7 +176,7 @@ def _come(
             each = state.orphans[found[id_]]
             came[id_] = (each.was or (id_,))[-1]
             if each.by is not None and came[id_] not in leaving:
-                # Its provider removed it meanwhile, and sets it before anybody signs in.
+                # The provider has removed this login and must set it again before consumers use it.
                 value = encode_version(each.stands.current or each.stands.next)
                 each = replace(each, phase=Phase.ENSURE, current=None, next=value)
             each, entries[id_] = _above(each, orphaned.get(found[id_], {}), state.left.get(id_))
@@ -186,15 +198,18 @@ def _come(
 def _sources(
     approved_secrets: ApprovedSecrets, state: VaultState, coming: Mapping[str, str]
 ) -> dict[str, str]:
-    """By id, the orphaned identity whose values a secret goes on with: its own; else, where an application
-    came back under another identity, that of what was called as it is now, whose data it takes up."""
+    """Map each id in `coming` to the orphaned identity whose values it inherits, if any.
+
+    That is its own identity or, if an application returns under a new identity and adopts old data, the
+    orphan that previously had the same id.
+    """
     standing = {each.as_ for each in approved_secrets.record.assignments.values()}
     mine, data = set(coming.values()), dict[str, str]()
     for identity, each in state.orphans.items():
         if identity not in mine and each.by is None and identity.partition(".")[0] not in standing:
             data |= dict.fromkeys(each.was or (), identity)
     went = [*state.secrets.values(), *(state.orphans[each] for each in mine & state.orphans.keys())]
-    for each in went:  # with all that it had
+    for each in went:  # these secrets moved on together with all their data
         for id_ in each.was or ():
             data.pop(id_, None)
     found = {id_: key for id_, key in coming.items() if key in state.orphans}
@@ -205,7 +220,7 @@ def _sources(
 def _above(
     secret: SecretState, slots: Mapping[Slot, StoredValue], left: NextValue | None
 ) -> tuple[SecretState, dict[Slot, StoredValue]]:
-    """The secret with numbers above those that its id had before: for a node, one number is one value."""
+    """Shift a secret's versions above those its id used before: to a node, a version identifies a value."""
     state = secret.stands
     least = min(each.version for each in (state.current, state.next) if each is not None)
     more = 0 if left is None else max(0, left.version + 1 - least)
@@ -233,11 +248,11 @@ def _renamed(entries: Mapping[str, T], came: Mapping[str, str]) -> dict[str, T]:
     return {new: entries[old] for new, old in came.items() if old in entries}
 
 
-# --- what a secret is known by -------------------------------------------------------------------------
+# --- secret identities ---------------------------------------------------------------------------------
 
 
 def _identities(approved_secrets: ApprovedSecrets, stand: Mapping[str, str]) -> dict[str, str]:
-    """The identity of every secret of the approval, by id; `stand` has it of those that the vault has."""
+    """Return each approved secret's identity by id, given the identities of the `stored` secrets."""
     mine = {_requirement(id_): _requirement(each) for id_, each in stand.items()}
     taken, found = set(mine.values()), {}
     for id_, approved in approved_secrets.secrets.items():
@@ -245,24 +260,24 @@ def _identities(approved_secrets: ApprovedSecrets, stand: Mapping[str, str]) -> 
         known, before = approved_secrets.record.known_as(asked), mine.get(asked, "")
         renamed = asked.rpartition(".")[2] in approved_secrets.record.of(approved.assignment).was
         if renamed and known not in taken and before.partition(".")[0] == known.partition(".")[0]:
-            # It has had a value of its own since, which its application has by now.
+            # The renamed requirement already has its own value, which the application now uses.
             known = before
         found[id_] = known + id_.removeprefix(asked)
     return found
 
 
 def _requirement(name: str) -> str:
-    """An id or an identity without the field of a hash."""
+    """Return a secret id or identity without the trailing field that marks a hash."""
     return ".".join(name.split(".")[:2])
 
 
 def _identified(
     approved_secrets: ApprovedSecrets, secrets: Mapping[str, SecretState]
 ) -> dict[str, SecretState]:
-    """`secrets` with the identity of those that were kept without one, as gitmesh 0.1.0 did.
+    """Return `secrets` with identities added to the entries that gitmesh 0.1.0 stored without one.
 
-    It left those of before a move beside those of after it. The application's is the one that the mesh has,
-    else the newest; the other has its id as its identity, since it may be what the data was made with.
+    That release kept entries from both before and after a move. The approved entry, or else the newest, gets
+    the application's identity. The other uses its id as identity, because the data may depend on it.
     """
     found = {id_: each for id_, each in secrets.items() if each.identity is not None}
     if len(found) == len(secrets):
@@ -279,7 +294,7 @@ def _identified(
 
 
 def _applications(secrets: Mapping[str, SecretState]) -> dict[str, str]:
-    """By assignment, its identity as far as its logins tell it: they begin with that."""
+    """Infer each assignment's identity from its login names, which start with the identity."""
     logins: dict[str, set[str]] = {assignment_of(id_): set() for id_ in secrets}
     for id_, each in secrets.items():
         if each.login is not None:

@@ -1,7 +1,7 @@
-"""The SOPS format, read and written here: AES-GCM for each value, and their key sealed by age.
+"""Read and write the SOPS format: AES-GCM for each value, with the file key encrypted by age.
 
-A person with a recovery key needs nothing of ours: the makers' `sops` opens what stands here, and what it
-writes is opened here. Only age keys count, and every value has to be encrypted (`core.model.sops_file`).
+Files are compatible with upstream `sops` in both directions, so a recovery key holder does not need gitmesh.
+Only age keys are supported, and every value must be encrypted (`core.model.sops_file`).
 """
 
 from __future__ import annotations
@@ -25,26 +25,26 @@ from gitmesh.trust.secret import Secret
 Form = Literal["json", "yaml"]
 
 VERSION = "3.10.0"
-"""The release of sops whose format is written; each later one reads it."""
+"""The sops release whose format is written. Later releases read it too."""
 
 _RECIPIENT = re.compile(r"age1[0-9a-z]+", re.ASCII)
 _VALUE = re.compile(r"ENC\[AES256_GCM,data:(.+),iv:(.+),tag:(.+),type:(.+)\]")
 _ARMOUR = ("-----BEGIN AGE ENCRYPTED FILE-----\n", "-----END AGE ENCRYPTED FILE-----\n")
 _CHANGED = "the file was modified after it was encrypted"
 _NONCE = 32
-"""Bytes of a nonce; what sops takes, and more than AES-GCM asks for."""
+"""The nonce size that sops uses, which is larger than AES-GCM requires."""
 
 
 class SopsReadError(Exception):
-    """A SOPS file that is not taken; the text says why and quotes nothing of it (S52)."""
+    """A rejected SOPS file. The message gives the reason and never quotes the file (S52)."""
 
 
 class SopsEncryptError(Exception):
-    """What can't be encrypted."""
+    """A value or recipient list that cannot be used for encryption."""
 
 
 def value_to_json(value: Secret) -> Json:
-    """A value as the store and a handed file have it: text where it is text, else base64."""
+    """Return a value for a store or handed file: a string if it is UTF-8, otherwise `{"b64": …}`."""
     try:
         return value.text()
     except ValueError:
@@ -52,12 +52,11 @@ def value_to_json(value: Secret) -> Json:
 
 
 def encrypt(plain: Secret, recipients: Sequence[str], form: Form = "json") -> bytes:
-    """A SOPS file with every value of `plain`, a JSON map, encrypted to the age `recipients`.
+    """Return a SOPS file with every value of the JSON object `plain` encrypted to the age `recipients`.
 
-    A null or an empty text can't be in it, since the format leaves those as they are. Raises
-    `SopsEncryptError`.
+    Raises `SopsEncryptError`, including for nulls and empty strings, which the format leaves unencrypted.
     """
-    import pyrage  # here and below: only the vault and whoever hands something over needs them
+    import pyrage  # crypto libraries are imported lazily: only the vault and `gitmesh hand` need them
 
     if not recipients or not all(map(_RECIPIENT.fullmatch, recipients)):
         raise SopsEncryptError("a SOPS file needs age recipients, `age1…`")
@@ -82,10 +81,10 @@ def encrypt(plain: Secret, recipients: Sequence[str], form: Form = "json") -> by
 
 
 def decrypt(blob: bytes, key_file: Path, form: Form = "json") -> dict[str, Json]:
-    """The values of a SOPS file, opened with an age key of `key_file`.
+    """Decrypt a SOPS file with an age key from `key_file`.
 
-    The caller holds it against the shape it expects, and against a digest where one is known: anyone can
-    encrypt to a public key (S52). Raises `SopsReadError`, and OSError for the key's file.
+    Anyone can encrypt to a public key, so the caller must validate the structure and any known digest (S52).
+    Raises `SopsReadError`, and `OSError` for the key file.
     """
     document = _sealed_document(blob, form)
     file_key = _file_key(document["sops"], _identities(key_file))
@@ -93,12 +92,12 @@ def decrypt(blob: bytes, key_file: Path, form: Form = "json") -> dict[str, Json]
         raise SopsReadError("the file is not encrypted to this key")
     found, wrong = _opened(document, file_key)
     if wrong:
-        raise SopsReadError(wrong)  # out here it carries no frame that holds a value (S53)
+        raise SopsReadError(wrong)  # raised here to exclude frames that hold a value (S53)
     return found
 
 
 def recipients_of(blob: bytes) -> frozenset[str]:
-    """To whom a SOPS file in JSON is encrypted. Raises `SopsReadError`."""
+    """Return the age recipients of a JSON SOPS file. Raises `SopsReadError`."""
     match _sealed_document(blob, "json"):
         case {"sops": {"age": [*entries]}}:
             return frozenset(str(each.get("recipient")) for each in entries if isinstance(each, dict))
@@ -106,17 +105,17 @@ def recipients_of(blob: bytes) -> frozenset[str]:
             raise SopsReadError("the file lists no age recipients")
 
 
-# --- the key of a file ---------------------------------------------------------------------------------
+# --- the file key --------------------------------------------------------------------------------------
 
 
 def _identities(key_file: Path) -> tuple[Secret, ...]:
-    """The private keys in an age key file, beside its comments."""
+    """Return the private keys in an age key file."""
     lines = Secret(key_file.read_bytes()).reveal().split()
     return tuple(Secret(each) for each in lines if each.startswith(b"AGE-SECRET-KEY-1"))
 
 
 def _file_key(about: Json, identities: Sequence[Secret]) -> Secret | None:
-    """The key that the values are encrypted with; None where none of `identities` opens it."""
+    """Return the key that encrypts the file's values, or None if no identity can decrypt it."""
     import pyrage
 
     try:
@@ -152,11 +151,11 @@ def _without_armour(text: Json) -> bytes | None:
         return None
 
 
-# --- its values ----------------------------------------------------------------------------------------
+# --- values --------------------------------------------------------------------------------------------
 
 
 class _Cipher:
-    """Seals and opens the values of one file, and keeps the checksum of all of them in order."""
+    """The cipher for one file's values, with a running checksum of their plaintexts."""
 
     def __init__(self, key: Secret) -> None:
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -166,11 +165,11 @@ class _Cipher:
 
     @property
     def checksum(self) -> str:
-        """Of every value so far."""
+        """The SHA-512 of all values processed so far, in upper-case hex."""
         return self._sum.hexdigest().upper()
 
     def seal(self, plain: bytes, kind: str, bound: str) -> str:
-        """A value as the file has it, `bound` to where it stands."""
+        """Encrypt a value as `ENC[…]`, with its location `bound` as associated data."""
         self._sum.update(plain)
         nonce = secrets.token_bytes(_NONCE)
         sealed = self._aes.encrypt(nonce, plain, bound.encode())
@@ -178,7 +177,7 @@ class _Cipher:
         return f"ENC[AES256_GCM,data:{data},iv:{iv},tag:{tag},type:{kind}]"
 
     def open(self, text: str, bound: str) -> tuple[bytes, str]:
-        """A value and its type. Raises ValueError where it was not sealed so; the error carries nothing."""
+        """Decrypt `ENC[…]` to (plaintext, type). Raise `ValueError`, without any data, if it is invalid."""
         from cryptography.exceptions import InvalidTag
 
         found = _VALUE.fullmatch(text)
@@ -194,7 +193,7 @@ class _Cipher:
 
 
 def _sealed(plain: Secret, key: Secret) -> dict[str, Json]:
-    """The document with every value encrypted, and its checksum; what is empty stays in the clear."""
+    """Return the document with encrypted values and a MAC. Empty values stay unencrypted."""
     cipher = _Cipher(key)
 
     def seal(value: Json, bound: str) -> Json:
@@ -213,7 +212,7 @@ def _sealed(plain: Secret, key: Secret) -> dict[str, Json]:
     found["sops"] = {
         "lastmodified": modified,
         "mac": cipher.seal(checksum.encode(), "str", modified),
-        # A name's ending decides whether sops encrypts its value, unless a pattern for all of them is given.
+        # Without a match-all pattern, sops decides by a key's suffix whether to encrypt its value.
         "encrypted_regex": ".*",
         "version": VERSION,
     }
@@ -221,7 +220,7 @@ def _sealed(plain: Secret, key: Secret) -> dict[str, Json]:
 
 
 def _opened(document: Mapping[str, Json], key: Secret) -> tuple[dict[str, Json], str]:
-    """Every value of a document, and why it does not count, empty where it does."""
+    """Decrypt all values and check the MAC. Return (values, "") or, on failure, ({}, reason)."""
     cipher = _Cipher(key)
 
     def opened(value: Json, bound: str) -> Json:
@@ -244,7 +243,7 @@ def _opened(document: Mapping[str, Json], key: Secret) -> tuple[dict[str, Json],
 
 
 class _OtherTypeError(Exception):
-    """A value of a type that gitmesh has no use for."""
+    """A SOPS value is not a string, integer or boolean."""
 
 
 def _typed(plain: bytes, kind: str) -> Json:
@@ -254,18 +253,18 @@ def _typed(plain: bytes, kind: str) -> Json:
             return text
         case "bool", "True" | "False" | "true" | "false":
             return text.lower() == "true"
-        # What sops reads from JSON it takes for a number with a point.
+        # sops labels every number that it reads from JSON as a float.
         case "int" | "float", _ if re.fullmatch(r"-?[0-9]{1,30}", text, re.ASCII):
             return int(text)
         case _:
             raise _OtherTypeError
 
 
-# --- what a file looks like ----------------------------------------------------------------------------
+# --- parsing and formatting ----------------------------------------------------------------------------
 
 
 def _as_yaml(document: Mapping[str, Json]) -> bytes:
-    """As people read it in git, and `sops edit` writes it."""
+    """Format a document as readable YAML, in the layout that `sops edit` writes."""
     from ruamel.yaml import YAML
     from ruamel.yaml.scalarstring import LiteralScalarString
 
@@ -279,7 +278,7 @@ def _as_yaml(document: Mapping[str, Json]) -> bytes:
 
 
 def _sealed_document(blob: bytes, form: Form) -> dict[str, Json]:
-    """The file as it stands, every value outside `sops` being encrypted. Raises `SopsReadError`."""
+    """Parse a SOPS file. Raise `SopsReadError` unless every value outside `sops` is encrypted."""
     document = _json(Secret(blob)) if form == "json" else _yaml(blob)
     fault = fault_of(document)
     if fault is not None:
@@ -316,7 +315,7 @@ def _json(blob: Secret) -> dict[str, Json]:
 
 
 class _DuplicateKeyError(ValueError):
-    """A name stands twice in one object."""
+    """A JSON object has a duplicate key."""
 
 
 def _once(pairs: list[tuple[str, Json]]) -> dict[str, Json]:

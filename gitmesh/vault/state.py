@@ -1,7 +1,7 @@
-"""What the vault knows that is no secret: numbers that never go back, and where each secret stands.
+"""The vault's non-secret state: monotonic counters and each secret's rotation phase.
 
-It is kept beside the store and in every backup, so that neither a lost folder nor another machine makes the
-vault use a number twice.
+It is saved beside the store and in every backup, so that the vault never reuses a number after losing a
+directory or changing machines.
 """
 
 from __future__ import annotations
@@ -32,24 +32,26 @@ from gitmesh.trust.vault_index import KeyOrigin, NextValue, value_of
 from gitmesh.vault.sops import SopsReadError
 
 _ADDED_LATER: Mapping[str, Json] = {"orphans": {}, "left": {}, "keys": {}}
-"""Keys that 0.1.0 neither wrote nor reads. They are absent while empty, so that its state keeps its bytes."""
+"""Keys unknown to 0.1.0. They are omitted while empty, so that its state keeps the same bytes."""
 
 
 class SecretState(Struct, frozen=True):
-    """Where a secret stands, `since` when in seconds, and the greatest `version` that it ever had.
+    """A secret's rotation `phase`, the phase's start (`since`, in seconds) and its highest `version`.
 
-    `by` is the provider at which its current value works, `next_by` the one that its next value is for.
-    `waits_on` are the nodes whose confirm is missing, each with what it says that did not work, if anything.
-    `tries` counts the values that a provider refused. `raised` is the epoch in which a value that was
-    recovered got a number above those that nodes had seen, 0 for none. `was` are the ids that it had before,
-    the last one last; `fixed`: its application takes no other value, but where a commit `begun` it anew, so
-    often by now; of a login, `begun` counts that for its resource. `going`: its data is being purged.
+    - `by`, `next_by`: the providers of the current and next values.
+    - `waits_on`: the nodes that have not confirmed, each with its reported error, if any.
+    - `tries`: the number of values that a provider rejected.
+    - `raised`: the epoch in which a recovered value was renumbered above those that nodes had seen, or 0.
+    - `was`: previous ids, oldest first.
+    - `fixed`: the application accepts no other value, except after a fresh start.
+    - `begun`: the number of fresh starts of the secret or, for a login, of its resource.
+    - `going`: the secret's data is being purged.
     """
 
     version: Count
     phase: Phase
     raised: Number = 0
-    # What a vault that rotated nothing did not keep may be absent.
+    # Optional, because vaults that predate rotation did not store these fields.
     current: NextValue | None = None
     next: NextValue | None = None
     since: Time | None = None
@@ -62,17 +64,17 @@ class SecretState(Struct, frozen=True):
     fixed: bool | None = None
     begun: Count | None = None
     going: bool | None = None
-    # The first of its two logins, by which a vault that kept no identity knew it again.
+    # The first of the two logins, which identified the secret before vaults stored identities.
     login: Word | None = None
 
     @property
     def is_key(self) -> bool:
-        """Whether it is a module's own, and was ever `fixed`."""
+        """Whether this is a module's own secret that has ever been `fixed`."""
         return bool(self.fixed) and self.by is None
 
     @property
     def stands(self) -> RotationState:
-        """Its phase and its values."""
+        """The phase with the current and next versions."""
         current = None if self.current is None else value_of(self.current)
         following = None if self.next is None else value_of(self.next)
         if current is None and following is None:
@@ -86,8 +88,10 @@ class SecretState(Struct, frozen=True):
 
 
 class IndexState(Struct, frozen=True):
-    """The last index of a node: its number in the vault's `epoch`, and the key `to` which the node's values
-    were sealed, empty where that is not known: a sealed value itself does not say it."""
+    """The number of a node's last index in the vault's `epoch`, and the key its values were sealed `to`.
+
+    `to` is empty if unknown. It is stored because a sealed value does not identify its recipient key.
+    """
 
     epoch: Count
     seq: Number
@@ -95,20 +99,25 @@ class IndexState(Struct, frozen=True):
 
 
 class BackupState(Struct, frozen=True):
-    """The last backup: its number, and when it was made, in seconds."""
+    """The last backup's number and its creation time in seconds."""
 
     seq: Number = 0
     issued: Time = 0
 
 
 class VaultState(Struct, frozen=True):
-    """All of it. `confirms` are the newest documents seen of each node, `waits` says why a secret has no new
-    value, and `recovered` is the epoch in which operators said that this store counts, 0 for none. `taken`
-    are the digests of the handed files that a secret was ever taken from, and `revealed` says to whose key
-    one was revealed, while the approval says that it be. `orphans` are the secrets that no assignment has,
-    kept for its data; `left` has the newest value of each id that no secret has now. `seen` are marks of
-    values that were handed over and replaced, and `again` the files that brought one back. `keys` has the
-    last value of each key, also of one that is purged: nodes may remember it."""
+    """The vault's complete non-secret state.
+
+    - `confirms`: the newest confirmations document seen from each node.
+    - `waits`: why a secret has no new value.
+    - `recovered`: the epoch in which operators declared this store authoritative, or 0.
+    - `taken`: the digests of all handed files ever accepted for a secret.
+    - `revealed`: the key that a secret was revealed to, while the approval requests the reveal.
+    - `orphans`: unassigned secrets, kept for their data.
+    - `left`: the newest version of each id that is no longer in use.
+    - `keys`: the origin of each key's last value. Purged keys stay, because nodes may remember them.
+    - `seen`, `again`: HMACs of replaced handed values, and digests of the files that reused one.
+    """
 
     secrets: Mapping[SecretId, SecretState] = field(default_factory=dict)
     indexes: Mapping[Name, IndexState] = field(default_factory=dict)
@@ -125,13 +134,13 @@ class VaultState(Struct, frozen=True):
     again: tuple[Digest, ...] | None = None
 
     def to_json(self) -> dict[str, Json]:
-        """As the store keeps it."""
+        """Encode the state for the store."""
         items = encode_document(self, strict=True).items()
         return {key: each for key, each in items if (key, each) not in _ADDED_LATER.items()}
 
     @classmethod
     def from_json(cls, value: Json) -> Self:
-        """From what the store kept. Raises `SopsReadError`."""
+        """Decode a stored state. Raises `SopsReadError`."""
         fields = {**_ADDED_LATER, **value} if isinstance(value, dict) else value
         try:
             return decode_document(cls, fields, "the vault's state", strict=True)
@@ -139,13 +148,15 @@ class VaultState(Struct, frozen=True):
             raise SopsReadError(str(wrong)) from None
 
     def sealed_to(self, node: str, key: str) -> bool:
-        """Whether what was sealed last for `node` was sealed to `key`."""
+        """Return whether the node's last values were sealed to `key`."""
         last = self.indexes.get(node)
         return last is not None and last.to == key
 
     def forgetting(self, keys: Mapping[str, str]) -> VaultState:
-        """Without the keys that values were sealed to where they are other than `keys`, by node: a run that
-        is killed while it seals anew leaves nothing that could be taken for sealed."""
+        """Return the state with each node's recorded sealing key cleared if it differs from `keys`.
+
+        If resealing is interrupted, the leftover files then cannot be mistaken for correctly sealed ones.
+        """
         changed = {
             node: replace(each, to="") for node, each in self.indexes.items() if each.to != keys.get(node)
         }

@@ -1,4 +1,4 @@
-"""Where each secret of the mesh stands, without its value: from the approved slice and the vault's state."""
+"""The status of each secret, without its value, from the approved slice and the vault's state."""
 
 from __future__ import annotations
 
@@ -12,10 +12,12 @@ from gitmesh.vault.state import VaultState
 
 
 class SecretStatus(Struct, frozen=True):
-    """A secret: its newest version (0: none yet) and phase, who receives it as what, and what it waits on
-    `since` when in seconds, empty where on nothing; the person's key that it is to be `reveal`ed to, and
-    whether it was. `window` says how long a rotation leaves its reader without a login, empty where it does
-    not (D8)."""
+    """A secret's newest version (0 for none), its phase, and its `readers` with their roles.
+
+    `waits` describes anything awaited `since` a time in seconds. `reveal` is the key of a requested reveal.
+    `window` describes how long a rotation leaves the reader without a login, and is empty if it does not
+    (D8).
+    """
 
     secret: str
     kind: str
@@ -30,7 +32,7 @@ class SecretStatus(Struct, frozen=True):
 
 
 def secret_statuses(secrets: Mapping[str, SliceSecret], state: VaultState) -> tuple[SecretStatus, ...]:
-    """Every secret of the vault's slice, in order."""
+    """Return the status of each secret in the vault's slice, sorted by id."""
     return tuple(_standing(secret, approved, state) for secret, approved in sorted(secrets.items()))
 
 

@@ -1,7 +1,7 @@
-"""The vault's store: one SOPS file for each node, and beside them what the vault knows that is no secret.
+"""The vault's store: one SOPS file per node, and a file of non-secret state.
 
-A file is encrypted to the vault and to the root's recovery keys, so that an operator who has one of those
-reads it with plain `sops -d`; the same file is the backup's ciphertext.
+Each SOPS file is encrypted to the vault and the recovery keys, so a recovery key holder can read it with
+`sops -d`. Backups contain the same ciphertext.
 """
 
 from __future__ import annotations
@@ -25,19 +25,19 @@ from gitmesh.vault import sops
 from gitmesh.vault.sops import SopsReadError
 
 ORPHANED = "_orphaned"
-"""The file of what no assignment has: its secrets stand under their identity (`vault.secret_renames`)."""
+"""The file of unassigned secrets, which are keyed by identity (`vault.secret_renames`)."""
 STATE = "_state.json"
-"""No node is called so, nor as the one above: names begin with a letter."""
+"""The state file. Like `ORPHANED`, it cannot collide with a node name, which starts with a letter."""
 _NODE = re.compile(rf"[a-z]([a-z0-9-]{{0,61}}[a-z0-9])?|{ORPHANED}", re.ASCII)
 RECOVER = f"{RECOVER_VAULT} --key RECOVERY.age"
 
 
 class UnstorableValueError(Exception):
-    """A value that the store can't keep; the text names its secret."""
+    """A value that cannot be stored. The message names the secret."""
 
 
 class HashOrigin(Struct, frozen=True):
-    """What a hash was made of: that version of the secret `of`, `by` bcrypt, argon2id or sha512-crypt."""
+    """A hash's input (`version` of secret `of`) and algorithm (`by`): bcrypt, argon2id or sha512-crypt."""
 
     of: str
     version: int
@@ -45,10 +45,12 @@ class HashOrigin(Struct, frozen=True):
 
 
 class StoredValue(Struct, frozen=True):
-    """One value of a secret. `version` counts up for ever, `generation` is the rotation it was made for,
-    `contract_sha256` the contract it was held against, `made_at` in seconds since 1970. `hashed` stands
-    where the value is a hash, and `source` where it was handed or issued: the digest of what it came in,
-    which is ciphertext. `replaced` are the values before it of a secret that data goes by, the last first."""
+    """One value of a secret, with its ever-increasing `version` and the `generation` it was made for.
+
+    `contract_sha256` identifies the contract that validated it, and `made_at` is Unix time. `hashed` is set
+    for a hash. `source` is the digest of the ciphertext in which a handed or issued value arrived. `replaced`
+    has the earlier values of a data-bound secret, newest first.
+    """
 
     value: Secret
     version: int
@@ -61,14 +63,14 @@ class StoredValue(Struct, frozen=True):
 
 
 Entries = Mapping[str, Mapping[Slot, StoredValue]]
-"""By the secret's id, then by slot."""
+"""Stored values by secret id and slot."""
 
 
 class Store:
-    """The files below `location`, a directory of the vault's own, made 0700 where it is missing.
+    """The store's files in the dedicated directory `location`, which is created with mode 0700.
 
-    `key_file` holds the vault's age key, or a recovery key; `recipients` are the age recipients that files
-    are written to: the vault's, then the root's recovery keys.
+    `key_file` holds the vault's age key or a recovery key. Files are encrypted to the age `recipients`: the
+    vault, then the recovery keys.
     """
 
     def __init__(self, location: Path, key_file: Path, recipients: Sequence[str]) -> None:
@@ -78,25 +80,24 @@ class Store:
         self._opened: dict[str, tuple[bytes, Entries]] = {}
 
     def nodes(self) -> tuple[str, ...]:
-        """The nodes that have a file, in order."""
+        """Return the sorted names of the nodes that have a file, including `ORPHANED`."""
         names = (file.stem for file in self._location.glob("*.json"))
         return tuple(sorted(name for name in names if _NODE.fullmatch(name)))
 
     def ciphertext(self, node: str) -> bytes | None:
-        """The node's file as it stands, for the backup; None where there is none."""
+        """Return the node's encrypted file, or None if it has none."""
         try:
             return fsops.read_private(self._file(node), limit=1 << 26)
         except FileNotFoundError:
             return None
 
     def read(self, node: str) -> dict[str, dict[Slot, StoredValue]]:
-        """The node's secrets; empty where it has no file. Raises `SopsReadError`, `SopsEncryptError`,
-        OSError."""
+        """Return the node's secrets, if any. Raises `SopsReadError`, `SopsEncryptError` and `OSError`."""
         blob = self.ciphertext(node)
         return {} if blob is None else self.open(node, blob)
 
     def damaged(self) -> dict[str, str]:
-        """By node, why its file does not open. Raises OSError."""
+        """Return the error for each node whose file cannot be decrypted. Raises `OSError`."""
         found = {}
         for node in self.nodes():
             try:
@@ -106,23 +107,22 @@ class Store:
         return found
 
     def open(self, node: str, blob: bytes) -> dict[str, dict[Slot, StoredValue]]:
-        """The secrets in a file of that node, wherever it comes from. Raises `SopsReadError`,
-        `SopsEncryptError`."""
+        """Decrypt `blob` as the node's store file. Raises `SopsReadError` and `SopsEncryptError`."""
         if not _NODE.fullmatch(node):
             raise SopsReadError("a store file is not named after a node")
         try:
-            if node not in self._opened or self._opened[node][0] != blob:  # a run reads each twice
+            if node not in self._opened or self._opened[node][0] != blob:  # a run reads files twice
                 self._opened[node] = (blob, _entries(node, sops.decrypt(blob, self._key_file)))
             return {secret: dict(slots) for secret, slots in self._opened[node][1].items()}
         except SopsReadError as wrong:
             failure = SopsReadError(f"the vault's file for {node}: {wrong}")
-        raise failure  # out here it carries no frames, whose locals hold the values (S53)
+        raise failure  # outside the handler, to drop frames whose locals hold secrets (S53)
 
     def write(self, node: str, entries: Entries) -> bool:
-        """Keep `entries` as all that the node has, and say whether anything changed: the secrets, or whom
-        the file is encrypted to. An unchanged file keeps its bytes; without entries there is none.
+        """Replace the node's secrets with `entries`. Return whether the secrets or recipients changed.
 
-        Raises `SopsReadError` for what is there, `UnstorableValueError`, `SopsEncryptError` and OSError.
+        An unchanged file keeps its bytes, and empty `entries` delete the file. Raises `SopsReadError` for the
+        existing file, `UnstorableValueError`, `SopsEncryptError` and `OSError`.
         """
         blob = self.ciphertext(node)
         if not entries:
@@ -138,31 +138,33 @@ class Store:
         return True
 
     def readdress(self, node: str) -> bool:
-        """Encrypt the node's file to the recipients where it is to others, and say whether it was: one who
-        left must read no later copy of it. Raises as `write` does."""
+        """Re-encrypt the node's file if its recipients are outdated, and return whether they were.
+
+        A removed key must not decrypt later copies. Raises like `write`.
+        """
         blob = self.ciphertext(node)
         if blob is None or sops.recipients_of(blob) == frozenset(self._recipients):
             return False
         return self.write(node, self.open(node, blob))
 
     def put(self, node: str, ciphertext: bytes) -> None:
-        """Put a node's file there as it is, as a backup has it. Raises OSError."""
+        """Write an already encrypted file for `node`, such as one from a backup. Raises `OSError`."""
         fsops.make_directory(self._location, 0o700)
         fsops.write(self._file(node), ciphertext, 0o600)
 
     def files(self, state: Mapping[str, Json]) -> dict[str, bytes]:
-        """Every file of the store by its name, with `state` as what is no secret: what a backup holds."""
+        """Return a backup's content by file name: the encrypted files and the given `state`."""
         files = {f"{node}.json": self.ciphertext(node) or b"" for node in self.nodes()}
         return {**files, STATE: canonical.encode(state)}
 
     def blobs(self) -> dict[str, bytes]:
-        """Every file by its name as it lies there, whatever it holds. Raises OSError."""
+        """Return all store files by name as they are on disk, even if damaged. Raises `OSError`."""
         names = [*(f"{node}.json" for node in self.nodes()), STATE]
         there = (self._location / name for name in names)
         return {each.name: fsops.read_private(each, 1 << 26) for each in there if each.exists()}
 
     def read_state(self) -> dict[str, Json]:
-        """What was last written as state; empty at first. Raises `SopsReadError`, OSError."""
+        """Return the saved state, or an empty dict if there is none. Raises `SopsReadError`, `OSError`."""
         try:
             state = canonical.decode(fsops.read_private(self._location / STATE, 1 << 26), 1 << 26)
         except FileNotFoundError:
@@ -174,9 +176,10 @@ class Store:
         return state
 
     def write_state(self, state: Mapping[str, Json]) -> bool:
-        """Keep `state`, phases and confirms, in which no secret stands; says whether it changed.
+        """Save the non-secret `state` and return whether it changed.
 
-        A `Secret` in it is `NotCanonicalError`. Raises OSError, and `SopsReadError` for what is there.
+        Raises `NotCanonicalError` if it contains a `Secret`, `SopsReadError` for the existing file, and
+        `OSError`.
         """
         content = canonical.encode(state)
         if (self._location / STATE).exists() and canonical.encode(self.read_state()) == content:
@@ -192,7 +195,7 @@ class Store:
 
 
 def _plain(node: str, entries: Entries) -> Secret:
-    """The JSON that a file encrypts."""
+    """Return the plaintext JSON of a node's file."""
     for secret, slots in entries.items():
         if not slots:
             raise UnstorableValueError(f"{secret} has no value to store")
@@ -238,7 +241,7 @@ def _from_base64(secret: str, encoded: str) -> Secret:
         pass
     raise SopsReadError(
         f"the stored value of {secret} is not valid base64"
-    )  # out here it carries no frames (S53)
+    )  # outside the handler, to drop frames that hold the value (S53)
 
 
 def _slots(secret: str, slots: Json) -> dict[Slot, StoredValue]:

@@ -1,6 +1,6 @@
-"""Brings the store up to what is approved: values made, handed, issued and hashed, kept before any is sealed.
+"""Update the store to match the approval, saving generated, handed, issued and hashed values.
 
-What is older than what nodes have seen is not given out again (`numbers`).
+Values are stored before any is sealed. Versions older than nodes have seen are never issued (`versions`).
 """
 
 from __future__ import annotations
@@ -36,17 +36,20 @@ from gitmesh.vault.store import ORPHANED, RECOVER, HashOrigin, Store, StoredValu
 
 Entries = dict[str, dict[Slot, StoredValue]]
 _Make = Callable[[str, SliceSecret, Entries], None]
-"""Brings one secret among the entries of its node up to date, or says why it waits."""
+"""A function that updates one secret in its node's entries, or records why it must wait."""
 _NOTED = 7 * 86400
-"""Seconds for which status says that a secret which data goes by got another value."""
+"""How long `gitmesh status` warns that a data-bound secret has a new value."""
 
 
 class StoreContents(Struct):
-    """What the store holds now: each secret's `values` by slot, and in `kept` the current one, or the first
-    while it does not work yet. `waits` says, by secret, why it has no new value; `raised` are those that got
-    a number above the ones seen, since operators said that the store counts; `doubted` those that got the
-    very number that was seen, so that a node which has another value under it says so. `keys` tells
-    which value each key has."""
+    """The store after an update, by secret.
+
+    - `values`, `current`: all values by slot, and the current value (or the first, while it is pending).
+    - `keys`: the origin of each key's value.
+    - `waits`: why a secret has no new value.
+    - `raised`: secrets renumbered past the versions seen, because operators declared the store authoritative.
+    - `doubted`: secrets given exactly the version seen, so that a node with a different value reports it.
+    """
 
     kept: dict[str, StoredValue] = field(default_factory=dict)
     values: dict[str, dict[Slot, StoredValue]] = field(default_factory=dict)
@@ -59,13 +62,12 @@ class StoreContents(Struct):
     remarks: list[str] = field(default_factory=list)
 
     def all_remarks(self) -> list[str]:
-        """Everything to be said of it."""
+        """Return the remarks, followed by one for each waiting secret."""
         return [*self.remarks, *(f"{secret}: {why}" for secret, why in sorted(self.waits.items()))]
 
 
 class StoreUpdate:
-    """One run over all secrets of the approval. `key` is the vault's sealing key, which issued values are
-    sealed to, and `age_file` has the one that handed values are encrypted to."""
+    """One pass over all approved secrets. `key` decrypts issued values, and `age_file` handed values."""
 
     def __init__(
         self,
@@ -103,15 +105,17 @@ class StoreUpdate:
     def update_all(
         self, *, listens: bool = False, behind: bool = False, restored: bool = False
     ) -> StoreContents:
-        """Make, take and keep everything; where it `listens`, also what nodes have and the store has not.
-        A store that is `behind` its last backup makes nothing that lies in data. In the first run after git
-        was `restored`, a new key is marked as one that may have been forgotten.
-        Raises `SopsReadError`, `SopsEncryptError` for the store, and OSError."""
+        """Update and store every approved secret. Raises `SopsReadError`, `SopsEncryptError`, `OSError`.
+
+        While `recovering`, values that only nodes hold are accepted too. A store that is `behind` its last
+        backup generates no data-bound secrets. In the first run after origin was `restored`, a new key is
+        marked as possibly having a lost predecessor.
+        """
         self._listens, self._behind, self._restored = listens, behind, restored
         secrets = self._approved_secrets.secrets
         hashes = {each for each, spec in secrets.items() if spec.kind is SecretKind.HASHED}
         self._keep(secrets.keys() - hashes, self._value)
-        # After the values: a hash must not outlive a value that a killed run had not kept.
+        # Store hashes last, so that an interrupted run cannot leave the hash of an unsaved value.
         self._keep(hashes, self._hash)
         having = {ORPHANED, *(node_of(each.assignment) for each in secrets.values())}
         for node in self._store.nodes():
@@ -124,7 +128,7 @@ class StoreUpdate:
         return self.made
 
     def _keep(self, secrets: Iterable[str], make_one: _Make) -> None:
-        """Bring the store's entries of these secrets up to date, a node's file at a time."""
+        """Apply `update_one` to each of `secrets` and save the results, one node's file at a time."""
         by_node: dict[str, list[str]] = {}
         for secret in sorted(secrets):
             node = node_of(self._approved_secrets.secrets[secret].assignment)
@@ -150,12 +154,16 @@ class StoreUpdate:
                     self.made.kept[secret] = stored_value
                     if key := self._origin(secret, stored_value):
                         self.made.keys[secret] = key
-                    # Older than what it replaced, it was taken back from a service that never had another.
+                    # A key older than the one it replaced was recovered from a service that never had
+                    # another.
                     if key is None or key.made >= (key.replaces or 0):
                         self._note_replaced(secret, stored_value)
 
     def _note_replaced(self, secret: str, kept: StoredValue) -> None:
-        """Only its application finds out that data does not open, and no revert brings the value back."""
+        """Add a remark if a data-bound secret recently changed its value.
+
+        Only the application can detect unreadable data, and reverting the commit does not restore the value.
+        """
         if kept.replaced and kept.value not in kept.replaced and self._now - kept.made_at < _NOTED:
             self.made.remarks.append(
                 f"{secret} has a new value, and the vault keeps the previous one; if existing data needs "
@@ -163,7 +171,10 @@ class StoreUpdate:
             )
 
     def _replaced(self, secret: str, last: StoredValue | None) -> tuple[Secret, ...]:
-        """What is kept beside the value that follows `last`. A vault of 0.1.0 could not read that."""
+        """Return the earlier values to store with the successor of `last`.
+
+        The result is empty in the formats of 0.1.0, whose vault could not read them.
+        """
         approved, before = self._approved_secrets.secrets[secret], self._state.secrets.get(secret)
         if last is None or not self._has_grown or approved.of:
             return ()
@@ -173,7 +184,7 @@ class StoreUpdate:
         return (last.value, *(each for each in last.replaced if each != last.value))
 
     def _origin(self, secret: str, value: StoredValue) -> KeyOrigin | None:
-        """None for what is no key, and for a handed one: git has that, so that no vault forgets it."""
+        """Return a generated key's origin, otherwise None. Handed keys are in git and cannot be lost."""
         approved, identity = self._approved_secrets.secrets[secret], self._identities[secret]
         own = approved.kind is SecretKind.MADE and approved.applier is None
         if not (own and self._has_grown and is_bound_to_data(approved.takes, None)):
@@ -181,14 +192,14 @@ class StoreUpdate:
         is_doubted = self._restored and value.made_at >= self._approved_secrets.head.deploy.issued
         last = self._state.keys.get(identity, KeyOrigin(identity, value.made_at, restored=is_doubted or None))
         if any(each.made == value.made_at for each in self._incoming.held.get(secret, {}).values()):
-            # A node has given it to the service, so it replaced earlier ones, also those that are forgotten.
+            # A node gave this value to the service, so it replaced all earlier ones, including lost ones.
             last = replace(last, replaces=max(value.made_at, last.replaces or 0))
         if last.made == value.made_at:
             return last
         return KeyOrigin(identity, value.made_at, max(last.made, last.replaces or 0))
 
     def _entries(self, node: str) -> Entries:
-        """What the store has for a node, but for what left it and had the id of another secret."""
+        """Return the node's stored entries, without unapproved secrets or leftovers under a reused id."""
         return {
             secret: slots
             for secret, slots in self._store.read(node).items()
@@ -197,7 +208,7 @@ class StoreUpdate:
         }
 
     def _look(self, secret: str, entries: Entries) -> None:
-        """Find out where the secret stands; what a killed run kept and did not note counts."""
+        """Determine the secret's rotation state, including values that an interrupted run stored."""
         before, slots = self._state.secrets.get(secret), entries.get(secret, {})
         self.made.stands.pop(secret, None)
         self.numbers.newest[secret] = max((each.version for each in slots.values()), default=0)
@@ -227,8 +238,7 @@ class StoreUpdate:
     def _to_be_issued(
         self, secret: str, state: RotationState | None, slots: Mapping[Slot, StoredValue]
     ) -> bool:
-        """Whether a rotation waits for a backend to issue the next value, so that nothing is kept of it
-        yet."""
+        """Return whether a rotation is waiting for the backend to issue the next value."""
         if state is None or state.next is None or state.current is None:
             return False
         return (
@@ -239,19 +249,20 @@ class StoreUpdate:
         return initial_state(value, self._approved_secrets.secrets[secret].applier is not None)
 
     def _main(self, secret: str, entries: Entries) -> StoredValue | None:
-        """The current value, or the first one while it does not work yet."""
+        """Return the current value, the first value while it is pending, or None if there is neither."""
         state, slots = self.made.stands.get(secret), entries.get(secret, {})
         value = None if state is None else state.current or state.next
         return None if value is None else slots.get(value.slot)
 
     def _value(self, secret: str, approved: SliceSecret, entries: Entries) -> None:
+        """Obtain a new value for a non-hash secret if it needs one, then advance its rotation."""
         state = self.made.stands.get(secret)
-        # What is asked for while a rotation runs comes after it (S48).
+        # A request made during a rotation waits until that rotation ends (S48).
         if (
             state is None
             or state.current is None
             or state.phase is Phase.CURRENT
-            or approved.kind is SecretKind.ISSUED  # its backend decides when there is another
+            or approved.kind is SecretKind.ISSUED  # the backend decides when to issue a new value
             or self._rotation_driver.again(secret)
         ):
             match approved.kind:
@@ -269,7 +280,7 @@ class StoreUpdate:
                 self.made.remarks.append(f"{secret}: the value no longer matches its contract, but was kept")
 
     def _step(self, secret: str, approved: SliceSecret, entries: Entries) -> None:
-        """Take the secret's rotation one phase on, where everybody has confirmed, and keep what it needs."""
+        """Advance the rotation if all parties have confirmed, and drop the values no longer needed."""
         before, slots = self.made.stands[secret], entries[secret]
         state = self._rotation_driver.step(secret, before, self.numbers.fresh(secret))
         if state.current is not None and state.current.slot in slots:
@@ -277,8 +288,8 @@ class StoreUpdate:
             if state.phase is Phase.BACK and before.phase is not Phase.BACK:
                 kept = replace(kept, version=state.current.version)
                 self.numbers.newest[secret] = kept.version
-            # What was asked for and given up is not begun again; where git asks for less than before, since a
-            # commit was taken back or the assignment was away, the next one that it asks for counts.
+            # Do not restart an abandoned rotation. If the generation in git decreased, after a revert or a
+            # temporary unassignment, lower the stored one so that the next request takes effect.
             bound = max if self._rotation_driver.is_abandoned(secret) else min
             kept = replace(kept, generation=bound(kept.generation, approved.generation))
             slots = {**slots, state.current.slot: kept}
@@ -289,16 +300,19 @@ class StoreUpdate:
         wanted = slots_to_keep(None if last is None else last.stands, state)
         entries[secret] = {slot: each for slot, each in slots.items() if slot in wanted}
 
-    # --- where values come from ------------------------------------------------------------------------
+    # --- value sources ---------------------------------------------------------------------------------
 
     def _take_back(self, secret: str, entries: Entries) -> bool:
-        """Where nodes have another value than the store, or a newer one, go on with theirs under a number
-        above all, or say that it waits for operators; whether it is so (S49)."""
+        """Handle a different or newer value that nodes hold. Return whether to skip the normal update.
+
+        During a recovery, the value is adopted under a new highest version. Otherwise the secret waits for
+        operators (S49).
+        """
         confirms, approved = self._incoming.held.get(secret), self._approved_secrets.secrets[secret]
         if not confirms:
             return False
         last, state = self._main(secret, entries), self.made.stands.get(secret)
-        # Its reader knows best which of two logins is in use.
+        # Prefer the reader, which knows best which of the two logins is in use.
         reader = node_of(approved.assignment)
         node = min(confirms, key=lambda each: (confirms[each].issued is None, each != reader, each))
         confirm, seen = confirms[node], max(each.version for each in confirms.values())
@@ -335,7 +349,7 @@ class StoreUpdate:
             return True
         slot: Slot = "b" if confirm.slot == "b" else "a"
         version = self.numbers.fresh(secret)
-        # Which rotation it was made for is not known: one too many does no harm.
+        # The value's generation is unknown, so use 0: an extra rotation is harmless.
         made_at = confirm.made or self._now
         stored_value = same or StoredValue(value, version, 0, approved.contract_sha256, made_at)
         replaced = same.replaced if same else self._replaced(secret, last)
@@ -346,6 +360,7 @@ class StoreUpdate:
         return True
 
     def _make(self, secret: str, approved: SliceSecret, entries: Entries) -> None:
+        """Generate a first or next value if one is due, unless the store may be outdated."""
         last, seen = self._main(secret, entries), self.numbers.seen(secret)
         why = ""
         if last is not None:
@@ -360,7 +375,7 @@ class StoreUpdate:
             )
             return
         if self._behind and is_bound_to_data(approved.takes, approved.applier):
-            # The backup may have it under an earlier id, of which no node says anything any more.
+            # The backup may have the secret under an earlier id that no node reports any more.
             self.made.waits[secret] = (
                 f"no value was generated because the newer backup may contain one; recover it: {RECOVER}"
             )
@@ -374,6 +389,7 @@ class StoreUpdate:
         self.made.did.append(f"the vault generated {secret}" + (f" again: {why}" if why else ""))
 
     def _take_handed(self, secret: str, approved: SliceSecret, entries: Entries) -> None:
+        """Add the value of the approved handed file if it is new, or record why it was rejected."""
         last = self._main(secret, entries)
         digest, name = approved.handed_sha256, approved.handed
         if digest is None or name is None:
@@ -399,7 +415,7 @@ class StoreUpdate:
         if wrong is not None:
             self.made.waits[secret] = f"handed/{name}.yaml: {wrong}"
         elif last is not None and last.value == value and self.numbers.counts(secret):
-            # Encrypted anew, to other keys: not another value, and nobody has to take it up.
+            # The same value was only re-encrypted to other keys, so nodes need no new version.
             slots = entries[secret]
             entries[secret] = {
                 slot: replace(last, source=digest) if each is last else each for slot, each in slots.items()
@@ -410,6 +426,7 @@ class StoreUpdate:
             self.made.did.append(f"the vault stored the supplied value of {secret}")
 
     def _take_issued(self, secret: str, approved: SliceSecret, entries: Entries) -> None:
+        """Validate and add a value that the backend issued, or request one if a rotation is due."""
         last, state = self._main(secret, entries), self.made.stands.get(secret)
         issue = self._incoming.issued.get(secret)
         digest = None if issue is None else canonical.digest(issue.sealed.encode())
@@ -422,7 +439,7 @@ class StoreUpdate:
                 self._ask_for_another(secret, last)
             return
         if state is not None and state.next is not None and issue.version < state.next.version:
-            return  # it is of before this rotation
+            return  # the value predates this rotation
         try:
             value = open_issued(
                 issue.sealed, self._approved_secrets.mesh, issue.node, issue.epoch, secret, self._key
@@ -437,8 +454,7 @@ class StoreUpdate:
         self.made.did.append(f"the vault stored the issued value of {secret}")
 
     def _ask_for_another(self, secret: str, last: StoredValue) -> None:
-        """Where a rotation is due, let the backend issue the next value: it hears of it by its number
-        alone."""
+        """Start a due rotation of an issued secret. The new version number alone signals the backend."""
         state = self.made.stands[secret]
         is_due = state.phase is Phase.CURRENT and self._rotation_driver.due(secret, last)
         moves = state.next is None and self._rotation_driver.again(secret)
@@ -448,11 +464,11 @@ class StoreUpdate:
         self.made.stands[secret] = begin(state.current, version, self._rotation_driver.parties(secret))
 
     def _hash(self, secret: str, approved: SliceSecret, entries: Entries) -> None:
-        """The hash of the current value, made anew with its version, since its salt is another each time."""
+        """Rehash the source secret only if the hash is outdated, because each hash has a new salt."""
         value = self.made.kept.get(approved.of or "")
         last = self._main(secret, entries)
         if approved.of is None or value is None or not self.numbers.counts(approved.of):
-            return  # why there is no value, or an old one, was said of that
+            return  # the source secret already reports its missing or outdated value
         hashed = HashOrigin(approved.of, value.version, approved.form)
         if last is not None and last.hashed is not None:
             of = self._renamed.get(last.hashed.of, last.hashed.of)
@@ -479,15 +495,17 @@ class StoreUpdate:
         generation: int | None = None,
         slot: Slot | None = None,
     ) -> None:
-        """Put a new value among the entries, under the number after every one that was seen; where one works
-        already, it is the next. An issued one says its `slot`."""
+        """Add `value` to `entries` under an unused version, as the next value if there is a current one.
+
+        An issued value specifies its own `slot`.
+        """
         version, state = self.numbers.fresh(secret), self.made.stands.get(secret)
         replaced = self._replaced(secret, self._main(secret, entries))
         if version > 1 and self.numbers.may_raise(secret):
             self.made.raised.add(secret)
         if state is not None and self._to_be_issued(secret, state, entries.get(secret, {})):
             assert state.next is not None
-            version = state.next.version  # it was asked for by this number
+            version = state.next.version  # the value was requested under this version
         elif state is None or state.current is None or approved.kind is SecretKind.ISSUED:
             main = None if state is None else state.current or state.next
             own_slot = self._free_slot(secret) if main is None else main.slot
@@ -512,17 +530,19 @@ class StoreUpdate:
         self.numbers.newest[secret] = max(version, self.numbers.newest[secret])
 
     def _free_slot(self, secret: str) -> Slot:
-        """The slot of a first value: where there were others of this id, whoever has the last one's login has
-        it until they took this one."""
+        """Return the slot for a first value, avoiding the login of an earlier secret with this id.
+
+        Readers keep using that login until they receive the new value.
+        """
         last = self._state.left.get(secret)
         parties = self._rotation_driver.parties(secret)
         two = parties.appliers and not parties.in_place
         return "b" if last is not None and last.slot == "a" and two else "a"
 
-    # --- numbers ---------------------------------------------------------------------------------------
+    # --- versions --------------------------------------------------------------------------------------
 
     def _raise(self, secret: str, entries: Entries) -> None:
-        """Where the kept value is older than what nodes have seen: give it a number above, or say so."""
+        """If nodes have seen a newer version, renumber the value after a recovery, or record a wait."""
         kept, seen = self._main(secret, entries), self.numbers.seen(secret)
         if kept is None or self.numbers.newest[secret] >= seen:
             return
@@ -546,7 +566,7 @@ class StoreUpdate:
         )
 
     def states(self) -> Mapping[str, SecretState]:
-        """Where each secret stands now. What left the mesh keeps its number: versions never go back."""
+        """Return each secret's new state. Removed secrets keep theirs, so versions never decrease."""
         found = dict(self._state.secrets)
         for secret, state in self.made.stands.items():
             before, version = found.get(secret), self.numbers.newest[secret]
