@@ -81,6 +81,7 @@ def _select_secrets(
     all_of: str | None,
     refused: Collection[Refusal],
 ) -> list[str]:
+    """Return `names` and the rotatable logins at `all_of`. Raise UsageError if unknown or empty."""
     rotating = [each.id for each in secrets.values() if each.rotation != "never" and each.handed is None]
     for name in names:
         if own := [each for each in rotating if each.startswith(f"{name}.") and name not in secrets]:
@@ -102,7 +103,7 @@ def _select_secrets(
 
 
 def _check_rotatable(secrets: Mapping[str, ResolvedSecret], chosen: Iterable[str]) -> None:
-    """Refuse what can't be rotated, before anything is written, as the resolver would (D7)."""
+    """Raise CommandError, before anything is written, if the resolver would refuse a rotation (D7)."""
     for name in chosen:
         secret = secrets[name]
         if secret.handed is not None:
@@ -121,7 +122,7 @@ def _check_rotatable(secrets: Mapping[str, ResolvedSecret], chosen: Iterable[str
 
 
 def _next_generations(checkout: Checkout, chosen: Iterable[str]) -> dict[str, int]:
-    """The next of each. A revert takes the files back, and the vault may still have what they once said."""
+    """Return each secret's next generation, skipping reverted ones that the vault may already have used."""
     last = {each: checkout.mesh.rotations.get(each, 0) for each in chosen}
     commit = checkout.deployed()
     for blob in versions(checkout.folder, commit, "rotations.yaml", "rotations.d") if commit else ():
@@ -133,7 +134,7 @@ def _next_generations(checkout: Checkout, chosen: Iterable[str]) -> dict[str, in
 
 
 def _find_silent_readers(repo: Path, chosen: Iterable[str]) -> SilentReaders:
-    """By secret, the machine that reads it and of which nothing is known."""
+    """Map each secret whose consumer's node is not reporting to that node."""
     gone = {each.node for each in collect_status(repo).nodes if each.age is None or each.silent}
     readers = {name: node_of(name) for name in chosen}
     return {name: [node] for name, node in readers.items() if node in gone}

@@ -52,8 +52,8 @@ def recover_store(root: Path, key_file: Path, repo: Path | None, mailbox: str | 
     try:
         recovery = read_key(key_file, AgeKey).public_text
         roots, trusted, url = _load_roots_and_mailbox(repo, root, mailbox)
-        # Also one that a later root took out: a vault that was lost before it ran under that root saved
-        # nothing that another opens.
+        # Accept removed keys too: if the vault was lost before it ran under the newer trust root, only the
+        # old key can decrypt its backup.
         if not any(recovery in each.root.recovery.age for each in all_roots(roots, trusted)):
             raise CommandError(
                 f"the key in {key_file} ({recovery}) is not a recovery key of trust root "
@@ -116,7 +116,7 @@ def keys_by_name(of: PublicHalves | VaultRole) -> dict[str, str]:
 
 
 def _locate_store(root: Path) -> tuple[Path | None, Mapping[str, bytes]]:
-    """Where this node's vault has its store, None where none runs here, and what is approved for the node."""
+    """Return the store's path (None if no vault runs here) and the node's accepted deployment files."""
     if not root.is_dir():
         return None, {}
     with fsops.RootDir(root) as folder:
@@ -127,18 +127,20 @@ def _locate_store(root: Path) -> tuple[Path | None, Mapping[str, bytes]]:
 def _check_store_not_newer(
     root: Path, files: Mapping[str, bytes], mesh: str, signers: Collection[bytes]
 ) -> None:
-    """Refuse to bring back an older store than the one that this node's vault has. Raises CommandError,
-    `VerificationError`, `SopsReadError` and OSError."""
+    """Raise CommandError if the local store is intact and newer than the backup in `files`.
+
+    Also raises VerificationError, SopsReadError and OSError.
+    """
     backup = open_backup(files, mesh, signers)
     try:
         place, _ = _locate_store(root)
     except DamagedStateError:
-        return  # the pull mends that, and looks again
+        return  # the next pull repairs the state and repeats this check
     if place is None:
         return
     store = Store(place, root / KEYS / "age", ())
     mine = number_of(store)
-    # Of a newer store the pull replaces only the files that do not open.
+    # In a newer but damaged store, the pull replaces only the files that cannot be decrypted.
     if mine.seq <= backup.seq or not (root / KEYS / "age").exists() or store.damaged():
         return
     here, there = (f"{each.seq} of {in_utc(each.issued)}" for each in (mine, backup))
@@ -150,6 +152,7 @@ def _check_store_not_newer(
 
 
 def _decryption_error(why: str, recovery: str, root: Root) -> CommandError:
+    """Return the error for an undecryptable backup, with a hint if the `recovery` key was removed."""
     message = f"the backup could not be decrypted: {why}"
     if recovery in root.recovery.age:
         return CommandError(message)
@@ -158,7 +161,7 @@ def _decryption_error(why: str, recovery: str, root: Root) -> CommandError:
 
 
 def _warn_if_not_vault_node(root: Path, trusted: Root) -> None:
-    """Say it, before anything is written, where this node is not the one that the vault runs on."""
+    """Warn, before secrets are restored, if the trust root names another node as the vault."""
     try:
         node = read_installation(root).node
     except NotEnrolledError:
@@ -173,15 +176,17 @@ def _warn_if_not_vault_node(root: Path, trusted: Root) -> None:
 
 
 def remove_recovered_command(root: Path) -> str:
-    """The command that removes a store that was brought back."""
+    """Return the shell command that deletes a recovered store."""
     return f"sudo rm -r {shlex.quote(str(root / RECOVERED))}"
 
 
 def _load_roots_and_mailbox(
     repo: Path | None, root: Path, mailbox: str | None
 ) -> tuple[Mapping[int, bytes], TrustedRoot, str]:
-    """The roots by version, the newest of them, and the mailbox's URL. Raises CommandError, UsageError,
-    VerificationError and RepoError."""
+    """Return the trust roots by version, the newest trust root and the mailbox URL.
+
+    The roots come from `repo`, or else from origin. Raises CommandError, VerificationError and RepoError.
+    """
     try:
         installation = read_installation(root)
     except NotEnrolledError as wrong:
@@ -205,7 +210,7 @@ def _load_roots_and_mailbox(
 
 
 def _fetch_pinned_roots(installation: Installation) -> tuple[Mapping[int, bytes], TrustedRoot]:
-    """The roots on origin, from the one that this node was given by hand."""
+    """Return origin's trust roots by version and the newest, verified from the root that this node pins."""
     cache = installation.root / CACHE
     cache.parent.mkdir(parents=True, exist_ok=True)
     init_bare(cache)
@@ -223,7 +228,7 @@ def _fetch_pinned_roots(installation: Installation) -> tuple[Mapping[int, bytes]
 
 
 def _fetch_backup(root: Path, url: str) -> dict[str, bytes]:
-    """The files of the backup in the mailbox at `url`. Raises CommandError, RepoError."""
+    """Return the backup's files from the mailbox at `url`. Raises CommandError and RepoError."""
     try:
         access = read_installation(root).access()
     except NotEnrolledError:

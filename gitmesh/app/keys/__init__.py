@@ -1,1 +1,1 @@
-"""Keys and roots in a clone, and what follows when somebody has to go."""
+"""Operations on keys, trust roots, approvals and secrets, including the consequences of revocation."""

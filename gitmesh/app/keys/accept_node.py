@@ -47,14 +47,14 @@ def accept_keys(checkout: Checkout, name: str, keys: Keys) -> NodeFile:
 
 
 def _expected_signer(node: Node) -> str:
-    """The public key that has to have signed: the token's, else the one that the node has now."""
+    """Return the public key that must sign the enrolment: the token's, or else the node's current key."""
     name = node.name
     if node.enrol is not None:
         return node.enrol
     if node.keys is None:
         raise CommandError(f"no enrolment token was issued for `{name}`", f"gitmesh node add {name}")
     if node.state == "revoked":
-        # Whoever has the machine has its key, and must not come back with it.
+        # Anyone who has the revoked machine has its key, and must not be able to enrol with it.
         raise CommandError(
             f"`{name}` is revoked, so its signatures are no longer trusted", f"gitmesh node replace {name}"
         )
@@ -62,6 +62,7 @@ def _expected_signer(node: Node) -> str:
 
 
 def fetch_enrolment(checkout: Checkout, name: str, credentials: Path | None) -> bytes:
+    """Fetch a node's unverified enrolment from the mailbox. Raise CommandError if there is none."""
     ref = f"refs/gitmesh/enrol/{name}"
     with scratch_repo() as cache:
         limits = ResourceLimits(seconds=60, file=16 << 20)

@@ -1,5 +1,4 @@
-"""What an operator sees before signing: whose commits, what gives power, the rest of the plan, and where the
-whole difference is."""
+"""Build the summary that an operator reviews before signing an approval."""
 
 from __future__ import annotations
 
@@ -29,13 +28,11 @@ from gitmesh.trust.root import open_root
 from gitmesh.trust.succession import differences
 
 _COMMITS = 20
-"""So many commits are listed, the newest; `git log` has the others."""
 _SUBJECTS = 4
-"""So many subjects of one change are named; the others are counted."""
 
 
 def review_text(proposal: Proposal) -> str:
-    """The commits, what gives power with its old and its new value, then the plan and a `git diff`."""
+    """Return a proposal's commits, security-sensitive changes, plan and `git diff` command as text."""
     found = _with_names(sensitive_changes(proposal.base.files, proposal.files), proposal.there)
     lines = [*_commits(proposal), *_roots(proposal), *_powers(found)]
     if proposal.resolution is None:
@@ -52,12 +49,12 @@ def review_text(proposal: Proposal) -> str:
 
 
 def included_commits(proposal: Proposal) -> tuple[Commit, ...]:
-    """The commits that are approved with it, the newest first."""
+    """Return the commits that the proposal approves, newest first."""
     return commits(proposal.there.cache, proposal.base.commit, proposal.approval.source.commit)
 
 
 def _span(proposal: Proposal) -> str:
-    """The commits between which the whole difference is; for a first deploy since the empty tree."""
+    """Return the proposal's two revisions for `git diff`. A first deployment starts at the empty tree."""
     empty = "4b825dc642cb6eb9a060e54bf8d69288fbee4904"
     return f"{proposal.base.commit[:12] or empty} {proposal.approval.source.commit[:12]}"
 
@@ -75,6 +72,7 @@ def _commits(proposal: Proposal) -> Iterator[str]:
 
 
 def _upon(proposal: Proposal) -> str:
+    """Describe the deployment or pending approval that the proposal builds on."""
     base = proposal.base
     if base.approval is None:
         return "an empty mesh (first deploy)"
@@ -84,7 +82,7 @@ def _upon(proposal: Proposal) -> str:
 
 
 def _roots(proposal: Proposal) -> Iterator[str]:
-    """Who may sign what from now on, where that changes."""
+    """Yield the changes to the trust root since the proposal's base, if any."""
     newest, roots = proposal.there.trusted.root, proposal.there.roots
     before = roots.get(f"trust/{proposal.base.root}.root.json")
     if before is None or newest.version == proposal.base.root:
@@ -99,7 +97,7 @@ def _roots(proposal: Proposal) -> Iterator[str]:
 
 
 def _with_names(found: Sequence[SensitiveChange], there: RemoteState) -> list[SensitiveChange]:
-    """With whose key it is that a secret is revealed to."""
+    """Add the owner's name to each key in the changes that concern secret recipients."""
     people, following = People.read(there.tree.files), pending_root_in(there)
 
     def named(text: str | None) -> str | None:
@@ -119,6 +117,7 @@ def _with_names(found: Sequence[SensitiveChange], there: RemoteState) -> list[Se
 
 
 def _powers(found: Sequence[SensitiveChange]) -> Iterator[str]:
+    """Yield the changes under their titles, grouping subjects that change in the same way."""
     if not found:
         yield (
             "no changes to users, commands, files, ports, mounts, grants, images, recipients, keys or "
@@ -134,6 +133,7 @@ def _powers(found: Sequence[SensitiveChange]) -> Iterator[str]:
 
 
 def _both(subject: str, was: str | None, will_be: str | None) -> Iterable[str]:
+    """Format a changed value. `was` is None for an addition, and `will_be` is None for a removal."""
     if was is None:
         return [f"  + {safe(subject)}: {_lines(will_be or '')}"]
     if will_be is None:
@@ -142,12 +142,12 @@ def _both(subject: str, was: str | None, will_be: str | None) -> Iterable[str]:
 
 
 def _lines(text: str) -> str:
-    """Text of several lines below each other, in a column of their own."""
+    """Escape a multi-line value and align its continuation lines with the value column."""
     return f"\n{' ' * 13}".join(map(safe, text.split("\n")))
 
 
 def _planned(proposal: Proposal) -> str | None:
-    """The plan, over nothing for a first deploy; None where what runs can't be read."""
+    """Return the plan from the proposal's base, or None if the base cannot be read or resolved."""
     there, base = proposal.there, proposal.base
     assert proposal.resolution is not None
     if base.approval is None:

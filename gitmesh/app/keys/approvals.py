@@ -21,7 +21,6 @@ from gitmesh.trust.people import People
 from gitmesh.trust.ssh_sign import any_signer
 
 _POLL_SECONDS = 5
-"""Seconds between two looks while nodes are waited for."""
 
 
 def load_approval_signer(key: Path) -> Signer:
@@ -80,7 +79,8 @@ def trust_root_notices(origin: Origin) -> tuple[list[str], bool]:
 
 
 def _describe_expired_root(files: Mapping[str, bytes], now: int) -> str:
-    with contextlib.suppress(VerificationError, RepoError):  # `gitmesh check` says what is wrong with it
+    """Return a notice if the newest trust root has expired, otherwise an empty string."""
+    with contextlib.suppress(VerificationError, RepoError):  # `gitmesh check` reports an invalid root
         root = newest_root(files).root
         if root.expires <= now:
             return (
@@ -91,13 +91,13 @@ def _describe_expired_root(files: Mapping[str, bytes], now: int) -> str:
 
 
 def people_on_main(origin: Origin) -> People:
-    """Whose key is whose, as main says that was fetched last."""
+    """Return the key owners recorded on main, as of the last fetch."""
     return People.read(open_tree(origin.cache, "refs/heads/main").files)
 
 
 @contextlib.contextmanager
 def _approval_errors(url: str) -> Iterator[None]:
-    """What keeps an approval from being signed or read, as a CommandError; ends for a refused main."""
+    """Convert errors from reading or signing approvals on the origin `url` to CommandError."""
     try:
         yield
     except UnsignableError as wrong:
@@ -112,7 +112,10 @@ def _approval_errors(url: str) -> Iterator[None]:
 
 
 def invalid_deploy_error(wrong: VerificationError, url: str, restored: str) -> CommandError:
-    """What stands on the origin `url` as a failure; the command `restored` goes on from an older state."""
+    """Return the error for a deployment on the origin `url` that fails verification.
+
+    If origin conflicts with the state seen earlier, the error suggests `restored_command`.
+    """
     if wrong.why in (VerificationReason.ROLLBACK, VerificationReason.EQUIVOCATION):
         return CommandError(
             f"the state of {without_credentials(url)} conflicts with the state seen earlier: {wrong}\n"

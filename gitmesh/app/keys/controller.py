@@ -20,7 +20,7 @@ from gitmesh.trust.errors import VerificationError
 from gitmesh.trust.keys import SigningKey, read_key
 
 _RETRY_SECONDS = 15
-"""So many seconds lie between two deploys of one that waits for a rollout."""
+"""The interval between attempts while waiting for a rollout or for the clock to be set."""
 
 
 def load_controller(
@@ -63,8 +63,10 @@ def load_controller(
 
 
 def run_deploy(controller: Controller, wait_seconds: float) -> DeployResult:
-    """What a deploy did and, while a rollout is on its way, those after it for `most` seconds. Raises as
-    `Controller.deploy` does."""
+    """Deploy once the clock is set, and repeat for up to `wait_seconds` during a rollout.
+
+    Return the last result, with the refs pushed by all attempts. Raises CommandError and RepoError.
+    """
     until, pushed = time.monotonic() + wait_seconds, dict[str, None]()
     while True:
         try:

@@ -20,8 +20,10 @@ from gitmesh.trust.vault_index import VaultIndex
 def find_exposed_credentials(
     history: DeployHistory, resolution: Resolution, indexes: Sequence[VaultIndex]
 ) -> Iterator[Condition]:
-    """Yield an error for each such credential. `indexes` are those of the nodes that are not revoked.
-    Raises `VerificationError` and `RepoError`."""
+    """Yield a failed condition for each revoked credential that may still work.
+
+    `indexes` belong to the nodes that are not revoked. Raises VerificationError and RepoError.
+    """
     mesh, known_as = resolution.mesh, resolution.record.known_as
     forced = {id_ for id_ in resolution.secrets if mesh.cut_off.get(id_) and mesh.rotations.get(id_)}
     messages = dict.fromkeys(forced, "has a revoked value that works until its provider removes it")

@@ -1,6 +1,7 @@
-"""What somebody who has gone still knows, however they went: by a command, a removed file or a root (G14).
+"""Warn about secrets that a removed operator or node still knows (G14).
 
-It is read from the deploys and the roots alone, and said until main gives each secret another value.
+The warnings use only the deployments and trust roots, so they also cover removals made by editing files. Each
+warning persists until main gives the secret a new value.
 """
 
 from __future__ import annotations
@@ -25,15 +26,17 @@ from gitmesh.trust.people import People, canonical_key, display_key
 
 
 class ExposureCheck(Struct, frozen=True):
-    """The `past` of a mesh, held against its `files` of today, which have that `resolution`."""
+    """A comparison of a mesh's deployment history with its current files and their resolution.
+
+    `include_manual` adds the secrets that must be changed by hand, for which no commit records the change.
+    """
 
     past: DeployHistory
     files: Mapping[str, bytes]
     resolution: Resolution
 
     def of_keys(self, keys: Collection[str], *, whole: bool) -> Iterator[str]:
-        """What whoever has one of `keys` knows. `whole`: also what only a person can change, of which no
-        commit tells that it was done."""
+        """Yield warnings about the secrets that the holders of `keys` still know."""
         people, theirs = People.read(self.files), dict[str, list[str]]()
         for key in sorted(keys):
             name = people.named(key)
@@ -42,17 +45,17 @@ class ExposureCheck(Struct, frozen=True):
             yield from self._warnings(f"{who} was removed", self.past.of_person(each), "", whole)
 
     def of_leaving(self, *, whole: bool) -> Iterator[str]:
-        """The same of the nodes that are deployed, and whose files are gone."""
+        """Yield warnings about secrets known to deployed nodes whose files have been removed."""
         for name in self.past.leaving(self.resolution.mesh):
             yield from self._of_node(name, self.past.of_node(name), whole)
 
     def of_left(self) -> Iterator[str]:
-        """The same of the nodes that a deploy took out."""
+        """Yield warnings about secrets known to nodes that an earlier deployment removed."""
         for name, history in self.past.left(self.resolution.mesh):
             yield from self._of_node(name, history, whole=False)
 
     def handed_to_revoked(self) -> Iterator[str]:
-        """The handed values that revoked nodes know."""
+        """Yield warnings about handed secrets whose current value a revoked node knows."""
         mesh = self.resolution.mesh
         for name, node in mesh.nodes.items():
             if node.state == "revoked" and mesh.handed:
@@ -61,11 +64,12 @@ class ExposureCheck(Struct, frozen=True):
                 yield from self._handed(f"{name} is revoked", history, exposure)
 
     def _of_node(self, name: str, history: SecretHistory, whole: bool) -> Iterator[str]:
-        # Under that name the command would revoke the machine that has it now.
+        # If the name has been reused, the command would revoke the wrong machine.
         revoke = "" if name in self.resolution.mesh.nodes else f"gitmesh node revoke {name}"
         return self._warnings(f"node {name} was removed", history, revoke, whole)
 
     def _warnings(self, gone: str, history: SecretHistory, command: str, whole: bool) -> Iterator[str]:
+        """Yield warnings for one recipient's secrets. An empty `command` suggests `gitmesh rotate`."""
         exposure = classify_exposure(self.resolution, history)
         if ids := list(exposure.made):
             command = command or f"gitmesh rotate {' '.join(ids)}"
@@ -79,9 +83,10 @@ class ExposureCheck(Struct, frozen=True):
             yield from (f"{gone}: {each}" for each in manual_steps(rest))
 
     def _handed(self, gone: str, history: SecretHistory, exposure: Exposure) -> Iterator[str]:
+        """Yield a warning for each handed secret whose current value the recipient could read."""
         digests = self.resolution.mesh.handed
         for name in exposure.handed:
-            # A sops file names its recipients in the clear, whatever program wrote it.
+            # Every sops file lists its recipients in plain text.
             opens = any(key.encode() in self.files.get(f"handed/{name}.yaml", b"") for key in history.opens)
             if opens or digests.get(name) in history.handed:
                 yield (
@@ -91,11 +96,13 @@ class ExposureCheck(Struct, frozen=True):
 
 
 def open_exposures(main: RemoteState) -> list[str]:
-    """For status: what all who have gone know of what `main` still uses. Raises `VerificationError`,
-    `RepoError`."""
+    """Return status warnings about secrets on `main` that removed keys and nodes still know.
+
+    Raises VerificationError and RepoError.
+    """
     resolution, refused = main.resolve()
     if refused:
-        return []  # the list would be short
+        return []  # the list would be incomplete
     asking = ExposureCheck(DeployHistory(main), main.tree.files, resolution)
     warnings = [
         *asking.of_keys(removed_person_keys(asking.past.roots), whole=False),
@@ -105,12 +112,12 @@ def open_exposures(main: RemoteState) -> list[str]:
 
 
 def removed_person_keys(roots: list[Root]) -> set[str]:
-    """People's keys that one of `roots` had, and that the last one lacks."""
+    """Return the operator and recovery keys that appear in `roots` but not in the last of them."""
     return {key for each in roots for key in keys_of(each)} - keys_of(roots[-1])
 
 
 def exposure_to_leavers(there: RemoteState, resolution: Resolution, since: int) -> list[str]:
-    """For an approver: what those know who go with the commit `there`, over root number `since`."""
+    """Return an approver's warnings about nodes being removed and keys removed after root `since`."""
     try:
         asking = ExposureCheck(DeployHistory(there), there.tree.files, resolution)
         keys = removed_person_keys(asking.past.roots[max(since - 1, 0) :])
@@ -120,14 +127,14 @@ def exposure_to_leavers(there: RemoteState, resolution: Resolution, since: int) 
 
 
 def exposure_to_keys(checkout: Checkout, keys: Collection[str]) -> list[str]:
-    """For whoever signs a root that takes `keys` out: what is left to do in the clone."""
+    """Return the reveal requests to close and the secrets to change when `keys` are removed."""
     warnings = [
         f"a reveal request names a removed key; close the request: gitmesh reveal {id_} --done"
         for id_, key in checkout.mesh.reveals.items()
         if canonical_key(key) in keys
     ]
     resolution, refused = checkout.resolve()
-    # Status says it where this can't.
+    # If the history cannot be read now, `gitmesh status` reports the exposure later.
     with suppress(CommandError, VerificationError, RepoError):
         if not refused:
             with look_at_origin(checkout.folder) as main:
@@ -137,8 +144,10 @@ def exposure_to_keys(checkout: Checkout, keys: Collection[str]) -> list[str]:
 
 
 def was_node(checkout: Checkout, name: str) -> bool:
-    """Whether a machine was deployed as `name`, and the clone has it no more. Raises CommandError,
-    `VerificationError` and `RepoError`."""
+    """Return whether a node was once deployed as `name` and is no longer in the checkout.
+
+    Raises CommandError, VerificationError and RepoError.
+    """
     with look_at_origin(checkout.folder) as main:
         past = DeployHistory(main)
         return name in past.leaving(checkout.mesh) or any(

@@ -1,4 +1,4 @@
-"""The first keys of a mesh and of a node (C3, C8): made where they are used, written once."""
+"""Generate the first keys of a mesh or node on the machine that uses them, overwriting none (C3, C8)."""
 
 from __future__ import annotations
 
@@ -61,16 +61,18 @@ _FILES = {
 
 
 class Operators(Struct, frozen=True):
-    """Who approves and signs roots, where a merge alone is not to: `threshold` of these SSH keys."""
+    """The operators' SSH keys, and how many of them must sign an approval or a trust root."""
 
     keys: tuple[str, ...]
     threshold: int
 
 
 class GenesisResult(Struct, frozen=True):
-    """What genesis made: the vault's node, each file with what it is, the root's sha256, the files that were
-    there already and are used, how many signatures the root still lacks, and whether the mesh begins anew
-    without the secrets that it had."""
+    """The outcome of genesis: the vault's node, each file's purpose, and the first trust root's digest.
+
+    `reused` lists the files that already existed. `without_store` means that trust was reset without the
+    mesh's earlier secrets.
+    """
 
     node: str
     files: dict[str, str]
@@ -90,12 +92,11 @@ def run_genesis(
     named: Mapping[str, bytes] | None = None,
     confirm_reset: Callable[[Sequence[str]], bool] = lambda secrets: False,
 ) -> GenesisResult:
-    """Make the mesh's keys below `root` and its first root in the clone; `named` are the files that say whose
-    keys it names. Raises CommandError.
+    """Generate the mesh's keys under `root` and write its first trust root. Raises CommandError.
 
-    The root's keys are the `operators`', or else the one in `root_key`, or one that is made. It is written
-    last, so that a genesis that was interrupted is run again: it takes up the keys that are there and writes
-    over none.
+    The root keys are those of `operators`, or else `root_key`, or else a new key. `owner_files` record their
+    owners. Before a deployed mesh loses its secrets, `confirm_reset` is asked with the IDs of those that data
+    depends on. The trust root is written last, so an interrupted run can be repeated and reuses its keys.
     """
     _refuse_again(checkout.folder)
     node = _vault_node(checkout.mesh)
@@ -150,9 +151,11 @@ def run_genesis(
 def run_genesis_from_afar(
     checkout: Checkout, keys: Path, now: int, halves: Callable[[str], tuple[VaultRole, str]]
 ) -> GenesisResult:
-    """Make the root's key and the recovery key in the folder `keys`, and sign the first root of a mesh where
-    a merge approves. `halves` lets the node of that name make the vault's keys and the controller's, and
-    gives their public halves. Interrupted, it is run again, as `run_genesis` is. Raises CommandError."""
+    """Run genesis for a remote vault node, with approval by merge. Raises CommandError.
+
+    The root key and the recovery key are created in the local folder `keys`. `generate_on_node` generates the
+    vault and controller keys on the named node and returns their public keys. Safe to repeat if interrupted.
+    """
     _refuse_again(checkout.folder)
     if removed_roots(checkout.folder):
         message = "trust can only be reset on the vault's node, where genesis can check for existing secrets"
@@ -175,7 +178,7 @@ def run_genesis_from_afar(
 
 
 def _has_store(root: Path) -> bool:
-    """Whether a vault's store is found below `root`, in use or brought back."""
+    """Return whether an active or recovered vault store exists under `root`."""
     try:
         with fsops.RootDir(root) as folder:
             place = store_location(root, StateStore(folder).accepted() or {})
@@ -191,7 +194,7 @@ def _data_bound_secrets(checkout: Checkout) -> list[str]:
 
 
 def _refuse_again(folder: Path) -> None:
-    """Raise CommandError where the mesh has its first root, signed or not."""
+    """Raise CommandError if the mesh already has a first trust root, signed or pending."""
     if (folder / ROOT_FILE).exists():
         raise CommandError(
             f"genesis has already run for this mesh: {folder / ROOT_FILE} exists", "gitmesh genesis --show"
@@ -204,7 +207,7 @@ def _refuse_again(folder: Path) -> None:
 
 
 def _refuse_elsewhere(root: Path, vault: str) -> None:
-    """Raise CommandError on another node than the `vault`: the root would name keys that the vault lacks."""
+    """Raise CommandError on any node but `vault`, as the trust root would list keys that the vault lacks."""
     try:
         here = read_installation(root).node
     except NotEnrolledError:
@@ -217,7 +220,7 @@ def _refuse_elsewhere(root: Path, vault: str) -> None:
 
 
 def _signed_root(mesh: str, now: int, roles: Roles, recovery: str, signer: Signer | None) -> PendingRoot:
-    """The first root, with the signature of `signer` if there is one."""
+    """Return the first trust root, signed by `signer` if given."""
     try:
         waits = propose(None, genesis_root(mesh, now, roles, [recovery]))
         return waits if signer is None else with_signature(None, waits, signer)
@@ -226,15 +229,17 @@ def _signed_root(mesh: str, now: int, roles: Roles, recovery: str, signer: Signe
 
 
 class _KeyMaker(Struct):
-    """The keys that are made or taken up below `root`; `kept` are the files of the latter. It takes up
-    none of those that are `out`, each since the root of that version."""
+    """A generator of key files under `root` that reuses existing files and lists them in `reused`.
+
+    `removed` maps each public key that must not be reused to the trust root version that removed it.
+    """
 
     root: Path
     out: Mapping[str, int] = {}
     kept: set[str] = field(default_factory=set)
 
     def key(self, path: str, kind: type[Key]) -> Key:
-        """The key in the file, made where there is none. Raises CommandError, `InvalidKeyError`."""
+        """Return the key in `path`, generating it if missing. Raises CommandError and InvalidKeyError."""
         file = self.root / path
         existing = _there(file, kind)
         if existing is not None:
@@ -253,8 +258,10 @@ class _KeyMaker(Struct):
         return new_key
 
     def token(self, checkout: Checkout, node: str) -> bool:
-        """The first enrolment token, the vault's node's, whose public half goes into the node's file (C8);
-        False where the node has keys already."""
+        """Create or reuse the first enrolment token, and write its public key to the node's file (C8).
+
+        Return False if the node already has keys and needs no token.
+        """
         if checkout.mesh.nodes[node].keys is not None:
             return False
         file = self.root / TOKEN_FILE
@@ -273,8 +280,7 @@ class _KeyMaker(Struct):
 
 
 def _vault_node(mesh: Mesh) -> str:
-    """The node of the assignment that holds `mesh-vault`. Raises CommandError with the command that says
-    which."""
+    """Return the node that holds the `mesh-vault` seat. Raise CommandError if the seat is vacant."""
     holders, _ = assign_seats(mesh)
     if "mesh-vault" in holders:
         return mesh.assignments[holders["mesh-vault"]].node
@@ -288,7 +294,7 @@ def _vault_node(mesh: Mesh) -> str:
 
 
 def _there(path: Path, kind: type[Key]) -> Key | None:
-    """The private key in a file; None where there is none. Raises `InvalidKeyError`."""
+    """Return the private key in `path`, or None if the file is missing. Raises InvalidKeyError."""
     try:
         return read_key(path, kind)
     except FileNotFoundError:
@@ -296,7 +302,7 @@ def _there(path: Path, kind: type[Key]) -> Key | None:
 
 
 def root_digest(folder: Path) -> str:
-    """The sha256 of the first root's payload. Raises CommandError."""
+    """Return the SHA-256 digest of the first trust root's payload. Raises CommandError."""
     try:
         return open_root((folder / ROOT_FILE).read_bytes()).digest
     except FileNotFoundError:
@@ -310,8 +316,10 @@ def root_digest(folder: Path) -> str:
 
 
 def install(node: str, root: Path, origin: str, mailbox: str, root_sha256: str) -> Keys:
-    """Make `root` the node `node`: its keys, if it has none, and what it pins. Raises CommandError and
-    `InvalidKeyError`."""
+    """Write a node's settings and any missing keys under `root`, and return its public keys.
+
+    Raises InvalidKeyError, and CommandError if the machine is enrolled with different settings.
+    """
     settings = {"node": node, "origin": origin, "mailbox": mailbox, "root_sha256": root_sha256}
     blob = "".join(f"{key}: {render(value)}\n" for key, value in settings.items()).encode()
     path = root / NODE_FILE
@@ -323,13 +331,15 @@ def install(node: str, root: Path, origin: str, mailbox: str, root_sha256: str) 
     make_private(keys)
     making = _KeyMaker(keys)
     sign, seal = making.key("sign", SigningKey), making.key("seal", SealingKey)
-    fsops.write(path, blob, 0o600)  # a URL in it may hold a password
+    fsops.write(path, blob, 0o600)  # the URLs may contain passwords
     return Keys(sign.public_text, seal.public_text, 1)
 
 
 def _otherwise(root: Path, settings: dict[str, str]) -> str:
-    """What a node was enrolled with before, where that differs, and the way on. Removing the file keeps the
-    keys, which is right only for the same node."""
+    """Describe how the existing enrolment differs from `settings`, and how to proceed.
+
+    Removing the settings file keeps the keys, so that is suggested only if the machine remains the same node.
+    """
     again = "remove the file and enrol again, which keeps this machine's keys"
     anew = "run `sudo gitmesh leave` first, which stops this machine's services and removes its keys"
     try:
@@ -355,14 +365,14 @@ def _quoted(path: Path) -> str:
 
 
 def publish_keys(path: Path, keys: Keys) -> None:
-    """Write a node's public keys into its file in a clone, which keeps its comments; a token is used up."""
+    """Write public keys to the node file at `path` and remove its token, preserving comments."""
     entries = {"sign": keys.sign, "seal": keys.seal, "epoch": keys.epoch}
     blob = drop(put(path.read_bytes(), ["keys"], entries), ["enrol"])
     fsops.write(path, blob, path.stat().st_mode & 0o777)
 
 
 def node_path(checkout: Checkout, node: str) -> Path:
-    """The file of a node in a clone. Raises UsageError where the mesh has no such node."""
+    """Return the path of a node's file. Raise UsageError if the mesh has no such node."""
     nodes = checkout.mesh.nodes
     if node not in nodes:
         path = f"nodes/{node}.yaml"
@@ -375,8 +385,7 @@ def node_path(checkout: Checkout, node: str) -> Path:
 
 
 def check_unclaimed(checkout: Checkout, node: str, root: Path) -> None:
-    """Raise CommandError where the clone knows the node by other keys than those below `root`, if there are
-    any: another machine is that node, and this one would take its place."""
+    """Raise CommandError if the node's file has another machine's keys, which enrolling would replace."""
     there = checkout.mesh.nodes[node].keys
     if there is None:
         return
@@ -390,8 +399,7 @@ def check_unclaimed(checkout: Checkout, node: str, root: Path) -> None:
 
 
 def operator_keys(paths: Sequence[Path], threshold: int | None) -> Operators:
-    """The operators whose OpenSSH public keys are in these files; all of them have to sign, unless said.
-    Raises UsageError."""
+    """Read operators' OpenSSH public key files. `threshold` defaults to all keys. Raises UsageError."""
     keys: list[str] = []
     for path in paths:
         try:
@@ -408,7 +416,7 @@ def operator_keys(paths: Sequence[Path], threshold: int | None) -> Operators:
 
 
 def make_private(folder: Path) -> None:
-    """A folder of keys, closed to others; those above it are made as they usually are."""
+    """Create `folder` with mode 0700 if it is missing. Parent folders get the default mode."""
     if not folder.exists():
         fsops.make_directory(folder, 0o700)
 

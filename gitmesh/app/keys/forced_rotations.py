@@ -1,4 +1,4 @@
-"""Whoever was let in is put out: what a node or a person ever received gets other values (G14)."""
+"""Find the secrets that a revoked node or operator received, and request their rotation (G14)."""
 
 from __future__ import annotations
 
@@ -26,27 +26,29 @@ from gitmesh.trust.errors import VerificationError
 
 
 class Exposure(Struct):
-    """Every secret that somebody received and that got no other value since, by what has to happen now."""
+    """The secrets that a node or operator received and that are unchanged, grouped by required action."""
 
     made: dict[str, int] = field(default_factory=dict)
-    """the vault or a backend gives another value: the generation to ask for"""
+    """The generation to request for each secret that the vault or a backend can rotate."""
     handed: list[str] = field(default_factory=list)
     unread: list[str] = field(default_factory=list)
-    """handed over as well, and read by nothing any more"""
+    """Handed secrets that nothing reads any more."""
     issued: list[str] = field(default_factory=list)
     kept: list[str] = field(default_factory=list)
-    """made, and taken by its software once only: a person changes it there"""
+    """Generated secrets that the application reads only once, so an operator must change them there."""
     waiting: list[str] = field(default_factory=list)
-    """of what is assigned nowhere, whose data is kept with it: it comes back with that"""
+    """Secrets stored with orphaned data, which are used again if that data is reassigned."""
     at_once: set[str] = field(default_factory=set)
-    """the logins whose old value is removed, with its sessions, without waiting for their reader"""
+    """Logins whose old value and sessions are removed without waiting for the consumer."""
     unknown: str = ""
-    """why it may be more than this"""
+    """The reason why these lists may be incomplete, or an empty string."""
 
 
 def received_by_node(checkout: Checkout, name: str) -> Exposure:
-    """What the node `name` ever received, on whichever node that is by now; the vault's had every secret.
-    Raises RefusedError where this commit does not resolve."""
+    """Return the secrets that a node ever received, wherever they are used now.
+
+    The vault's node received every secret. Raises RefusedError if the checkout does not resolve.
+    """
     resolution = _resolved(checkout, f"the revocation of `{name}` could not be deployed")
     node = checkout.mesh.nodes.get(name)
     names = [name] if node is None or node.was is None else [name, node.was]
@@ -58,8 +60,10 @@ def received_by_node(checkout: Checkout, name: str) -> Exposure:
 
 
 def received_by_person(checkout: Checkout, keys: Collection[str]) -> Exposure:
-    """What was ever revealed to one of `keys`: an approver's, `ssh-ed25519 AAAA…`, or a recovery key,
-    `age1…`, which could read every secret that the vault had. Raises RefusedError as the other does."""
+    """Return the secrets ever revealed to `keys`, which are SSH public keys or age recipients.
+
+    A recovery key could read every secret in the vault. Raises RefusedError if the checkout does not resolve.
+    """
     resolution = _resolved(checkout, "the secret rotations could not be deployed")
     short = {" ".join(each.split()[:2]) for each in keys}
     history = _history(checkout, lambda origin: received.received_by_person(origin, short))
@@ -67,13 +71,15 @@ def received_by_person(checkout: Checkout, keys: Collection[str]) -> Exposure:
     if any(short.intersection(each.root.recovery.age) for each in roots_in(checkout, keep=False)[-1:]):
         current = set(
             resolution.secrets
-        )  # a rotation that main has already may be deployed before the next root
+        )  # a rotation already on main may be deployed before the next trust root
     return classify_exposure(resolution, history, current & resolution.secrets.keys())
 
 
 def received_by_old_vault(checkout: Checkout) -> Exposure:
-    """The new values that the vault was asked for since its node was revoked, or may still be. It is the
-    vault until a root names another, and the next one takes over whatever it made."""
+    """Return the rotations that a revoked vault has performed or may still perform.
+
+    It remains the vault until a trust root names another, and its successor inherits the values it generated.
+    """
     mesh, found = checkout.mesh, Exposure()
     if not mesh.rotations:
         return found
@@ -86,16 +92,17 @@ def received_by_old_vault(checkout: Checkout) -> Exposure:
 
 
 def _resolved(checkout: Checkout, why: str) -> Resolution:
+    """Resolve the checkout. If it has refusals, raise a RefusedError that states the `consequence`."""
     resolution, refused = checkout.resolve()
     if refused:
-        # Written all the same, it would look done, and the list of secrets would be short.
+        # Continuing would make the revocation look complete while missing some secrets.
         message = f"this commit does not resolve, so {why}; fix or revert the invalid change first"
         raise RefusedError(message, "gitmesh check")
     return resolution
 
 
 def _history(checkout: Checkout, read: Callable[[Origin], SecretHistory]) -> SecretHistory:
-    """What the deploy branch says. Where that can't be read, who is to be put out is put out all the same."""
+    """Read a secret history from origin. On failure, return only the gap so that revocation proceeds."""
     try:
         return read(open_origin(checkout.folder, None, None, int(time.time()), restored=False))
     except (CommandError, RepoError, VerificationError) as wrong:
@@ -105,7 +112,10 @@ def _history(checkout: Checkout, read: Callable[[Origin], SecretHistory]) -> Sec
 def classify_exposure(
     resolution: Resolution, history: SecretHistory, current: Collection[str] = ()
 ) -> Exposure:
-    """By what has to happen with each; `current` are those that this commit gives out to the same."""
+    """Group the secrets in `history` by required action.
+
+    `current` adds the secrets that the present commit gives to the same recipient.
+    """
     mesh, known_as = resolution.mesh, resolution.record.known_as
     had = {known: each.generation for known, each in history.had.items()}
     for id_ in current:
@@ -131,7 +141,7 @@ def classify_exposure(
 
 
 def _sort(found: Exposure, secret: ResolvedSecret, generation: int, mesh: Mesh) -> None:
-    """Put a secret of today where it belongs, of which `generation` was received."""
+    """Add `secret` to the matching groups of `exposure`, given the `generation` that was received."""
     if secret.rotation == "never":
         (found.issued if secret.kind == "issued" else found.kept).append(secret.id)
         return
@@ -139,16 +149,12 @@ def _sort(found: Exposure, secret: ResolvedSecret, generation: int, mesh: Mesh) 
         found.at_once.add(secret.id)  # even if a rotation was requested since: it may still be waiting
     requested = mesh.rotations.get(secret.id, 0)
     if requested > generation and secret.id not in mesh.abandon:
-        return  # another was asked for since
+        return  # a newer generation is already requested
     found.made[secret.id] = max(requested, generation) + 1
 
 
-# --- what is written, and what is said -----------------------------------------------------------------
-
-
 def request_rotations(checkout: Checkout, exposure: Exposure) -> dict[str, bytes | None]:
-    """The files with a new generation of everything that can have another value; nothing where there is
-    no such thing. Raises CommandError where it can't be edited by program."""
+    """Return the file changes that rotate the exposed secrets. Raise CommandError if a file is uneditable."""
     edits: dict[Keys, Json] = {(id_,): generation for id_, generation in exposure.made.items()}
     edits |= {("abandon", id_): None for id_ in exposure.made}
     cut_off = checkout.mesh.cut_off
@@ -157,7 +163,7 @@ def request_rotations(checkout: Checkout, exposure: Exposure) -> dict[str, bytes
 
 
 def stolen_key_advice(checkout: Checkout, keys: Collection[str]) -> list[str]:
-    """What there is to do where somebody else may have one of a person's `keys`, or a recovery key."""
+    """Return the steps to take if one of these operator or recovery keys is compromised."""
     try:
         exposure = received_by_person(checkout, keys)
     except RefusedError as wrong:
@@ -168,7 +174,7 @@ def stolen_key_advice(checkout: Checkout, keys: Collection[str]) -> list[str]:
 
 
 def manual_steps(received: Exposure) -> Iterator[str]:
-    """What is left for a person."""
+    """Yield a summary of the requested rotations, then the steps that the operator must take."""
     if received.made:
         yield f"requested rotation of: {', '.join(received.made)}"
     for each in received.handed:

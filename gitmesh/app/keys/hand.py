@@ -1,4 +1,4 @@
-"""What `gitmesh hand` does with a value: it is read, held against its readers, and encrypted (C4)."""
+"""Validate a secret that an operator supplies, and encrypt it for the vault (C4)."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from gitmesh.vault.handed_secrets import seal_handed, text_problem, value_proble
 from gitmesh.vault.sops import SopsEncryptError
 
 _MAX_VALUE_BYTES = DOCUMENT_LIMIT // 2
-"""The longest value in bytes: encrypted, a file of the mesh repo has to hold it."""
+"""Half the mesh repository's file size limit, to leave room for encryption overhead."""
 
 
 def hand_secret(
@@ -59,7 +59,7 @@ def hand_secret(
 
 
 def _replacement_warnings(checkout: Checkout, readers: Mapping[str, ResolvedSecret]) -> list[str]:
-    """A warning for each reader that was deployed, and whose data goes by the value that it has."""
+    """Return a warning for each deployed reader whose data may depend on the previous value."""
     return [
         f"warning: {id_} has `takes: {each.takes}`, so its existing data may need the value that you are "
         "replacing"
@@ -69,13 +69,16 @@ def _replacement_warnings(checkout: Checkout, readers: Mapping[str, ResolvedSecr
 
 
 def _repair_sops_rules(checkout: Checkout, root: Root) -> dict[str, bytes]:
-    """`.sops.yaml`, where it is missing or not the root's: with it plain sops edits what was handed over."""
+    """Return a new `.sops.yaml` if it is missing or outdated. Plain sops needs it to edit handed secrets."""
     wrong = RULES not in checkout.files or any(each.code is Code.SOPS_RULES for each in checkout.refused)
     return {RULES: sops_rules(root)} if wrong else {}
 
 
 def _find_readers(checkout: Checkout, name: str, new: bool) -> Mapping[str, ResolvedSecret]:
-    """The secrets that read what is handed under this name, by id. Raises UsageError where there are none."""
+    """Return the secrets that read the handed value `name`, by ID.
+
+    Raise UsageError if the value cannot be supplied, or if nothing requires it and `new` is false.
+    """
     resolution, refused = checkout.resolve()
     secrets = resolution.secrets
     found = {id_: each for id_, each in sorted(secrets.items()) if each.handed == name}
@@ -122,6 +125,7 @@ def read_secret_file(file: Path) -> Secret:
 
 
 def read_secret(stream: IO[bytes]) -> Secret:
+    """Read a secret from `stream`. Raise RefusedError if it is too large to store in git."""
     raw = stream.read(_MAX_VALUE_BYTES + 1)
     if len(raw) > _MAX_VALUE_BYTES:
         raise RefusedError(
@@ -139,7 +143,7 @@ def strip_newline(value: Secret) -> Secret:
 def _strip_module_affixes(
     checkout: Checkout, secrets: Iterable[str], value: Secret
 ) -> tuple[Secret, list[str]]:
-    """The value without what its modules write around it, and what a person is told of that."""
+    """Remove any prefix or padding that the modules add. Return the value and notes for the operator."""
     raw = value.reveal()
     try:
         left = strip_affixes(raw, [each for id_ in secrets for each in texts_of(checkout.mesh, id_)])
@@ -156,7 +160,7 @@ def _strip_module_affixes(
 
 
 def _check_contracts(name: str, value: Secret, readers: Mapping[str, ResolvedSecret]) -> None:
-    """Refuse a value that the contract of a reader does not take, in words that never quote it (C10)."""
+    """Raise RefusedError, without quoting the value, if it violates a reader's contract (C10)."""
     schemas = [(id_, each.schema) for id_, each in readers.items()] or [(name, {"lines": "many"})]
     for id_, schema in schemas:
         wrong = value_problem(schema, value)
@@ -168,7 +172,7 @@ def _check_contracts(name: str, value: Secret, readers: Mapping[str, ResolvedSec
 
 
 def _check_formats(checkout: Checkout, value: Secret, readers: Mapping[str, ResolvedSecret]) -> None:
-    """Refuse a value that an env-file or an INI file can't hold: its node would hold back every change."""
+    """Raise RefusedError if a reader's env or INI file cannot hold the value, which would block its node."""
     resolution, _ = checkout.resolve()
     for id_ in readers:
         wrong = why_unwritable(resolution, id_, value.reveal().decode("utf-8", "replace"))
@@ -178,8 +182,10 @@ def _check_formats(checkout: Checkout, value: Secret, readers: Mapping[str, Reso
 
 
 def _check_embedded_is_text(after: Checkout, value: Secret, readers: Mapping[str, ResolvedSecret]) -> None:
-    """Refuse bytes that the vault would deliver and no node could write, since text stands around them. Only
-    a mesh that resolves says where that is; else the node says it."""
+    """Raise RefusedError if the value is binary and a module embeds it in text, which no node can write.
+
+    The check needs a mesh that resolves. Otherwise, the node reports the problem.
+    """
     odd = [id_ for id_, each in readers.items() if text_problem(each.schema, value) is not None]
     if not odd:
         return
@@ -194,6 +200,7 @@ def _check_embedded_is_text(after: Checkout, value: Secret, readers: Mapping[str
 
 
 def _encrypt(name: str, value: Secret, to: tuple[str, ...]) -> bytes:
+    """Return a sops file for the age recipients `to`. Raise RefusedError if the file is too large."""
 
     try:
         blob = seal_handed(name, value, to)

@@ -1,4 +1,4 @@
-"""The file of a public key, as people send it."""
+"""Read and validate the public key files that operators pass to commands."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from gitmesh.trust.sshsig import SshKey
 
 
 def check_public(*texts: str) -> None:
-    """Raise UsageError, without quoting it, where a private key was typed in the place of a public one."""
+    """Raise UsageError, without quoting the key, if any of `texts` contains a private key."""
     if any("AGE-SECRET-KEY-" in each.upper() or "PRIVATE KEY" in each for each in texts):
         raise UsageError(
             "this is a private key, and it is now in your shell history\npass the public key instead",
@@ -21,8 +21,7 @@ def check_public(*texts: str) -> None:
 
 
 def key_text(path: Path, *, only: bool = False) -> str:
-    """What the file says. That it holds more keys than its first is said, or refused where that is to be the
-    `only` one. Raises UsageError."""
+    """Return a key file's text. If it has several keys, warn, or with `only` raise UsageError."""
     try:
         text = path.read_text("utf-8-sig").strip()
     except OSError as wrong:
@@ -41,8 +40,10 @@ def key_text(path: Path, *, only: bool = False) -> str:
 
 
 def read_public_key(path: Path, *, only: bool = False) -> str:
-    """The first public key in a file, or its `only` one: a person's, or what `gitmesh trust key` printed.
-    Raises UsageError."""
+    """Return the first key in an OpenSSH public key file or in saved `gitmesh trust key` output.
+
+    Raise UsageError if the file is invalid or, with `only`, contains several keys.
+    """
     text = key_text(path, only=only)
     try:
         if text.startswith("ed25519:"):

@@ -1,4 +1,4 @@
-"""Whom a clone knows to be leaving, though its newest root names them: nothing is encrypted to them (G14)."""
+"""Avoid encrypting secrets to keys that are being removed but are still in the trust root (G14)."""
 
 from __future__ import annotations
 
@@ -13,18 +13,20 @@ from gitmesh.repo.yaml import document
 
 
 def current_roots(checkout: Checkout) -> RootChain:
-    """The roots of a clone. Raises CommandError where it has none, or lacks one that origin has."""
+    """Return the checkout's trust roots. Raise CommandError if it has none or is behind origin."""
     chain = load_root_chain(checkout)
-    newest = chain.newest or root_of(checkout)  # which says why there is none
+    newest = chain.newest or root_of(checkout)  # root_of raises, explaining why there is no root
     check_not_behind(checkout, newest.root.version)
     return chain
 
 
 def recipients(checkout: Checkout, chain: RootChain) -> tuple[tuple[str, ...], list[str]]:
-    """The age recipients of a value that is handed over now, the vault's first, and what to say of those that
-    are left out. Raises Failure, and RefusedError where the vault itself goes."""
+    """Return the age recipients for a handed secret, vault first, and notes about excluded keys.
+
+    Raises RefusedError if the vault is revoked or being replaced.
+    """
     root = chain.chain[-1].root
-    # What it adds is nobody's word before it is signed.
+    # A pending trust root can only exclude keys. The keys that it adds are not trusted until it is signed.
     following = root if chain.pending is None else chain.pending.root
     vault = root.roles.vault
     if following.roles.vault.age != vault.age:
@@ -44,8 +46,10 @@ def recipients(checkout: Checkout, chain: RootChain) -> tuple[tuple[str, ...], l
 
 
 def check_vault_stays(checkout: Checkout, chain: RootChain, otherwise: str, renamed: str = "") -> None:
-    """Raise RefusedError, saying what would happen `otherwise`, where the vault's machine was put out and no
-    root, not even one that pending, names another vault. `renamed` is what its file may be called already."""
+    """Raise RefusedError if the vault's machine is revoked and no signed or pending root replaces it.
+
+    `consequence` completes the message. `renamed` is the node's new name, which its file may already have.
+    """
     if chain.newest is None:
         return
     vault = chain.newest.root.roles.vault
@@ -60,7 +64,7 @@ def check_vault_stays(checkout: Checkout, chain: RootChain, otherwise: str, rena
 
 
 def _is_put_out(checkout: Checkout, chain: RootChain, renamed: str) -> bool:
-    """Whether the machine with the vault's keys is revoked, or was before another took its name."""
+    """Return whether the machine with the vault's keys was revoked, even if another now has its name."""
     vault = chain.chain[-1].root.roles.vault
     node = checkout.mesh.nodes.get(vault.node) or checkout.mesh.nodes.get(renamed)
     if node is None or node.keys is None:
@@ -71,7 +75,7 @@ def _is_put_out(checkout: Checkout, chain: RootChain, renamed: str) -> bool:
         blobs += versions_since(checkout.folder, f"trust/{named}.root.json", f"nodes/{name}.yaml")
     blobs.append(checkout.files.get(path, b""))
     versions = [each for blob in blobs if isinstance(each := document.read(path, blob)[0], dict)]
-    # A root that came while the node had a token names the keys of its next machine.
+    # A trust root written while the node had a token lists the replacement machine's keys.
     while versions and versions[0].get("state") == "revoked" and "enrol" in versions[0]:
         del versions[0]
     revoked = [each.get("keys") for each in versions if each.get("state") == "revoked"]
@@ -81,7 +85,7 @@ def _is_put_out(checkout: Checkout, chain: RootChain, renamed: str) -> bool:
 
 
 def check_stays(chain: RootChain, key: str) -> None:
-    """Raise RefusedError where the root that pending takes a person's `key` out."""
+    """Raise RefusedError if the pending trust root removes `key`."""
     if chain.pending is not None and key not in keys_of(chain.pending.root):
         raise RefusedError(
             f"cannot reveal secrets to {chain.people.describe(key)} because pending trust root "

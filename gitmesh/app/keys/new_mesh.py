@@ -26,8 +26,11 @@ _TEMPLATE_FILES = (".gitattributes", ".gitignore", ".pre-commit-config.yaml")
 
 
 class InitOptions(Struct, frozen=True):
-    """What a new mesh is to be. `operators` are the files of the public keys of those who approve; without
-    any, a merge does. Without an `address` the node is on the mesh's own WireGuard."""
+    """The settings of a new mesh.
+
+    `operators` are the approvers' public key files; if empty, merging approves. Without an `address`, the
+    node uses the mesh's own WireGuard network.
+    """
 
     name: str
     domain: str
@@ -63,7 +66,7 @@ def create_mesh(folder: Path, options: InitOptions) -> None:
 
 
 def mesh_files(options: InitOptions) -> dict[str, bytes]:
-    """The files of the new mesh by path: the shipped definitions, and what was answered."""
+    """Return a new mesh's files by path: the bundled definitions and the generated configuration."""
     template = asset("mesh-repo-template")
     parts = [*_TEMPLATE_FOLDERS, *([".github"] if options.forge == "github" else [])]
     found = [each for part in parts for each in sorted((template / part).rglob("*")) if each.is_file()]
@@ -73,18 +76,20 @@ def mesh_files(options: InitOptions) -> dict[str, bytes]:
         files[REQUIREMENTS] = _pin_installed_gitmesh(files[REQUIREMENTS])
     files["README.md"] = _render_readme(options).encode()
     files[f"nodes/{options.node}.yaml"] = _render_node_yaml(options).encode()
-    # At a forge the workflow is the controller: the key that deploys stands in CI's environment.
+    # On a forge, the CI workflow is the controller and has the controller key in its environment.
     for name in ("gitmesh-vault.yaml", *(["gitmesh-controller.yaml"] if options.forge == "bare" else [])):
         files[f"assignments/{options.node}/{name}"] = (template / "assignments/delphi" / name).read_bytes()
     files |= with_names(files, options.operators)
-    # Last, since a folder without it is no mesh repo yet.
+    # Written last, because this file marks the folder as a mesh repository.
     files["mesh.yaml"] = _render_mesh_yaml(options).encode()
     return files
 
 
 def _pin_installed_gitmesh(requirements: bytes) -> bytes:
-    """What CI installs: the commit that runs here, where pip had it from a git repository; else what the
-    template has, for a person to fill in."""
+    """Pin CI's requirements to the running commit if gitmesh was installed from git.
+
+    Otherwise, keep the template's placeholder for the operator to fill in.
+    """
     from importlib.metadata import PackageNotFoundError, distribution
 
     try:
@@ -114,7 +119,7 @@ def _render_node_yaml(options: InitOptions) -> str:
     ports = "ports: {from: 31000, to: 31999}\n"
     if options.address is not None:
         return f"address: {render(options.address)}\n{ports}"
-    # `gitmesh node add --on` takes another network where the machine has a use for this one.
+    # `gitmesh node add --on` picks another network if the machine already uses this range.
     network = free_network(())
     assert network is not None
     return f"address: {render(free_address(network, ()))}\nwireguard: {{}}\n{ports}"

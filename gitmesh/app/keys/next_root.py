@@ -1,4 +1,4 @@
-"""The next root of a mesh in the files of a clone: shown, signed, and written where it belongs."""
+"""Propose, sign and write the next version of a mesh's trust root."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from gitmesh.trust.succession import (
 )
 
 EXPIRY_WARNING_SECONDS = 365 * 86400
-"""From so many seconds before a root expires it is said."""
+"""How long before a trust root expires gitmesh starts to warn."""
 
 
 class RootChain(Struct, frozen=True):
@@ -53,7 +53,7 @@ class RootChain(Struct, frozen=True):
 
     @property
     def newest(self) -> TrustedRoot | None:
-        """The newest root, None before the first."""
+        """The newest fully signed trust root, or None if there is none yet."""
         return self.chain[-1] if self.chain else None
 
 
@@ -110,7 +110,7 @@ RootUpdate = RootWritten | RootUnchanged | RootAlreadySigned
 
 
 def with_roles(root: Root, /, **roles: Role | DeployerRole | VaultRole) -> Root:
-    """`root` with these roles in the place of its own."""
+    """Return a copy of `root` with the given roles replaced."""
     return replace(root, roles=replace(root.roles, **roles))
 
 
@@ -131,7 +131,7 @@ def change_root(checkout: Checkout, edit: RootEdit, signing: RootSigning) -> Roo
     if pending is None:
         root = edit.apply(successor_root(newest, now))
     elif edit.renews and before.expires > now + EXPIRY_WARNING_SECONDS:
-        root = before  # it lives for long enough itself
+        root = before  # the pending trust root is already valid for long enough
     else:
         root = edit.apply(replace(before, issued=now, expires=now + LIFETIME))
     if root == before or not (edit.renews or differences(before, root)):
@@ -195,7 +195,7 @@ def _sign_and_write(
 def _add_signatures(
     chain: RootChain, pending: PendingRoot, keys: Sequence[Signer], confirm: Callable[[Root], None]
 ) -> PendingRoot:
-    """With their signatures; `asks`: once a person at a terminal has agreed. Raises CommandError."""
+    """Call `confirm`, then sign with `keys`, if any. Raise CommandError if one is not a root key."""
     if keys:
         confirm(pending.root)
     try:
@@ -210,7 +210,7 @@ def _add_signatures(
 
 
 def _files_for_signed_root(checkout: Checkout, pending: PendingRoot) -> Changes:
-    """What changes with a root once it is signed by enough."""
+    """Return the changes that update `.sops.yaml` and remove the pending file, once fully signed."""
     if pending.path == NEXT:
         return {}
     return {RULES: sops_rules(pending.root)} | ({NEXT: None} if NEXT in checkout.files else {})
@@ -219,9 +219,9 @@ def _files_for_signed_root(checkout: Checkout, pending: PendingRoot) -> Changes:
 def with_vault_renamed(
     renamed: Checkout, old: str, new: str, signing: RootSigning
 ) -> tuple[Changes, list[str]]:
-    """The root that calls the vault's node `new`, shown and signed with `keys`, and what to say of it.
+    """Return the changes and notes for a trust root that renames the vault's node. Raises CommandError.
 
-    The vault keeps its keys and its epoch, so that what it has sealed counts on. Raises CommandError.
+    The vault keeps its keys and epoch, so the secrets that it has sealed stay valid.
     """
     chain = load_root_chain(renamed)
     newest, pending = chain.newest, chain.pending
@@ -230,7 +230,7 @@ def with_vault_renamed(
     check_not_behind(renamed, newest.root.version)
     root = successor_root(newest, int(time.time())) if pending is None else pending.root
     if root.roles.vault.node not in (old, new):
-        return {}, []  # the root that pending takes the vault elsewhere
+        return {}, []  # the pending trust root moves the vault to another node
     root = with_roles(root, vault=replace(root.roles.vault, node=new))
     changes = differences(newest.root, root)
     if not changes:
@@ -253,7 +253,7 @@ def with_vault_renamed(
 
 
 def _removed_key_steps(checkout: Checkout, chain: RootChain, pending: PendingRoot) -> list[str]:
-    """What is left to do about the people's keys that the root takes out, whichever command did it."""
+    """Return the manual steps needed for the operator and recovery keys that `pending` removes."""
     gone = set() if chain.newest is None else removed_person_keys([chain.newest.root, pending.root])
     if not gone:
         return []
@@ -265,8 +265,10 @@ def _removed_key_steps(checkout: Checkout, chain: RootChain, pending: PendingRoo
 
 
 def _check_vault_not_revoked(checkout: Checkout, chain: RootChain, pending: PendingRoot) -> None:
-    """Raise CommandError where the root would make a revoked machine the vault. A node that has a token waits
-    for its next machine, whose keys these may be."""
+    """Raise CommandError if `pending` would make a revoked machine the vault.
+
+    A revoked node with a token is allowed, because the keys may belong to its replacement.
+    """
     vault = pending.root.roles.vault
     node = checkout.mesh.nodes.get(vault.node)
     is_new = chain.newest is not None and vault != chain.newest.root.roles.vault
@@ -280,8 +282,10 @@ def _check_vault_not_revoked(checkout: Checkout, chain: RootChain, pending: Pend
 
 
 def without_vault_on(checkout: Checkout, node: str) -> tuple[Changes, list[str]]:
-    """What takes a new vault on `node`, whose machine goes, out of the root that pending; and what to say of
-    that. The root's other changes stay. Raises CommandError."""
+    """Return the changes and notes that cancel a pending move of the vault to the departing `node`.
+
+    The pending trust root keeps its other changes. Raises CommandError.
+    """
     if checkout.mesh.next_vault != node:
         return {}, _unpublished_vault_notes(checkout) if checkout.mesh.vault == node else []
     chain = load_root_chain(checkout, keep=False)
@@ -303,28 +307,30 @@ def without_vault_on(checkout: Checkout, node: str) -> tuple[Changes, list[str]]
 
 
 def _unpublished_vault_notes(checkout: Checkout) -> list[str]:
-    """What to say where the vault's machine goes before nodes go by the root that names it. That root is
-    signed by enough, so that only the next one undoes it."""
+    """Return a note if the departing vault node is named by a trust root that is not deployed yet.
+
+    That trust root is fully signed, so only a later version can undo it.
+    """
     try:
         roots = [each.root for each in roots_in(checkout, keep=False)]
         if len({each.roles.vault.node for each in roots}) < 2:
-            return []  # it never moved; and a clone that begins anew must not see origin's old roots
+            return []  # the vault never moved, and a clone that resets trust must not see old roots
         with look_at_origin(checkout.folder) as main:
             head = main.head
     except (CommandError, RepoError, VerificationError):
-        return []  # the deploy says it
+        return []  # `gitmesh deploy` reports the problem
     if head is None or head.trusted.root.roles.vault.node == roots[-1].roles.vault.node:
         return []
     return [f"deploys are blocked because {describe_lost_vault(roots[-1])}: {NAME_VAULT}"]
 
 
 def _expires_sooner(root: Root, before: Root) -> bool:
-    """Whether it does by more than a day, which no wrong time zone explains."""
+    """Return whether `root` expires over a day earlier than `before`, which no time zone error explains."""
     return root.expires < before.expires - 86400
 
 
 def voided_signers(chain: RootChain, proposed: PendingRoot) -> tuple[str, ...]:
-    """Whose signatures are void, since the root that waited is another now."""
+    """Return the keys that must sign again because `proposed` replaces the pending trust root."""
     if chain.newest is None or chain.pending is None or chain.pending.root == proposed.root:
         return ()
     return signers(chain.newest, chain.pending)
@@ -335,7 +341,7 @@ def _without_removals(files: Changes) -> dict[str, bytes]:
 
 
 def signer_of(path: Path) -> Signer:
-    """Who signs with the key in `path`: a machine's, or a person's. Raises UsageError, `InvalidKeyError`."""
+    """Load a gitmesh or OpenSSH signing key from `path`. Raises UsageError and InvalidKeyError."""
     try:
         return any_signer(path)
     except OSError as wrong:
@@ -343,7 +349,7 @@ def signer_of(path: Path) -> Signer:
 
 
 def load_root_chain(checkout: Checkout, *, keep: bool = True) -> RootChain:
-    """What stands in a clone; `keep`: remember its first root. Raises CommandError where it is not whole."""
+    """Load and verify the checkout's trust roots. `keep` pins the first one. Raises CommandError."""
     for each in checkout.refused:
         if each.code is Code.FILE_CONFLICT and each.subject.startswith("trust/"):
             raise CommandError(
@@ -360,7 +366,7 @@ def load_root_chain(checkout: Checkout, *, keep: bool = True) -> RootChain:
 
 
 def signing_warnings(chain: RootChain, pending: PendingRoot) -> list[str]:
-    """What whoever signs should know of the root, and could not know of the one before."""
+    """Return warnings about the risks that `pending` adds to those of the current trust root."""
     root, people = pending.root, chain.people
     if chain.newest is None:
         return list(root_risks(root, people))

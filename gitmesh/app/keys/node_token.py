@@ -1,4 +1,4 @@
-"""One-time tokens: the public half into a node's file, the private one to whoever enrols the machine (C7)."""
+"""Edit node files and issue one-time enrolment tokens, of which git stores only the public key (C7)."""
 
 from __future__ import annotations
 
@@ -21,18 +21,18 @@ from gitmesh.trust.enrolment import Token, next_epoch
 
 
 class NodeFile(Struct, frozen=True):
-    """The file of a node in a clone, as it will be."""
+    """The proposed content of a node's file in the mesh repository."""
 
     name: str
     blob: bytes
 
     @property
     def path(self) -> str:
-        """Where it stands in the clone."""
+        """The file's path relative to the repository."""
         return f"nodes/{self.name}.yaml"
 
     def put(self, entries: Mapping[str, Json]) -> NodeFile:
-        """With these keys. Raises CommandError where it can't be edited by program."""
+        """Return a copy with these top-level entries set. Raise CommandError if the YAML is uneditable."""
         blob = self.blob
         with edit_errors(self.path):
             for key, value in entries.items():
@@ -40,7 +40,7 @@ class NodeFile(Struct, frozen=True):
         return NodeFile(self.name, blob)
 
     def drop(self, *keys: str) -> NodeFile:
-        """Without these keys. Raises CommandError as `put` does."""
+        """Return a copy without these top-level keys. Raise CommandError if the YAML is uneditable."""
         blob = self.blob
         with edit_errors(self.path):
             for key in keys:
@@ -48,15 +48,14 @@ class NodeFile(Struct, frozen=True):
         return NodeFile(self.name, blob)
 
     def with_keys(self, keys: Keys, node: Node) -> NodeFile:
-        """With the public `keys` of the machine that is `node` from now on: its token is used up, and it is
-        revoked no more. Raises CommandError as `put` does."""
+        """Return a copy with new public `keys`, and with no token or revocation. Raises CommandError."""
         entries: dict[str, Json] = {"sign": keys.sign, "seal": keys.seal, "epoch": keys.epoch}
         more = {"git": keys.git, "wireguard": keys.wireguard}
         entries |= {name: key for name, key in more.items() if key is not None}
         return self.put({"keys": entries}).drop("enrol", *(["state"] if node.state == "revoked" else []))
 
     def check(self, checkout: Checkout) -> Checkout:
-        """The mesh with the file as it will be. Raises RefusedError where the file itself is refused then."""
+        """Return `checkout` with this file applied. Raise RefusedError if the file is invalid."""
         after = checkout.with_files({self.path: self.blob})
         mine = [each for each in after.refused if each.at.file == self.path]
         if mine:
@@ -66,7 +65,7 @@ class NodeFile(Struct, frozen=True):
 
 
 class IssuedToken(Struct, frozen=True):
-    """A new enrolment token, the node file that has its public key, and the command to enrol with it."""
+    """A new enrolment token, and the command that enrols a machine with it."""
 
     file: NodeFile
     token: Token
@@ -74,12 +73,12 @@ class IssuedToken(Struct, frozen=True):
 
 
 def is_name(text: str) -> bool:
-    """Whether a node or a mesh may be called so."""
+    """Return whether `text` is a valid name for a node or a mesh."""
     return re.fullmatch(NAME, text, re.ASCII) is not None
 
 
 def check_name(checkout: Checkout, name: str) -> None:
-    """Raise UsageError for what is no node's name, before a file of that name is made (S61)."""
+    """Raise CommandError if a node's name or existing file is invalid. Call before writing the file (S61)."""
     if not is_name(name):
         raise UsageError(
             "NAME is not a valid node name\nuse at most 63 characters: a-z, 0-9 and inner hyphens"
@@ -89,7 +88,7 @@ def check_name(checkout: Checkout, name: str) -> None:
 
 
 def check_keys_are_new(node: Node, keys: Keys) -> None:
-    """Raise RefusedError where a machine comes back with keys that were revoked or replaced."""
+    """Raise RefusedError if a machine enrols with keys that were revoked or replaced."""
     old = node.keys
     if node.state != "revoked" or old is None:
         return
@@ -103,9 +102,10 @@ def check_keys_are_new(node: Node, keys: Keys) -> None:
 
 
 def issue_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> IssuedToken:
-    """Write the node's file with the public half of a new token, give the token out, and say how the machine
-    enrols with it. A token that was given out before counts no more. Raises CommandError, RefusedError,
-    OSError."""
+    """Generate a token and write its public key to the node's file, invalidating any earlier token.
+
+    The token is also saved to `token_file`, if given. Raises CommandError, RefusedError and OSError.
+    """
     sha256 = root_digest(checkout.folder)
     token = Token.generate(file.name)
     file = file.put({"enrol": token.key.public_text})
@@ -123,7 +123,7 @@ def issue_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> 
 
 
 def enrol_line(checkout: Checkout, node: str, sha256: str, token: Sequence[str] = ("--token", "-")) -> str:
-    """The command with which the machine enrols as `node`, given the first root's sha256."""
+    """Return the shell command that enrols a machine as `node` and pins the trust root `sha256`."""
     mesh = checkout.mesh
     epoch = next_epoch(mesh.nodes[node].keys)
     words = ["gitmesh", "enrol", node, "--origin", mesh.origin]

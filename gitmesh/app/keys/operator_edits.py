@@ -89,7 +89,7 @@ def remove_operator(checkout: Checkout, name: str, threshold: int | None) -> Roo
         )
     gone = people.keys[name]
     exposure = received_by_person(checkout, gone)
-    exposure.at_once.clear()  # who leaves is no thief, whose sessions would have to end
+    exposure.at_once.clear()  # a departure is not a theft, so sessions need not end immediately
     fingerprints = _fingerprint_suffix(gone)
     next_steps = [
         f"{_describe_git_host(checkout)}: remove {name}'s account and keys{fingerprints}",
@@ -107,14 +107,14 @@ def _has_signing_key(keys: Sequence[str]) -> bool:
 
 
 def _root_to_edit(checkout: Checkout) -> Root | None:
-    """The root that is to be changed: the one that pending to be signed, or else the newest."""
+    """Return the pending trust root, or else the newest, or None before genesis."""
     chain = load_root_chain(checkout)
     found = chain.pending or chain.newest
     return None if found is None else found.root
 
 
 def _check_keys_have_owners(name: str, unowned: Sequence[str]) -> None:
-    """Raise UsageError where one of the root's keys may be `name`'s, and would stay in it unseen."""
+    """Raise UsageError if any key is unowned, because it may belong to `name` and stay trusted unnoticed."""
     if unowned:
         names = ", ".join(map(display_key, unowned))
         raise UsageError(
@@ -125,7 +125,7 @@ def _check_keys_have_owners(name: str, unowned: Sequence[str]) -> None:
 
 
 def _unowned_key_advice(root: Root, people: People, name: str) -> list[str]:
-    """What there is to do about keys that are nobody's own, as those of genesis: anybody may have a copy."""
+    """Return advice on removing unowned keys, such as those from genesis, which `name` may have copied."""
     return [
         f"if {name} has a copy of this unowned {kind} key, run: gitmesh trust {command} --remove {key}"
         for kind, command, keys in (
@@ -138,13 +138,13 @@ def _unowned_key_advice(root: Root, people: People, name: str) -> list[str]:
 
 
 def _replaced_keys(known: Sequence[str], new: Sequence[str]) -> list[str]:
-    """The keys that `new` ones take the place of."""
+    """Return the `known` keys that are superseded by a `new` key of the same kind (SSH or age)."""
     kinds = {key.startswith(_AGE_PREFIX) for key in new}
     return [key for key in known if key not in new and key.startswith(_AGE_PREFIX) in kinds]
 
 
 def _git_access_steps(checkout: Checkout, name: str, new: Sequence[str], old: Sequence[str]) -> list[str]:
-    """What there is to do where people sign in to git, which no root says."""
+    """Return the manual steps that update an operator's git access, which the trust root does not control."""
     where = _describe_git_host(checkout)
     left = (
         [f"{where}: allow {name} to read the repository and merge into main{_fingerprint_suffix(new)}"]
@@ -157,19 +157,19 @@ def _git_access_steps(checkout: Checkout, name: str, new: Sequence[str], old: Se
 
 
 def _fingerprint_suffix(keys: Sequence[str]) -> str:
-    """Those of `keys` that sign, as git's hosts show them, after what is said of them."""
+    """Return a colon and the fingerprints of the SSH keys in `keys`, or an empty string if there are none."""
     found = ", ".join(display_key(key) for key in keys if not key.startswith(_AGE_PREFIX))
     return f": {found}" if found else ""
 
 
 def _cancel_reveals_to(checkout: Checkout, gone: Sequence[str]) -> dict[str, bytes | None]:
-    """The files without what they would reveal to one of the keys `gone`."""
+    """Return the file changes that remove the reveal requests addressed to the `removed` keys."""
     lines = [id_ for id_, key in checkout.mesh.reveals.items() if canonical_key(key) in gone]
     return with_entries(checkout, "reveals", {(each,): None for each in lines}) if lines else {}
 
 
 def _root_with_operator(root: Root, known: Sequence[str], new: Sequence[str]) -> Root:
-    """`root` with these keys of a person in the place of those `known` of the same kind."""
+    """Return `root` with an operator's `new` keys in place of their `known` keys of the same kind."""
     roles = root.roles
     sign = [key for key in new if not key.startswith(_AGE_PREFIX)]
     read = [key for key in new if key.startswith(_AGE_PREFIX)]
@@ -177,7 +177,7 @@ def _root_with_operator(root: Root, known: Sequence[str], new: Sequence[str]) ->
         roles = replace(roles, approver=_replace_role_keys(roles.approver, known, sign))
     had_one = not set(known).isdisjoint(roles.root.keys)
     if sign and (had_one or roles.merges or roles.root.threshold >= roles.approver.threshold):
-        # Else somebody would decide alone who is one of several that approve.
+        # In any other case, a root key would let an approver bypass the approval threshold.
         roles = replace(roles, root=_replace_role_keys(roles.root, known, sign))
     age = _replace_keys(root.recovery.age, known, read) if read else root.recovery.age
     return replace(root, roles=roles, recovery=Recovery(age))
@@ -188,11 +188,12 @@ def _replace_role_keys(role: Role, known: Sequence[str], new: Sequence[str]) -> 
 
 
 def _replace_keys(there: Sequence[str], known: Sequence[str], new: Sequence[str]) -> tuple[str, ...]:
+    """Return `keys` without the `known` keys and with the `new` keys appended."""
     return tuple(dict.fromkeys([*(key for key in there if key not in known), *new]))
 
 
 def _root_without_operator(root: Root, name: str, gone: Sequence[str], threshold: int | None) -> Root:
-    """`root` without the keys `gone`. Raises UsageError where too few would be left."""
+    """Return `root` without an operator's `removed` keys. Raise UsageError if too few keys would remain."""
     roles = root.roles
     age = tuple(key for key in root.recovery.age if key not in gone)
     if not age and root.recovery.age:
@@ -220,10 +221,9 @@ def _role_without_operator(role: Role, name: str, gone: Sequence[str], threshold
 
 
 def _parse_operator_key(text: str, unowned: Sequence[str]) -> str:
-    """The key that a person named: by its file, as it is, or by its fingerprint one of the `unowned`. Raises
-    UsageError."""
+    """Parse a key given as text, a file name or the fingerprint of an `unowned` key. Raises UsageError."""
     check_public(text)
-    text = text.strip("\u201c\u201d\u2018\u2019")  # the quotes of a chat or a mail are none to a shell
+    text = text.strip("\u201c\u201d\u2018\u2019")  # a shell keeps curly quotes pasted from chat or email
     if text in ("ssh-ed25519", "sk-ssh-ed25519@openssh.com"):
         raise UsageError(
             "a public key must be a single argument\n  put it in straight quotes, or pass its file name"
@@ -253,5 +253,5 @@ def _parse_operator_key(text: str, unowned: Sequence[str]) -> str:
 
 
 def _describe_git_host(checkout: Checkout) -> str:
-    """Where people sign in to git."""
+    """Return "on HOST" for the mesh's origin, without credentials."""
     return f"on {urlsplit(checkout.mesh.origin).hostname or without_credentials(checkout.mesh.origin)}"

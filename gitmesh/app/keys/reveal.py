@@ -1,4 +1,4 @@
-"""A request of `gitmesh reveal` in git: written, taken out again, and the vault's answer to it."""
+"""Request a secret through git, and fetch and decrypt the vault's response."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from gitmesh.vault.mailbox import REVEAL
 
 
 def request_reveal(checkout: Checkout, name: str, to: str | None) -> Edit:
-    """Write that the secret `name` is to be revealed to the key that `to` names. Raises CommandError."""
+    """Return the edit that asks the vault to reveal the secret `name` to a key. Raises CommandError."""
     resolution, refused = checkout.resolve()
     secrets = resolution.secrets
     if name not in secrets:
@@ -39,7 +39,7 @@ def request_reveal(checkout: Checkout, name: str, to: str | None) -> Edit:
 
 
 def cancel_reveal(checkout: Checkout, name: str) -> Edit:
-    """Remove that request. Raises CommandError."""
+    """Return the edit that removes a reveal request. Raise UsageError if there is none."""
     reveals = checkout.mesh.reveals
     if name not in reveals:
         raise UsageError(f"there is no request to reveal `{name}`{did_you_mean(name, sorted(reveals))}")
@@ -47,7 +47,7 @@ def cancel_reveal(checkout: Checkout, name: str) -> Edit:
 
 
 def _choose_recipient(root: Root, people: People, to: str | None) -> str:
-    """The public key that `to` names, which the root has. Raises UsageError with those that it may be."""
+    """Return the trusted key given as text or a file in `to`, or the only candidate. Raises UsageError."""
     able = may_read(root)
     these = ", ".join(map(people.whole, able))
     if to is None and len(able) == 1:
@@ -73,7 +73,7 @@ def _choose_recipient(root: Root, people: People, to: str | None) -> str:
 
 
 def _public_key_in(text: str) -> str:
-    """The public key in a line or a file; of a recovery key there is only the private one's file."""
+    """Return the public key in `text`. Accepts a private age key, because a recovery key has no .pub file."""
     try:
         return AgeKey.from_file(text).public_text
     except InvalidKeyError:
@@ -83,7 +83,7 @@ def _public_key_in(text: str) -> str:
 def fetch_revealed(
     checkout: Checkout, name: str, mailbox: str | None, credentials: Path | None
 ) -> RevealedValue:
-    """What the vault of the clone's newest root revealed. Raises CommandError, RepoError."""
+    """Fetch a revealed secret and verify that the current vault signed it. Raises CommandError, RepoError."""
     root = root_of(checkout).root
     url, access = mailbox or checkout.mesh.mailbox, access_from(checkout.folder, credentials)
     if not url:

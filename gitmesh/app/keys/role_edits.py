@@ -28,7 +28,6 @@ from gitmesh.trust.people import display_key, is_person_key
 from gitmesh.trust.root import check_root
 
 _MAX_LISTED_SECRETS = 5
-"""So many handed values are named."""
 
 
 def approve_by_merge() -> RootEdit:
@@ -43,7 +42,7 @@ def edit_approvers(
 
     def edit(root: Root) -> Root:
         roles = root.roles
-        # A merge that still approved beside the operators would make their signatures worth nothing.
+        # Drop the controller key: if merging still approved, operator signatures would be pointless.
         kept = roles.approver.keys
         if roles.merges:
             kept = () if added else tuple(each for each in roles.root.keys if is_person_key(each))
@@ -149,7 +148,7 @@ def replace_vault(checkout: Checkout, node: str, path: Path, read_keys: Callable
 
 
 def _root_role_for_approvers(roles: Roles, approver: Role) -> Role:
-    """Who signs roots once more than one has to approve, so that nobody undoes that alone."""
+    """Return a root role under which no single person can undo a requirement for several approvers."""
     root = roles.root
     if approver.threshold > root.threshold == 1:
         return approver
@@ -162,13 +161,13 @@ def _root_role_for_approvers(roles: Roles, approver: Role) -> Role:
 def _edit_role(
     before: Sequence[str], added: Sequence[Path], removed: Sequence[str], threshold: int, command: str
 ) -> Role:
-    """The role with keys added and removed. Raises UsageError."""
+    """Return a role with keys added and removed. Raise UsageError if it cannot meet `threshold`."""
     keys = list(before)
     for each in removed:
         keys.remove(_find_role_key(keys, each, command))
     keys += [key for path in added if (key := read_public_key(path)) not in keys]
     if len(keys) < threshold:
-        # Fewer who have to sign would be another mesh than was asked for.
+        # Lowering the threshold silently would weaken the policy that the operator asked for.
         raise UsageError(
             f"the threshold ({threshold}) exceeds the number of keys ({len(keys)})\n"
             "  add more operators first",
@@ -178,7 +177,7 @@ def _edit_role(
 
 
 def _find_role_key(keys: Sequence[str], given: str, command: str) -> str:
-    """The key of a role that `given` names: by itself, its fingerprint or its file. Raises UsageError."""
+    """Return the key in `keys` that is `given` as text, a fingerprint or a file. Raises UsageError."""
     check_public(given)
     line = read_public_key(Path(given)) if Path(given).is_file() else " ".join(given.split()[:2])
     for key in keys:
@@ -188,7 +187,7 @@ def _find_role_key(keys: Sequence[str], given: str, command: str) -> str:
 
 
 def _handed_secret_advice(checkout: Checkout) -> tuple[str, ...]:
-    """What the vault before this one alone can open: of it the new one has what was taken until then."""
+    """Return a reminder that a new vault cannot decrypt handed secrets that the old vault never imported."""
     names = sorted(checkout.mesh.handed)
     if not names:
         return ()
@@ -205,7 +204,7 @@ def _handed_secret_advice(checkout: Checkout) -> tuple[str, ...]:
 
 
 def _read_vault_role(path: Path, read_keys: Callable[[], str], node: str, epoch: int) -> VaultRole:
-    """The role from what `gitmesh vault keys --format json` printed. Raises UsageError."""
+    """Build the vault role from the output of `gitmesh vault keys --format json`. Raises UsageError."""
     try:
         value = json.loads(read_keys())
         found = value.get("keys", value)

@@ -67,7 +67,7 @@ def _parse_port_range(text: str) -> dict[str, int]:
 
 
 def upgrade_node(checkout: Checkout, name: str, host: str, on_step: StepCallback) -> bool:
-    """Bring this gitmesh to `host`; False, and nothing is changed, where that is not the node's machine."""
+    """Install this gitmesh version on `host`. Return False, changing nothing, if it is not node `name`."""
     survey = Survey.of(host)
     if (survey.one("node"), survey.one("root")) != (name, root_digest(checkout.folder)):
         return False
@@ -125,6 +125,7 @@ def resume_this_node(root: Path) -> bool:
 
 
 def parse_pause_end(until: str) -> int:
+    """Return `until` as a Unix time. Raise UsageError if it is invalid or in the past."""
     try:
         ends = parse_time(until)
     except ValueError:
@@ -138,7 +139,7 @@ def parse_pause_end(until: str) -> int:
 
 @contextmanager
 def _open_node_root(root: Path) -> Iterator[RootDir]:
-    """This machine's files, where it is a node."""
+    """Open this machine's root directory. Raise CommandError if it is not a node or access is denied."""
     try:
         read_installation(root)
         with RootDir(root) as files:
@@ -156,7 +157,7 @@ def revoke_node(checkout: Checkout, name: str) -> Edit:
         return Edit(checkout, request_rotations(checkout, exposure), notes=list(manual_steps(exposure)))
     node, file = _node_and_file(checkout, name)
     exposure = received_by_node(checkout, name)
-    if node.state != "revoked":  # a token that was given out since is the next machine's
+    if node.state != "revoked":  # a token issued after the revocation belongs to the replacement machine
         file = file.put({"state": "revoked"}).drop("enrol")
     root, notes = without_vault_on(checkout, name)
     changes = {file.path: file.blob, **request_rotations(checkout, exposure), **root}
@@ -164,13 +165,14 @@ def revoke_node(checkout: Checkout, name: str) -> Edit:
 
 
 def _is_removed_node(checkout: Checkout, name: str) -> bool:
-    with suppress(CommandError, VerificationError, RepoError):  # then no node is known to be called so
+    """Return whether `name` was once a deployed node and its file has been removed."""
+    with suppress(CommandError, VerificationError, RepoError):  # without history, the name is unknown
         return f"nodes/{name}.yaml" not in checkout.files and was_node(checkout, name)
     return False
 
 
 def _steps_after_revocation(checkout: Checkout, name: str, exposure: Exposure) -> Iterator[str]:
-    """What is left for a person."""
+    """Yield the manual steps and warnings that follow the revocation of node `name`."""
     yield from manual_steps(exposure)
     if exposure.handed and checkout.mesh.vault == name:
         yield (
@@ -202,7 +204,7 @@ def draft_replacement(checkout: Checkout, name: str, host: str | None) -> NodeFi
             "docs/how-to/disaster-recovery.md#restore-the-first-node",
             name,
         )
-    # Its epoch stands in `keys`, which stay for that until the new ones come: revoked, they count for nobody.
+    # The old keys stay in the file because they record the epoch. Nothing trusts them once revoked.
     file = file.put({"state": "revoked"})
     if host is None:
         return file
@@ -220,5 +222,5 @@ def withdraw_pending_vault(checkout: Checkout, name: str) -> list[str]:
 
 
 def _node_and_file(checkout: Checkout, name: str) -> tuple[Node, NodeFile]:
-    """The node and its file. Raises UsageError, and CommandError where its file is refused."""
+    """Return a node and its file. Raise UsageError if it is unknown, CommandError if its file is invalid."""
     return readable_node(checkout.mesh, name), NodeFile(name, checkout.files[f"nodes/{name}.yaml"])

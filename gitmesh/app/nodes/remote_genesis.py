@@ -11,7 +11,7 @@ from gitmesh.trust.documents import VaultRole
 
 
 def generate_remote_keys(host: str, node: str) -> tuple[VaultRole, str]:
-    """Of the vault's keys and the controller's, which are made there. Raises CommandError."""
+    """Generate keys on `host`. Return the vault role and the controller's public key. Raises CommandError."""
     asked = f"gitmesh vault keys --format json\ngitmesh trust key /{CONTROLLER_KEY} --format json"
     try:
         vault, controller = map(json.loads, ShellStep(host, asked).run().splitlines()[-2:])

@@ -17,7 +17,7 @@ from gitmesh.vault.sops import SopsEncryptError, SopsReadError
 
 def route_to_vault(on: str | None, root: Path, repo: Path | None, credentials: Path | None) -> Route:
     """Return the route to the host `on`, or else to the vault's node."""
-    # Without a clone to say where the vault is, it can only be meant to be here.
+    # On a node with no clone to locate the vault, assume that the vault is local.
     if on is None and root == Path("/") and (repo or in_a_clone() or not this_node(root)):
         from gitmesh.app.nodes.mesh_status import fetch_published
 
