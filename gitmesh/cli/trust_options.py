@@ -24,7 +24,7 @@ _yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmat
 
 
 def signing_options(command: Command) -> Command:
-    """The options of every command that signs a root."""
+    """Add --key, --yes, --repo and --format to a command."""
     return _key_option(_yes_option(repo_option(format_option(command))))
 
 

@@ -1,4 +1,4 @@
-"""`gitmesh approve`: an operator signs what may run, where operators approve."""
+"""`gitmesh approve`: list, review and sign pending approvals."""
 
 from __future__ import annotations
 
@@ -38,9 +38,8 @@ from gitmesh.report.wording import in_utc
 from gitmesh.trust.people import People
 
 _PATIENCE = 15
-"""Minutes that a person who was asked waits, unless told otherwise: time for a deploy and some pulls."""
+"""Long enough for a deployment and a few pulls."""
 _LISTED = 5
-"""So many commits of an approval that waits are listed."""
 
 
 @click.command(epilog="Example: gitmesh approve --key ~/.ssh/id_ed25519 --wait 5")
@@ -108,14 +107,14 @@ def approve(
         return
     signed, is_approved = _approve(Operator(seen, signer, renew, anew), yes, form)
     if form != "json":
-        # Before the wait, which may be interrupted: it is signed.
+        # Report the signature first, because the wait may be interrupted.
         for line in _result_lines(signed, is_approved, people_on_main(seen)):
             click.echo(line)
         _show_root(seen)
     minutes = waits(wait, attended=not yes and sys.stdout.isatty())
     complete = [each for each in signed if each.complete]
     if minutes and complete and form != "json":
-        # Where a person deploys by hand, nothing comes while they sit here.
+        # An operator who deploys manually would otherwise wait for nothing.
         notice = (
             f"waiting up to {minutes} min for `gitmesh deploy` and the nodes; your signature is kept if you "
             "press Ctrl-C"
@@ -132,14 +131,15 @@ def approve(
 
 
 def waits(minutes: int | None, *, attended: bool) -> int | None:
-    """For how many minutes the nodes' reports are waited for: `minutes` if given, else where somebody is
-    there to see that nodes are kept from the news (S5)."""
+    """Return how long to wait for node reports, or None to skip them.
+
+    An attended run waits by default, so that the operator notices if updates are withheld from nodes (S5).
+    """
     return _PATIENCE if minutes is None and attended else minutes
 
 
 def _approve(operator: Operator, yes: bool, form: str) -> tuple[tuple[PendingApproval, ...], bool]:
-    """What waits now, this operator's signature with it, and whether it stood before. Raises CommandError;
-    ends for a refused main."""
+    """Show and confirm each proposal, and return the result of `sign_approvals`."""
 
     def agreed(proposal: Proposal) -> bool:
         if form != "json":
@@ -160,7 +160,7 @@ def _exit_if_unresolved(form: str) -> Iterator[None]:
 
 
 def _agrees(seq: int) -> bool:
-    """Ask. Raises UsageError where no answer comes."""
+    """Ask whether to sign approval `seq`. Raise UsageError if there is no input."""
     unanswered = UsageError(
         f"approval {seq} was not signed because there is no terminal for confirmation\n"
         "run the command in a terminal (ssh -t), or pass --yes"
@@ -169,7 +169,7 @@ def _agrees(seq: int) -> bool:
 
 
 def _show(origin: Origin, form: str) -> None:
-    """What waits, for whom and since when."""
+    """Print each pending approval with its commits, age and missing signers."""
     with _exit_if_unresolved(form):
         found = list_approvals(origin)
     if form == "json":
@@ -190,7 +190,7 @@ def _show(origin: Origin, form: str) -> None:
 
 
 def _show_root(origin: Origin) -> bool:
-    """Say that main's root has expired or that the next waits, which no approval mends; whether it is so."""
+    """Report an expired or pending trust root, which approving cannot fix. Return whether there is one."""
     lines, is_pending = trust_root_notices(origin)
     if lines:
         click.echo("\n".join(lines))
@@ -225,6 +225,7 @@ def _waiting_json(each: Proposal) -> dict[str, Json]:
 
 
 def _result_lines(signed: tuple[PendingApproval, ...], is_approved: bool, people: People) -> Iterator[str]:
+    """Yield each approval's signers and what must happen before it is deployed."""
     for each in signed:
         number, count = each.approval.seq, f"{len(each.signers)} of {each.role.threshold}"
         yield f"approval {number} is signed by {count}: {describe_keys(each.signers, people)}"
@@ -244,7 +245,7 @@ def _result_lines(signed: tuple[PendingApproval, ...], is_approved: bool, people
 def _as_json(
     signed: tuple[PendingApproval, ...], acknowledgements: Acknowledgements | None
 ) -> dict[str, Json]:
-    """The newest approval, and the ones before it that still wait."""
+    """Return the JSON for the newest approval, earlier pending approvals and any node reports."""
     document: dict[str, Json] = {"v": 1, **_pending_json(signed[-1])}
     document["before"] = [_pending_json(each) for each in signed[:-1]]
     if acknowledgements is not None:
@@ -265,7 +266,7 @@ def _pending_json(each: PendingApproval) -> dict[str, Json]:
 
 
 def _wait(origin: Origin, signed: PendingApproval, minutes: int) -> Acknowledgements:
-    """Look until every node has reported the approval's deploy, for so many minutes."""
+    """Run `wait_for_nodes` while showing which nodes have not reported."""
     with progress_line() as show:
 
         def show_missing(reports: Acknowledgements) -> None:

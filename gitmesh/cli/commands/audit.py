@@ -1,4 +1,4 @@
-"""`gitmesh audit`: a deploy made again, and compared byte by byte."""
+"""`gitmesh audit`: rebuild a deployment and compare it byte for byte."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from gitmesh.trust.errors import VerificationError
 
 
 def _newest(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:
-    """The one word beside a number."""
+    """Complete `newest`, the only non-numeric value of the deployment argument."""
     return ["newest"] if "newest".startswith(incomplete) else []
 
 

@@ -1,4 +1,4 @@
-"""`gitmesh deploy`: what the controller runs, from CI after a merge, a git hook, or a timer."""
+"""`gitmesh deploy`: run the controller from CI, a git hook or a timer."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ def deploy(
 
 
 def _operators(done: DeployResult, now: int) -> Iterator[str]:
-    """What operators have to do, where they approve."""
+    """Yield notices, with fixes, about a pending trust root and a blocked or expiring approval."""
     if waits := describe_pending_root(done.files):
         yield waits
         yield "  try: gitmesh trust sign --key FILE"
@@ -120,11 +120,12 @@ def _operators(done: DeployResult, now: int) -> Iterator[str]:
     soon = expiry_warning(done.expires, now) if done.expires else None
     if soon:
         yield soon
-        if done.expires > now:  # else `held` has named the command
+        if done.expires > now:  # after expiry, the notice above already has the command
             yield "  try: gitmesh approve --renew --key FILE"
 
 
 def _result_line(seq: int, pushed: tuple[str, ...], refused: bool) -> str:
+    """Summarise deployment `seq` (0 if there is none), given the `pushed` refs."""
     if not seq:
         return f"nothing has been deployed yet{', and main does not resolve' if refused else ''}"
     kept = "main does not resolve; " if refused else ""

@@ -1,4 +1,4 @@
-"""`gitmesh genesis`: the first keys of a mesh, on the machine that is to hold its vault."""
+"""`gitmesh genesis`: create a mesh's first keys and trust root."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ def genesis(
         raise needs_root_error(wrong, "gitmesh genesis") from None
     _tell_begun(checkout.folder, root, begun, made_root=who is None and root_key is None)
     if who is None:
-        # Whoever answered `operators` to `gitmesh init` and left the options out has to see it.
+        # Alert users who chose `operators` in `gitmesh init` but omitted the options here.
         click.echo(
             "changes are approved by merging to main\n"
             "to require operator signatures, run `gitmesh trust join NAME KEY.pub` for each operator, then "
@@ -126,6 +126,7 @@ def genesis(
 
 
 def _from_afar(checkout: Checkout, host: str, keys: Path) -> None:
+    """Run genesis with the vault on `host` and the offline keys in `keys`, and print the result."""
     genesis = run_genesis_from_afar(
         checkout, keys, int(time.time()), lambda node: generate_remote_keys(host, node)
     )
@@ -171,8 +172,10 @@ def _tell_begun(folder: Path, root: Path, begun: GenesisResult, made_root: bool)
 
 
 def _confirm_new_secrets(bound: Sequence[str]) -> bool:
-    """Ask before a mesh that was deployed gives up its secrets; the answer may come through a pipe. Raises
-    CommandError, and UsageError where none comes."""
+    """Ask whether to discard a deployed mesh's secrets, listing those that are `bound` to data.
+
+    The answer may be piped. Raises UsageError if there is no input.
+    """
     lines = [
         "The vault's store is not on this machine. A new vault regenerates every secret and overwrites the "
         "old vault's backup.",

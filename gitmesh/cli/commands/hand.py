@@ -1,4 +1,4 @@
-"""`gitmesh hand`: a secret that only an operator has, handed to the vault in git, encrypted to it (C4)."""
+"""`gitmesh hand`: supply a secret to the vault as an encrypted file in git (C4)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 @click.command(
-    # click would repeat a word that it does not know, and that may be the value.
+    # Click's error would repeat an unknown argument, which may be the secret.
     context_settings={"allow_extra_args": True, "ignore_unknown_options": True},
     epilog="Example: gitmesh hand gitea@athens.smtp --file password.txt",
 )

@@ -1,4 +1,4 @@
-"""`gitmesh init`: the repo of a new mesh, from the definitions that gitmesh ships and a few questions."""
+"""`gitmesh init`: create a mesh repository, prompting for missing options."""
 
 from __future__ import annotations
 
@@ -102,7 +102,7 @@ def init(
             "pass --operator KEY.pub for each operator, or use --approve merge without --operator"
         )
     if operators:
-        operator_keys(operators, threshold)  # refused now, and not after everything is pushed
+        operator_keys(operators, threshold)  # fail now rather than after the repository is pushed
     node = _asked(node, "--node", "name of the first node, which will hold the vault", fits=_name)
     if not wireguard:
         address = _asked(address, "--address", f"private address of {node}")
@@ -137,8 +137,7 @@ def _asked(
     among: tuple[str, ...] = (),
     fits: Callable[[str], str] | None = None,
 ) -> str:
-    """What an option says, or a person on a terminal, who is asked again for what does not fit. Raises
-    UsageError where neither does."""
+    """Return `value`, or prompt until the answer is valid. Raise UsageError if there is no terminal."""
     if value is not None:
         return value
     if not _on_a_terminal():
@@ -154,7 +153,7 @@ def _name(text: str) -> str:
 
 
 def _asked_operators(threshold: int | None) -> tuple[tuple[Path, ...], int]:
-    """Who approves, and how many of them have to sign, as a person on a terminal says it."""
+    """Prompt for the operators' public key files and, unless given, the signature threshold."""
     files: list[Path] = []
     what = "path of an operator's OpenSSH public key"
     while file := click.prompt(
@@ -173,7 +172,7 @@ def _asked_operators(threshold: int | None) -> tuple[tuple[Path, ...], int]:
 
 
 def _one_more(reply: str, files: list[Path]) -> Path | None:
-    """The file that a person named, beside the `files` before it; None where they named none."""
+    """Validate a key path against the earlier `files` and return it, or None for an empty reply."""
     if not reply:
         return None
     path = Path(reply).expanduser()
@@ -191,7 +190,7 @@ def _on_a_terminal() -> bool:
 
 
 def _tell(folder: Path, options: InitOptions) -> None:
-    """The commands that come next."""
+    """Print the commands that publish the new repository and create its keys."""
     genesis = ["gitmesh", "genesis", "--approve", "operators" if options.operators else "merge"]
     for each in options.operators:
         genesis += ["--operator", str(each.absolute())]

@@ -1,4 +1,4 @@
-"""`gitmesh node`: a node's life in the mesh repo, from its token to its end (G14)."""
+"""`gitmesh node`: manage a node from enrolment to revocation (G14)."""
 
 from __future__ import annotations
 
@@ -123,7 +123,7 @@ def _check_token_options(host: str | None, token_file: Path | None) -> None:
 
 def _issue_and_print_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> None:
     issued = issue_token(checkout, file, token_file)
-    # Alone on standard output, so that it can be piped to the machine; nothing keeps it.
+    # The token is not stored. It is alone on standard output so that it can be piped to the machine.
     if token_file is None:
         click.echo(issued.token.text.text())
     to_stderr = token_file is None
@@ -137,7 +137,7 @@ def _issue_and_print_token(checkout: Checkout, file: NodeFile, token_file: Path 
 
 
 def _offer_push(folder: Path, file: NodeFile) -> None:
-    """Commit the node's file alone and push it, if a person agrees; a script commits for itself."""
+    """Offer to commit and push only the node's file. Otherwise, print the commands to do so."""
     lines = f"git add {file.path} && git commit -qm 'Add the node {file.name}' {file.path} && git push -q"
     if is_interactive() and is_level_with_origin(folder) and click.confirm("Commit and push?", default=True):
         run_steps([ShellStep(folder, lines)], print_step)
@@ -178,7 +178,7 @@ def accept(
     file = accept_keys(checkout, name, keys)
     click.echo(f"wrote {file.path}: node keys, epoch {keys.epoch}")
     if keys.git is not None and "mesh-git" not in checkout.resolve()[0].holders:
-        # At a forge no module grants accounts: a person does (C6).
+        # On a forge, no module manages git accounts, so an operator must grant access (C6).
         click.echo(
             "no assignment holds mesh-git; on your git host, let this key read origin "
             "and write to the mailbox:"
@@ -188,6 +188,7 @@ def accept(
 
 
 def _handed(path: Path) -> bytes:
+    """Read an enrolment document from `path`, or from standard input if it is `-`."""
     if path == Path("-"):
         return from_line(sys.stdin.buffer.read(2 * LIMIT))
     with path.open("rb") as file:
@@ -195,8 +196,10 @@ def _handed(path: Path) -> bytes:
 
 
 def _compare(name: str, shown: str, given: str | None, asks: bool) -> None:
-    """Let a person compare the fingerprints. Raises RefusedError where they differ, UsageError where nobody
-    can."""
+    """Compare the `shown` fingerprint with the `given` one, or ask the operator to compare it.
+
+    Raise RefusedError if they differ, and UsageError if prompting is impossible.
+    """
     if given is not None:
         if given.strip().lower() != shown:
             raise RefusedError(

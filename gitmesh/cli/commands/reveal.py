@@ -1,4 +1,4 @@
-"""`gitmesh reveal`: a person asks in git to be shown a secret, and opens what the vault sealed to them."""
+"""`gitmesh reveal`: show a secret, directly from the vault's node or by a request in git."""
 
 from __future__ import annotations
 
@@ -131,6 +131,7 @@ def _at_once(
     credentials: Path | None,
     stdout: bool,
 ) -> None:
+    """Print a secret from the vault's store, forwarding the command over SSH if the vault is remote."""
     from gitmesh.app.nodes.reveal_now import read_local_secret, route_to_vault
 
     options = ["--now", *(["--back", str(back)] if back else [])]
@@ -149,7 +150,7 @@ def _at_once(
 def _open(
     name: str, read: Callable[[], RevealedValue], key_file: Path | None, stdout: bool, save: Path | None
 ) -> None:
-    """Open what `read` gives, or save it as it is."""
+    """Fetch a revealed secret with `read`, then decrypt and print it, or `save` it encrypted."""
     from gitmesh.app.keys.reveal import decrypt_revealed, save_revealed
 
     if save is None and key_file is None:
@@ -172,6 +173,7 @@ def _open(
 
 
 def _show(value: Secret, stdout: bool, typed: str) -> None:
+    """Print a secret. Unless `stdout` asks for raw bytes, raise CommandError if it is not printable."""
     raw = value.reveal()
     if stdout:
         sys.stdout.buffer.write(raw)

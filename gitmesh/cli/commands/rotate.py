@@ -1,4 +1,4 @@
-"""`gitmesh rotate`: in git, new values for secrets are asked for, or a rotation is given up (D1, D3, G14)."""
+"""`gitmesh rotate`: request or abandon secret rotations (D1, D3, G14)."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def rotate(
 
 
 def _confirm(silent: Mapping[str, list[str]], form: str) -> None:
-    """Say whom it cuts off, and go on only if that is meant."""
+    """Ask before cutting off nodes that are not reporting. Raise UsageError if prompting is impossible."""
     from gitmesh.cli.output.prompts import is_interactive
 
     listed = "".join(f"\n  {name} on {', '.join(nodes)}" for name, nodes in silent.items())

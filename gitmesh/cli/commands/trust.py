@@ -1,4 +1,4 @@
-"""`gitmesh trust`: who may sign what in a mesh, shown and changed, in the files of a clone."""
+"""`gitmesh trust`: show and change the mesh's trust root."""
 
 from __future__ import annotations
 

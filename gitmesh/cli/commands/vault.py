@@ -1,4 +1,4 @@
-"""`gitmesh vault`: the vault's keys on this machine, where secrets stand, and what brings it back (C9)."""
+"""`gitmesh vault`: generate vault keys, show the state of secrets, and recover the store (C9)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is said of who signed an approval, and of one that does not count."""
+"""Format the keys that sign approvals."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from gitmesh.trust.sshsig import VerifyingKey
 
 
 def key_ids(keys: Iterable[VerifyingKey]) -> list[str]:
-    """Keys as programs compare them."""
+    """Return the identifiers of `keys` for JSON output."""
     return [display_key(each) for each in spelled_keys(keys)]
 
 
 def describe_keys(keys: Iterable[VerifyingKey], people: People) -> str:
-    """Keys as people compare them, and whose they are."""
+    """Return a comma-separated list of `keys` with their owners, for text output."""
     return ", ".join(map(people.describe, spelled_keys(keys)))
 
 
 def spelled_keys(keys: Iterable[VerifyingKey]) -> list[str]:
-    """Keys as a root spells them."""
+    """Return `keys` in the text form that a trust root uses."""
     return [
         str(PublicKey(Algorithm.ED25519, each)) if isinstance(each, bytes) else str(each) for each in keys
     ]

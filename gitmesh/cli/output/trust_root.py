@@ -78,7 +78,7 @@ def _print_unchanged(update: RootUnchanged) -> None:
 
 def _print_written(update: RootWritten, unconfirmed: bool) -> None:
     if unconfirmed:
-        # Scripts sign so, and the signature stays in the clone until it is pushed.
+        # This is allowed for scripts: the signature has no effect until it is pushed.
         click.echo(
             "signed without confirmation because there is no terminal; review the changes before you commit"
         )
@@ -95,7 +95,7 @@ def _print_written(update: RootWritten, unconfirmed: bool) -> None:
 
 
 def print_root(root: Root, people: People) -> None:
-    """Who may sign what."""
+    """Print a trust root's expiry, roles, keys and risks."""
     roles = root.roles
     click.echo(f"trust root {root.version}, valid until {day_of(root.expires)}")
     if root.expires < time.time() + EXPIRY_WARNING_SECONDS:
@@ -114,6 +114,7 @@ def print_root(root: Root, people: People) -> None:
 
 
 def print_root_change(chain: RootChain, pending: PendingRoot) -> None:
+    """Print how `pending` differs from the current trust root, with warnings and voided signatures."""
     people = chain.people
     if chain.newest is None:
         print_root(pending.root, people)
@@ -132,7 +133,7 @@ def print_root_change(chain: RootChain, pending: PendingRoot) -> None:
 
 
 def _changes_json(chain: RootChain, pending: PendingRoot) -> dict[str, dict[str, str]]:
-    """What a person is shown before signing: a program can't be asked, and has to be able to show it."""
+    """Return the old and new values, so that a calling program can show the change that it signed."""
     if chain.newest is None:
         return {}
     changes = differences(chain.newest.root, pending.root, chain.people)
@@ -145,7 +146,6 @@ def _print_warnings(sentences: Sequence[str]) -> None:
 
 
 def print_missing_signatures(pending: PendingRoot, people: People) -> None:
-    """Whose signatures it lacks."""
     for lack in pending.lacks:
         click.echo(f"  needs {lack.count} more signature(s) from these keys of trust root {lack.version}:")
         _print_keys(lack.keys, people)
@@ -157,7 +157,7 @@ def _print_keys(keys: Sequence[str], people: People) -> None:
 
 
 def root_chain_json(chain: RootChain, doubts: Sequence[str]) -> dict[str, object]:
-    """The same for programs, with the `doubts` whether nodes go by that root."""
+    """Return the JSON for `trust show`. `warnings` explain why nodes may be using another trust root."""
     newest, pending = chain.newest, chain.pending
     following = (
         None
