@@ -60,7 +60,9 @@ def test_what_is_not_there_is_named(world: World, typed: str, code: int, said: s
 def test_root_at_the_vault_is_shown_what_the_service_was_given(world: World, monkeypatch) -> None:
     kept, shown = [], []
     monkeypatch.setattr("syslog.syslog", lambda _, line: kept.append(line))
-    monkeypatch.setattr("gitmesh.cli.commands.reveal._show", lambda value, *_: shown.append(value.reveal()))
+    monkeypatch.setattr(
+        "gitmesh.cli.commands.reveal._print_secret", lambda value, *_: shown.append(value.reveal())
+    )
     assert (
         gitmesh(
             "reveal", "gitea@athens.database", "--now", "--stdout", "--root", world.root("delphi")

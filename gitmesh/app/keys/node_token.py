@@ -67,7 +67,6 @@ class NodeFile(Struct, frozen=True):
 class IssuedToken(Struct, frozen=True):
     """A new enrolment token, and the command that enrols a machine with it."""
 
-    file: NodeFile
     token: Token
     command: str
 
@@ -119,7 +118,7 @@ def issue_token(checkout: Checkout, file: NodeFile, token_file: Path | None) -> 
             raise CommandError(f"{token_file} already exists", f"rm {shlex.quote(str(token_file))}")
         fsops.write(token_file, token.text.reveal() + b"\n", 0o600)
     write(checkout, {file.path: file.blob})
-    return IssuedToken(file, token, enrol_line(after, file.name, sha256))
+    return IssuedToken(token, enrol_line(after, file.name, sha256))
 
 
 def enrol_line(checkout: Checkout, node: str, sha256: str, token: Sequence[str] = ("--token", "-")) -> str:

@@ -144,7 +144,7 @@ def _at_once(
     if route.host != HERE:
         sys.exit(run_remote(route, ["reveal", *options, *["--stdout"] * stdout, "--", name]))
     value = read_local_secret(root, name, back)
-    _show(value, stdout, typed)
+    _print_secret(value, stdout, typed)
 
 
 def _open(
@@ -167,12 +167,12 @@ def _open(
         return
     assert key_file is not None
     value = decrypt_revealed(document, key_file)
-    _show(value, stdout, f"gitmesh reveal {name} --open")
+    _print_secret(value, stdout, f"gitmesh reveal {name} --open")
     if not stdout:
         click.echo(f"next: gitmesh reveal {name} --done", err=True)
 
 
-def _show(value: Secret, stdout: bool, typed: str) -> None:
+def _print_secret(value: Secret, stdout: bool, typed: str) -> None:
     """Print a secret. Unless `stdout` asks for raw bytes, raise CommandError if it is not printable."""
     raw = value.reveal()
     if stdout:

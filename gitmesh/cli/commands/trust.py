@@ -61,7 +61,8 @@ def _apply(checkout: Checkout, edit: RootEdit | None, keys: Sequence[Path], yes:
     """Apply and sign `edit`, or sign the pending trust root if it is None, and print the result."""
     signing = root_signing(keys, yes, form)
     update = sign_pending_root(checkout, signing) if edit is None else change_root(checkout, edit, signing)
-    print_root_update(update, form, unconfirmed=bool(keys) and not yes and not sys.stdin.isatty())
+    unconfirmed = form == "text" and bool(keys) and not yes and not sys.stdin.isatty()
+    print_root_update(update, form, unconfirmed=unconfirmed)
 
 
 @click.group(
