@@ -1,1 +1,1 @@
-"""The pure part: the model, and the way from a mesh's definitions to each node's declaration. No I/O."""
+"""The data model, and the steps from a mesh's definitions to each node's declaration. No I/O."""

@@ -1,1 +1,1 @@
-"""The nouns: what a mesh repo says, what is recorded and declared, and the small rules of each."""
+"""The data model of a mesh repository, its record and its declarations, with their basic rules."""

@@ -1,13 +1,13 @@
-"""Nouns to plain JSON and back, by their types, in one of two forms (decision 32).
+"""Convert model objects to and from JSON according to their type annotations (decision 32).
 
-The compact form has a key for each field that differs from its default (`as_` is `as`, `env_file` is
-`env-file`), so that a document says only what matters and a default written out changes no byte.
+The compact form has a key for each field that differs from its default (`as_` becomes `as`, `env_file`
+becomes `env-file`), so specifying a default changes no bytes.
 
-The `strict` form, of trust documents, has a key for each field (`for_` is `for`) but for one that is None, as
-its default is. It reads nothing else, null neither, so that each document has one JSON; and it holds texts
-and numbers against their `Annotated` rule.
+The `strict` form, used for trust documents, omits only fields whose value and default are both None. It
+accepts no other spelling, not even null, so each document has exactly one encoding. It also validates strings
+and numbers against their `Annotated` rules.
 
-A noun whose JSON is no object says its own with the methods `encode_json` and `decode_json`.
+A class that is not encoded as an object defines `encode_json` and `decode_json`.
 """
 
 from __future__ import annotations
@@ -24,24 +24,26 @@ from msgspec.structs import fields
 
 Noun = TypeVar("Noun")
 _Reader = Callable[[Any, str], Any]
-"""Gives what a value says, whose place is named by the text. Raises `DecodeError`."""
+"""A function of (JSON value, location for errors) that decodes the value or raises `DecodeError`."""
 
 VERSION = 1
-"""The `v` of every document that this gitmesh reads, signed or plain."""
+"""The `v` field of every document that this release reads, signed or not."""
 
 _SCALARS = {str: "text", int: "an integer", bool: "true or false", NoneType: "null"}
 _NAME = re.compile(r"[\w@./-]{1,128}", re.ASCII)
-"""The keys of a mapping that an error may name as its place: names, ids and paths."""
+"""The mapping keys that errors may quote: names, IDs and paths."""
 
 
 class DecodeError(Exception):
-    """JSON that is not the noun asked for; the text names the place and what was expected. Anybody may have
-    written that JSON, so no value and no unknown key is quoted, and in the strict form no key of a
-    mapping."""
+    """JSON does not match the expected type.
+
+    The input is untrusted, so messages quote no values, no unknown keys and, in the strict form, no mapping
+    keys.
+    """
 
 
 def encode(value: Any, *, strict: bool = False) -> Any:
-    """The plain JSON of a noun, or of a collection of nouns."""
+    """Convert a model object, or a collection of them, to a JSON value."""
     if type(value) in _SCALARS:
         return value
     if hasattr(value, "encode_json"):
@@ -53,7 +55,7 @@ def encode(value: Any, *, strict: bool = False) -> Any:
             if omitted is NODEFAULT or getattr(value, name) != omitted
         }
     if isinstance(value, Mapping):
-        # Large mappings are of text, each node's addresses by name among them.
+        # Skip the call for strings: the largest mappings, such as node addresses, hold only text.
         return {
             key: each if type(each) is str else encode(each, strict=strict) for key, each in value.items()
         }
@@ -61,23 +63,22 @@ def encode(value: Any, *, strict: bool = False) -> Any:
         return [encode(each, strict=strict) for each in value]
     if isinstance(value, frozenset):
         return sorted(value)
-    # What is no JSON is refused by whoever makes the bytes.
+    # The serialiser rejects any remaining non-JSON value.
     return str(value) if isinstance(value, StrEnum) else value
 
 
 def decode(kind: type[Noun], value: Any, where: str = "", *, strict: bool = False) -> Noun:
-    """The noun of class `kind` that `value` says; `where` names it in errors. Raises `DecodeError`."""
+    """Decode `value` as `kind`, or raise a `DecodeError` that starts with `where`."""
     return cast(Noun, _reader(cast(Any, kind), strict)(value, where))
 
 
 def encode_document(noun: Any, *, strict: bool = False) -> dict[str, Any]:
-    """The JSON of a noun that is a document of its own, and so says its format in `v`."""
+    """Encode a top-level document, adding its format version as `v`."""
     return {"v": VERSION, **encode(noun, strict=strict)}
 
 
 def decode_document(kind: type[Noun], value: Any, where: str, *, strict: bool = False) -> Noun:
-    """The noun that `encode_document` gave `value` for. Raises `DecodeError`, for another format before
-    anything else (S65)."""
+    """Decode the output of `encode_document`, or raise `DecodeError`. `v` is checked first (S65)."""
     if not isinstance(value, dict) or type(value.get("v")) is not int:
         raise DecodeError(f"{where}: v is missing")
     if value["v"] != VERSION:
@@ -87,7 +88,7 @@ def decode_document(kind: type[Noun], value: Any, where: str, *, strict: bool = 
 
 @cache
 def _plan(kind: Any, strict: bool) -> tuple[tuple[str, str, Any, Any], ...]:
-    """(key, attribute, type, the value that is omitted) for each field; `NODEFAULT` where none is."""
+    """Return (JSON key, attribute, type, value to omit or `NODEFAULT`) for each field of a struct."""
     plan = []
     for each in fields(kind):
         key = each.name.rstrip("_")
@@ -101,7 +102,7 @@ def _plan(kind: Any, strict: bool) -> tuple[tuple[str, str, Any, Any], ...]:
 
 @cache
 def _reader(kind: Any, strict: bool) -> _Reader:
-    """Made once for each type: to take a type apart costs more than to read a value of it."""
+    """Return the decoder for a type. It is cached because inspecting a type costs more than decoding."""
     origin, parts = get_origin(kind), get_args(kind)
     if kind is Any:
         return lambda value, _: value
@@ -128,7 +129,7 @@ def _reader(kind: Any, strict: bool) -> _Reader:
 
 
 def _scalar(kind: type, value: Any, where: str) -> Any:
-    if type(value) is not kind:  # to `isinstance`, true is an integer
+    if type(value) is not kind:  # `isinstance` would accept True as an integer
         raise DecodeError(f"{where}: expected {_SCALARS[kind]}")
     return value
 

@@ -1,7 +1,7 @@
-"""Why something does not simply run: one closed list of reasons, for every face that tells of it (G10). Pure.
+"""Conditions: the closed set of reasons why a service, node or branch is not healthy (G10).
 
-A node makes the conditions of what it runs and reports them. `gitmesh status` adds those that only the whole
-mesh shows. The journal, the metrics and the notices tell the same ones.
+Nodes report the conditions of their services, and `gitmesh status` adds mesh-wide ones. The journal, metrics
+and notifications use the same set.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from msgspec.structs import replace
 from gitmesh.core.model.frozen_text import VAULT_ERROR_PREFIX
 
 MAIN = "main"
-"""The subject of what is the matter with that branch."""
+"""The subject of conditions about the main branch."""
 
 
 class Severity(StrEnum):
-    """Whether somebody has to look into it. What is `overdue` has waited for longer than is usual."""
+    """How much attention a condition needs. `overdue` is a wait that has taken unusually long."""
 
     FAILED = "failed"
     OVERDUE = "overdue"
@@ -29,13 +29,15 @@ class Severity(StrEnum):
 
     @property
     def wrong(self) -> bool:
-        """Whether it will not go away by waiting."""
+        """Whether the condition is unlikely to clear by waiting."""
         return self in (Severity.FAILED, Severity.OVERDUE)
 
 
 class Reason(StrEnum):
-    """Each has a section in `explain/reasons.md`. Of several reasons of one assignment the first in this
-    order explains the others, so that the most telling come first."""
+    """The cause of a condition. Each member has a section in `explain/reasons.md`.
+
+    Order matters: if an assignment has several reasons, the earliest member explains the others.
+    """
 
     NODE_REVOKED = "node-revoked"
     CREDENTIAL_EXPOSED = "credential-exposed"
@@ -84,20 +86,19 @@ class Reason(StrEnum):
 
 
 UNDER_WAY = (Reason.AWAITS_IMAGE, Reason.AWAITS_JOB, Reason.AWAITS_TAKE_OVER)
-"""What goes on beside the pull or waits for a person's word, and has not failed."""
+"""Reasons for background work or a pending operator action, which are not failures."""
 _DIGITS = re.compile(r"[0-9]+")
 _NEXT_PULL = 30
-"""Less than the minute between two pulls, and more than a restart takes: the second pull that finds the same
-says that it has failed, and one slow answer does not."""
+"""Longer than a restart but shorter than the pull interval, so failure takes two bad pulls."""
 _SOME_PULLS = 600
-"""A first login passes through the vault, its provider, the vault and its consumer, a pull each."""
+"""A first login takes four pulls: the vault, the provider, the vault again and the consumer."""
 
 _PATIENCE: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.NODE_PAUSED: (0, Severity.PAUSED),
     Reason.ASSIGNMENT_PAUSED: (0, Severity.PAUSED),
     Reason.NAMES_UNRESOLVED: (_NEXT_PULL, Severity.FAILED),
     Reason.ADDRESS_MISSING: (_NEXT_PULL, Severity.FAILED),
-    Reason.TUNNEL_SILENT: (180, Severity.FAILED),  # a new peer has to pull too, and then be seen
+    Reason.TUNNEL_SILENT: (180, Severity.FAILED),  # a new peer must pull and then connect
     Reason.AWAITS_JOB: (_SOME_PULLS, Severity.OVERDUE),
     Reason.NODE_UNREPORTED: (_SOME_PULLS, Severity.OVERDUE),
     Reason.START_FAILED: (_NEXT_PULL, Severity.FAILED),
@@ -107,28 +108,29 @@ _PATIENCE: Mapping[Reason, tuple[int | None, Severity]] = {
     Reason.BACKEND_DOWN: (_NEXT_PULL, Severity.FAILED),
     Reason.NODE_UNREACHABLE: (_NEXT_PULL, Severity.FAILED),
     Reason.PORT_UNREACHABLE: (_NEXT_PULL, Severity.FAILED),
-    Reason.AWAITS_CERTIFICATE: (50, Severity.OVERDUE),  # an authority that issues one does so in seconds
+    Reason.AWAITS_CERTIFICATE: (50, Severity.OVERDUE),  # issuing normally takes seconds
     Reason.AWAITS_BACKEND: (_SOME_PULLS, Severity.OVERDUE),
     Reason.AWAITS_PROVIDER: (_SOME_PULLS, Severity.OVERDUE),
     Reason.AWAITS_VAULT: (_SOME_PULLS, Severity.OVERDUE),
-    Reason.AWAITS_PULL: (240, Severity.OVERDUE),  # a minute each for its turn, its images and its starts
-    Reason.AWAITS_DEPLOY: (8 * 60, Severity.OVERDUE),  # a controller's timer may take five, a workflow too
+    Reason.AWAITS_PULL: (240, Severity.OVERDUE),  # a minute each for the timer, images and starts
+    Reason.AWAITS_DEPLOY: (8 * 60, Severity.OVERDUE),  # a timer or workflow may take five minutes
     Reason.AWAITS_IMAGE: (3600, Severity.OVERDUE),
     Reason.ROTATING: (3600, Severity.OVERDUE),
     Reason.AWAITS_APPROVAL: (3 * 86400, Severity.OVERDUE),  # a weekend
     Reason.AWAITS_TAKE_OVER: (3 * 86400, Severity.OVERDUE),
-    # These end by a time that the mesh itself names.
+    # The mesh's configuration sets the deadlines of these reasons.
     Reason.STARTING: (None, Severity.WAITING),
     Reason.AWAITS_ROLLOUT: (None, Severity.WAITING),
 }
-"""For how many seconds a reason is only a wait, and what it is after that. Any other has failed at once."""
+"""Each reason's grace period in seconds and its severity afterwards. Others fail immediately."""
 
 
 class Condition(Struct, frozen=True):
-    """What is the matter with `subject`: an assignment, a node, or `main`. `message` is what follows its name
-    in a sentence, `since` is in seconds, and 0 where that is not known. `on` is the assignment that it waits
-    on or can't reach, or a tunnel's other node; `lines` are the last that a container wrote before it
-    ended."""
+    """A problem or wait that affects `subject`: an assignment, a node or `main`.
+
+    `message` follows the subject in a sentence. `since` is a Unix time, or 0 if unknown. `on` is the awaited
+    or unreachable assignment, or a tunnel's peer. `lines` is a container's last output before it exited.
+    """
 
     subject: str
     reason: Reason
@@ -140,12 +142,12 @@ class Condition(Struct, frozen=True):
 
     @property
     def key(self) -> tuple[str, Reason, str]:
-        """What stays the same while it lasts; its words may change."""
+        """The condition's identity, which is stable even if its message changes."""
         return self.subject, self.reason, self.on
 
 
 def escalate_overdue(condition: Condition, now: int) -> Condition:
-    """The same with the severity that it has at `now`. What was known to have failed stays so."""
+    """Return the condition with its severity at time `now`. A failed condition stays failed."""
     patience, then = _PATIENCE.get(condition.reason, (0, Severity.FAILED))
     waited = now - condition.since if condition.since else 0
     if patience is None or waited < patience or condition.severity is Severity.FAILED:
@@ -156,11 +158,11 @@ def escalate_overdue(condition: Condition, now: int) -> Condition:
 def with_start_times(
     found: Iterable[Condition], before: Iterable[Condition], now: int
 ) -> tuple[Condition, ...]:
-    """What was `found` at `now`, each since when it has stood without a break, and so with its severity."""
+    """Return the `found` conditions with start times carried over from `before`, escalated if due."""
     before = list(before)
     known = {each.key: each for each in before}
     wrote = {each.subject: each.lines for each in before if each.lines}
-    # What ended is gone once it was put back, and its last lines are still why.
+    # A rollback removes the failed container, but its last output still explains the failure.
     found = (
         replace(e, lines=wrote.get(e.subject, ())) if e.reason is Reason.ROLLED_BACK else e for e in found
     )
@@ -172,11 +174,12 @@ def with_start_times(
 
 
 def _going_on(condition: Condition, before: Condition, now: int) -> Condition:
-    # A container that keeps ending writes the same with other times and numbers, which is not worth a push.
+    """Return `condition` with the start time of `before`, and its output if only digits changed."""
+    # A crash loop repeats its output with new times and numbers, which is not worth a push.
     same = [_DIGITS.sub("", each) for each in condition.lines] == [
         _DIGITS.sub("", each) for each in before.lines
     ]
-    # A clock that ran ahead may have dated it in what is now the future.
+    # A clock that ran fast may have left a start time in the future.
     since = min(before.since or now, now)
     return replace(condition, since=since, lines=before.lines if same else condition.lines)
 
@@ -188,7 +191,7 @@ def pull_failure(node: str, subject: str, detail: str) -> Condition:
 
 
 def waiting_condition(assignment: str, on: str, requirement: str) -> Condition:
-    """That a secret or an answer has not come, from a provider or from whoever holds `mesh-vault`."""
+    """Return the condition for a secret or answer awaited from `on`, a provider or `mesh-vault`."""
     what = requirement.removeprefix(f"{assignment}.")
     if on == "mesh-vault":
         return Condition(assignment, Reason.AWAITS_VAULT, f"is waiting for {what} from the vault")

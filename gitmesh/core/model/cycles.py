@@ -1,4 +1,4 @@
-"""Whether things need each other in a circle. Pure."""
+"""Cycle detection in dependency graphs."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from graphlib import CycleError, TopologicalSorter
 
 
 def find_cycle(needs: Mapping[str, Iterable[str]]) -> list[str]:
-    """A circle in which each needs the next, with its first once more at the end; empty where none is."""
+    """Return a cycle such as [a, b, a], in which each item needs the next, or an empty list."""
     try:
         TopologicalSorter(needs).prepare()
     except CycleError as error:

@@ -1,7 +1,7 @@
-"""What the images of database servers tell of their version, and what their data tells of its own. Pure.
+"""How to read the version of well-known database images and of their data.
 
-A module may say nothing of it (`core.resolve.upgrades`), a tag may be `latest`, and a folder may come from a
-backup: an image's own variables and a server's own files are right all the same.
+An image's environment and a server's files are reliable even if the module declares no `upgrade`, the tag is
+`latest` or the directory came from a backup.
 """
 
 from __future__ import annotations
@@ -15,19 +15,24 @@ from gitmesh.core.model.image_versions import repository
 from gitmesh.core.model.mesh import Upgrade
 
 SNAPSHOT = "dump.rdb"
-"""Redis' snapshot, which a server that writes an append-only file does not read at its start."""
+"""Redis ignores this file at start if the append-only file is enabled."""
 APPEND_ONLY = ("appendonlydir/appendonly.aof.manifest", "appendonly.aof")
-"""One of these is there once it has written such a file: from Redis 7 on, and before."""
+"""The files that show that Redis 7 or later, or an older Redis, wrote an append-only file."""
 RABBITMQ = "docker.io/library/rabbitmq"
 _RABBITMQ_DATA = "/var/lib/rabbitmq"
 
 
 class DatabaseImage(Struct, frozen=True):
-    """A server whose images have its version in the variable `version`. Its data is in the folder that the
-    variable `folder` names, else in `usual`, and tells its own version in one of `files`, the first that is
-    there. `repositories` are its makers', and those of well-known images that add to it. Every folder of its
-    data has the file `sign`; `options` name another folder than the variable does, the first one also in a
-    file; `programs` start it."""
+    """The conventions of a database server's images.
+
+    - `repositories`: the official image and well-known derivatives.
+    - `version`, `folder`: the environment variables with the version and the data directory.
+    - `usual`: the default data directory.
+    - `files`: the files with the data's version. The first that exists counts.
+    - `sign`: a file that every data directory contains.
+    - `options`: options that override the data directory. The first is also valid in a file.
+    - `programs`: the server's executables.
+    """
 
     name: str
     repositories: tuple[str, ...]
@@ -66,7 +71,7 @@ IMAGES = (
         version="MARIADB_VERSION",
         folder="MARIADB_DATADIR",
         usual="/var/lib/mysql",
-        files=("mariadb_upgrade_info", "mysql_upgrade_info"),  # the second up to 10.11
+        files=("mariadb_upgrade_info", "mysql_upgrade_info"),  # the second until version 10.11
         upgrade=Upgrade(2, manual=False, confirmed=True),
         sign="mysql/db.frm",
         options=("datadir",),
@@ -76,24 +81,26 @@ IMAGES = (
 
 
 def image_of(variables: Mapping[str, str]) -> DatabaseImage | None:
-    """Whose image has these variables; None for all others."""
+    """Identify a database server by its image's environment variables, or return None."""
     return next((each for each in IMAGES if each.version in variables), None)
 
 
 def server_in(image: str) -> DatabaseImage | None:
-    """The server that `image` is known to be by its name."""
+    """Identify a database server by its image's repository, or return None."""
     name = repository(image)
     return next((each for each in IMAGES if name in each.repositories), None)
 
 
 def finds_data_by_hostname(image: str, variables: Mapping[str, object]) -> bool:
-    """Whether it begins anew under another host name: RabbitMQ calls the folder of its data `rabbit@HOST`,
-    unless it is told that whole name."""
+    """Return whether the container would start empty under another host name.
+
+    RabbitMQ names its data directory `rabbit@HOST` unless it is given a full node name.
+    """
     return _is_rabbitmq(image, variables) and "@" not in str(variables.get("RABBITMQ_NODENAME"))
 
 
 def rabbitmq_folder(image: str, variables: Mapping[str, str], hostname: str) -> str | None:
-    """The folder of a RabbitMQ's data, where that is called after the server; None of all other images."""
+    """Return RabbitMQ's data directory if it is named after the server, otherwise None."""
     if not _is_rabbitmq(image, variables) or variables.get("RABBITMQ_MNESIA_DIR"):
         return None
     base = variables.get("RABBITMQ_MNESIA_BASE") or f"{_RABBITMQ_DATA}/mnesia"
@@ -102,15 +109,15 @@ def rabbitmq_folder(image: str, variables: Mapping[str, str], hostname: str) -> 
 
 
 def _is_rabbitmq(image: str, variables: Mapping[str, object]) -> bool:
-    """A mirror's image, or one that adds to its makers', is told by a variable of theirs."""
+    """Return whether the image is RabbitMQ. Mirrors and derivatives are recognised by a variable."""
     return repository(image) == RABBITMQ or variables.get("RABBITMQ_DATA_DIR") == _RABBITMQ_DATA
 
 
 def writes_append_only(command: Sequence[str]) -> bool:
-    """Whether a command starts Redis with an append-only file."""
+    """Return whether `command` starts Redis with an append-only file."""
     return ("--appendonly", "yes") in pairwise(command)
 
 
 def reads_snapshot(command: Sequence[str]) -> bool:
-    """Whether a job that comes first sees to Redis' snapshot: it names the file."""
+    """Return whether `command` mentions the Redis snapshot file, and so presumably loads it."""
     return any(SNAPSHOT in each for each in command)

@@ -1,7 +1,7 @@
-"""What one node is to be: composed by the controller, read by the host (`schemas/declaration.json`).
+"""A node's desired state, built by the controller and read by the node (`schemas/declaration.json`).
 
-It holds no secret: where one goes there is a hole, filled on the node. `core.model.codec` turns it into plain
-JSON and back; `trust.canonical` makes the bytes.
+A declaration contains no secrets, only holes that the node fills. `core.model.codec` converts it to and from
+JSON, and `trust.canonical` produces the signed bytes.
 """
 
 from __future__ import annotations
@@ -20,26 +20,26 @@ from gitmesh.core.model.wireguard import WireGuardSpec
 
 
 class SecretHole(Struct, frozen=True):
-    """The current value of a secret, by its id (`gitea@athens.database`); `url`: percent-encoded."""
+    """A placeholder for a secret, by ID (`gitea@athens.database`). `url` requests percent-encoding."""
 
     secret: str
     url: bool = False
 
 
 class LoginHole(Struct, frozen=True):
-    """What the consumer logs in with now: `<as>_a` or `<as>_b`; it changes with a rotation."""
+    """A placeholder for the consumer's current login, `<as>_a` or `<as>_b`, which rotation switches."""
 
     secret: str
     url: bool = False
 
 
 class AnswerHole(Struct, frozen=True):
-    """A field that only the running provider knows, for one consumer's requirement."""
+    """A placeholder for a field that only the running provider knows."""
 
     by: str
-    """the provider, `umami@athens`"""
+    """The provider, such as `umami@athens`."""
     to: str
-    """the consumer's requirement, `gitea@athens.stats`"""
+    """The consumer's requirement, such as `gitea@athens.stats`."""
     field: str
     url: bool = False
 
@@ -48,18 +48,21 @@ Hole = SecretHole | LoginHole | AnswerHole
 
 
 class TextWithHoles(Struct, frozen=True):
-    """Text with at least one hole. In JSON a list of strings and `{"secret": id}`, `{"login": id}`,
-    `{"answer": {"by", "for", "field"}}`, each with `"encode": "url"` where it stands in a URL."""
+    """Text with at least one hole.
+
+    Its JSON is a list of strings, `{"secret": id}`, `{"login": id}` and `{"answer": {"by", "for", "field"}}`.
+    A hole inside a URL also has `"encode": "url"`.
+    """
 
     pieces: tuple[str | Hole, ...]
 
     def encode_json(self) -> Json:
-        """The list."""
+        """Return the pieces as a JSON list."""
         return [piece if isinstance(piece, str) else _hole_to_json(piece) for piece in self.pieces]
 
     @classmethod
     def decode_json(cls, value: Json, where: str) -> TextWithHoles:
-        """From the list. Raises `DecodeError`."""
+        """Decode a JSON list of pieces, or raise `DecodeError`."""
         if not isinstance(value, list) or not any(isinstance(piece, dict) for piece in value):
             raise DecodeError(f"{where}: expected text with holes")
         return cls(tuple(piece if isinstance(piece, str) else _hole(piece, where) for piece in value))
@@ -94,20 +97,19 @@ def _hole(value: Json, where: str) -> Hole:
 
 
 FillableText = str | TextWithHoles
-"""Text that the node fills: plain, or with holes."""
 
 
 def holes(text: FillableText) -> tuple[Hole, ...]:
-    """The holes of `text`, in order."""
+    """Return the holes in `text`, in order."""
     return () if isinstance(text, str) else tuple(each for each in text.pieces if not isinstance(each, str))
 
 
 class FileSpec(Struct, frozen=True):
-    """A file given to a container, bind-mounted at its path. `format` text or a structured format.
+    """A file that is bind-mounted into a container.
 
-    For text `text`; else `tree`, a JSON value whose texts with holes stand in `holes` by JSON pointer
-    (the tree has null there). `content` is base64 for a file copied verbatim from beside the module.
-    `secret`: at least one hole is a secret; its mode is 0400 unless the module says another.
+    The format `text` uses `text`. Structured formats use `tree`, in which each text with holes is null and is
+    stored in `holes` by JSON pointer. A module's source file is copied into `content` as Base64. `secret`
+    means that the file contains a secret, so its mode defaults to 0400.
     """
 
     format: str
@@ -121,17 +123,16 @@ class FileSpec(Struct, frozen=True):
 
 
 class MountSpec(Struct, frozen=True):
-    """`location` is a path of the host, or `volume:<assignment's as>-<name>`."""
+    """A container's mount. `location` is a host path or `volume:<identity>-<name>`."""
 
     location: str
     read_only: bool = False
     kind: str = "directory"
-    """directory, volume, access, device"""
+    """`directory`, `volume`, `access` or `device`."""
 
 
 class PublishSpec(Struct, frozen=True):
-    """A published port: `address` is the one of the node it binds to (private for mesh, 127.0.0.1 for
-    local, 0.0.0.0 for public)."""
+    """A published port. `address` is the node's private address, 127.0.0.1 or 0.0.0.0, by `reach`."""
 
     address: str
     port: int
@@ -141,7 +142,7 @@ class PublishSpec(Struct, frozen=True):
 
 
 class ContainerSpec(Struct, frozen=True):
-    """A container. `plain` is copied from the module (shm, stop, limits, after, …)."""
+    """A declared container. `plain` holds settings copied from the module (shm, stop, limits, …)."""
 
     image: str
     user: str | None = None
@@ -152,7 +153,7 @@ class ContainerSpec(Struct, frozen=True):
     env_file: Mapping[str, FillableText] = field(default_factory=dict)
     files: Mapping[str, FileSpec] = field(default_factory=dict)
     folders: tuple[str, ...] = ()
-    """folders with a file for each consumer: they are mounted whole, so that files come and go in them"""
+    """Directories of per-consumer files, mounted whole so that files can be added and removed."""
     mounts: Mapping[str, MountSpec] = field(default_factory=dict)
     publish: tuple[PublishSpec, ...] = ()
     hostname: FillableText | None = None
@@ -161,31 +162,31 @@ class ContainerSpec(Struct, frozen=True):
 
     @property
     def in_host_network(self) -> bool:
-        """Whether it has the machine's network, and none of its own."""
+        """Whether the container uses the host's network namespace."""
         return self.plain.get("network") == "host"
 
 
 def in_folder(container: ContainerSpec, path: str) -> bool:
-    """Whether a file lies in a folder that is mounted whole."""
+    """Return whether the file at `path` is in one of the container's per-consumer `folders`."""
     return path.rpartition("/")[0] in container.folders
 
 
 def registry_of(image: str) -> str:
-    """The host that an image comes from: `docker.io` where its name says none."""
+    """Return the image's registry host, which defaults to `docker.io`."""
     first, slash, _ = image.partition("/")
     named = bool(slash) and ("." in first or ":" in first or first == "localhost")
     return first if named else "docker.io"
 
 
 def qualify_image(image: str) -> str:
-    """An image with the registry that a short name stands for, so that no machine's settings choose it."""
+    """Return the fully qualified image name, so that a node's settings cannot choose the registry."""
     host = registry_of(image)
     rest = image.removeprefix(f"{host}/")
     return f"{host}/library/{rest}" if host == "docker.io" and "/" not in rest else f"{host}/{rest}"
 
 
 class JobSpec(Struct, frozen=True):
-    """A job: `where` in, like, host; on the host the command is its program."""
+    """A declared job. `where` is `in`, `like` or `host`; a host job runs `spec.command` directly."""
 
     schedule: str
     where: str
@@ -194,16 +195,21 @@ class JobSpec(Struct, frozen=True):
 
 
 class DirectorySpec(Struct, frozen=True):
-    """A directory that the host makes and keeps. `subs` are made below it with the same owner. `moving` is
-    where its data was before, until a commit says that it is here (G8). `was` is the first name of a renamed
-    requirement. `begun` counts how often a commit said that it begins anew: an empty one is taken for a new
-    one once for each, and else for one that lost its content. `lost`: the node that it is `moving` from is
-    revoked, so that its data comes from a backup. `moved`: a commit said that its data has come from another
-    node, so that it is missed where it is not there. `earlier` is the version at its last place, where the
-    image does not read that. `came` is its last arrival from another node; `lost` speaks of that one while it
-    is not moving. `unconfirmed` are the places before its last one, which its data may never have left, the
-    latest first; `left` is the last one, where that is on this node, which may never have seen it `moving`.
-    Without `owner` and `mode` its image tells them."""
+    """A persistent directory that the node creates and keeps.
+
+    - `owner`, `mode`: taken from the image if empty.
+    - `subs`: subdirectories to create with the same owner.
+    - `moving`: the data's previous location, until a commit confirms the move (G8).
+    - `was`: the original name of a renamed requirement.
+    - `begun`: how often a commit set `fresh`. Each increment permits one empty start; otherwise an empty
+      directory counts as lost data.
+    - `lost`: the source node of `moving`, or else of `came`, is revoked, so a backup is needed.
+    - `moved`: a commit confirmed a move from another node, so the data must be present.
+    - `earlier`: the data's version at its previous location, if the image cannot read that version.
+    - `came`: the latest arrival from another node.
+    - `unconfirmed`: locations before the previous one that the data may never have left, newest first.
+    - `left`: the previous path if it is on this node, which may never have seen `moving`.
+    """
 
     location: str
     owner: str = ""
@@ -224,47 +230,46 @@ class ConsumerSpec(Struct, frozen=True):
     """A provider's entry for one consumer's requirement (B20)."""
 
     to: str
-    """the requirement, `gitea@athens.database`"""
+    """The consumer's requirement, such as `gitea@athens.database`."""
     as_: str
     node: str
     address: str
     asks: Mapping[str, Json] = field(default_factory=dict)
     serves: Mapping[str, FillableText] = field(default_factory=dict)
     secret: str | None = None
-    """the credential's id, where there is one"""
+    """The credential's ID, if the contract has a credential."""
     login: FillableText | None = None
-    """the login field as the consumer presents it"""
+    """The login name as the consumer presents it."""
     answers: tuple[str, ...] = ()
     begun: int = 0
-    """how often a commit said that its resource begins anew, as for a directory"""
+    """How often a commit set `fresh` for the resource."""
     moved: bool = False
-    """whether a commit said that its data is there, so that one that is not there is missed and not made"""
+    """Whether a commit confirmed the data's arrival, so a missing resource must not be created."""
     awaits: bool = False
-    """whether its resource is still to come, with its data, from the provider before: none is made meanwhile,
-    which would be taken for it"""
+    """Whether a copy is pending. No resource is created meanwhile, as it would pass for the copy."""
     had: int | None = None
-    """how often that was when its provider got this machine or name: it had its resource by then, and has one
-    made anew only where a commit says so again; None where it had none"""
+    """The value of `begun` when the provider moved or was renamed, or None if no resource existed.
+
+    A missing resource is then recreated only after another `fresh`.
+    """
 
 
 class AccountSpec(Struct, frozen=True):
-    """A node's account on the mesh's git repository: the key it signs in with, an OpenSSH public key
-    without a comment. `vault`: the vault's refs are its own too."""
+    """A node's git account. `key` is an OpenSSH public key; `vault` also grants the vault's refs."""
 
     key: str
     vault: bool = False
 
 
 class AccountsSpec(Struct, frozen=True):
-    """The accounts that the mesh asks of whoever holds `mesh-git` (C6), by node. They are written to
-    `authorized_keys` in the folder `keys`."""
+    """The node accounts that the `mesh-git` holder writes to `authorized_keys` in `keys` (C6)."""
 
     keys: str
     nodes: Mapping[str, AccountSpec] = field(default_factory=dict)
 
 
 class ProvisionSpec(Struct, frozen=True):
-    """A provision this node gives: how to reach the backend, and for whom."""
+    """A contract that an assignment provides: how to reach the backend, and who its consumers are."""
 
     adapter: str | None = None
     address: str | None = None
@@ -272,63 +277,70 @@ class ProvisionSpec(Struct, frozen=True):
     location: str | None = None
     login: str | None = None
     admin: str | None = None
-    """the id of the administrator's secret"""
+    """The ID of the administrator's secret."""
     options: Mapping[str, Json] = field(default_factory=dict)
     consumers: tuple[ConsumerSpec, ...] = ()
     accounts: AccountsSpec | None = None
-    """of nodes, where this is the mesh's git"""
+    """Set only for the mesh's git server."""
     left: Mapping[str, str] = field(default_factory=dict)
-    """by the identity of a consumer that left and whose data it keeps, the requirement that this was for:
-    nobody signs in as it any more, whatever a restored backup says"""
+    """The requirement IDs of former consumers whose data is kept, by identity.
+
+    Their logins stay disabled, even after a backup is restored.
+    """
     purged: Mapping[str, str] = field(default_factory=dict)
-    """the same of those whose data was purged"""
+    """Like `left`, for consumers whose data was purged."""
 
 
 class AssignmentSpec(Struct, frozen=True):
-    """One assignment of the node."""
+    """The desired state of one assignment."""
 
     as_: str
     directories: Mapping[str, DirectorySpec] = field(default_factory=dict)
-    """by the requirement's name"""
+    """Keyed by requirement name."""
     containers: Mapping[str, ContainerSpec] = field(default_factory=dict)
     jobs: Mapping[str, JobSpec] = field(default_factory=dict)
     provides: Mapping[str, ProvisionSpec] = field(default_factory=dict)
     needs: tuple[str, ...] = ()
-    """the providers whose credential or answer it waits for; they are started first"""
+    """The providers whose credentials or answers are needed, and which therefore start first."""
     checks: Mapping[str, CheckSpec] = field(default_factory=dict)
-    """by requirement: how this reader authenticates"""
+    """How to test each requirement's credential."""
     moving: Mapping[str, str] = field(default_factory=dict)
-    """by requirement: the provider that its data still is at, until a commit says that it moved; nothing is
-    started on the new one before. Its own provider, where a move is taken back that may never have
-    happened"""
+    """The provider that still has each requirement's data. Nothing starts until `moved` is set.
+
+    This is the current provider if a move that may never have happened was reverted.
+    """
     bring: Mapping[str, str] = field(default_factory=dict)
-    """by requirement of `moving`: the command that a person runs to bring it over, where there is one. Also
-    by one that a commit says moved, until it works there; empty where there is no command"""
+    """The copy command of each moving requirement, kept after `moved` until the service works.
+
+    The value is empty if there is no command.
+    """
     ran_as: tuple[str, ...] = ()
-    """its ids on other machines, which have to report that it stopped before its data is taken for here"""
+    """Former IDs on other nodes, which must report the service stopped before its data is accepted."""
     stamps: Mapping[str, StampSpec] = field(default_factory=dict)
-    """by requirement of `bring` whose provider has an older copy"""
+    """Stamps for the requirements in `bring` whose provider has an older copy."""
     upgrade_images: tuple[str, ...] = ()
-    """images that migrate its data; the node records when it starts one"""
+    """Images that migrate the data. The node records when it starts one."""
     abandoned_images: tuple[str, ...] = ()
-    """images of reverted upgrades; the node does not apply the assignment if it has started one"""
+    """Images of reverted upgrades. The node does not apply the assignment if it has started one."""
 
     @property
     def runs(self) -> tuple[ContainerSpec, ...]:
-        """All that it runs: its containers, then its jobs."""
+        """The specs of all containers, followed by those of all jobs."""
         return (*self.containers.values(), *(job.spec for job in self.jobs.values()))
 
 
 class StampSpec(Struct, frozen=True):
-    """What tells a database that was brought over from the one of an earlier stay: the `stamp` that the copy
-    leaves on it, and the `command` that leaves it on one that came in another way."""
+    """A `stamp` that distinguishes a copied database from an older one, and a `command` to set it.
+
+    The copy command sets the stamp itself. `command` is for data that arrived by other means.
+    """
 
     stamp: str
     command: str
 
 
 class CheckSpec(Struct, frozen=True):
-    """How a reader confirms a credential: with `check`, presenting `fields` of the contract."""
+    """How a consumer tests a credential: the protocol (`check`) and the connection `fields`."""
 
     check: str
     secret: str
@@ -336,87 +348,87 @@ class CheckSpec(Struct, frozen=True):
 
 
 class SecretSpec(Struct, frozen=True):
-    """A secret that this node receives: what its values are held against (as narrowed).
+    """A secret that the node receives, with the narrowed schema that its values must satisfy.
 
-    `role`: present (reads it), apply (its provisioner sets it), own (the module's own).
+    `role` is `present` (a consumer reads it), `apply` (a provisioner sets it), `apply+present`, or `own` (a
+    module's own secret).
     """
 
     assignment: str
-    """the consumer's assignment"""
+    """The consumer's assignment ID."""
     field: str
     schema: Schema
     role: str
     takes: str
     by: str | None = None
-    """the provider assignment that applies it, None for a module's own"""
+    """The provider that applies the secret; None for a module's own secret."""
     logins: tuple[str, str] | None = None
 
     def login(self, slot: Slot) -> str | None:
-        """What signs in with the value in `slot`; None where the mesh gives no login."""
+        """Return the login name for `slot`, or None if the mesh assigns no logins."""
         return None if self.logins is None else self.logins[0 if slot == "a" else 1]
 
 
 class AnswersSpec(Struct, frozen=True):
-    """What a provider answers for a consumer of this node: `node` signs it, each field against its schema."""
+    """The schemas of the answers expected from provider `by`, and the `node` that signs them."""
 
     by: str
     node: str
     fields: Mapping[str, Schema]
     generation: int = 0
-    """counts up where a commit accepts what is answered now in place of what was taken (B12)"""
+    """Increased by a commit to accept a changed answer (B12)."""
 
 
 class RegistrySpec(Struct, frozen=True):
-    """How a registry of images is reached: pulled from `mirror` instead, and with `credential`
-    (`USER:PASSWORD`)."""
+    """An image registry's optional `mirror` and `credential` (`USER:PASSWORD`)."""
 
     mirror: str | None = None
     credential: FillableText | None = None
 
 
 class Declaration(Struct, frozen=True):
-    """Everything one node is to be."""
+    """The complete desired state of one node."""
 
     mesh: str
-    """the mesh's id"""
+    """The mesh's ID."""
     name: str
-    """the mesh's name"""
+    """The mesh's name."""
     node: str
     address: str
     root: str
     hosts: Mapping[str, str] = field(default_factory=dict)
-    """private name to address, of every node"""
+    """Every node's address, by private host name."""
     assignments: Mapping[str, AssignmentSpec] = field(default_factory=dict)
     secrets: Mapping[str, SecretSpec] = field(default_factory=dict)
     answers: Mapping[str, AnswersSpec] = field(default_factory=dict)
-    """by the consumer's requirement"""
+    """Keyed by the consumer's requirement ID."""
     registries: Mapping[str, RegistrySpec] = field(default_factory=dict)
-    """by the host that images name, as far as this node pulls from it"""
+    """Settings for the registries that this node pulls from, by host."""
     purging: Mapping[str, Orphan] = field(default_factory=dict)
-    """by its id, the orphaned data of this node that an operator has removed for good (D5)"""
+    """The orphans that this node must delete permanently, by ID (D5)."""
     gitmesh: str | None = None
-    """the release of gitmesh that it is to run, if the mesh says one"""
+    """The gitmesh release to run, if mesh.yaml specifies one."""
     wireguard: WireGuardSpec | None = None
-    """where its address is on the mesh's own network"""
+    """Set if the node uses the mesh's WireGuard network."""
     renamed: Mapping[str, str] = field(default_factory=dict)
-    """by a node's earlier name, the one that it has now"""
+    """The current names of renamed nodes, by former name."""
 
     @property
     def addresses(self) -> Mapping[str, str]:
-        """`hosts` with the earlier names, by which consumers go on until a renamed provider has answered."""
+        """`hosts` plus former names, which consumers use until a renamed provider has answered."""
         domain = f"{self.name}.internal"
         earlier = {f"{old}.{domain}": self.hosts.get(f"{new}.{domain}") for old, new in self.renamed.items()}
         return {**{name: address for name, address in earlier.items() if address}, **self.hosts}
 
 
 def assignment_holes(spec: AssignmentSpec) -> Iterator[Hole]:
-    """Every hole of what an assignment runs, in order."""
+    """Yield the holes in the assignment's containers and jobs, in order."""
     for container in spec.runs:
         yield from container_holes(container)
 
 
 def container_holes(container: ContainerSpec) -> Iterator[Hole]:
-    """Every hole of a container, in order."""
+    """Yield the holes in the container's settings and files, in order."""
     texts: list[FillableText] = [
         *container.entrypoint,
         *container.command,
@@ -431,20 +443,20 @@ def container_holes(container: ContainerSpec) -> Iterator[Hole]:
 
 
 def file_holes(file: FileSpec) -> Iterator[Hole]:
-    """Every hole of a file, in order."""
+    """Yield the holes in the file, in order."""
     for text in (file.text, *file.holes.values()):
         yield from holes(text)
 
 
 def sole_secret(file: FileSpec) -> SecretHole | None:
-    """The secret that is all of a file, byte for byte; None where anything else is in it."""
+    """Return the secret that is the file's entire, unencoded content, or None."""
     found = holes(file.text)
     alone = file.format == "text" and not isinstance(file.text, str) and len(file.text.pieces) == 1
     return found[0] if alone and isinstance(found[0], SecretHole) and not found[0].url else None
 
 
 def has_embedded_secret(spec: AssignmentSpec, secret: str) -> bool:
-    """Whether an assignment has a secret anywhere but as the whole of a file, so that it has to be text."""
+    """Return whether `secret` is used other than as a whole file, and must therefore be text."""
     others = [
         replace(each, files={path: file for path, file in each.files.items() if sole_secret(file) is None})
         for each in spec.runs
@@ -454,4 +466,4 @@ def has_embedded_secret(spec: AssignmentSpec, secret: str) -> bool:
 
 
 MESH = "mesh"
-"""The name that no module has."""
+"""The reserved module name for items that belong to no assignment."""

@@ -1,4 +1,4 @@
-"""Who waits on whom (B11): pure, and used by the host, by status and by the tests."""
+"""Dependencies of assignments on providers and the vault (B11)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from gitmesh.core.model.declaration import AnswerHole, Declaration, assignment_h
 
 
 class Dependency(Struct, frozen=True):
-    """`assignment` waits on `on` (a provider's assignment, or `mesh-vault`) for `requirement`."""
+    """A wait of `assignment` for `requirement` from `on`, which is a provider or `mesh-vault`."""
 
     assignment: str
     on: str
@@ -21,11 +21,10 @@ class Dependency(Struct, frozen=True):
 def unmet_dependencies(
     declaration: Declaration, secrets: Collection[str], answers: Mapping[str, Collection[str]]
 ) -> tuple[Dependency, ...]:
-    """What each assignment of the node still waits for.
+    """Return the secrets and answers that the node's assignments are still waiting for.
 
-    `secrets`: the ids whose value the node may read now; `answers`: by the consumer's requirement
-    (`gitea@athens.stats`), the fields that arrived. A secret that a provider applies is waited for
-    there, any other at the vault.
+    `secrets` lists the available secret IDs, and `answers` the received fields by requirement ID. A secret is
+    awaited from the provider that applies it, or otherwise from the vault.
     """
     found: dict[Dependency, None] = {}
     for id_, spec in sorted(declaration.assignments.items()):
@@ -40,12 +39,12 @@ def unmet_dependencies(
 
 
 def sort_by_dependency(needs: Mapping[str, Iterable[str]]) -> list[str]:
-    """Each after those it needs; else in the order given."""
+    """Return the keys of `needs` with dependencies first, otherwise in their given order."""
     sorter: TopologicalSorter[str] = TopologicalSorter(dict.fromkeys(needs, ()))
     for each, needed in needs.items():
         sorter.add(each, *needed)
     try:
         return list(sorter.static_order())
     except CycleError:
-        # Resolution refuses a cycle (B21); a node still starts everything it was told to.
+        # Resolution refuses cycles (B21), but a node must still start everything that is declared.
         return list(needs)

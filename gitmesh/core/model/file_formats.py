@@ -1,10 +1,10 @@
-"""Structured files as text, from a tree that is already filled (S21).
+"""Render filled trees as structured configuration files (S21).
 
-Every writer refuses on its own what its readers would not take as the same single value: it never trusts
-that a value was checked before. JSON, YAML, TOML and properties can say any text; INI and env can't.
+Each writer rejects values that a parser could misread, and never relies on earlier validation. JSON, YAML,
+TOML and properties can represent any text; INI and env cannot.
 
-The writers stand in `core` so that `gitmesh check` runs the very ones that a node does: what can't be written
-is refused before the merge, by one statement of each dialect.
+The writers are in `core` so that `gitmesh check` runs the same code as a node and refuses unwritable values
+before the merge.
 """
 
 from __future__ import annotations
@@ -16,27 +16,24 @@ from collections.abc import Callable, Iterator, Mapping
 from gitmesh.core.model.mesh import Json
 
 LONGEST_KEY = 512
-"""YAML allows a key on one line 1024 characters, quotes and escapes included."""
+"""YAML limits a single-line key to 1024 characters, including quotes and escapes."""
 
-# What JSON leaves as it is, and YAML 1.1, YAML 1.2 or TOML read as a line break, refuse, or skip.
+# Characters that JSON leaves unescaped but YAML or TOML parsers reject, skip or read as line breaks.
 _UNSAFE = "[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]"
-# What breaks a line, or hides in one, for some reader of a format of lines.
+# Characters that are invisible or end a line for some line-based parser.
 _BREAKING = "[\x00-\x1f\x7f-\x9f\u2028\u2029\ufeff]"
 _ENV_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
-# Where `docker --env-file` takes a line as it is, compose takes these as quotes, expansions or comments.
+# `docker --env-file` reads these literally, but Compose reads quotes, expansions or comments.
 _ENV_READ_TWO_WAYS = re.compile(r"""["'`\\$]|(?:^|\s)\#""")
 _BARE_KEY = re.compile(r"[A-Za-z0-9_-]+")
 
 
 class UnwritableError(ValueError):
-    """A value that the format can't say. The text names its place and what is allowed, never the value."""
+    """A format cannot represent a value. The message gives the location, never the value."""
 
 
 def render(format_: str, tree: Json) -> str:
-    """The text of a structured file: `format_` is json, yaml, toml, ini, env or properties.
-
-    Raises `UnwritableError`.
-    """
+    """Render `tree` as json, yaml, toml, ini, env or properties, or raise `UnwritableError`."""
     text = _WRITERS[format_](tree)
     try:
         text.encode()
@@ -46,18 +43,18 @@ def render(format_: str, tree: Json) -> str:
 
 
 def write_json(tree: Json) -> str:
-    """JSON in which nothing needs a second look; so written it is YAML 1.1 and 1.2 too."""
+    """Render JSON that is escaped so that it is also valid YAML 1.1 and 1.2."""
     _check_keys(tree, "")
     return _safe(json.dumps(tree, ensure_ascii=False, indent=2, allow_nan=False)) + "\n"
 
 
 def write_toml(tree: Json) -> str:
-    """TOML 1.0: a table for each object that is not in a list. It has no null."""
+    """Render TOML 1.0, with a table for each object outside a list. Null is rejected."""
     return "".join(_toml_table(_object(tree, "toml"), ()))
 
 
 def write_ini(tree: Json) -> str:
-    """`key = value` lines, under `[section]` where the tree has an object. A list is its key repeated."""
+    """Render INI, with a section for each object and a repeated key for each list."""
     top = _object(tree, "ini")
     lines = list(_ini_lines({key: each for key, each in top.items() if not isinstance(each, Mapping)}, ""))
     for section, keys in top.items():
@@ -72,20 +69,20 @@ def write_ini(tree: Json) -> str:
 
 
 def write_env(tree: Json) -> str:
-    """`NAME=value` lines in the one dialect that `docker --env-file` and compose read alike (S21).
+    """Render `NAME=value` lines that `docker --env-file` and Compose read identically (S21).
 
-    No quotes, backslashes, `$`, comments, line breaks, other control characters or outer blanks in a value.
+    Values must not contain quotes, backslashes, `$`, comments, control characters or outer whitespace.
     """
     return "".join(env_line(name, each, strict=True) for name, each in _object(tree, "env").items())
 
 
 def write_environment(environment: Mapping[str, str]) -> str:
-    """`NAME=value` lines, each value literal to its line's end: what is not read by a container's engine."""
+    """Render `NAME=value` lines for a reader that takes each value literally to the end of the line."""
     return "".join(env_line(name, each, strict=False) for name, each in environment.items())
 
 
 def write_properties(tree: Json) -> str:
-    """Java properties, in ASCII with escapes, which every version reads alike."""
+    """Render Java properties in escaped ASCII, which all Java versions read identically."""
     return "".join(
         f"{_property(key, key=True)}={_property(_scalar(each, f'properties: /{key}'), key=False)}\n"
         for key, each in _object(tree, "properties").items()
@@ -103,17 +100,16 @@ _WRITERS: Mapping[str, Callable[[Json], str]] = {
 
 
 def breaks_a_line(text: str) -> bool:
-    """Whether some reader of lines takes `text` for more than one value, or for none: a control character, a
-    line break of any kind, NUL."""
+    """Return whether `text` contains a control character or any kind of line break."""
     return not text.isprintable() and re.search(_BREAKING, text) is not None
 
 
 def as_text(value: Json) -> str:
-    """A scalar as text: numbers and booleans as JSON writes them."""
+    """Return a string unchanged, and any other value as JSON."""
     return value if isinstance(value, str) else json.dumps(value)
 
 
-# --- parts ---------------------------------------------------------------------------------------------
+# --- helpers ----------------------------------------------------------------------------------------
 
 
 def _object(tree: Json, format_: str) -> Mapping[str, Json]:
@@ -144,7 +140,6 @@ def _quoted(text: str) -> str:
 
 
 def _safe(written: str) -> str:
-    """JSON with an escape for each character that YAML or TOML would read otherwise."""
     return re.sub(_UNSAFE, lambda found: f"\\u{ord(found[0]):04x}", written)
 
 
@@ -187,7 +182,7 @@ def _ini_lines(keys: Mapping[str, Json], where: str) -> Iterator[str]:
 
 
 def _ini_value(text: str, where: str) -> str:
-    # Blanks before # and ; begin a comment for many readers, and outer blanks are lost for all.
+    # Many parsers start a comment at whitespace before # or ;, and all strip outer whitespace.
     if breaks_a_line(text) or text != text.strip() or re.search(r"(?:^|\s)[#;]", text):
         raise UnwritableError(
             f"ini: {where}: the value contains a line break, a control character, surrounding whitespace or "
@@ -197,7 +192,7 @@ def _ini_value(text: str, where: str) -> str:
 
 
 def env_line(name: str, value: Json, *, strict: bool) -> str:
-    """One line of `write_env` where `strict`, else of `write_environment`. Raises UnwritableError."""
+    """Return one `NAME=value` line, or raise `UnwritableError`. `strict` adds `write_env`'s rules."""
     text = _scalar(value, f"env: {name[:64]!r}")
     if not _ENV_NAME.fullmatch(name):
         raise UnwritableError(f"env: {name[:64]!r} is not a valid environment variable name")
@@ -215,7 +210,7 @@ def env_line(name: str, value: Json, *, strict: bool) -> str:
 
 def _property(text: str, key: bool) -> str:
     escaped = "".join(_property_character(each, key) for each in text)
-    # A leading blank of a value would be taken for the separator's.
+    # A value's leading space would be read as part of the separator.
     return "\\" + escaped if not key and escaped.startswith(" ") else escaped
 
 

@@ -1,8 +1,8 @@
-"""How formats grow: what is new in a published document is used once mesh.yaml names a release that reads it.
+"""Choose document formats according to the release that mesh.yaml names.
 
-A node refuses a document with a key that it does not know, and learns from its declaration which release to
-take. So a mesh that names a newer release is published once more in the formats that it had, and in the newer
-ones from the deploy after that: the record keeps which release the last deploy named.
+A node rejects documents with unknown keys, and learns from its declaration which release to install. The
+deploy that first names a newer release therefore still uses the old formats, and the next deploy uses the new
+ones. The record stores the release that the last deploy named.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from gitmesh.core.model.record import EMPTY, Record
 from gitmesh.core.model.refusal import At, Code, Fix, Refusal
 
 FIRST = "0.1.0"
-"""Reads format 1 of every document as it was published first; the formats of a mesh that names no release."""
+"""A mesh that names no release uses the formats of this release."""
 
 V0_2 = "0.2.0"
-"""Reads all that docs/reference/repository.md lists for it."""
+"""docs/reference/repository.md lists the additions of each release."""
 
 V0_3 = "0.3.0"
 
@@ -26,7 +26,7 @@ GROWN = (V0_2, V0_3)
 
 @lru_cache
 def numbers(version: str) -> tuple[int, ...]:
-    """The leading numbers of a version, `0.1.0.dev2` as 0.1.0, without zeros at the end."""
+    """Return a version's leading numbers without trailing zeros: `0.1.0.dev2` gives (0, 1)."""
     found: list[int] = []
     for part in version.split("."):
         if not (part.isascii() and part.isdigit()):
@@ -38,26 +38,27 @@ def numbers(version: str) -> tuple[int, ...]:
 
 
 def can_read(release: str, since: str) -> bool:
-    """Whether `release` reads what came with `since`."""
+    """Return whether `release` can read the formats introduced in release `since`."""
     return numbers(release) >= numbers(since)
 
 
 def release_to_record(release: str | None) -> str | None:
-    """`release` where it reads more than the first one: a record of before says nothing of releases."""
+    """Return `release` if it is 0.2.0 or later, otherwise None, as older records have no such field."""
     return release if release is not None and can_read(release, V0_2) else None
 
 
 def formats_of(named: str | None, record: Record) -> str:
-    """The release whose formats a deploy is written in: `named` is what mesh.yaml says now, and `record` what
-    the last deploy left. The first deploy of a mesh has no node that would have to be updated before."""
+    """Return the newest formats that both mesh.yaml's release (`named`) and the record's can read.
+
+    The first deploy uses `named` directly, because no node needs an update.
+    """
     before = named if record == EMPTY else record.gitmesh
     known = [each for each in GROWN if can_read(named or FIRST, each) and can_read(before or FIRST, each)]
     return known[-1] if known else FIRST
 
 
 def raise_release_fix(named: str | None, then: str) -> Fix:
-    """The answer that has mesh.yaml, which names `named`, name the release `V0_2`. What needs that
-    comes `then`, in a commit of its own."""
+    """Return a fix that raises mesh.yaml's release from `named` to 0.2.0 before `next_step`."""
     alone = (
         f"deploy a commit that only sets `gitmesh: '{V0_2}'` in mesh.yaml, then {then} "
         "(docs/reference/repository.md)"
@@ -69,7 +70,7 @@ def raise_release_fix(named: str | None, then: str) -> Fix:
 
 
 def release_needed(subject: str, message: str, at: At, named: str | None) -> Refusal:
-    """The refusal of what no deploy can say before it is in the formats of 0.2.0. mesh.yaml names `named`."""
+    """Return the refusal for a feature that needs 0.2.0 formats while mesh.yaml's release is `named`."""
     return Refusal(
         Code.RELEASE_NEEDED,
         subject,

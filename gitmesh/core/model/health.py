@@ -1,7 +1,7 @@
-"""How one knows that a container works, and how an assignment stands that does not (E4, G6, G11). Pure.
+"""Health checks of containers, and the health of assignments over time (E4, G6, G11).
 
-Nothing waits for health: each pull looks once, and judges from what it and those before it saw. So a newer
-deploy never finds a pull that is still busy with an older one.
+A pull never waits for health. It takes one sample and combines it with earlier results, so a new deploy is
+never blocked by a pull that is still busy with an old one.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ if TYPE_CHECKING:
     from gitmesh.core.model.mesh import Json
 
 WITHIN = 120
-"""After so many seconds a container that does not say its own `within` has failed."""
+"""Seconds until a container without its own `within` counts as failed."""
 
 
 SETTLED = 10
-"""So many seconds something has to run before one can say that it does not end at once."""
+"""The uptime after which a container without a health check counts as healthy."""
 
 
 class HealthState(StrEnum):
-    """What a look at a container shows. `none`: nothing runs that could fail."""
+    """The result of one health check. `none` means that nothing is running that could fail."""
 
     NONE = "none"
     STARTING = "starting"
@@ -38,8 +38,11 @@ class HealthState(StrEnum):
 
 
 class Health(PartialStruct, frozen=True):
-    """One look at a container; `why` says what is wrong with it, without a secret. `reason` counts where it
-    does not work. `lines` are the last that it wrote before it ended, and may hold anything."""
+    """One observation of a container's health.
+
+    `why` describes a problem without secrets, and `reason` classifies it. `lines` is the container's last
+    output before it exited, and may contain secrets.
+    """
 
     NOT_SHOWN = ("lines",)
     NOT_COMPARED = ("reason",)
@@ -51,7 +54,7 @@ class Health(PartialStruct, frozen=True):
 
     @property
     def works(self) -> bool:
-        """Whether nothing is wrong with it."""
+        """Whether the container is healthy or there is nothing to check."""
         return self.state in (HealthState.NONE, HealthState.HEALTHY)
 
 
@@ -59,7 +62,7 @@ NOTHING_SAYS = Health(HealthState.NONE)
 
 
 class HttpCheck(Struct, frozen=True):
-    """A request for `path` that has to be answered with success."""
+    """A health check in which a request for `path` must succeed."""
 
     port: int
     path: str
@@ -67,13 +70,13 @@ class HttpCheck(Struct, frozen=True):
 
 
 class TcpCheck(Struct, frozen=True):
-    """A port that has to take a connection."""
+    """A health check in which `port` must accept a connection."""
 
     port: int
 
 
 class CommandCheck(Struct, frozen=True):
-    """A program that has to end with 0 in the container."""
+    """A health check in which a command in the container must exit with 0."""
 
     command: tuple[str, ...]
 
@@ -82,7 +85,7 @@ Check = HttpCheck | TcpCheck | CommandCheck
 
 
 def check_of(container: ContainerSpec) -> Check | None:
-    """How the container says that it is tried; None where it is its image's own check, or there is none."""
+    """Return the declared health check, or None if there is none or the image's own check applies."""
     match container.health:
         case {"http": {"port": int(port), "path": str(path), **more}}:
             return HttpCheck(port, path, bool(more.get("https")))
@@ -95,12 +98,12 @@ def check_of(container: ContainerSpec) -> Check | None:
 
 
 def health_timeout(container: ContainerSpec) -> int:
-    """After how many seconds the container has failed, if it does not work by then."""
+    """Return the seconds that the container may take to become healthy."""
     return _length(container, "within", WITHIN)
 
 
 def health_interval(container: ContainerSpec) -> int:
-    """How many seconds lie between two tries that the engine makes by itself."""
+    """Return the seconds between the health checks that the container engine runs."""
     return _length(container, "every", 30)
 
 
@@ -110,9 +113,11 @@ def _length(container: ContainerSpec, key: str, default: int) -> int:
 
 
 def health_from_uptime(up: int, restarts: int, within: int) -> Health:
-    """The health of a container of which no check tells: it runs since `up` seconds, and ended `restarts`
-    times by itself since it was made. One that keeps ending does not work, though a look finds it running."""
-    if up < 0:  # it was started by a clock that ran ahead, longer ago than that says
+    """Estimate health without a check, from the uptime in seconds and the number of restarts.
+
+    A container that restarted less than `within` seconds ago is unhealthy although it is running.
+    """
+    if up < 0:  # the clock was fast when the container started, so it has run for a while
         return Health(HealthState.HEALTHY)
     if restarts and up < within:
         times = "once" if restarts == 1 else f"{restarts} times"
@@ -120,11 +125,11 @@ def health_from_uptime(up: int, restarts: int, within: int) -> Health:
     return Health(HealthState.HEALTHY if up >= SETTLED else HealthState.STARTING)
 
 
-# --- judging -------------------------------------------------------------------------------------------
+# --- assessment -------------------------------------------------------------------------------------
 
 
 class AssignmentHealth(StrEnum):
-    """How an assignment stands: `failed` is what did not work within its time."""
+    """An assignment's health. `failed` means that it did not become healthy in time."""
 
     STARTING = "starting"
     WORKS = "works"
@@ -132,8 +137,7 @@ class AssignmentHealth(StrEnum):
 
 
 class HealthWatch(Struct, frozen=True):
-    """How an assignment stands with what runs of it, named by its `digest`, and since when, in seconds.
-    `why` says what it failed with."""
+    """The health of an assignment's configuration `digest` since a Unix time, and why it failed."""
 
     digest: str
     state: AssignmentHealth
@@ -142,7 +146,7 @@ class HealthWatch(Struct, frozen=True):
 
 
 class HealthSample(Struct, frozen=True):
-    """What was seen of one container, and after how many seconds it has failed."""
+    """One container's observed health, and its timeout (`within`) in seconds."""
 
     container: str
     health: Health
@@ -152,10 +156,10 @@ class HealthSample(Struct, frozen=True):
 def assess_health(
     before: HealthWatch | None, digest: str, looks: Iterable[HealthSample], now: int
 ) -> HealthWatch:
-    """How an assignment stands at `now`, which runs as `digest` says. The first look at it follows its start.
+    """Return an assignment's health from its previous state and new samples. A new `digest` resets it.
 
-    What worked and does not any more has its time again before it counts as failed: a container that is made
-    anew, or one slow answer, is no failure. What failed and works again works.
+    A healthy assignment gets its full timeout again before it fails, so a recreated container or one slow
+    response is not a failure. A failed assignment recovers as soon as all samples are healthy.
     """
     last = before if before is not None and before.digest == digest else None
     wrong = [each for each in looks if not each.health.works]
@@ -173,10 +177,10 @@ def assess_health(
 
 
 def rollback_obstacle(ran: AssignmentSpec, failed: AssignmentSpec) -> str | None:
-    """Why `failed` may not be put back to what ran before it; None where it may.
+    """Return why `failed` must not be rolled back to the previous spec, `ran`, or None if it may.
 
-    Data that another image has migrated is not given to the old program, unless its module says that it may;
-    and nothing goes back to a copy of its data that was left behind.
+    An old image never gets data that a new image may have migrated, unless the module allows it. A service
+    never returns to a stale copy of its data.
     """
     for name, directory in failed.directories.items():
         if name in ran.directories and ran.directories[name].location != directory.location:

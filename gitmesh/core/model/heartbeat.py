@@ -1,7 +1,7 @@
-"""When a node says again what it has said, so that people know it is alive. Pure.
+"""Schedule the unchanged reports that show that a node is alive.
 
-GitHub asks for at most six pushes a minute to a repository. A mesh of more nodes than that staggers them:
-each node has its own minute of the hour, which it shares with four others in a mesh of 300.
+GitHub recommends at most six pushes a minute per repository. Larger meshes therefore give each node a minute
+of the hour, which five nodes share in a mesh of 300.
 """
 
 from __future__ import annotations
@@ -9,20 +9,19 @@ from __future__ import annotations
 from collections.abc import Collection
 
 REPORT_EVERY = 3600
-"""Seconds between two reports that say the same. Each is a push, and a forge takes only a few a minute."""
+"""The interval between unchanged reports. Each report is a push, and forges limit pushes."""
 SILENT = REPORT_EVERY + 20 * 60
-"""After so many seconds without a report nothing is known of a node. A pull may take a quarter of an hour."""
+"""The time after which a node counts as not reporting. A pull may take 15 minutes."""
 _A_MINUTE = 6
-"""So many pushes a forge takes in a minute; in a larger mesh each node gets its own minute to report."""
 
 
 def is_staggered(nodes: Collection[str]) -> bool:
-    """Whether a mesh has too many nodes for all to push at once."""
+    """Return whether the mesh has too many nodes to push in the same minute."""
     return len(nodes) > _A_MINUTE
 
 
 def next_heartbeat(node: str, nodes: Collection[str], last: int) -> int:
-    """When `node`, one of `nodes`, says again what it said at `last`; within an hour, in seconds."""
+    """Return the Unix time of the node's next heartbeat, at most an hour after its `last` report."""
     if not is_staggered(nodes):
         return last + REPORT_EVERY
     minute = sum(each < node for each in nodes) * 60 // len(nodes)

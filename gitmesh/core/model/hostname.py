@@ -1,4 +1,4 @@
-"""One spelling of each public name: what is compared, and what is told to both ends (B9)."""
+"""Normalise public host names for comparison and for both consumer and provider (B9)."""
 
 from __future__ import annotations
 
@@ -6,21 +6,21 @@ import re
 import unicodedata
 
 _DOTS = str.maketrans({"\u3002": ".", "\uff0e": ".", "\uff61": "."})
-"""The full stops that IDNA counts as one."""
+"""The full stops that IDNA treats as equivalent."""
 _OF_NAMES = frozenset(("Ll", "Lo", "Lm", "Mn", "Mc", "Nd", "So"))
-"""Unicode's letters, marks and digits (RFC 5892), and the emoji that browsers and some registries take."""
+"""Unicode letters, marks and digits (RFC 5892), and emoji, which browsers and some registries accept."""
 _IN_CONTEXT = r"(?<=l)\u00b7(?=l)|(?<=[^\0-\u036f])[\u200c\u200d]|[\u0375\u05f3\u05f4\u0f0b\u3007\u30fb]"
-"""What some scripts need besides."""
+"""Additional characters that some scripts need."""
 _INVISIBLE_MARKS = r"[\u034f\u180b-\u180d\ufe00-\ufe0f]"
 
 STRAY = "the name contains an invalid character, such as a typographic quote or dash or an invisible space"
 
 
 def canonical(name: str) -> str:
-    """`name` in lower case, without the last dot, each label in the ASCII form that DNS holds.
+    """Return `name` in lower-case ASCII, without a trailing dot.
 
-    The labels are made as browsers make them (IDNA 2008). Python's own codec is of 2003, and would take
-    `straße.example` to `strasse.example`, which may be somebody else's.
+    Labels are encoded as in browsers (IDNA 2008). Python's codec implements IDNA 2003 and would turn
+    `straße.example` into `strasse.example`, which may have another owner.
     """
     if name.isascii():
         return name.lower().removesuffix(".")
@@ -28,8 +28,10 @@ def canonical(name: str) -> str:
 
 
 def has_invalid_character(name: str) -> bool:
-    """Whether `name` has a character beyond ASCII that no host name has. Copied text brings them along, and
-    each would make it another name, `xn--…`, that looks the same."""
+    """Return whether `name` contains a non-ASCII character that is invalid in host names.
+
+    Pasted text often has such characters, which yield a different `xn--…` name that looks identical.
+    """
     if name.isascii():
         return False
     rest = "".join(each for each in re.sub(_IN_CONTEXT, "", _mapped(name)) if not each.isascii())

@@ -1,7 +1,4 @@
-"""The identity that the mesh mints for a consumer: `${consumer:as}` (B14).
-
-The format: docs/concepts/resolution.md#identity.
-"""
+"""Derive a consumer's identity, `${consumer:as}` (B14). See docs/concepts/resolution.md#identity."""
 
 from __future__ import annotations
 
@@ -11,15 +8,15 @@ from functools import lru_cache
 from gitmesh.core.model.mesh import Assignment
 
 LONGEST = 18
-"""Both logins of a rotation, `<as>_a` and `<as>_b`, then fit the tightest backend's twenty characters."""
+"""With `_a` or `_b` appended, a login still fits the strictest backend's 20 characters."""
 
 
 @lru_cache(maxsize=1 << 16)
 def make_identity(module: str, node: str, word: str | None = None) -> str:
-    """The identity of `module@node`, with the requirement's `as:` word where it has one.
+    """Return the default identity of `module@node`. `word` is the requirement's `as`, if any.
 
-    A pure function of the ids: readable where it fits and no id has a `-` (which is written `_` and
-    would make two ids one), else the first twelve characters, `_`, and five hex digits of a digest.
+    The names are joined with `_`. If the result is too long, or a `-` would make it ambiguous, it becomes its
+    first twelve characters, `_` and five hex digits of a digest.
     """
     ids = (module, node) if word is None else (module, node, word)
     readable = "_".join(ids).replace("-", "_")
@@ -32,7 +29,7 @@ def _shortened(readable: str, ids: tuple[str, ...]) -> str:
 
 
 def identity_of(assignment: Assignment, word: str | None) -> str:
-    """What an assignment is called everywhere; its own `as:` keeps it through a move or an adoption."""
+    """Return the assignment's identity, with suffix `word`. Its `as` survives moves and adoption."""
     if assignment.as_ is None:
         return make_identity(assignment.module, assignment.node, word)
     readable = assignment.as_ if word is None else f"{assignment.as_}_{word}"
@@ -40,10 +37,10 @@ def identity_of(assignment: Assignment, word: str | None) -> str:
 
 
 def dns_label(identity: str) -> str:
-    """The same name as a DNS label."""
+    """Return the identity as a DNS label."""
     return identity.replace("_", "-")
 
 
 def logins(identity: str) -> tuple[str, str]:
-    """What the consumer logs in with, one for each slot of a rotation."""
+    """Return the consumer's two login names, one per rotation slot."""
     return f"{identity}_a", f"{identity}_b"

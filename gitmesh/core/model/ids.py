@@ -1,36 +1,38 @@
-"""The parts of an id. An assignment's is `gitea@athens`; that of one of its requirements or secrets is
-`gitea@athens.database`. No name of a module or a node has `@` or `.` in it."""
+"""Split assignment IDs (`gitea@athens`) and requirement or secret IDs (`gitea@athens.database`).
+
+Module and node names never contain `@` or `.`.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
 NAME = r"[a-z](?:[a-z0-9-]{0,61}[a-z0-9])?"
-"""The pattern of a name: of a node, a module, a requirement or a person."""
+"""The pattern for names of nodes, modules, requirements and operators."""
 
 
 def module_of(id_: str) -> str:
-    """`gitea`, of either kind of id."""
+    """Return the module name in an assignment or requirement ID."""
     return id_.partition("@")[0]
 
 
 def node_of(id_: str) -> str:
-    """`athens`, of either kind of id; empty for text that names no node."""
+    """Return the node name in an assignment or requirement ID, or an empty string if there is none."""
     return id_.partition("@")[2].partition(".")[0]
 
 
 def assignment_of(id_: str) -> str:
-    """`gitea@athens`, of either kind of id."""
+    """Return the `module@node` part of an assignment or requirement ID."""
     return id_.partition(".")[0]
 
 
 def orphan_order(id_: str) -> tuple[int, str]:
-    """The key that sorts ids of orphans as they were given: `o10` came after `o9`."""
+    """Return a sort key that orders orphan IDs numerically, with `o9` before `o10`."""
     return len(id_), id_
 
 
 def renamed_id(id_: str, nodes: Mapping[str, str]) -> str:
-    """The id of an assignment or a requirement, once `nodes` have their new names."""
+    """Return the ID with its node renamed according to `nodes`, which maps old names to new names."""
     module, at, rest = id_.partition("@")
     node, dot, name = rest.partition(".")
     return f"{module}{at}{nodes.get(node, node)}{dot}{name}"

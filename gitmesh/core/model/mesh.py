@@ -1,5 +1,4 @@
-"""The nouns of a mesh repo: what `gitmesh.repo.load.commit` makes of one commit, and what resolution
-reads."""
+"""The model of one commit of a mesh repository: the loader's output and the resolver's input."""
 
 from __future__ import annotations
 
@@ -23,7 +22,7 @@ Tree = Text | int | bool | None | Sequence["Tree"] | Mapping[str, "Tree"]
 """A structured value whose strings are text with references. `Text` is a tuple; a JSON list is a `list`."""
 
 ANYBODY = "anybody"
-"""As a container's `reads-as`: each of its users may read its secret files."""
+"""The `reads-as` value that lets every user in a container read its secret files."""
 
 
 class ProviderKind(StrEnum):
@@ -36,7 +35,7 @@ class ProviderKind(StrEnum):
 
 
 class RotationMode(StrEnum):
-    """How a recipient takes a new value of a secret (D7)."""
+    """How a service accepts a new value of a secret (D7)."""
 
     START = "start"
     APPLY = "apply"
@@ -45,7 +44,7 @@ class RotationMode(StrEnum):
 
     @property
     def once(self) -> bool:
-        """Whether the recipient takes one value and no other, for as long as its data."""
+        """Whether the service accepts only one value for the lifetime of its data."""
         return self in (RotationMode.FIRST_START, RotationMode.NEVER)
 
 
@@ -53,7 +52,7 @@ class RotationMode(StrEnum):
 
 
 class ContractParameter(Struct, frozen=True):
-    """What a consumer may ask of a provider. `default` counts only where `has_default`."""
+    """An ask: a parameter that a consumer passes to a provider. `default` needs `has_default`."""
 
     schema: Schema
     has_default: bool = False
@@ -62,14 +61,14 @@ class ContractParameter(Struct, frozen=True):
 
 
 class Field(Struct, frozen=True):
-    """What a consumer may read. `derived` is a pattern of literal pieces and names of other fields."""
+    """A value that a consumer may read. `derived` is a template of literals and field names."""
 
     schema: Schema
     secret: bool = False
     form: str | None = None
     derived: tuple[str | FieldName, ...] | None = None
     hashed: tuple[str, str] | None = None
-    """(the field it is a hash of, the hash)"""
+    """(source field, hash algorithm)"""
 
 
 class FieldName(Struct, frozen=True):
@@ -79,7 +78,7 @@ class FieldName(Struct, frozen=True):
 
 
 class ContractCredential(Struct, frozen=True):
-    """The contract's secret: which field logs in, which proves, who makes it, how it may change."""
+    """A contract's credential: its secret and login fields, who creates it, and how it rotates."""
 
     secret: str
     by: str
@@ -87,13 +86,13 @@ class ContractCredential(Struct, frozen=True):
     rotation: str
     """`two`, `in-place` or `never`"""
     check: str
-    """What the reader authenticates with: postgres, mariadb, redis, amqp, s3, none."""
+    """The protocol that tests the credential: postgres, mariadb, redis, amqp, s3 or none."""
     login: str | None = None
     max_age: str | None = None
 
 
 class Contract(Struct, frozen=True, dict=True):
-    """A provision's name, what may be asked and what may be read (A6)."""
+    """The interface between consumers and providers: their asks and fields (A6)."""
 
     name: str
     fields: Mapping[str, Field]
@@ -105,18 +104,17 @@ class Contract(Struct, frozen=True, dict=True):
 
     @cached_property
     def has_hashes(self) -> bool:
-        """Whether any field is the hash of its secret."""
+        """Whether any field is a hash of the contract's secret."""
         return any(each.hashed is not None for each in self.fields.values())
 
     @property
     def keeps_content(self) -> bool:
-        """Whether its provider keeps data for each consumer: one signs in there, as at a database."""
+        """Whether providers store data for each consumer, as implied by a credential with a login check."""
         return self.credential is not None and self.credential.check != "none"
 
     @property
     def may_begin_anew(self) -> bool:
-        """Whether a provider misses what it had for a consumer until a commit says that it begins anew: it
-        keeps data, or issues the credential of an account."""
+        """Whether recreating a lost resource needs `fresh`: it holds data or a provider-issued credential."""
         return self.keeps_content or (self.credential is not None and self.credential.by == "provider")
 
 
@@ -124,14 +122,12 @@ class Contract(Struct, frozen=True, dict=True):
 
 
 class Requirement(Struct, frozen=True):
-    """One line of `requires:`. `asks` are what it says beside the options; for a host requirement its
-    options (`owner`, `mode`, `listens`, …), for an operator's none."""
+    """An entry of `requires`. `asks` holds contract parameters or host options such as `owner`."""
 
     name: str
     kind: ProviderKind
     contract: str
-    """A contract's name; for the host directory, volume, access, device, port, machine, machines; for
-    the mesh identity, facts; for the operator `value`."""
+    """The contract's name. Host, mesh and operator requirements use `core.contract.builtin`."""
     at: At
     asks: Mapping[str, Tree] = field(default_factory=dict)
     narrow: Mapping[str, Schema] = field(default_factory=dict)
@@ -139,10 +135,10 @@ class Requirement(Struct, frozen=True):
     optional: bool = False
     as_word: str | None = None
     was: str | None = None
-    """An earlier name, as the module says it; of a requirement that is being answered the first it had, by
-    which its secrets and data are known for ever (`core.resolve.requirement_renames`)."""
+    """The previous name in the module file. After resolution, the original name, which permanently identifies
+    the requirement's secrets and data (`core.resolve.requirement_renames`)."""
     made_as: str | None = None
-    """What its provider made for it is called, where that is recorded: no move or other word changes it."""
+    """The recorded name of the resource at its provider. Neither a move nor a new `as` changes it."""
     seat: str | None = None
     max_age: str | None = None
     schema: Schema | None = None
@@ -152,17 +148,17 @@ class Requirement(Struct, frozen=True):
 
 
 class EnvFile(Struct, frozen=True):
-    """An environment value that is the path of a file holding `text`, after `prefix`."""
+    """An environment variable whose value is `prefix` plus the path of a file that contains `text`."""
 
     text: Text
     prefix: str = ""
 
 
 class Content(Struct, frozen=True):
-    """A file in a container. `format` is text, from, or a structured format's name.
+    """The definition of a file in a container.
 
-    `text` for text; `source` (a file beside the module) for from; `tree` for ini, env, properties,
-    yaml, json, toml. `each` names a provision of the module: one file for each of its consumers.
+    The format `text` uses `text`, `from` uses `source` (a file in the module's directory), and structured
+    formats use `tree`. `each` names a provided contract and creates one file per consumer.
     """
 
     format: str
@@ -184,7 +180,7 @@ class Mount(Struct, frozen=True):
 
 
 class ConditionalPart(Struct, frozen=True):
-    """What a container has besides, where an optional requirement is used."""
+    """A `when` section: container settings that apply only if an optional requirement is used."""
 
     env: Mapping[str, Text | EnvFile] = field(default_factory=dict)
     env_file: Mapping[str, Text] = field(default_factory=dict)
@@ -195,9 +191,12 @@ class ConditionalPart(Struct, frozen=True):
 
 
 class Upgrade(Struct, frozen=True):
-    """How many `numbers` of its version tell which data an image reads, and whether that is changed by hand;
-    else the software does so at its start, which a commit has to say where it is to be `confirmed`. `version`
-    counts where the image's tag does not begin with it."""
+    """The rule for upgrading a container's data.
+
+    The first `numbers` components of a version identify the data format. Unless the upgrade is `manual`, the
+    software migrates at start; `confirmed` requires a commit to allow that. `version` is for tags that do not
+    start with the version.
+    """
 
     numbers: int
     manual: bool
@@ -206,10 +205,10 @@ class Upgrade(Struct, frozen=True):
 
 
 class Container(Struct, frozen=True):
-    """A container as its module says it; `like` is already merged in.
+    """A container as defined in its module, with `like` already merged.
 
-    `plain` holds the keys that carry no reference and are handed on as they are: user, after, shm,
-    tmpfs, stop, limits, reload, rollback, network, pid, capabilities, privileged.
+    `plain` holds the keys that allow no references and are passed on unchanged: user, after, shm, tmpfs,
+    stop, limits, reload, rollback, network, pid, capabilities and privileged.
     """
 
     name: str
@@ -222,7 +221,7 @@ class Container(Struct, frozen=True):
     env_file: Mapping[str, Text] = field(default_factory=dict)
     env_file_reason: str = ""
     files: Mapping[Text, Content] = field(default_factory=dict)
-    """The path is text, since with `each` it holds `${consumer:as}`."""
+    """Keyed by path, which contains `${consumer:as}` if the file has `each`."""
     mounts: Mapping[str, Mount] = field(default_factory=dict)
     publish: tuple[str, ...] = ()
     health: Json = None
@@ -235,10 +234,10 @@ class Container(Struct, frozen=True):
     when: Mapping[str, ConditionalPart] = field(default_factory=dict)
     upgrade: Upgrade | None = None
     written: Mapping[tuple[str | int, ...], At] = field(default_factory=dict)
-    """Of one that is `like` another: where each of its parts is written, by the keys that lead to it."""
+    """For a container with `like`, the source location of each setting, by key path."""
 
     def place(self, *keys: str | int) -> At:
-        """Where `keys` of the container is written: in itself, or in the one that it took it over from."""
+        """Return the source location of the setting at `keys`, following `like` if it is inherited."""
         for end in range(len(keys), 0, -1) if self.written else ():
             if keys[:end] in self.written:
                 return self.written[keys[:end]].child(*keys[end:])
@@ -246,33 +245,35 @@ class Container(Struct, frozen=True):
 
 
 class Job(Struct, frozen=True):
-    """A job. `where` is `in`, `like` or `host`; `spec` holds its command (on the host its program), env,
-    files and mounts. One with an `image` of its own is `like`, and names no `container`."""
+    """A job as defined in its module. `spec` holds its command, environment, files and mounts.
+
+    `where` is `in`, `like` or `host`. A job with its own `image` is `like` without a `container`.
+    """
 
     name: str
     at: At
     schedule: str
     where: str
     container: str | None
-    """The container it runs in, or is like; None on the host."""
+    """The container named by `in` or `like`; None for a host job."""
     spec: Container
 
 
 class Provisioner(Struct, frozen=True):
-    """Who makes a consumer's resource: an adapter, where it reaches the backend, and as whom."""
+    """The adapter that creates consumers' resources, with its target (`at`) and administrator login."""
 
     adapter: str
     at: str | None = None
     login: str | None = None
     admin: str | None = None
     options: Mapping[str, Json] = field(default_factory=dict)
-    """For exec: in, command, first, rotation."""
+    """Options of the `exec` adapter: in, command, first and rotation."""
     keys: str | None = None
-    """For git: the access that is the folder of its authorized_keys."""
+    """For the `git` adapter, the access requirement whose directory contains `authorized_keys`."""
 
 
 class Provision(Struct, frozen=True):
-    """One line of `provides:`."""
+    """An entry of `provides`."""
 
     contract: str
     at: At
@@ -283,7 +284,7 @@ class Provision(Struct, frozen=True):
 
 
 class TextPosition(StrEnum):
-    """Where a text stands. A secret may stand in a file, an env-file and in `serves`."""
+    """The kind of setting that contains a text. Only files, env-files and `serves` allow secrets."""
 
     ENV = "the environment"
     COMMAND = "a command line"
@@ -296,9 +297,12 @@ class TextPosition(StrEnum):
 
 
 class ModuleText(Struct, frozen=True):
-    """One text of a module and what may be read in it. `used` is the optional requirement that it is
-    under (`when`), `each` the provision whose consumers it speaks of, `served` the field it serves,
-    `structure`: it is a leaf of a structure, where a single reference keeps its type."""
+    """A text value of a module, with the context that decides which references it may contain.
+
+    `used` is the enclosing `when` condition, `each` the contract whose consumers it may refer to, and
+    `served` the field that it serves. `structure` marks a leaf of structured content, in which a lone
+    reference keeps its type.
+    """
 
     text: Text
     at: At
@@ -309,11 +313,11 @@ class ModuleText(Struct, frozen=True):
     on_host: bool = False
     structure: bool = False
     format: str | None = None
-    """Of the structured file or the env-file that it is a value in."""
+    """The format of the enclosing structured file or env-file."""
 
     @property
     def where(self) -> At:
-        """Where its text is written: a path is a key, all else a value."""
+        """The text's source location: the YAML key for a path, otherwise the value."""
         return self.at if self.place is TextPosition.PATH else self.at.of_value()
 
 
@@ -331,13 +335,13 @@ class Module(Struct, frozen=True, dict=True):
     exceptions: Mapping[str, str] = field(default_factory=dict)
     restart_on: tuple[str, ...] = ()
     sources: Mapping[str, bytes] = field(default_factory=dict)
-    """The files beside the module that a `from:` names."""
+    """The contents of the source files that `from` refers to, by name."""
     texts: tuple[ModuleText, ...] = ()
-    """Every text above that may read answers, gathered once for the many checks that look at them all."""
+    """Every text value that may contain references, collected once for all checks."""
 
     @cached_property
     def runs(self) -> tuple[Container, ...]:
-        """All that it runs: its containers, then its jobs."""
+        """All containers, followed by the container settings of all jobs."""
         return (*self.containers.values(), *(job.spec for job in self.jobs.values()))
 
 
@@ -345,9 +349,11 @@ class Module(Struct, frozen=True, dict=True):
 
 
 class Keys(Struct, frozen=True):
-    """A node's public keys, `ed25519:<base64>` and `x25519:<base64>`, and their epoch. `git` is the OpenSSH
-    public key of its account on the mesh's transport, where that is ssh (C6), and `wireguard` the one on
-    the mesh's own network, as `wg` spells it."""
+    """A node's public keys and their epoch.
+
+    `sign` is `ed25519:<base64>` and `seal` is `x25519:<base64>`. `git` is an OpenSSH key for the mesh's
+    repository (C6), and `wireguard` is in the format of `wg`.
+    """
 
     sign: str
     seal: str
@@ -357,7 +363,7 @@ class Keys(Struct, frozen=True):
 
 
 class Pause(Struct, frozen=True):
-    """Why a node is left as it is for a while, and until when: a day or a time in UTC, and in seconds."""
+    """Why a node is paused and until when: `until` is a UTC date or time, and `ends` its Unix time."""
 
     reason: str
     until: str
@@ -365,8 +371,11 @@ class Pause(Struct, frozen=True):
 
 
 class Node(Struct, frozen=True):
-    """A machine. Ports are given out from `first` to `last`, without those reserved (B17). `state` is
-    active, paused (then `pause` says why) or revoked; `enrol` the public half of its token."""
+    """A machine in the mesh.
+
+    Ports are allocated from `first` to `last`, except `reserved` (B17). `state` is active, paused or revoked.
+    `enrol` is the public half of the enrolment token.
+    """
 
     name: str
     at: At
@@ -381,19 +390,22 @@ class Node(Struct, frozen=True):
     state: str = "active"
     pause: Pause | None = None
     machine: Mapping[str, Json] = field(default_factory=dict)
-    """What was said of the machine: arch, cpus, memory (in bytes)."""
+    """The declared hardware: arch, cpus and memory (in bytes)."""
     enrol: str | None = None
     was: str | None = None
-    """What the same machine was called before."""
+    """The node's previous name."""
     wireguard: bool = False
-    """Whether its address is on the mesh's own WireGuard."""
+    """Whether `address` is on the mesh's WireGuard network."""
     endpoint: str | None = None
-    """`HOST:PORT`, where other nodes call it for that."""
+    """The `HOST:PORT` to which WireGuard peers connect."""
 
 
 class SourceDatabase(Struct, frozen=True):
-    """A database in a container that is not the mesh's. `password_in` is the container's variable with the
-    password of `user`, and `stop` are the containers that end with the copy."""
+    """A database to import from a container outside the mesh.
+
+    `password_in` is the container's environment variable with the password of `user`. `stop` lists the
+    containers to stop for the copy.
+    """
 
     node: str
     engine: str
@@ -405,12 +417,12 @@ class SourceDatabase(Struct, frozen=True):
 
     @property
     def where(self) -> str:
-        """For people."""
+        """The database's location, for messages."""
         return f"{self.container} on {self.node}"
 
 
 class Assignment(Struct, frozen=True, dict=True):
-    """A module on a node, and what the operator says of it. `spread` names the spread it comes from."""
+    """A module on a node, with the operator's settings. `spread` names the spread that created it."""
 
     module: str
     node: str
@@ -424,33 +436,32 @@ class Assignment(Struct, frozen=True, dict=True):
     as_: str | None = None
     spread: str | None = None
     fresh: bool | tuple[str, ...] = False
-    """What begins anew, all of it or these requirements: orphaned data is refused, not taken up again, and
-    nothing is brought along (G8)."""
+    """The requirements that start empty, or True for all. No data is reused or copied for them (G8)."""
     moved: bool | tuple[str, ...] = False
-    """Whose data is where it is to be now, and of the version that is read: all of it, or these (G8)."""
+    """The requirements whose data is confirmed as moved and upgraded, or True for all (G8)."""
     from_: Mapping[str, SourceDatabase] = field(default_factory=dict)
-    """By requirement, where its database was before the mesh ran it (G8)."""
+    """The external database to import, by requirement (G8)."""
 
     @cached_property
     def id(self) -> str:
-        """`module@node`. Resolving asks for it fifty times, so it is kept: `dict=True` gives it the room."""
+        """`module@node`, cached (hence `dict=True`) because resolution reads it about fifty times."""
         return f"{self.module}@{self.node}"
 
     def opts_into(self, requirement: str) -> bool:
-        """Whether it uses an optional requirement: it lists it, pins it or places it."""
+        """Return whether the optional `requirement` is enabled by `uses`, `pins` or `place`."""
         return requirement in self.uses or requirement in self.pins or requirement in self.place
 
     def begins_anew(self, requirement: str) -> bool:
-        """Whether it says so of a requirement's data."""
+        """Return whether `fresh` covers `requirement`."""
         return self.fresh if isinstance(self.fresh, bool) else requirement in self.fresh
 
     def has_moved(self, requirement: str) -> bool:
-        """Whether it says that a requirement's data is there."""
+        """Return whether `moved` covers `requirement`."""
         return self.moved if isinstance(self.moved, bool) else requirement in self.moved
 
     @property
     def awaited(self) -> dict[str, SourceDatabase]:
-        """Those of `from_` that are still to be copied."""
+        """The external databases in `from_` that have not been copied yet."""
         return {
             name: each
             for name, each in self.from_.items()
@@ -458,7 +469,7 @@ class Assignment(Struct, frozen=True, dict=True):
         }
 
     def was_copied(self, requirement: str) -> bool:
-        """Whether it says that one of `from_` is at its provider."""
+        """Return whether the requirement's external database is confirmed as copied to its provider."""
         return requirement in self.from_ and self.has_moved(requirement) and not self.begins_anew(requirement)
 
 
@@ -471,21 +482,21 @@ class ValueLayers(Struct, frozen=True):
 
 
 class Registry(Struct, frozen=True):
-    """How nodes reach a registry of images: pulled from `mirror` instead, with the handed `credential`."""
+    """An image registry's optional `mirror` and the name of its handed `credential`."""
 
     mirror: str | None = None
     credential: str | None = None
 
 
 class RolloutPolicy(Struct, frozen=True):
-    """A module's change reaches the nodes labelled `first`, the rest once those are `healthy` that long."""
+    """A canary rollout: nodes labelled `first` must stay healthy for `healthy` before others change."""
 
     first: str
     healthy: str
 
 
 class Mesh(Struct, frozen=True):
-    """One commit of a mesh repo, read and checked file by file."""
+    """One commit of a mesh repository, with each file parsed and validated."""
 
     name: str
     id: str
@@ -496,12 +507,12 @@ class Mesh(Struct, frozen=True):
     mailbox: str = ""
     branch: str = "deploy"
     seats: Mapping[str, str | None] = field(default_factory=dict)
-    """Every seat of this commit, shipped ones included, and the contract it delivers (None: foundation)."""
+    """The contract that each seat delivers, including built-in seats; None for a foundation seat."""
     choose: Mapping[str, str] = field(default_factory=dict)
     registries: Mapping[str, Registry] = field(default_factory=dict)
     rollout: RolloutPolicy | None = None
     notify: Mapping[str, str] = field(default_factory=dict)
-    """Where to report to, by name."""
+    """Notification targets, by name."""
     gitmesh: str | None = None
     """The version that nodes run."""
     allow_drop: tuple[str, ...] = ()
@@ -511,25 +522,27 @@ class Mesh(Struct, frozen=True):
     assignments: Mapping[str, Assignment] = field(default_factory=dict)
     values: Mapping[str, ValueLayers] = field(default_factory=dict)
     handed: Mapping[str, str] = field(default_factory=dict)
-    """Name of a handed value to the sha256 of its file's bytes."""
+    """The SHA-256 of each handed secret's file, by name."""
     rotations: Mapping[str, int] = field(default_factory=dict)
     abandon: tuple[str, ...] = ()
     cut_off: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """by secret, the nodes that its rotation does not wait for"""
+    """The nodes that a rotation does not wait for, by secret ID."""
     purges: tuple[str, ...] = ()
-    """Ids of orphaned data to remove."""
+    """The IDs of orphans to delete."""
     reveals: Mapping[str, str] = field(default_factory=dict)
-    """Secret id to the approver's key that it is revealed to."""
+    """The approver key that each secret is revealed to, by secret ID."""
     catalogues: Mapping[str, Json] = field(default_factory=dict)
     """The pin of each vendored catalogue."""
     overrides: Mapping[str, Mapping[str, bytes]] = field(default_factory=dict)
-    """By module, its override and the files beside that."""
+    """The override file and its source files, by module."""
     dropped_in: Mapping[At, At] = field(default_factory=dict)
-    """Where an entry of a drop-in folder or an override stands, by its place in the file that it adds to."""
+    """The real location of each drop-in or override entry, by its location in the extended file."""
     vault: str | None = None
-    """The node that the newest root names as the vault's; None before the first root."""
+    """The vault node in the newest trust root; None before genesis."""
     next_vault: str | None = None
-    """The one that a root names which waits to be signed."""
+    """The vault node in a trust root that is awaiting signatures."""
     broken: frozenset[str] = frozenset()
-    """Ids (`modules/x`, `nodes/y`, `contracts/z`, `module@node`) whose file was refused: what depends on
-    one of them is silent, so that one mistake gives one refusal."""
+    """IDs whose files were refused (`modules/x`, `nodes/y`, `contracts/z`, `module@node`).
+
+    Dependent checks are skipped, so that one mistake causes one refusal.
+    """

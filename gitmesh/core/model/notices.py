@@ -1,7 +1,7 @@
-"""What is told of something that goes wrong: once, again after a while, and that it is over.
+"""Decide when to send first notifications, reminders and resolutions for ongoing problems.
 
-A cause is named by a key that stays the same while it lasts; its text may change. One that comes and goes
-is one cause, until it has been gone for long enough.
+A stable key identifies each problem, although its text may change. An intermittent problem counts as one
+until it has been absent for long enough.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 
 class NoticeHistory(Struct, frozen=True):
-    """What is remembered of a cause. All times are in seconds, 0 where it has not happened."""
+    """When a problem began, was last notified (`told`) and cleared (`gone`); Unix times, or 0."""
 
     text: str
     since: int
@@ -22,8 +22,10 @@ class NoticeHistory(Struct, frozen=True):
 
 
 class NoticeTiming(Struct, frozen=True):
-    """In seconds: how long a cause lasts before it is told, after how long it is told again, and how long it
-    is gone before that is told. What has a key that begins with `once` is told no second time."""
+    """Seconds before the `first` notification, a reminder (`again`) and the resolution (`over`).
+
+    Keys that start with `once` get no reminders.
+    """
 
     again: int
     first: int = 0
@@ -32,7 +34,7 @@ class NoticeTiming(Struct, frozen=True):
 
 
 class DueNotices(Struct, frozen=True):
-    """By key, what is to be told now; `kept` is to be remembered once it was."""
+    """The notifications to send now, by key. `kept` is the history to store after sending them."""
 
     new: Mapping[str, NoticeHistory] = field(default_factory=dict)
     again: Mapping[str, NoticeHistory] = field(default_factory=dict)
@@ -46,7 +48,7 @@ class DueNotices(Struct, frozen=True):
 def due_notices(
     standing: Mapping[str, str], before: Mapping[str, NoticeHistory], now: int, pace: NoticeTiming
 ) -> DueNotices:
-    """What to tell at `now` of the causes that stand, by key with their texts, given what was told before."""
+    """Return the notifications due at `now` for the `ongoing` problems (key to text) and their history."""
     new: dict[str, NoticeHistory] = {}
     again: dict[str, NoticeHistory] = {}
     over: dict[str, NoticeHistory] = {}
@@ -55,7 +57,7 @@ def due_notices(
         cause = replace(before.get(key, NoticeHistory(text, now)), text=text, gone=0)
         if not cause.told and now >= cause.since + pace.first:
             new[key] = cause = replace(cause, told=now)
-        # A clock that was set back may have told it in what is now the future.
+        # If the clock was set back, the last notification may lie in the future.
         elif cause.told and not (key.startswith(pace.once) or cause.told <= now < cause.told + pace.again):
             again[key] = cause = replace(cause, told=now)
         kept[key] = cause

@@ -1,4 +1,4 @@
-"""A noun with fields that its repr leaves out, or that do not count when two are compared."""
+"""A struct base class that excludes chosen fields from `repr` and comparison."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from msgspec import Struct
 
 
 class PartialStruct(Struct, frozen=True):
-    """msgspec shows and compares every field; these two lists name the exceptions."""
+    """A struct that omits `NOT_SHOWN` fields from its repr and `NOT_COMPARED` fields from equality."""
 
     NOT_SHOWN: ClassVar[tuple[str, ...]] = ()
-    """Fields that may hold a secret, which no traceback or log is to show."""
+    """Fields that may hold secrets and must not appear in tracebacks or logs."""
     NOT_COMPARED: ClassVar[tuple[str, ...]] = ()
 
     def __repr__(self) -> str:
@@ -22,7 +22,7 @@ class PartialStruct(Struct, frozen=True):
         return isinstance(other, type(self)) and self._compared() == other._compared()
 
     def __ne__(self, other: object) -> bool:
-        # Struct has its own, so Python would not derive this one.
+        # Struct defines `__ne__`, so Python would not derive it from `__eq__`.
         return not self == other
 
     def __hash__(self) -> int:

@@ -1,4 +1,4 @@
-"""What a plan is made of: one thing that is done to one subject, and why. Pure."""
+"""The steps that make up a plan."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from msgspec import Struct
 
 
 class Verb(StrEnum):
-    """What is done, in the order of doing it."""
+    """The action of a step. Members are in execution order."""
 
     CHANGE_NODE = "change-node"
     CHANGE_REGISTRY = "change-registry"
     LEARN_HOST = "learn-host"
     FORGET_HOST = "forget-host"
     CHANGE_IDENTITY = "change-identity"
-    MAKE_SECRET = "make-secret"  # noqa: S105 - a verb, no secret
-    MOVE_SECRET = "move-secret"  # noqa: S105 - a verb, no secret
-    ROTATE_SECRET = "rotate-secret"  # noqa: S105 - a verb, no secret
-    TAKE_SECRET = "take-secret"  # noqa: S105 - a verb, no secret
-    DROP_SECRET = "drop-secret"  # noqa: S105 - a verb, no secret
+    MAKE_SECRET = "make-secret"  # noqa: S105 - not a secret
+    MOVE_SECRET = "move-secret"  # noqa: S105 - not a secret
+    ROTATE_SECRET = "rotate-secret"  # noqa: S105 - not a secret
+    TAKE_SECRET = "take-secret"  # noqa: S105 - not a secret
+    DROP_SECRET = "drop-secret"  # noqa: S105 - not a secret
     ACCEPT_ANSWER = "accept-answer"
     TAKE_UP_DATA = "take-up-data"
     BEGIN_EMPTY = "begin-empty"
@@ -59,7 +59,7 @@ _ORDER = {verb: place for place, verb in enumerate(Verb)}
 
 
 class Step(Struct, frozen=True):
-    """One thing that is done to `subject`; `why` names what says so."""
+    """One action on `subject`, with its reasons in `why`."""
 
     verb: Verb
     subject: str
@@ -67,6 +67,6 @@ class Step(Struct, frozen=True):
 
 
 def sort_steps(steps: Iterable[Step]) -> tuple[Step, ...]:
-    """The steps in the order of doing them, each once."""
+    """Return the steps in execution order, without duplicates."""
     ordered = sorted(dict.fromkeys(steps), key=lambda step: (_ORDER[step.verb], step.subject))
     return tuple(ordered)

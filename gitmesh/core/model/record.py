@@ -1,6 +1,6 @@
-"""What must not move: input and output of a resolution (`schemas/record.json`).
+"""The record: state that must stay stable between resolutions (`schemas/record.json`).
 
-The format: docs/concepts/resolution.md#the-record.
+See docs/concepts/resolution.md#the-record for the format.
 """
 
 from __future__ import annotations
@@ -14,15 +14,17 @@ from gitmesh.core.model.mesh import Json
 
 
 class DataOrigin(Struct, frozen=True):
-    """Where a directory's data still lies while its assignment has another place for it (G8)."""
+    """The location of a directory's data before a move (G8)."""
 
     node: str
     location: str
 
 
 class Arrival(Struct, frozen=True):
-    """From where a directory's data was last said to have come, and how many `moves` between machines it had
-    made with that. A node that saw none of them tells by the number that its copy is an older one (G8)."""
+    """The source of a directory's latest confirmed move, and its total `moves` between nodes.
+
+    The count lets a node that missed those moves recognise its own copy as stale (G8).
+    """
 
     node: str
     location: str
@@ -30,22 +32,24 @@ class Arrival(Struct, frozen=True):
 
 
 class ProviderReturn(Struct, frozen=True):
-    """A resource goes to a `provider` that may have it from an earlier stay, a backup or a rehearsal. The
-    copy that takes its place has the `stamp` of this move (G8)."""
+    """A move to a `provider` that may hold an old copy from earlier use, a backup or a rehearsal.
+
+    The new copy is identified by `stamp` (G8).
+    """
 
     provider: str
     stamp: str
 
 
 class Resource(Struct, frozen=True):
-    """What a provider made for one requirement, a database for instance: it is called `as_` there."""
+    """A resource, such as a database, that a provider created under the name `as_`."""
 
     contract: str
     as_: str
 
 
 class FixedSecret(Struct, frozen=True):
-    """How a secret was made that its application takes no other value of: `length` in characters."""
+    """The `form` and `length` in characters of a generated secret that can never be rotated."""
 
     form: str
     length: int
@@ -60,35 +64,42 @@ class UpgradeAttempt(Struct, frozen=True):
 
 
 class AssignmentRecord(Struct, frozen=True):
-    """What is kept for one assignment while it stands: its identity, and by requirement its ports, its
-    providers, the providers it is `leaving`, where its directories are, what its providers made for it and
-    where the data of a directory is `moving` from (B14, B17, G1, D9, G8).
+    """The recorded state of one assignment (B14, B17, G1, D9, G8).
 
-    `moved` tells whose data it said to be there, all of it or these, which counts for one move. `was` has, by
-    a renamed requirement, its first name: its secrets and data are known by that and the identity for ever.
-    `fresh` are the requirements said to begin anew, and `begun` counts, by requirement, how often they were:
-    the word counts once, so that data which is lost later is missed. `data_at` has, by requirement, the
-    provider where its data still is, while it has another. `versions` has, by container, which version of its
-    data the image reads, and `earlier` the one that the data has where it still lies
-    (`core.resolve.upgrades`). `secrets` are, by requirement, its own that last as long as its data, since it
-    takes no other value. `had` are the requirements that had their resource before its provider got another
-    machine or name, each with what `begun` was then: wherever that provider is now, it is to have them. So is
-    its node of the directories that it had on another machine, and the provider of one in `data_at` that it
-    may never have left. `came` has, by directory, its last arrival from another machine. What it took up
-    again after it was unassigned is among `had` too.
+    Mappings are keyed by requirement unless stated otherwise.
 
-    Until nodes have confirmed a move: `ran_as` are its ids on other machines, where it may still run;
-    `unconfirmed` has, by directory, earlier places that its data may still be at, the first one first; and
-    `returns` the resources that go to another provider.
+    - `as_`, `ports`, `providers`, `places`, `resources`: the identity and current allocations.
+    - `was`: original names, which together with the identity permanently identify secrets and data.
+    - `secrets`: the module's own secrets that cannot change while its data exists.
+    - `unused`: directories and keys that were never used. Replacing another with one starts empty.
+    - `fresh`, `begun`: the requirements marked `fresh`, and how often each was. A mark applies once, so later
+      data loss is detected.
 
-    Where a person has to bring its data to another version, `addresses` has those of the machines that its
-    ports and resources are on, by requirement: the old version learns no others while it waits.
-    `folders` has, by a directory's first name, where in it a server has its data. `awaited` has, by
-    requirement, the container outside the mesh from which its database is still to be copied. `unused` are
-    the directories and keys that nothing has used yet: one that takes another's place begins anew.
+    Moves:
 
-    `upgrades` has each container's latest automatic upgrade (`core.resolve.upgrade_attempts`). `not_started`
-    is set if the last deploy confirms that the node still lacks the image; it is never stored.
+    - `moving`, `data_at`: the path or provider that still has the data.
+    - `leaving`: the previous provider.
+    - `awaited`: the external container whose database has not been copied yet.
+    - `moved`: the assignment's `moved` setting, which applies to one move.
+    - `came`: each directory's latest arrival from another node.
+    - `had`: data that must already exist, with `begun` at that time. This covers resources whose provider
+      moved or was renamed, directories from another node, resources in `data_at` that may never have left,
+      and reclaimed orphans.
+
+    Until nodes confirm a move:
+
+    - `ran_as`: former IDs on other nodes, where the service may still run.
+    - `unconfirmed`: earlier locations that may still have a directory's data, oldest first.
+    - `returns`: resources that are moving to another provider.
+
+    Upgrades (`core.resolve.upgrades`, `core.resolve.upgrade_attempts`):
+
+    - `versions`, `earlier`: by container, the version that the image reads and that of unmigrated data.
+    - `folders`: a server's data path within each directory, by the directory's original name.
+    - `addresses`: for manual upgrades, the node addresses of ports and resources, which the old version keeps
+      using while it waits.
+    - `upgrades`: each container's latest automatic upgrade.
+    - `not_started`: the last deploy confirms that the node lacks the new image. Never stored.
     """
 
     as_: str
@@ -119,15 +130,17 @@ class AssignmentRecord(Struct, frozen=True):
     not_started: bool = False
 
     def has_moved(self, requirement: str) -> bool:
-        """Whether it said that a requirement's data is there."""
+        """Return whether the recorded `moved` setting covers `requirement`."""
         return self.moved if isinstance(self.moved, bool) else requirement in self.moved
 
 
 class Orphan(Struct, frozen=True):
-    """Data that no assignment has any more: a `directory`, `where` it lies on `node`, or a `resource`, which
-    the provider `where` made under the name `as_`. `assignment` and `requirement` had it last, by whose
-    containers it has one of `versions`. `gone`: its node said so (`core.model.confirmations`); no document
-    has that."""
+    """Data that no assignment uses any more.
+
+    A `directory` is at the path `where` on `node`. A `resource` is named `as_` at the provider `where`.
+    `assignment` and `requirement` are the last owner, and `versions` its data versions by container. `gone`
+    means that the node confirmed the deletion (`core.model.confirmations`); it is never stored.
+    """
 
     kind: str
     assignment: str
@@ -141,7 +154,7 @@ class Orphan(Struct, frozen=True):
 
 
 class PurgedResource(Struct, frozen=True):
-    """A resource that was purged, and that a backup may bring back: `to` is the requirement that had it."""
+    """A purged resource that a backup could bring back. `to` is the ID of its former requirement."""
 
     contract: str
     as_: str
@@ -149,15 +162,17 @@ class PurgedResource(Struct, frozen=True):
 
 
 class Record(Struct, frozen=True):
-    """The record of a mesh; an empty one is a mesh that was never deployed.
+    """The recorded state of a mesh, which is empty before the first deploy.
 
-    `orphans` by id, and those that purges.yaml names in `purging`; an id is given once, since `next_orphan`
-    only grows. `holders` by seat. `dropped` are the nodes whose allowance to drop was used (G3). `gitmesh` is
-    the release that mesh.yaml named and `formats` the one whose formats the deploy is in, from the first that
-    grew on (`core.model.format_versions`). `unassigned` has, by identity, what an application whose data is
-    orphaned needs to come back (`core.resolve.unassigned_data`), and `renamed` the keys of renamed nodes
-    (`core.resolve.node_renames`). `purged` has, by a provider's identity, what was purged there lately, the
-    oldest first.
+    - `orphans`, `purging`: kept orphans and those listed in purges.yaml, by ID.
+    - `next_orphan`: only increases, so IDs are never reused.
+    - `holders`: the assignment that holds each seat.
+    - `dropped`: nodes whose `allow-drop` has been used (G3).
+    - `gitmesh`, `formats`: the release that mesh.yaml named, and the release whose formats the deploy uses;
+      None before 0.2.0 (`core.model.format_versions`).
+    - `unassigned`: by identity, the state needed to reassign a service (`core.resolve.unassigned_data`).
+    - `renamed`: the keys of renamed nodes (`core.resolve.node_renames`).
+    - `purged`: recently purged resources by provider identity, oldest first.
     """
 
     assignments: Mapping[str, AssignmentRecord] = field(default_factory=dict)
@@ -173,12 +188,14 @@ class Record(Struct, frozen=True):
     purged: Mapping[str, tuple[PurgedResource, ...]] = field(default_factory=dict)
 
     def of(self, assignment: str) -> AssignmentRecord:
-        """What is kept for `assignment`; nothing for a new one."""
+        """Return the record of `assignment`, or an empty record if it is new."""
         return self.assignments.get(assignment, _NOTHING)
 
     def known_as(self, secret: str) -> str:
-        """What a secret is known by wherever it stands: `gitea@athens.key` by the identity of its assignment
-        and the first name of its requirement, `gitea_athens.key`. One that no assignment requires has its id.
+        """Return a secret's stable name, which survives moves and renames.
+
+        `gitea@athens.key` becomes `gitea_athens.key`: the identity and the requirement's original name. A
+        secret of an unrecorded assignment keeps its ID.
         """
         assignment, _, rest = secret.partition(".")
         kept, (name, *field_) = self.assignments.get(assignment), rest.split(".")
@@ -190,12 +207,12 @@ EMPTY = Record()
 
 
 def to_json(record: Record, mesh: str) -> dict[str, Json]:
-    """The record as the deploy branch holds it; `mesh` is the mesh's id."""
+    """Encode the record for the deploy branch. `mesh` is the mesh's ID."""
     return {"mesh": mesh, "assignments": {}, **encode_document(record)}
 
 
 def from_json(value: Json) -> Record:
-    """The record that a deploy branch holds. Raises `DecodeError`."""
+    """Decode a record from the deploy branch, or raise `DecodeError`."""
     if not isinstance(value, dict) or not {"mesh", "assignments"} <= value.keys():
         raise DecodeError("record: expected v, mesh and assignments")
     return decode_document(Record, {key: each for key, each in value.items() if key != "mesh"}, "record")

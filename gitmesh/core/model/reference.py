@@ -1,4 +1,4 @@
-"""The one form that reads an answer: `${requirement:field}` (A4), and text made of it."""
+"""Parse text that contains `${requirement:field}` references (A4)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _RETIRED = ("bound", "port", "machine", "secret", "seat", "setting", "settings",
 
 
 class Ref(Struct, frozen=True):
-    """`${requirement:field}`; of `consumer` an alphabet may follow: `${consumer:as:dns}`."""
+    """A `${requirement:field}` reference. Only `consumer` takes an alphabet: `${consumer:as:dns}`."""
 
     requirement: str
     field: str
@@ -30,7 +30,7 @@ Text = tuple[str | Ref, ...]
 
 
 class ReferenceSyntaxError(Exception):
-    """Text holds a `${` that is not the one form (A4) or is a retired one (A16)."""
+    """A `${` starts an invalid (A4) or retired (A16) reference."""
 
     def __init__(self, found: str, retired: bool) -> None:
         super().__init__(found)
@@ -39,7 +39,7 @@ class ReferenceSyntaxError(Exception):
 
 
 def parse(text: str) -> Text:
-    """The pieces of `text`; `$${` stands for `${`. Raises `ReferenceSyntaxError` for any other `${`."""
+    """Split `text` into literals and references, or raise `ReferenceSyntaxError`. `$${` escapes `${`."""
     pieces: list[str | Ref] = []
     literal = ""
     position = 0
@@ -72,10 +72,10 @@ def _reference(inside: str) -> Ref:
 
 
 def references(text: Text) -> tuple[Ref, ...]:
-    """The references in `text`, in order."""
+    """Return the references in `text`, in order."""
     return tuple([piece for piece in text if isinstance(piece, Ref)])
 
 
 def with_placeholders(text: Text, placeholder: str = "x") -> str:
-    """The text with something harmless where it reads an answer."""
+    """Return `text` as a string, with each reference replaced by `placeholder`."""
     return "".join([each if isinstance(each, str) else placeholder for each in text])

@@ -1,4 +1,4 @@
-"""What a commit is refused for, as data; the faces in `gitmesh.report` show it."""
+"""Refusals and their fixes as data. `gitmesh.report` renders them."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from gitmesh.core.model.partial_struct import PartialStruct
 class Code(StrEnum):
     """The closed set of refusal codes; each has a page under `gitmesh/explain` and a case folder."""
 
-    # What a file may hold (docs/reference/repository.md#yaml-rules).
+    # File syntax (docs/reference/repository.md#yaml-rules).
     YAML_SYNTAX = "yaml-syntax"
     YAML_FEATURE = "yaml-feature"
     YAML_SCALAR = "yaml-scalar"
@@ -25,7 +25,7 @@ class Code(StrEnum):
     FILE_MISSING = "file-missing"
     FILE_CONFLICT = "file-conflict"
     SCHEMA = "schema"
-    # What a definition may say (the rules A of docs/development/rules.md).
+    # Module and contract definitions (the A rules in docs/development/rules.md).
     CONTRACT_UNKNOWN = "contract-unknown"
     CONTRACT_BAD = "contract-bad"
     NARROW_LOOSENS = "narrow-loosens"
@@ -36,9 +36,9 @@ class Code(StrEnum):
     REFERENCE_UNKNOWN = "reference-unknown"
     REFERENCE_OPTIONAL = "reference-optional"
     RETIRED_FORM = "retired-form"
-    SECRET_EXPOSED = "secret-exposed"  # noqa: S105 - a code, no password
+    SECRET_EXPOSED = "secret-exposed"  # noqa: S105 - not a secret
     HOST_PATH_EXPOSED = "host-path-exposed"
-    SECRET_RESERVED = "secret-reserved"  # noqa: S105 - a code, no password
+    SECRET_RESERVED = "secret-reserved"  # noqa: S105 - not a secret
     SEAT_UNKNOWN = "seat-unknown"
     SEAT_FOUNDATION = "seat-foundation"
     SERVES_PLACEHOLDER = "serves-placeholder"
@@ -47,18 +47,18 @@ class Code(StrEnum):
     AS_NEEDED = "as-needed"
     RENAME_REFUSED = "rename-refused"
     FIELD_UNREAD = "field-unread"
-    # What can't run: refused by a check where the module is assigned.
+    # Modules that cannot run, refused only if they are assigned.
     IMAGE_DIFFERS = "image-differs"
     COMMAND_IGNORED = "command-ignored"
     SCRIPT_CRLF = "script-crlf"
-    # What a catalogue is refused for: by `gitmesh catalogue lint`, and as a vendored one.
+    # Catalogues, in `gitmesh catalogue lint` and when vendored.
     NAME_WRITTEN_OUT = "name-written-out"
     PATH_WRITTEN_OUT = "path-written-out"
     DEFINED_TWICE = "defined-twice"
     CATALOGUE_CHANGED = "catalogue-changed"
     CATALOGUE_UNPINNED = "catalogue-unpinned"
     CATALOGUE_MISSING = "catalogue-missing"
-    # What an assignment, a node or the mesh may say.
+    # Assignment, node and mesh settings.
     MODULE_UNKNOWN = "module-unknown"
     NODE_UNKNOWN = "node-unknown"
     ASSIGNMENT_TWICE = "assignment-twice"
@@ -68,7 +68,7 @@ class Code(StrEnum):
     VALUE_TWICE = "value-twice"
     GRANT_MISSING = "grant-missing"
     PLACE_BAD = "place-bad"
-    # What the mesh can't answer (the rules B).
+    # Unsatisfiable requirements (the B rules).
     SEAT_UNHELD = "seat-unheld"
     SEAT_TWICE = "seat-twice"
     SEAT_UNDECLARED = "seat-undeclared"
@@ -90,14 +90,14 @@ class Code(StrEnum):
     CYCLE = "cycle"
     PROVIDER_IN_USE = "provider-in-use"
     SEAT_BREAK_GLASS = "seat-break-glass"
-    # What would be lost or left behind unsaid (G3, G8).
+    # Unconfirmed changes that would lose data or leave it behind (G3, G8).
     DROP_UNSAID = "drop-unsaid"
     DROP_LEFTOVER = "drop-leftover"
     IDENTITY_CHANGED = "identity-changed"
     MOVE_UNSAID = "move-unsaid"
     MOVED_LEFTOVER = "moved-leftover"
     UPGRADE_UNSAID = "upgrade-unsaid"
-    SECRET_UNFIT = "secret-unfit"  # noqa: S105 - a code, no password
+    SECRET_UNFIT = "secret-unfit"  # noqa: S105 - not a secret
     ORPHAN_FOUND = "orphan-found"
     PURGE_REFUSED = "purge-refused"
     HANDED_MISSING = "handed-missing"
@@ -108,12 +108,12 @@ class Code(StrEnum):
 
 
 CANNOT_RUN = frozenset((Code.IMAGE_DIFFERS, Code.COMMAND_IGNORED, Code.SCRIPT_CRLF))
-"""These leave a resolution whole, and each release knows more of them: a commit of the past is not held
-against them, for it may have been deployed."""
+"""Codes that do not prevent resolution. Each release detects more such cases, so they are not applied to past
+commits, which may already be deployed."""
 
 
 class Span(Struct, frozen=True):
-    """A stretch of a file; lines and columns count from 1, columns in characters, the end excluded."""
+    """A range in a file. Lines and character columns start at 1, and the end is exclusive."""
 
     line: int
     column: int
@@ -122,12 +122,12 @@ class Span(Struct, frozen=True):
 
 
 class At(Struct, frozen=True):
-    """A place in the mesh repo: a file, and the keys that lead to a node of its YAML document.
+    """A source location: a file in the mesh repository and a key path in its YAML document.
 
-    `keys` is resolved to a line and column only when a refusal is shown (`repo.yaml.document.locate`),
-    because the fast parser keeps no positions; a missing key is shown at the map that lacks it. `value`
-    points at the value instead of its key. `span` is set where the document itself can't be read. `shown` is
-    False where a secret may stand by mistake: the place is then named, and its line not quoted (C10).
+    The fast parser keeps no positions, so `repo.yaml.document.locate` resolves `keys` only when a refusal is
+    shown. A missing key is shown at its parent map. `value` selects the value instead of the key. `span` is
+    set if the document cannot be parsed. `shown` is False if the line may contain a secret and must not be
+    quoted (C10).
     """
 
     file: str
@@ -137,52 +137,51 @@ class At(Struct, frozen=True):
     shown: bool = True
 
     def child(self, *keys: str | int) -> At:
-        """The same file, `keys` further down."""
+        """Return the location of `keys` below this location."""
         return At(self.file, self.keys + keys)
 
     def of_value(self) -> At:
-        """The same place, pointing at the value instead of its key."""
+        """Return this location, pointing at the value instead of its key."""
         return At(self.file, self.keys, value=True)
 
 
 NOWHERE = At("")
-"""What the tool itself brings along, such as the contract of a directory."""
+"""The location of built-in definitions, such as the `directory` contract."""
 
 
 class RelatedPlace(Struct, frozen=True):
-    """Another place that a refusal speaks of."""
+    """A secondary source location of a refusal."""
 
     at: At
     label: str
 
 
 class Respell(Struct, frozen=True):
-    """Write `new` for the name or the reference `old`, at the place that is refused."""
+    """An edit that replaces the name or reference `old` with `new` at the refused location."""
 
     old: str
     new: str
 
 
 class Quote(Struct, frozen=True):
-    """Put the scalar that is refused in quotes."""
+    """An edit that quotes the refused scalar."""
 
 
 class Drop(Struct, frozen=True):
-    """Take out the key or the item that is refused, or the one `at` another place."""
+    """An edit that removes the key or item at `at`, by default the refused location."""
 
     at: At | None = None
 
 
 class Put(Struct, frozen=True):
-    """Let a JSON value stand at a place; None is the one that is refused."""
+    """An edit that sets a JSON value at `at`, or at the refused location if `at` is None."""
 
     at: At | None
     value: object
 
 
 class Overwrite(Struct, frozen=True):
-    """For a file that can't be read: from where to where its text is replaced, and by what. The indexes count
-    characters of the text as it is, and the stretches don't overlap."""
+    """An edit of an unparsable file, as disjoint (start, end, replacement) in original characters."""
 
     stretches: tuple[tuple[int, int, str], ...]
 
@@ -190,7 +189,7 @@ class Overwrite(Struct, frozen=True):
 Edit = Respell | Quote | Drop | Put | Overwrite
 
 TEXT = "${VALUE}"
-"""The placeholder of a text. It is no reference, so that a module which keeps it is refused."""
+"""Deliberately an invalid reference, so that a module is refused until the user replaces it."""
 
 
 class Cost(StrEnum):
@@ -211,10 +210,10 @@ class ProviderOption(Struct, frozen=True):
 
 
 class Fix(PartialStruct, frozen=True):
-    """One way out: what to do, and where there is one, the command or the edits that do it.
+    """One way to fix a refusal: advice, and optionally the command or edits that apply it.
 
-    `types` are the JSON Schemas of its placeholders. They and the `cost` are said only where
-    `report.answers` can't tell them from the command.
+    `types` holds the JSON Schemas of its placeholders. Set `types` and `cost` only if `report.answers` cannot
+    infer them from the command.
     """
 
     NOT_COMPARED = ("edits", "types", "option", "is_spelling_guess")
@@ -229,31 +228,33 @@ class Fix(PartialStruct, frozen=True):
 
 
 def drop_fix(text: str, at: At | None = None) -> Fix:
-    """The answer that takes out what is refused, or what stands `at` another place."""
+    """Return a fix that removes the entry at `at`, by default the refused location."""
     return Fix(text, edits=(Drop(at),))
 
 
 def fill_fix(text: str, schema: Mapping[str, object], at: At | None = None) -> Fix:
-    """The answer that writes a value of `schema` for what is refused, or `at` another place. Only for where
-    the placeholder itself is refused."""
-    word = TEXT if schema.get("type") == "string" else "VALUE"  # in quotes, a number would be none
+    """Return a fix that writes a placeholder of type `schema` at `at`, by default the refused location.
+
+    Use this only if an unfilled placeholder would itself be refused.
+    """
+    word = TEXT if schema.get("type") == "string" else "VALUE"  # quoting would turn a number into text
     return Fix(text) if schema.get("enum") == [] else Fix(text, edits=(Put(at, word),), types={word: schema})
 
 
 def as_fixes(answers: Iterable[str | Fix]) -> tuple[Fix, ...]:
-    """Answers, of which some are words alone."""
+    """Return the items as fixes, wrapping plain strings."""
     return tuple(Fix(each) if isinstance(each, str) else each for each in answers)
 
 
 class Refusal(Struct, frozen=True):
-    """One mistake of one commit.
+    """A validation error in a commit.
 
-    `subject` is the assignment, requirement, module or file it is about (`gitea@athens.database`),
-    `message` says what is wrong, `label` what stands at `at`; `answers` say what would be right.
-    No text of a refusal quotes a file's content beyond names: a secret may stand there by mistake. `root`
-    names the mistake where several refusals may come of it (a requirement that is gone and was read in five
-    places): those that share one are shown as one. `missing` are globs of the files whose removal would cause
-    it.
+    `subject` is the affected assignment, requirement, module or file. `label` annotates the location `at`,
+    and `answers` are the suggested fixes. Refusals with the same `root` cause, such as five references to a
+    removed requirement, are shown as one. `missing` has globs of the files whose removal would cause the
+    refusal.
+
+    A refusal quotes only names from a file, because the file may contain a secret by mistake.
     """
 
     code: Code
@@ -268,14 +269,14 @@ class Refusal(Struct, frozen=True):
 
 
 class Flaw(Struct, frozen=True):
-    """What looks wrong in a definition. Only one that is `sure` not to work keeps a commit from deploying."""
+    """A suspected mistake in a definition. It blocks deployment only if it is `sure` to fail."""
 
     refusal: Refusal
     sure: bool
 
 
 def relocate_refusal(refusal: Refusal, places: Mapping[At, At]) -> Refusal:
-    """A refusal of one of `places`, or of something within it, at the place where that really stands."""
+    """Return the refusal at its real source location, if `places` maps its location or a parent."""
     at = refusal.at
     for depth in range(len(at.keys), 0, -1):
         if (real := places.get(At(at.file, at.keys[:depth]))) is not None:
@@ -287,14 +288,11 @@ def relocate_refusal(refusal: Refusal, places: Mapping[At, At]) -> Refusal:
 
 
 _MOST_PLACES = 8
-"""Other places that a refusal names at most; a contract that is gone may be required by hundreds."""
+"""A removed contract may be required in hundreds of places."""
 
 
 def sort_refusals(refusals: list[Refusal]) -> tuple[Refusal, ...]:
-    """The refusals without repeats, in the one order that every face shows: by place, code and subject.
-
-    Of those with one root the first stands for all, and names the places of the others (B10).
-    """
+    """Return the distinct refusals sorted by location, code and subject, merged by root cause (B10)."""
     unique = dict.fromkeys(refusals)
 
     def rank(refusal: Refusal) -> tuple[str, tuple[int, int], tuple[str, ...], str, str, str]:
@@ -310,7 +308,7 @@ def sort_refusals(refusals: list[Refusal]) -> tuple[Refusal, ...]:
 
 
 def _as_one(group: list[Refusal]) -> Refusal:
-    """The refusal that stands for its group: of a name that is not there, if one is, for others follow it."""
+    """Merge refusals with a common cause into one, preferring an `*-unknown` code as the origin."""
     first = min(group, key=lambda refusal: not refusal.code.value.endswith("-unknown"))
     others = [each for each in group if each is not first and each.at != first.at]
     places = [

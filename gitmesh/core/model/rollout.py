@@ -1,4 +1,4 @@
-"""Whom a module's change reaches first, and when the rest (G16). Pure."""
+"""Decide which nodes receive a module's change first in a canary rollout (G16)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from gitmesh.core.model.mesh import Mesh
 
 
 def first_nodes(mesh: Mesh, label: str) -> tuple[str, ...]:
-    """The nodes that come first: one that is gone would hold up the others for ever."""
+    """Return the enrolled nodes with `label`, except revoked ones, which would block the rollout."""
     return tuple(
         name
         for name, node in sorted(mesh.nodes.items())
@@ -23,11 +23,10 @@ def next_rollout(
     first: Collection[str],
     seq: int,
 ) -> dict[str, int]:
-    """The modules whose newest is for the nodes `first` alone, each with the deploy that began it.
+    """Map each module that is limited to the `first` nodes to the deploy that began its rollout.
 
-    `standing` are those of the deploy before that are not proven yet; what `changed` begins anew with the
-    deploy `seq`. `runs` says by module on which nodes it is: one that is on none of the first, or on nobody
-    else, has nobody to wait for.
+    `ongoing` has the unfinished rollouts of the previous deploy. Modules in `changed` restart at deploy
+    `seq`. `runs` maps modules to nodes; a module needs a rollout only if it runs on both kinds of node.
     """
     found = {}
     for module in sorted({*standing, *changed}):
@@ -38,7 +37,7 @@ def next_rollout(
 
 
 def nodes_by_module(assignments: Collection[str]) -> dict[str, set[str]]:
-    """Of ids `module@node`, by module the nodes."""
+    """Group the nodes of assignment IDs by module."""
     found: dict[str, set[str]] = {}
     for id_ in assignments:
         module, _, node = id_.partition("@")

@@ -1,11 +1,10 @@
-"""The life of a credential, pure: which of its values count, who has to confirm, what comes next.
+"""The state machine of credential rotation. docs/concepts/rotation.md explains it for operators.
 
-A credential that a provider applies has two logins. A rotation sets the one that is not in use, moves the
-readers to it, and retires the other once nobody has that any more: at no moment does a reader hold a login
-that does not work. Who has to confirm is told anew at each step, so that a reader who came in between is
-waited for and one who left is not; nothing moves on because time has passed.
+A credential that a provider applies has two logins. A rotation sets the unused login, moves the readers to it
+and then retires the other, so no reader ever holds an invalid login. The nodes that must confirm are
+recomputed at each step, so new readers are awaited and removed ones are not. No phase times out.
+
 The exception is a rotation that replaces a revoked credential, which waits for no reader.
-docs/concepts/rotation.md tells it for operators.
 """
 
 from __future__ import annotations
@@ -17,27 +16,27 @@ from typing import Literal, Protocol, assert_never
 from msgspec import Struct
 
 Slot = Literal["a", "b"]
-"""Which of a secret's two values, and of its two logins; one that has a single value keeps it in `a`."""
+"""One of a secret's two values and logins. A secret with a single value uses `a`."""
 
 MAX_AGE_SPREAD = 0.1
 """The fraction of its `max-age` by which a secret may be rotated early."""
 
 
 class Phase(StrEnum):
-    """Where a secret stands."""
+    """The phase of a secret's rotation."""
 
     ENSURE = "ensure"
-    """its provider sets the next value beside the current one, and has to confirm it; readers keep theirs"""
+    """The provider must add the next value alongside the current one, which readers keep using."""
     CHANGE = "change"
-    """its provider changes the one login that there is to the next value, and has to confirm it (D4, D8)"""
+    """The provider must change the only login to the next value (D4, D8)."""
     MOVE = "move"
-    """both work; every reader takes the next value, and has to confirm it"""
+    """Both values work, and every reader must confirm the next value."""
     BACK = "back"
-    """both work; the rotation was abandoned, and every reader has to confirm the current value again (D3)"""
+    """Both values work, but the rotation was abandoned: readers must reconfirm the current one (D3)."""
     RETIRE = "retire"
-    """no reader has the other login any more, and its provider has to confirm that it is gone"""
+    """No reader uses the other login, and the provider must confirm its removal."""
     CURRENT = "current"
-    """one value, and nothing to be done"""
+    """No rotation is in progress."""
 
 
 ASKED: Mapping[Phase, str] = {
@@ -47,19 +46,21 @@ ASKED: Mapping[Phase, str] = {
     Phase.BACK: "to sign in with the retained login",
     Phase.RETIRE: "to remove the old login",
 }
-"""What the nodes that a phase waits on are to do, in words; a secret that is current waits on none."""
+"""The action that each phase awaits from nodes, for messages."""
 
 
 class SecretVersion(Struct, frozen=True):
-    """One value of a secret. Its `version` is used once: a greater one was given out later."""
+    """One value of a secret. Version numbers increase and are never reused."""
 
     slot: Slot
     version: int
 
 
 class RotationState(Struct, frozen=True):
-    """Where a secret stands. `current` is None until its first value works; `next` is what a rotation moves
-    to, or away from again."""
+    """A secret's phase and values. `current` is None until the first value works.
+
+    `next` is the target of an ongoing or abandoned rotation.
+    """
 
     phase: Phase
     current: SecretVersion | None
@@ -67,7 +68,7 @@ class RotationState(Struct, frozen=True):
 
 
 class Parties(Struct, frozen=True):
-    """Who has to do with a secret, by node. `in_place`: it has a single login, whose value is changed."""
+    """The nodes that apply and read a secret. `in_place` means that it has only one login."""
 
     appliers: frozenset[str] = frozenset()
     readers: frozenset[str] = frozenset()
@@ -75,8 +76,7 @@ class Parties(Struct, frozen=True):
 
 
 class Confirmation(Protocol):
-    """What a node confirmed last of a secret: the value, and what it did with it. `stopped`: no other one
-    works there any more."""
+    """A node's latest confirmation of a secret's value. `stopped` means that no other value works."""
 
     @property
     def slot(self) -> str: ...
@@ -90,17 +90,16 @@ class Confirmation(Protocol):
     def stopped(self) -> bool | None: ...
 
 
-# --- what each side does -------------------------------------------------------------------------------
+# --- values and confirmations -----------------------------------------------------------------------
 
 
 def reader_version(state: RotationState) -> SecretVersion | None:
-    """The value that a reader uses; None while there is none that works."""
+    """Return the version that readers must use, or None if none works yet."""
     return state.next if state.phase is Phase.MOVE else state.current
 
 
 def provider_versions(state: RotationState) -> tuple[SecretVersion, ...]:
-    """The values that the provider is given: first the one that it confirms, then the one before or beside
-    it. Every other login of the secret is to be gone."""
+    """Return the provider's versions, first the one to confirm. It must remove all other logins."""
     pair = (state.current, state.next) if state.phase is Phase.BACK else (state.next, state.current)
     return tuple(each for each in pair if each is not None)
 
@@ -108,7 +107,7 @@ def provider_versions(state: RotationState) -> tuple[SecretVersion, ...]:
 def waits_on(
     state: RotationState, parties: Parties, confirmed: Mapping[str, Confirmation]
 ) -> tuple[str, ...]:
-    """The nodes whose confirm the phase needs and does not have, in order."""
+    """Return the sorted nodes that have not yet confirmed the current phase."""
     value = provider_versions(state)[0]
 
     def lacks(node: str) -> bool:
@@ -137,18 +136,16 @@ def waits_on(
     return tuple(sorted(node for node in asked if lacks(node)))
 
 
-# --- what comes next -----------------------------------------------------------------------------------
+# --- transitions ------------------------------------------------------------------------------------
 
 
 def initial_state(value: SecretVersion, applied: bool) -> RotationState:
-    """A secret that has its first value: where it is `applied`, its provider sets it before a reader gets it;
-    any other readers get at once (D2)."""
+    """Return a new secret's state. If it is `applied`, readers wait until the provider sets it (D2)."""
     return RotationState(Phase.ENSURE, None, value) if applied else RotationState(Phase.CURRENT, value)
 
 
 def begin(current: SecretVersion, version: int, parties: Parties) -> RotationState:
-    """A rotation from `current` to a new value, which gets the number `version`. Where nobody applies it,
-    its readers get it at once, and it takes the place of the one before."""
+    """Start a rotation from `current` to `version`. Without an applier, it completes immediately."""
     if not parties.appliers:
         return RotationState(Phase.CURRENT, SecretVersion(current.slot, version))
     other: Slot = "b" if current.slot == "a" else "a"
@@ -158,10 +155,10 @@ def begin(current: SecretVersion, version: int, parties: Parties) -> RotationSta
 
 
 def abandon(state: RotationState, version: int) -> RotationState:
-    """The rotation taken back, as far as it can be (D3).
+    """Return the state after abandoning a rotation, unchanged if that is impossible (D3).
 
-    Before a reader has moved, the next value is let go. Later each reader first goes back to the current
-    one. That gets the new number `version`: what a reader confirmed of it before it moved says nothing.
+    If no reader has moved, the next value is retired. Otherwise readers first return to the current value,
+    which is renumbered as `version` so that their earlier confirmations do not count.
     """
     current = state.current
     if current is None:
@@ -176,13 +173,13 @@ def abandon(state: RotationState, version: int) -> RotationState:
 
 
 def advance(state: RotationState, parties: Parties, confirmed: Mapping[str, Confirmation]) -> RotationState:
-    """The next phase, where everybody whom this one needs has confirmed; else the same."""
+    """Return the next state if all required nodes have confirmed, otherwise `state`."""
     if waits_on(state, parties, confirmed):
         return state
     current, following = state.current, state.next
     match state.phase:
         case Phase.ENSURE if current is None and following is not None:
-            # There was another before it, whose login may still be in use: readers leave that, then it goes.
+            # An earlier value's login may still be in use. Move the readers off it before retiring it.
             again = following.version > 1 and not parties.in_place
             return RotationState(Phase.BACK if again else Phase.CURRENT, following)
         case Phase.ENSURE:

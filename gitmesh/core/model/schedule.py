@@ -1,7 +1,7 @@
-"""When a job runs: `init`, `every 5m`, `daily`, or a calendar expression of systemd.
+"""Job schedules: `init`, `every 5m`, or a systemd calendar expression.
 
-Of systemd.time(7) it is the normal form, `[WEEKDAYS] [YEAR-MONTH-DAY] [HOUR:MINUTE[:SECOND]] [ZONE]`, with
-lists, ranges, steps and `*`; and its words for a whole hour, day, week, month, quarter and year.
+Calendar expressions use the normal form of systemd.time(7), `[WEEKDAYS] [YEAR-MONTH-DAY]
+[HOUR:MINUTE[:SECOND]] [ZONE]`, with lists, ranges, steps and `*`, or a shorthand such as `daily`.
 """
 
 from __future__ import annotations
@@ -28,13 +28,15 @@ _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
 
 
 def seconds(length: str) -> int:
-    """The seconds of a length of time that its schema let pass: `30s`, `5m`, `12h`, `90d`, `2w`."""
+    """Convert a validated duration such as `30s`, `5m`, `12h`, `90d` or `2w` to seconds."""
     return int(length[:-1]) * _UNITS[length[-1]]
 
 
 def job_timeout(at: str, settings: Mapping[str, object]) -> str:
-    """After how long a job is ended: as its `within` says. Else one on a calendar, which is often a backup,
-    has half a day, and any other an hour or until its next turn."""
+    """Return the timeout of a job with schedule `at`: its `within` setting, or a default.
+
+    Calendar jobs, which are often backups, get 12 hours. Others get an hour, or their interval if longer.
+    """
     if "within" in settings:
         return str(settings["within"])
     if at.startswith("every "):
@@ -43,18 +45,18 @@ def job_timeout(at: str, settings: Mapping[str, object]) -> str:
 
 
 def zone_of(at: str) -> str:
-    """The time zone that a calendar ends with; empty where it names none."""
+    """Return the time zone at the end of a calendar expression, or an empty string."""
     before, _, last = at.rpartition(" ")
     return last if before and _ZONE.fullmatch(last) else ""
 
 
 def in_zone(at: str, zone: str) -> str:
-    """The same with a zone, where it is a calendar that names none: systemd would take each machine's own."""
+    """Append `zone` to a calendar expression without one, so that systemd ignores the node's zone."""
     return at if at == "init" or at.startswith("every ") or zone_of(at) else f"{at} {zone}"
 
 
 def schedule_problem(text: str) -> str | None:
-    """What is wrong with a job's `at`; None where it can be kept."""
+    """Return why a job's schedule is invalid, or None if it is valid."""
     if text == "init" or _EVERY.fullmatch(text):
         return None
     if zone := zone_of(text):
@@ -84,7 +86,7 @@ def _calendar_fault(text: str) -> str | None:
 
 
 def _weekdays(text: str) -> str | None:
-    """None: these are no weekdays; else what is wrong, empty where nothing is."""
+    """Return the problem with a weekday list, "" if it is valid, or None if `text` is not one."""
     if not text[:1].isalpha():
         return None
     for item in text.lower().split(","):
@@ -98,7 +100,7 @@ def _weekdays(text: str) -> str | None:
 
 
 def _date(text: str) -> str | None:
-    """As `_weekdays`, for a date; `~` counts the days from the month's end."""
+    """Return the problem with a date, "" if it is valid, or None if `text` is not a date."""
     match = _DATE.fullmatch(text)
     if match is None:
         return None
@@ -114,7 +116,7 @@ def _date(text: str) -> str | None:
 
 
 def _time(text: str) -> str | None:
-    """As `_weekdays`, for a time of day."""
+    """Return the problem with a time of day, "" if it is valid, or None if `text` is not a time."""
     match = _TIME.fullmatch(text)
     if match is None:
         return None
@@ -125,7 +127,7 @@ def _time(text: str) -> str | None:
 
 
 def _list(what: str, text: str, least: int, most: int) -> str:
-    """What is wrong with a list of numbers, ranges and steps; empty where nothing is."""
+    """Return the problem with a list of numbers, ranges and steps, or an empty string."""
     if text == "*":
         return ""
     for item in text.split(","):

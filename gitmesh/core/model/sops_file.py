@@ -1,7 +1,7 @@
-"""What a SOPS file looks like from outside, which takes no key to see (S52).
+"""Check the structure of a SOPS file without a decryption key (S52).
 
-sops' own checksum covers neither the names nor the borders of plain values, so that a file
-counts only where every value in it is encrypted, and the checksum covers all of them.
+The SOPS checksum covers neither the keys nor the boundaries of plaintext values. A file is therefore accepted
+only if every value is encrypted and covered by the checksum.
 """
 
 from __future__ import annotations
@@ -23,8 +23,7 @@ _NO_TEXT = re.compile(r"ENC\[.+,type:(?!str\]).+\]")
 
 
 class SopsFault(Struct, frozen=True):
-    """Why a SOPS file does not count, in words that quote none of its values; `path` leads to where, and
-    `clear` says that a value stands there for all to read."""
+    """Why a SOPS file is rejected, without quoting values. `clear` marks a plaintext value at `path`."""
 
     path: tuple[str | int, ...]
     message: str
@@ -32,9 +31,9 @@ class SopsFault(Struct, frozen=True):
 
 
 def fault_of(document: Mapping[str, Json], *, exact: bool = True) -> SopsFault | None:
-    """The first thing that is wrong with a SOPS file, read as JSON or YAML; None where nothing is.
+    """Return the first fault in a parsed SOPS file, or None.
 
-    Where it is not to be `exact`, what only looks encrypted counts too: for whoever has no key to open it.
+    Without `exact`, values only need to look encrypted, which suits callers that have no key.
     """
     about = document.get("sops")
     if not isinstance(about, dict):
@@ -46,14 +45,15 @@ def fault_of(document: Mapping[str, Json], *, exact: bool = True) -> SopsFault |
 
 
 def is_comment(item: Json) -> bool:
-    """Whether an item of a list is none: sops writes a comment between them so. Its checksum leaves comments
-    out, and so finds out a value that was made one."""
+    """Return whether a list item is an encrypted comment.
+
+    The checksum excludes comments, so it detects a value that was disguised as one.
+    """
     return isinstance(item, str) and _COMMENT.fullmatch(item) is not None
 
 
 def first_non_string(value: Json, path: tuple[str | int, ...] = ()) -> SopsFault | None:
-    """The first value that was no text to sops, as a date or a number without quotes. It may be spelt in
-    another way by now: `0123` was taken for 83."""
+    """Return a fault for the first value not stored as text, or None. SOPS turns `0123` into 83."""
     if isinstance(value, dict):
         below = (first_non_string(each, (*path, name)) for name, each in value.items() if name != "sops")
         return next((each for each in below if each is not None), None)
@@ -63,7 +63,7 @@ def first_non_string(value: Json, path: tuple[str | int, ...] = ()) -> SopsFault
 
 
 def _below(path: tuple[str | int, ...], value: Json, sealed: re.Pattern[str]) -> Iterator[SopsFault]:
-    """Values that are not encrypted, and names that hide where they stand: sops joins names with `:`."""
+    """Yield faults for unencrypted values and for keys with `:`, which SOPS uses to join key paths."""
     if path and ":" in str(path[-1]):
         yield SopsFault(path, "a key in the file contains a colon")
     elif isinstance(value, dict):

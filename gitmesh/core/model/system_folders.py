@@ -1,8 +1,8 @@
-"""Folders that every machine has, and that are no module's own. Pure."""
+"""System directories that no module may own."""
 
 GITMESH_FOLDERS = ("/etc/gitmesh", "/var/lib/gitmesh", "/run/gitmesh", "/var/run/gitmesh")
 CLEARED_FOLDERS = ("/tmp", "/var/tmp", "/run", "/var/run", "/dev/shm")  # noqa: S108 - never opened
-"""What a machine empties at a boot, or as files grow old."""
+"""Directories that are emptied at boot or as their files age."""
 _TOP = (
     "bin",
     "boot",
@@ -30,5 +30,5 @@ _SYSTEM = frozenset(
 
 
 def is_system_folder(path: str) -> bool:
-    """Whether another owner or mode of this very folder would take it from the machine's other users."""
+    """Return whether `path` itself is a shared directory whose owner and mode must not change."""
     return path.rstrip("/") in _SYSTEM

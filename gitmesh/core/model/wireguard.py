@@ -1,4 +1,4 @@
-"""The private network that a mesh makes for itself: its addresses, and where its nodes are reached. Pure."""
+"""Addresses and endpoints of the mesh's WireGuard network."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from ipaddress import IPv4Address, IPv4Network
 from msgspec import Struct, field
 
 PORT = 51830
-"""UDP. Not WireGuard's usual one, which a VPN of the machine's owner may have."""
+"""The UDP port. It differs from WireGuard's default, which another VPN may be using."""
 PREFIX = 22
-"""All nodes lie in one network of this length, so that a new peer needs no new route."""
+"""All nodes share one network of this prefix length, so a new peer needs no new route."""
 KEY = r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]="
 _ENDPOINT = re.compile(r"([A-Za-z0-9][A-Za-z0-9.-]{0,252}|\[[0-9A-Fa-f:]{2,39}\]):([1-9][0-9]{0,4})")
 _POOLS = tuple(map(IPv4Network, ("10.213.0.0/16", "172.27.0.0/16", "192.168.176.0/20")))
-"""Apart from what podman takes, by itself or by `host.runtimes.subnets`."""
+"""These avoid podman's default subnets and those of `host.runtimes.subnets`."""
 _PRIVATE = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10")))
 
 
 class PeerSpec(Struct, frozen=True):
-    """Another node: its public `key`, its private `address`, and `HOST:PORT` where it can be called."""
+    """A peer's public `key`, private `address` and optional `HOST:PORT` endpoint."""
 
     key: str
     address: str
@@ -28,14 +28,14 @@ class PeerSpec(Struct, frozen=True):
 
 
 class WireGuardSpec(Struct, frozen=True):
-    """A node's end of the network: the UDP `port` that it listens at, and its `peers` by name."""
+    """A node's WireGuard configuration: its UDP `port`, and its `peers` by name."""
 
     port: int
     peers: Mapping[str, PeerSpec] = field(default_factory=dict)
 
 
 def network_of(address: str) -> IPv4Network | None:
-    """The network of a node with that address; None where no node on WireGuard can have it."""
+    """Return the network of a node address, or None if it is not a usable private IPv4 address."""
     try:
         parsed = IPv4Address(address)
     except ValueError:
@@ -46,27 +46,27 @@ def network_of(address: str) -> IPv4Network | None:
 
 
 def free_network(routes: Collection[IPv4Network]) -> IPv4Network | None:
-    """The first network that a machine with these routes has no other use for."""
+    """Return the first candidate network that overlaps none of `routes`, or None."""
     networks = (each for pool in _POOLS for each in pool.subnets(new_prefix=PREFIX))
     return next((each for each in networks if not any(map(each.overlaps, routes))), None)
 
 
 def free_address(network: IPv4Network, taken: Collection[str]) -> str | None:
-    """The lowest one of the network that is not taken."""
+    """Return the lowest host address of `network` that is not `taken`, or None."""
     return next((each for each in map(str, network.hosts()) if each not in taken), None)
 
 
 def endpoint_at(host: str, port: int = PORT) -> str:
-    """`HOST:PORT`, with brackets around an address of IPv6."""
+    """Return `HOST:PORT`, with brackets around an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def is_endpoint(text: str) -> bool:
-    """Whether it is `HOST:PORT`."""
+    """Return whether `text` is a valid `HOST:PORT`."""
     found = _ENDPOINT.fullmatch(text)
     return found is not None and int(found[2]) < 1 << 16
 
 
 def port_of(endpoint: str | None) -> int:
-    """The port that a node with this endpoint listens at."""
+    """Return the endpoint's port, or the default port if there is no endpoint."""
     return PORT if endpoint is None else int(endpoint.rpartition(":")[2])
