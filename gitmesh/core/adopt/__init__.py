@@ -1,1 +1,1 @@
-"""Containers that run already, and the assignments that take them over."""
+"""Adoption of running containers into assignments."""

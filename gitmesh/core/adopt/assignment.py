@@ -1,5 +1,7 @@
-"""What an assignment says so that a module takes up what runs already: its data where it lies, its ports, its
-identity (E6, G13, B14). Pure; whatever can't be kept is said, and no secret is."""
+"""Derive assignment settings that keep running containers' data, ports and identity (E6, G13, B14).
+
+Anything that cannot be kept is reported. Messages never contain secrets.
+"""
 
 from __future__ import annotations
 
@@ -42,31 +44,30 @@ _AS = re.compile(r"[a-z0-9_]{1,18}", re.ASCII)
 
 
 class Adoption(Struct):
-    """A module's containers that run on a node, and what its assignment there is to say."""
+    """A module's running containers on one node, and the assignment settings that adopt them."""
 
     module: str
     there: Mapping[str, RunningContainer]
-    """by the module's name of the container"""
+    """Running containers, by container name in the module."""
     place: dict[str, Json] = field(default_factory=dict)
     values: dict[str, str] = field(default_factory=dict)
-    """as text: what an operator says of it"""
+    """Operator values, as text."""
     as_: str | None = None
     made: dict[str, str] = field(default_factory=dict)
-    """by requirement, what its provider there calls what it made for it"""
+    """The name of each requirement's existing resource at its provider."""
     against: list[str] = field(default_factory=list)
-    """why it can't be taken up as it is: its data would be left behind"""
+    """Problems that block the adoption because data would be left behind."""
     first: list[str] = field(default_factory=list)
-    """what a person has to do before the assignment is deployed"""
+    """Steps that the operator must take before deploying the assignment."""
     notes: list[str] = field(default_factory=list)
-    """what a person should know besides"""
     needed: list[str] = field(default_factory=list)
-    """the secrets that the vault would make anew, while the data there may need the old ones"""
+    """Secrets that the vault would regenerate although existing data may need the old values."""
     handed: dict[str, str] = field(default_factory=dict)
-    """by secret that was handed over before, the command that hands over the value of what runs"""
+    """For each already handed secret, the command that supplies the running service's value."""
     uses: list[str] = field(default_factory=list)
-    """the optional secrets that what runs has a value for"""
+    """Optional secrets for which the running service has a value."""
     unbound: list[tuple[RunningContainer, str]] = field(default_factory=list)
-    """the mounts, by their paths, of whose content the module's container will have nothing"""
+    """Mounts whose content the adopted containers will lose, as (container, path)."""
 
 
 def adopt(
@@ -78,8 +79,11 @@ def adopt(
     *,
     is_imported: bool = False,
 ) -> Adoption:
-    """What the assignment of `module` to `node` says, for its containers that run there. The databases that
-    are `copied` need not keep their names. `is_imported`: the module was made of these containers' file."""
+    """Derive the assignment of `module` to `node` from the module's running containers.
+
+    Databases in `copied` need not keep their names. `is_imported` means that the module was generated from
+    these containers' Compose file.
+    """
     adoption = Adoption(module.name, there)
     for name, running in there.items():
         container = module.containers[name]
@@ -106,7 +110,7 @@ def adopt(
     supplied = {*copied, *(name for name, _ in _called(mesh, module, learnt))}
     standing = mesh.assignments.get(f"{module.name}@{node.name}")
     if standing is not None and standing.as_ is not None:
-        # What nobody could read there a person has said.
+        # The operator's `as` names the databases that could not be inferred.
         adoption.made = dict.fromkeys(databases(mesh, module), standing.as_) | adoption.made
     adoption.against += data_obstacles(mesh, node.name, module, there, supplied)
     adoption.notes += first_start_warnings(mesh, module, there)
@@ -120,7 +124,10 @@ def adopt(
 
 
 def _not_running(module: Module, there: Collection[str], placed: Collection[str]) -> list[str]:
-    """`docker ps` does not list a container that is stopped, so nothing tells where its data is."""
+    """Return a note for each directory that starts empty because no running container mounts it.
+
+    `docker ps` omits stopped containers, so the location of their data is unknown.
+    """
     seen = {mount.requirement for name in there for mount in module.containers[name].mounts.values()}
     return [
         f"`{each}` starts empty because no running container matches `{name}`; if that container is "
@@ -142,7 +149,7 @@ def _directories(
 ) -> None:
     left = {path: each for path, each in running.mounts.items() if path not in container.mounts}
     data = [f"{each.source} at {path}" for path, each in sorted(left.items()) if each.writable]
-    # An import has copied the files of a folder; a volume is never copied.
+    # An import copies the files of a folder, but never those of a volume.
     files = ["".join(map(str, each)) for each in container.files]
     copied = {path for path, each in left.items() if not each.volume and holds_any(path, files)}
     unbound = set(running.mounts) - (copied if is_imported else set())
@@ -175,6 +182,7 @@ def _place(
     running: RunningContainer,
     it: MountPoint,
 ) -> None:
+    """Place `requirement` at the source of a running mount, or record why that is impossible."""
     source = it.source
     if running.goes_with_volumes and it.is_anonymous:
         keeper = f"{running.name}-volumes"
@@ -205,8 +213,10 @@ def _place(
 
 
 def _elsewhere(module: Module, container: Container, running: RunningContainer) -> Iterator[str]:
-    """Where a variable names a folder inside a mount, and what runs has another one there: the software would
-    find nothing, and begin anew."""
+    """Yield a problem for each variable whose path inside a mount differs in the running container.
+
+    The software would not find its data and would start empty.
+    """
     for name, plain in _other_literals(container, running):
         if any(is_at_or_below(plain, path) for path in container.mounts):
             yield (
@@ -216,7 +226,7 @@ def _elsewhere(module: Module, container: Container, running: RunningContainer) 
 
 
 def _other_literals(container: Container, running: RunningContainer) -> Iterator[tuple[str, str]]:
-    """The variables to which the module gives a value of its own, and what runs has another."""
+    """Yield (variable, module's value) for literal variables that differ in the running container."""
     for name, value in container.env.items():
         if isinstance(value, tuple) and all(isinstance(each, str) for each in value):
             plain = "".join(map(str, value))
@@ -228,7 +238,7 @@ def _other_literals(container: Container, running: RunningContainer) -> Iterator
 
 
 def insisted_ports(mesh: Mesh, node: str, module: str) -> dict[Json, str]:
-    """The ports that the node's edge, or another service for everybody, can't do without, and whose."""
+    """Map the fixed public ports of the node's other assignments, such as the edge, to their IDs."""
     return {
         port.asks["number"]: each.id
         for each in mesh.assignments.values()
@@ -246,6 +256,7 @@ def _ports(
     running: RunningContainer,
     insisted: Mapping[Json, str],
 ) -> None:
+    """Keep the running container's host ports in `adoption`, except those reserved by others."""
     for name in container.publish:
         asks = module.requires[name].asks
         listens = int(str(asks.get("listens", asks.get("number", 0))))
@@ -268,24 +279,26 @@ def _ports(
             adoption.place[name] = port
 
 
-# --- what it is told -----------------------------------------------------------------------------------
+# --- values, identity and secrets -------------------------------------------------------------------
 
 
 def _values(mesh: Mesh, module: Module, learnt: InferredValues) -> dict[str, str]:
-    """What an operator says of it, where what runs has one value for it."""
     values = {}
     for (name, key), found in learnt.items():
         requirement = module.requires[name]
         setting = name if requirement.kind is ProviderKind.OPERATOR else f"{name}.{key}"
         if requirement.contract == "route" and "localhost" in found:
-            continue  # a maker's default, and no name by which people have reached it
+            continue  # an upstream default, not a real public host name
         if setting in value_schemas(mesh, module) and len(found) == 1 and not requirement.optional:
             values[setting] = next(iter(found))
     return values
 
 
 def _new_names(module: Module, standing: Assignment, there: Iterable[RunningContainer]) -> Iterator[str]:
-    """The public names of which what runs tells nothing. WordPress has its own in its database."""
+    """Yield a note for each route host name that the running containers' settings do not mention.
+
+    Software such as WordPress stores its previous host name in its database.
+    """
     told = " ".join(
         text for each in there for text in (*each.env.values(), *each.labels.values(), *each.command)
     )
@@ -298,7 +311,7 @@ def _new_names(module: Module, standing: Assignment, there: Iterable[RunningCont
 
 
 def _identity(adoption: Adoption, mesh: Mesh, module: Module, node: Node, learnt: InferredValues) -> None:
-    """What its database is called: providers call it `${consumer:as}` (B14)."""
+    """Use the existing database's name as the identity, as providers name it `${consumer:as}` (B14)."""
     supplied = dict(_called(mesh, module, learnt))
     names = {name for _, name in _called(mesh, module, learnt)}
     if len(names) > 1 or not all(map(_AS.fullmatch, names)):
@@ -312,7 +325,7 @@ def _identity(adoption: Adoption, mesh: Mesh, module: Module, node: Node, learnt
 
 
 def _called(mesh: Mesh, module: Module, learnt: InferredValues) -> Iterator[tuple[str, str]]:
-    """By requirement, the names of its resource that follow from what was learnt."""
+    """Yield (requirement, resource name at the provider) as implied by the inferred values."""
     for (name, key), values in learnt.items():
         requirement = module.requires[name]
         if requirement.as_word is not None or requirement.optional:
@@ -327,8 +340,11 @@ def _called(mesh: Mesh, module: Module, learnt: InferredValues) -> Iterator[tupl
 
 
 def _secrets(adoption: Adoption, mesh: Mesh, module: Module, node: str, *, is_imported: bool) -> None:
-    """Data may be encrypted with any secret of what runs, whatever that is called, so the mesh has to be
-    handed each. Only a server's login that is set anew is the vault's."""
+    """Record in `adoption` which secrets the operator must supply.
+
+    Any existing secret may encrypt data, so all must be supplied. The vault takes over only server passwords
+    that can be reset.
+    """
     if is_imported:
         module = replace(
             module, containers={name: _with_all(each) for name, each in module.containers.items()}
@@ -337,7 +353,7 @@ def _secrets(adoption: Adoption, mesh: Mesh, module: Module, node: str, *, is_im
         if requirement.contract != "secret":
             continue
         if requirement.optional:
-            # The shell that ran compose may have given what no file does.
+            # The shell that ran Compose may have set a variable that no file defines.
             if not (is_imported and _has_value(adoption, module, name)):
                 continue
             adoption.uses.append(name)
@@ -366,14 +382,14 @@ def _secrets(adoption: Adoption, mesh: Mesh, module: Module, node: str, *, is_im
 
 
 def _where(module: Module, secret: str) -> str:
-    """The file that has a secret, as a clause: a name such as `password` does not tell."""
+    """Return a clause naming the secret's file, if any, because a name like `password` is ambiguous."""
     files = (each for container in module.containers.values() for each in container.files.items())
     ref = Ref(secret, "value")
     return next((f", which is stored in {path[0]}" for path, file in files if ref in (file.text or ())), "")
 
 
 def _with_all(container: Container) -> Container:
-    """The container with the variables of all its optional requirements."""
+    """Return the container with the environment variables of all its `when` sections merged in."""
     for each in container.when.values():
         env, env_file = {**container.env, **each.env}, {**container.env_file, **each.env_file}
         container = replace(container, env=env, env_file=env_file)
@@ -381,7 +397,7 @@ def _with_all(container: Container) -> Container:
 
 
 def _has_value(adoption: Adoption, module: Module, secret: str) -> bool:
-    """Whether a variable of what runs has something in the secret's place."""
+    """Return whether a running container's environment has a non-empty value for `secret`."""
     for name, running in adoption.there.items():
         container = module.containers[name]
         bare = {key: "".join(map(str, text)) for key, text in container.env_file.items()}
@@ -393,8 +409,10 @@ def _has_value(adoption: Adoption, module: Module, secret: str) -> bool:
 
 
 def _ran_without(adoption: Adoption, mesh: Mesh, module: Module, secret: str) -> bool:
-    """Whether what runs surely has no value for a secret of an imported module. Only variables tell that:
-    `inspect` shows no file."""
+    """Return whether the running service certainly has no value for an imported module's secret.
+
+    Only environment variables can prove this, because `inspect` shows no files.
+    """
     ref = Ref(secret, "value")
     places = [each for each in module.texts if ref in references(each.text)]
     if any("files" in each.at.keys for each in places) or _has_value(adoption, module, secret):
@@ -403,7 +421,7 @@ def _ran_without(adoption: Adoption, mesh: Mesh, module: Module, secret: str) ->
         container = module.containers[name]
         if reads_secret(container, running, secret):
             return True
-        # An import makes a variable of a secret that stood in a command, and what runs never had that one.
+        # An import moves secrets from commands into new variables, which the running container never had.
         commands = str((container.entrypoint, container.command, container.health))
         for variable, value in {**container.env, **container.env_file}.items():
             if ref in (value.text if isinstance(value, EnvFile) else value) and variable not in commands:
@@ -412,7 +430,7 @@ def _ran_without(adoption: Adoption, mesh: Mesh, module: Module, secret: str) ->
 
 
 def _hand(adoption: Adoption, module: Module, node: str, name: str) -> str:
-    """The command that hands over a secret; where a variable has it, without showing it to anybody."""
+    """Return the `gitmesh hand` command for a secret, piping in the running value if possible."""
     hand = f"gitmesh hand {module.name}@{node}.{name}"
     for container, running in adoption.there.items():
         prints = print_secret_command(module.containers[container], running, name)

@@ -1,5 +1,4 @@
-"""Whether a module can go on with the data of what runs: its version, the server that has it, and the file
-that it is in (E6, G13). Pure. It is said before anything stops."""
+"""Check, before anything stops, that a module can use the running containers' data (E6, G13)."""
 
 from __future__ import annotations
 
@@ -32,9 +31,8 @@ from gitmesh.core.resolve.upgrades import REBUILT
 
 _PAGE = "docs/how-to/adopt-databases.md"
 _VERSION = "org.opencontainers.image.version"
-"""The label by which an image says its version."""
 _DATABASES = ("postgres", "mariadb", "s3")
-"""How a consumer signs in to what keeps its data for good."""
+"""The credential checks that identify providers of persistent data."""
 _FOR_DATA = re.compile(
     r"(?i)(?:^|_)(?:DATA|DB|DATABASE|STORAGE|UPLOADS?|MEDIA)_*(?:DIR|DIRECTORY|FOLDER|PATH|FILE|ROOT)?$"
 )
@@ -43,7 +41,7 @@ _DATABASE_FILE = re.compile(r"sqlite|\.(?:db3?|boltdb|duckdb)(?![\w.])")
 
 
 def names_data_outside(variable: str, text: str, mounts: Collection[str]) -> bool:
-    """Whether a variable seems to say where data is kept, and that is in none of `mounts`."""
+    """Return whether an environment variable appears to name a data path outside `mounts`."""
     paths = named_paths((text,)) if _FOR_DATA.search(variable) or _DATABASE_FILE.search(text) else ()
     return any(not any(is_at_or_below(path, each) for each in mounts) for path in paths)
 
@@ -51,8 +49,10 @@ def names_data_outside(variable: str, text: str, mounts: Collection[str]) -> boo
 def data_obstacles(
     mesh: Mesh, node: str, module: Module, there: Mapping[str, RunningContainer], supplied: Collection[str]
 ) -> Iterator[str]:
-    """Why the module can't go on with the data of what runs. `supplied` are the requirements of which it is
-    known what their provider calls what it made."""
+    """Yield the reasons why the module cannot use the running containers' data.
+
+    `supplied` lists the requirements whose resource name at the provider is known.
+    """
     standing = mesh.assignments.get(f"{module.name}@{node}")
     uses_files = any(_uses_files(module.containers[name], running) for name, running in there.items())
     yield from _without_database(mesh, node, module, () if uses_files else supplied, standing)
@@ -73,7 +73,7 @@ def data_obstacles(
 
 
 def first_start_warnings(mesh: Mesh, module: Module, there: Mapping[str, RunningContainer]) -> Iterator[str]:
-    """What its first start does to the data for good, and what is not data for ever and stays behind."""
+    """Yield warnings about irreversible changes at the first start and about data left behind."""
     lasting = {*databases(mesh, module)}
     for name in with_content(module, mesh.contracts):
         requirement = module.requires[name]
@@ -104,7 +104,7 @@ def first_start_warnings(mesh: Mesh, module: Module, there: Mapping[str, Running
 
 
 def _other_version(old: str, new: str) -> str:
-    """What the tags alone tell of an image whose module says nothing of its data; empty if harmless."""
+    """Describe a downgrade or major version change between two image tags, or return an empty string."""
     had, has = (version_of(each, Upgrade(3, manual=False)) for each in (old, new))
     if had and has and compare(has, had) < 0:
         return "OLDER and may be unable to read the data"
@@ -112,7 +112,7 @@ def _other_version(old: str, new: str) -> str:
 
 
 def databases(mesh: Mesh, module: Module) -> Iterator[str]:
-    """The requirements in whose provider the module keeps its data for good."""
+    """Yield the names of the requirements whose providers store the module's persistent data."""
     for name, requirement in module.requires.items():
         contract = mesh.contracts.get(requirement.contract)
         credential = None if contract is None else contract.credential
@@ -122,7 +122,7 @@ def databases(mesh: Mesh, module: Module) -> Iterator[str]:
 
 
 def _uses_files(container: Container, running: RunningContainer) -> bool:
-    """Whether it is told of SQLite where the module says its database, whatever other variables name one."""
+    """Return whether any of the module's database variables names SQLite in the running container."""
     variables = (*container.env, *container.env_file)
     return any(
         "sqlite" in running.env.get(each, "").lower() for each in variables if _OF_DATABASE.search(each)
@@ -132,8 +132,7 @@ def _uses_files(container: Container, running: RunningContainer) -> bool:
 def _without_database(
     mesh: Mesh, node: str, module: Module, supplied: Collection[str], standing: Assignment | None
 ) -> Iterator[str]:
-    """A module that keeps its data in a database begins with an empty one, where nothing tells of another: so
-    it is where what runs has its data in files."""
+    """Yield a problem for each database that would start empty because no existing one is known."""
     if standing is not None and standing.as_ is not None:
         return
     for name in databases(mesh, module):
@@ -147,7 +146,10 @@ def _without_database(
 
 
 def _database_behind(module: Module, container: Container, running: RunningContainer) -> Iterator[str]:
-    """A server's data is in the innermost mount around its folder, which may be an anonymous volume."""
+    """Yield a problem if adoption would lose a database server's data directory.
+
+    The data is in the innermost mount around that directory, which may be an anonymous volume.
+    """
     known = image_of(running.env) or server_in(running.image)
     if known is None:
         return
@@ -171,7 +173,7 @@ def _database_behind(module: Module, container: Container, running: RunningConta
 
 
 def _other_hostname(module: Module, container: Container, running: RunningContainer) -> Iterator[str]:
-    """The name that an engine made up counts too: the data lies under it all the same."""
+    """Yield a problem if data is stored under a host name (even a generated one) that would change."""
     keeps_data = any(path in running.mounts for path in container.mounts)
     if not keeps_data or container.plain.get("network") == "host":
         return
@@ -185,7 +187,7 @@ def _other_hostname(module: Module, container: Container, running: RunningContai
 
 
 def _is_elsewhere(container: Container, running: RunningContainer, standing: Assignment | None) -> bool:
-    """Whether a person has placed its directories elsewhere than what runs has them."""
+    """Return whether the operator placed a directory at a path other than the running mount's."""
     if standing is None:
         return False
     places = [
@@ -197,8 +199,7 @@ def _is_elsewhere(container: Container, running: RunningContainer, standing: Ass
 
 
 def _versions(container: Container, running: RunningContainer) -> tuple[str, str, Upgrade] | None:
-    """The version of the data that is there, the one that the module's image reads, and how they differ; None
-    where one of them is not known, or does not matter."""
+    """Return (data version, module's image version, upgrade rule), or None if any is unknown."""
     known = image_of(running.env)
     upgrade = container.upgrade
     if upgrade is None and known is not None and server_in(container.image) is known:
@@ -223,7 +224,7 @@ def _unreadable(module: Module, old: str, new: str, upgrade: Upgrade) -> str:
 
 
 def _has_snapshot_alone(container: Container, running: RunningContainer) -> bool:
-    """Whether Redis may have written no append-only file so far, with which the module starts it."""
+    """Return whether the module enables Redis's append-only file but the running command does not."""
     return writes_append_only(_plain(container.command)) and not writes_append_only(running.command)
 
 
@@ -233,4 +234,5 @@ def _loads_it(module: Module) -> bool:
 
 
 def _plain(command: tuple[Text, ...]) -> tuple[str, ...]:
+    """Return the command's arguments with references removed."""
     return tuple("".join(each for each in text if isinstance(each, str)) for text in command)

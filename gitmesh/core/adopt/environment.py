@@ -1,5 +1,8 @@
-"""What the environment of a running container tells of the answers that its module reads: a module says
-`ROOT_URL: '${web:url}'`, and what runs has `https://git.example.org/` there. No secret is learnt. Pure."""
+"""Infer the values of a module's requirements from a running container's environment.
+
+For example, if the module sets `ROOT_URL: '${web:url}'`, the running value of `ROOT_URL` reveals the route's
+URL. Secrets are never inferred.
+"""
 
 from __future__ import annotations
 
@@ -15,16 +18,16 @@ from gitmesh.core.model.reference import Ref, Text
 
 Hole = TypeVar("Hole", Ref, FieldName)
 InferredValues = dict[tuple[str, str], set[str]]
-"""By requirement and field, what runs has there: more than one where it says several."""
+"""The values found for each (requirement, field); several if the variables disagree."""
 
 _FILE = re.compile("_+FILE$|^FILE_+")
 _PATH = re.compile(r"/[\w./-]+")
 _FIRST = 0xE000
-"""Characters that no text has stand for its holes, from this one on."""
+"""The first private-use code point. Such characters represent holes during matching."""
 
 
 def infer_values(mesh: Mesh, module: Module, there: Mapping[str, RunningContainer]) -> InferredValues:
-    """All that can be read, from the containers of a module by their names in it."""
+    """Infer non-secret field values from running containers, keyed by their names in the module."""
     learnt: InferredValues = {}
     for name, running in there.items():
         for text, variable in _env_texts(module.containers[name], running):
@@ -35,10 +38,10 @@ def infer_values(mesh: Mesh, module: Module, there: Mapping[str, RunningContaine
 
 
 def print_secret_command(container: Container, running: RunningContainer, secret: str) -> str | None:
-    """For ssh, the command that prints a module's own secret, if a variable or a file of what runs has its
-    value. What the module itself writes around a key, `base64:` and padding, is cut off.
+    """Return a command for ssh that prints a running container's secret, or None if not found.
 
-    It runs nothing in the container: an image may lack the program, and Docker prints that error as output.
+    The command strips the `base64:` prefix and padding that the module adds itself. It runs nothing in the
+    container: the image may lack the program, and Docker prints that error as output.
     """
     ref = Ref(secret, "value")
     for text, variable in _env_texts(container, running):
@@ -48,7 +51,7 @@ def print_secret_command(container: Container, running: RunningContainer, secret
         cut = " | sed 's/^base64://'" * bool(match[1]) + " | sed 's/=*$//'" * bool(match[2])
         if not isinstance(container.env.get(variable), EnvFile):
             return _print_variable(running, variable) + cut
-        # The variable names a file. Only a path that is mounted is surely no secret itself.
+        # The variable should name a file, but only a mounted path is certain not to be a secret.
         path = running.env[variable]
         if _PATH.fullmatch(path) and any(is_at_or_below(path, each) for each in running.mounts):
             return f"{running.engine} cp {running.name}:{path} - | tar -xOf -{cut}"
@@ -66,15 +69,15 @@ def _print_variable(running: RunningContainer, variable: str) -> str:
 
 
 def reads_secret(container: Container, running: RunningContainer, secret: str) -> bool:
-    """Whether what runs has a variable into which the module puts its own secret."""
+    """Return whether the running container sets a variable that the module fills with `secret`."""
     return any(Ref(secret, "value") in text for text, _ in _env_texts(container, running))
 
 
 def _env_texts(container: Container, running: RunningContainer) -> Iterator[tuple[Text, str]]:
-    """Each text of the module's environment, and the variable that has what stands in its place."""
+    """Yield each environment value of the module with the name of the matching running variable."""
     for name, value in {**container.env, **container.env_file}.items():
         text = value.text if isinstance(value, EnvFile) else value
-        # What a module reads from a file stands in most compose files itself, under the shorter name.
+        # Most Compose files set the value directly, under the name without `_FILE`.
         for each in dict.fromkeys((name, _FILE.sub("", name))):
             if each in running.env:
                 yield text, each
@@ -83,7 +86,7 @@ def _env_texts(container: Container, running: RunningContainer) -> Iterator[tupl
 def _fields(
     mesh: Mesh, requirement: Requirement | None, name: str, found: str
 ) -> Iterator[tuple[tuple[str, str], str]]:
-    """The fields that `found` tells, of which `name` may be made; never a secret one."""
+    """Yield ((requirement, field), value) for the non-secret fields that make up field `name`."""
     if requirement is None:
         return
     contract = mesh.contracts.get(requirement.contract)
@@ -99,9 +102,9 @@ def _fields(
 
 
 def match_holes(pattern: Sequence[str | Hole], value: str) -> Iterator[tuple[Hole, str]]:
-    """What `value` has in each hole of `pattern`; nothing where it is another text.
+    """Yield each hole of `pattern` with the matching part of `value`; nothing if they differ.
 
-    Of a URL the machine and the path are read each for itself: the rest of it is often spelled otherwise.
+    A URL's host and path are matched separately, because the rest is often spelled differently.
     """
     holes = {chr(_FIRST + n): each for n, each in enumerate(pattern) if not isinstance(each, str)}
     text = "".join(each if isinstance(each, str) else chr(_FIRST + n) for n, each in enumerate(pattern))
@@ -116,9 +119,10 @@ def match_holes(pattern: Sequence[str | Hole], value: str) -> Iterator[tuple[Hol
 
 
 def _parts(url: str) -> tuple[str, ...]:
+    """Return a URL's (host with port, path), or an empty tuple if it is malformed."""
     try:
         split = urlsplit(url)
     except ValueError:
         return ()
-    # A password that is not encoded as it should be reaches into the path.
+    # An improperly encoded password spills into the path.
     return () if "@" in split.path else (split.netloc.rpartition("@")[2], split.path.strip("/"))

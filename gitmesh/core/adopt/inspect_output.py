@@ -1,4 +1,4 @@
-"""What `podman inspect` and `docker inspect` say of containers: the same words, but for a few. Pure."""
+"""Parse the output of `podman inspect` and `docker inspect`, which differ in only a few keys."""
 
 from __future__ import annotations
 
@@ -13,97 +13,97 @@ from gitmesh.core.model.partial_struct import PartialStruct
 _ENGINES_OWN = {"bridge", "host", "none", "podman"}
 _ANONYMOUS = re.compile(r"[0-9a-f]{64}")
 _OF_USER = re.compile("/run/user/|/home/|.*/.local/share/")
-"""Where an engine keeps a container's own files that does not run as root."""
+"""The paths under which a rootless engine stores a container's files."""
 
 
 class InspectOutputError(Exception):
-    """What was read is not what podman or docker print."""
+    """The input is not output of `podman inspect` or `docker inspect`."""
 
 
 class MountPoint(Struct, frozen=True):
-    """What a container has at one of its paths: a folder or file of the machine."""
+    """A host directory or file that is mounted in a container."""
 
     source: str
     volume: str = ""
-    """the name of the engine's volume that it is, if it is one"""
+    """The engine's volume name; empty for a bind mount."""
     writable: bool = True
 
     @property
     def is_anonymous(self) -> bool:
-        """Whether it is a volume that nobody named, which can go with its container."""
+        """Whether this is an unnamed volume, which may be deleted with its container."""
         return _ANONYMOUS.fullmatch(self.volume) is not None
 
 
 class PublishedPort(Struct, frozen=True):
-    """Where a container's port is reached on the machine; an empty address is every one."""
+    """The host address and port of a container port. An empty address means all addresses."""
 
     address: str
     port: int
 
 
 class RunningContainer(PartialStruct, frozen=True):
-    """A container that runs, whoever started it."""
+    """A container on a node, whether or not gitmesh started it."""
 
     NOT_SHOWN = ("command", "env", "config", "host_config")
     NOT_COMPARED = ("config", "host_config")
 
     name: str
     engine: str
-    """podman or docker"""
+    """`podman` or `docker`."""
     image: str
-    """as it was asked for"""
+    """The image reference that the container was created with."""
     user: str = ""
     id: str = ""
     command: tuple[str, ...] = ()
-    """its first process with its arguments, the image's own among them"""
+    """The first process and its arguments, including those from the image."""
     env: Mapping[str, str] = field(default_factory=dict)
-    """Secrets stand here in the clear: nothing of it is ever shown but what names no secret (C10)."""
+    """Contains plaintext secrets. Show only values that are known not to be secret (C10)."""
     mounts: Mapping[str, MountPoint] = field(default_factory=dict)
-    """by its path in the container"""
+    """Keyed by path in the container."""
     ports: Mapping[tuple[int, str], tuple[PublishedPort, ...]] = field(default_factory=dict)
-    """by its number in the container, and tcp or udp"""
+    """Keyed by (container port, protocol)."""
     labels: Mapping[str, str] = field(default_factory=dict)
     is_rootless: bool = False
-    """whether it is of a user's own podman or docker, which root's does not see"""
+    """Whether an unprivileged user's engine runs the container, so root's engine cannot see it."""
     goes_with_volumes: bool = False
-    """whether its anonymous volumes are removed once it ends (`--rm`)"""
+    """Whether anonymous volumes are removed when the container exits (`--rm`)."""
     config: Mapping[str, Json] = field(default_factory=dict)
     host_config: Mapping[str, Json] = field(default_factory=dict)
-    """both as the engine prints them"""
+    """The raw `Config` and `HostConfig` sections."""
     aliases: tuple[str, ...] = ()
-    """what else it is called in its networks, or by a link"""
+    """The container's host name, network aliases and link aliases."""
     networks: frozenset[str] = frozenset()
-    """those that somebody made, in which containers know each other by name"""
+    """User-defined networks, in which containers resolve each other by name."""
     runs: bool = True
 
     @property
     def project(self) -> str:
-        """The compose project that started it; empty where none did."""
+        """The name of the Compose project, or an empty string."""
         return self._of_compose("project")
 
     @property
     def part(self) -> str:
-        """What it is called in its compose file; else its name."""
+        """The Compose service name, or the container name if there is none."""
         return self._of_compose("service") or self.name
 
     @property
     def has_terminal(self) -> bool:
-        """Or at least an input that stays open."""
+        """Whether the container has a TTY or keeps standard input open."""
         return bool(self.config.get("Tty") or self.config.get("OpenStdin"))
 
     @property
     def is_one_off(self) -> bool:
-        """Whether `compose run` started it, under the name of a service that it is not."""
+        """Whether `compose run` started the container, which then only borrows a service's name."""
         return self._of_compose("oneoff") == "True"
 
     @property
     def depends_on(self) -> list[str]:
-        """The services of its project that have to run beside it."""
+        """The Compose services that must run alongside this container."""
         entries = (each.split(":") for each in self._of_compose("depends_on").split(",") if each)
         return [name for name, *how in entries if "service_completed_successfully" not in how]
 
     def belongs_with(self, other: RunningContainer) -> bool:
-        """Whether both are of one project or, where they were started by hand, in one network."""
+        """Return whether the containers share a Compose project or, without one, a network."""
         return self.project == other.project and bool(self.project or self.networks & other.networks)
 
     def _of_compose(self, key: str) -> str:
@@ -111,14 +111,15 @@ class RunningContainer(PartialStruct, frozen=True):
 
     @property
     def is_of_gitmesh(self) -> bool:
-        """Whether a mesh started it."""
+        """Whether gitmesh started the container."""
         return "gitmesh.mesh" in self.labels
 
 
 def parse_inspect_output(output: Json, *, stopped: bool = False) -> tuple[RunningContainer, ...]:
-    """The containers that podman or docker told of and that run, or the `stopped` too.
+    """Return the running containers in `output`, and the stopped ones too if `stopped` is set.
 
-    Raises `InspectOutputError`."""
+    Raises `InspectOutputError` for any other input.
+    """
     if not isinstance(output, list) or not all(isinstance(each, dict) for each in output):
         raise InspectOutputError("expected a list, as printed by `podman inspect` or `docker inspect`")
     if any("Config" not in each or "State" not in each for each in output):
@@ -133,7 +134,7 @@ def _networks(entry: Mapping[str, Json]) -> list[Mapping[str, Json]]:
 
 
 def _links(entry: Mapping[str, Json]) -> Iterator[tuple[str, str]]:
-    """Other containers, each with what this one calls it: `db:sql`, or `/db:/app/sql` on docker's bridge."""
+    """Yield (container, alias) for each link: `db:sql`, or `/db:/app/sql` on Docker's bridge."""
     for each in (_map(entry, "HostConfig"), *_networks(entry)):
         for link in _texts(each.get("Links")):
             other, _, alias = link.partition(":")
@@ -187,7 +188,7 @@ def _ports(bindings: Mapping[str, Json]) -> Iterator[tuple[tuple[int, str], tupl
 
 
 def _wild(address: str) -> str:
-    return "" if address in ("0.0.0.0", "::") else address  # noqa: S104 - what others bind to
+    return "" if address in ("0.0.0.0", "::") else address  # noqa: S104 - compared, not bound
 
 
 def _plain(path: str) -> str:
@@ -195,7 +196,7 @@ def _plain(path: str) -> str:
 
 
 def _map(value: Json, *keys: str) -> Mapping[str, Json]:
-    """The map below these keys; an empty one where there is none."""
+    """Return the mapping nested under `keys`, or an empty mapping."""
     for key in keys:
         value = _map(value).get(key)
     return value if isinstance(value, dict) else {}

@@ -1,4 +1,4 @@
-"""Which modules the containers are that run on a machine: by image, and by what they have mounted. Pure."""
+"""Match running containers to modules by image, name and mounts."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from gitmesh.core.model.mesh import Container, Mesh, Module
 
 
 class UnrecognizedContainer(Struct, frozen=True):
-    """A container that is not taken up: why, and the modules that it could be."""
+    """A container that cannot be adopted, with the reason and any candidate modules."""
 
     container: RunningContainer
     why: str
@@ -21,7 +21,7 @@ class UnrecognizedContainer(Struct, frozen=True):
 
 
 class Recognition(Struct):
-    """What runs, by module and by the module's name of the container, and what is nobody's."""
+    """Running containers by module and container name, and the unmatched rest."""
 
     modules: dict[str, dict[str, RunningContainer]] = field(default_factory=dict)
     rest: list[UnrecognizedContainer] = field(default_factory=list)
@@ -33,14 +33,17 @@ def recognize(
     matches: Mapping[str, str],
     projects: Mapping[str, str] = {},
 ) -> Recognition:
-    """Find the module of each container that no mesh started; `matches` is what a person says, by its
-    name, and `projects` has by module the compose project that it was made of."""
+    """Match each container that gitmesh did not start to a module.
+
+    `matches` maps container names to modules chosen by the operator. `projects` maps modules to the Compose
+    projects that they were imported from.
+    """
     found = Recognition()
     foreign = sorted((each for each in running if not each.is_of_gitmesh), key=lambda each: each.name)
     known = {each.name: name for each in foreign if (name := _imported_as(mesh, each, projects))} | dict(
         matches
     )
-    # Who is known by name comes first, so that no guess takes its place.
+    # Match by name first, so that a guess cannot take a known container's slot.
     for each in sorted(
         foreign,
         key=lambda each: (each.name not in matches, each.name not in known, not _is_named(mesh, each)),
@@ -55,7 +58,7 @@ def recognize(
 
 
 def _modules(mesh: Mesh, there: RunningContainer) -> list[Module]:
-    """Those that run its image; of several those that mount the most where it has something mounted."""
+    """Return the modules that run the container's image and best match its mounts and name."""
     fits = {
         name: max(_fit(each, there) for each in same)
         for name, module in mesh.modules.items()
@@ -65,25 +68,26 @@ def _modules(mesh: Mesh, there: RunningContainer) -> list[Module]:
 
 
 def is_same(there: RunningContainer, module: str, container: str, image: str) -> bool:
-    """Whether it is the service of a compose project that the module's container was made of."""
+    """Return whether the running container's Compose project, service and image match those given."""
     is_named = _as_name(there.project) == module and is_called(there, container)
     return is_named and repository(there.image) == repository(image)
 
 
 def is_called(there: RunningContainer, container: str) -> bool:
-    """Whether its service is called as a module's container, as far as a module can spell that."""
+    """Return whether the service's name equals `container`, ignoring case and punctuation."""
     old, new = (re.sub("^[^a-z]+|[^a-z0-9]", "", each.lower()) for each in (there.part, container))
     return old == new
 
 
 def _is_named(mesh: Mesh, there: RunningContainer) -> bool:
+    """Return whether any module has a container with the running container's image and name."""
     return any(
         is_called(there, each.name) for one in mesh.modules.values() for each in _same_image(one, there)
     )
 
 
 def _imported_as(mesh: Mesh, there: RunningContainer, projects: Mapping[str, str]) -> str:
-    """The module that was made of its project, or is called so, and has its service; else empty."""
+    """Return the module with this service, imported from or named after its project; empty if none."""
     own = _as_name(there.project)
     made = sorted(
         (name for name, each in projects.items() if each and each == there.project),
@@ -105,17 +109,18 @@ def _same_image(module: Module, there: RunningContainer) -> list[Container]:
 
 
 def _fit(container: Container, there: RunningContainer) -> tuple[int, bool]:
+    """Return (number of shared mount points, whether the names match), for ranking."""
     return len(container.mounts.keys() & there.mounts.keys()), is_called(there, container.name)
 
 
 def _take(found: Recognition, module: Module, there: RunningContainer, is_said: bool) -> None:
-    """Let it be the container of the module that it is most like, and that no other one is."""
+    """Add the container to `found` as the module's best unmatched container, or as unrecognised."""
     taken = found.modules.get(module.name, {})
     like = _same_image(module, there) or (list(module.containers.values()) if is_said else [])
     free = [each for each in like if each.name not in taken]
     projects = {each.project for each in taken.values()} - {""}
     if free and (is_said or not projects or there.project in projects):
-        # Its mounts may be other than the module's, which is told later; its name is sure.
+        # The name is more reliable than the mounts, whose differences are reported later.
         best = max(
             free,
             key=lambda each: (

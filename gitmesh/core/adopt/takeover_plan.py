@@ -1,5 +1,4 @@
-"""What becomes of containers that run already once an assignment takes them over: the plan of an adoption,
-empty where they go on as they are (E6, G13). Pure; nothing of what they were told is shown."""
+"""Describe how adoption changes running containers, without showing their secrets (E6, G13)."""
 
 from __future__ import annotations
 
@@ -14,11 +13,11 @@ _OF_ANY_IMAGE = {"PATH", "HOME", "HOSTNAME", "TERM", "LANG", "container"}
 _OPTION = re.compile(r"--[^=\s]+|-[A-Za-z]")
 """An option without its value, which may be a password: `--name` of `--name=value`, `-p` of `-pvalue`."""
 _SETTING = re.compile(r"[A-Za-z0-9_.-]+(?==)")
-"""What an option `-c` sets, as PostgreSQL has it: `-c max_connections=200`."""
+"""The setting named after `-c`, as in PostgreSQL's `-c max_connections=200`."""
 
 
 def takeover_changes(spec: AssignmentSpec, there: Mapping[str, RunningContainer]) -> Iterator[str]:
-    """What is other than it is now, a line each, of the containers `there` by their names in the module."""
+    """Yield one line per difference between `spec` and the running containers of the same names."""
     for name, container in spec.containers.items():
         if name not in there:
             yield f"`{name}` is new"
@@ -30,6 +29,7 @@ def takeover_changes(spec: AssignmentSpec, there: Mapping[str, RunningContainer]
 
 
 def _program(container: ContainerSpec, running: RunningContainer) -> Iterator[str]:
+    """Describe changes to the container's image, user, terminal and command."""
     image, was = (qualify_image(each.partition("@")[0]) for each in (container.image, running.image))
     if image not in (was, f"{was}:latest"):
         yield f"the image changes from {was} to {image}"
@@ -43,7 +43,7 @@ def _program(container: ContainerSpec, running: RunningContainer) -> Iterator[st
         yield "the module's command replaces the current command"
     options = () if command else dict.fromkeys(_options(running.command))
     if options:
-        # What a person added to the image's own command nobody can tell apart from here.
+        # The user's options cannot be distinguished from the image's own.
         yield f"the options {', '.join(options)} are dropped unless they are the image's defaults"
 
 
