@@ -1,1 +1,1 @@
-"""A resolution in, each node's declaration out."""
+"""Build each node's declaration from a resolution."""

@@ -1,6 +1,6 @@
-"""One container of an assignment, composed: its texts filled from the bindings.
+"""Build a container's spec by filling its references from the assignment's bindings.
 
-The format: docs/reference/configuration.md.
+See docs/reference/configuration.md for the format.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from gitmesh.core.model.reference import Text
 from gitmesh.core.resolve.bindings import Binding
 from gitmesh.core.resolve.fields import FieldReader, as_text
 
-_BIND = {"public": "0.0.0.0", "local": "127.0.0.1"}  # noqa: S104 - `reach: public` means just that
+_BIND = {"public": "0.0.0.0", "local": "127.0.0.1"}  # noqa: S104 - required by `reach: public`
 
 
 class Composer(Struct, frozen=True):
-    """Composes the containers of one assignment; `clients` are the consumers of every provision."""
+    """A builder of one assignment's container specs. `clients` is keyed by (provider, contract)."""
 
     mesh: Mesh
     reader: FieldReader
@@ -38,7 +38,7 @@ class Composer(Struct, frozen=True):
     clients: Mapping[tuple[str, str], list[Binding]]
 
     def container(self, container: Container) -> ContainerSpec:
-        """The container with every text filled and every optional requirement's part taken in or left out."""
+        """Return the container's spec, with references filled and active `when` sections merged."""
         env = dict(container.env)
         env_file = dict(container.env_file)
         files = dict(container.files)
@@ -83,7 +83,7 @@ class Composer(Struct, frozen=True):
     def _env(
         self, container: Container, env: Mapping[str, Text | EnvFile], owner: str
     ) -> tuple[dict[str, FillableText], dict[str, FileSpec]]:
-        """The environment, and the files that its secret values become (A5)."""
+        """Return the environment variables, and the files that hold their secret values (A5)."""
         composed: dict[str, FillableText] = {}
         files: dict[str, FileSpec] = {}
         if container.env_from is not None:
@@ -99,6 +99,7 @@ class Composer(Struct, frozen=True):
         return composed, files
 
     def _files(self, path: Text, content: Content, owner: str) -> dict[str, FileSpec]:
+        """Return the specs of one `files` entry by path: one per consumer if the entry has `each`."""
         if content.each is None:
             return {_path(self._text(path)): self._file(content, owner, None)}
         clients = self.clients.get((self.assignment.id, content.each), [])
@@ -132,7 +133,7 @@ class Composer(Struct, frozen=True):
         )
 
     def _tree(self, tree: Tree, client: Binding | None, pointer: str, found: dict[str, FillableText]) -> Json:
-        """The tree as JSON; a text with holes leaves null there and is kept in `found` by its pointer."""
+        """Return the filled tree as JSON. Text with holes becomes null and goes into `found` by pointer."""
         if isinstance(tree, tuple):
             value = self.reader.value(tree, self.assignment.id, client)
             if isinstance(value, TextWithHoles):
@@ -170,7 +171,7 @@ class Composer(Struct, frozen=True):
         )
 
     def _health(self, health: Json) -> Json:
-        """Health is tried at the container's own address, so a port requirement is what it listens on."""
+        """Replace port names in a health check with container ports, which probes connect to directly."""
         if not isinstance(health, Mapping):
             return health
         composed = dict(health)
@@ -181,12 +182,13 @@ class Composer(Struct, frozen=True):
         return composed
 
     def _listens(self, port: Json) -> Json:
+        """Return the container port of the requirement named `port`, or `port` unchanged."""
         binding = self.reader.bindings.get((self.assignment.id, port)) if isinstance(port, str) else None
         return port if binding is None else binding.fields["listens"]
 
 
 def _owner(container: Container) -> str:
-    """Who reads the container's secret files: `reads-as`, else its user where that is numeric, else root."""
+    """Return the owner of secret files: `reads-as`, or the container's numeric user, or root."""
     if container.reads_as is not None and container.reads_as != ANYBODY:
         return container.reads_as
     user, _, group = (container.user or "").partition(":")
@@ -194,7 +196,7 @@ def _owner(container: Container) -> str:
 
 
 def _for_anybody(file: FileSpec) -> FileSpec:
-    """Readable to all in its container. On the node the folder of all secrets is closed."""
+    """Make a secret file world-readable in its container. The node's secrets directory stays private."""
     return replace(file, mode=f"{int(file.mode, 8) | 0o444:04o}") if file.secret else file
 
 
@@ -210,8 +212,7 @@ def _text_file(text: FillableText, owner: str, own_owner: str | None, mode: str 
 
 
 def _folder(path: Text) -> str:
-    """The folder that holds a file for each consumer, and nothing of the image's; empty where that
-    would be one at the top, such as `/etc`."""
+    """Return the directory to mount for per-consumer files, or "" for a top-level one like `/etc`."""
     folder = str(path[0]).rpartition("/")[0]
     return folder if folder.count("/") > 1 else ""
 

@@ -1,7 +1,7 @@
-"""A resolution in, each node's declaration out, with holes for secrets, logins and answers.
+"""Build each node's declaration from a resolution, with holes for secrets, logins and answers.
 
-Holes stand for what changes without a commit. So one commit gives the same bytes each time, a declaration can
-be read in a diff, and a rotation or a late answer needs no new resolution and no new approval.
+Holes represent values that change without a commit. A commit therefore always yields the same bytes,
+declarations can be diffed, and a rotation or late answer needs no new resolution or approval.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ from gitmesh.core.resolve.upgrades import versions_to_migrate, without_versions
 
 
 def compose(resolution: Resolution) -> dict[str, Declaration]:
-    """The declaration of every node. `resolution` must have no refusals."""
+    """Return every node's declaration, by node name. `resolution` must have no refusals."""
     mesh = resolution.mesh
     hosts = {private_name(mesh, name): node.address for name, node in sorted(mesh.nodes.items())}
     renamed = {node.was: name for name, node in sorted(mesh.nodes.items()) if node.was is not None}
@@ -132,7 +132,7 @@ def _wireguard(node: Node, peers: Mapping[str, PeerSpec]) -> WireGuardSpec | Non
 
 
 def _with_guards(spec: AssignmentSpec, node: str) -> AssignmentSpec:
-    """`spec` with commands that hold only while its `node` waits for them."""
+    """Return `spec` with copy and stamp commands that run only while `node` awaits the data."""
     return replace(
         spec,
         bring={name: each and guarded_by(node, each) for name, each in spec.bring.items()},
@@ -143,7 +143,7 @@ def _with_guards(spec: AssignmentSpec, node: str) -> AssignmentSpec:
 
 
 def _stamps(resolution: Resolution, specs: Mapping[str, AssignmentSpec], id_: str) -> dict[str, StampSpec]:
-    """By requirement that has another provider, what tells its data from what lay there."""
+    """Return, by moved requirement, the stamp that distinguishes its data from an older copy."""
     entry = resolution.record.of(id_)
     found = {
         name: stamp_of(resolution.mesh.name, specs, f"{id_}.{name}", each.stamp)
@@ -160,8 +160,11 @@ def _bring(
     revoked: Collection[str],
     stamps: Mapping[str, StampSpec],
 ) -> dict[str, str]:
-    """By requirement, the command that brings its data from another provider. `moved` may be said too early,
-    so each that it speaks of has an entry until it works there: an empty one where there is no command."""
+    """Return, by requirement, the command that copies its data from the previous provider.
+
+    An operator may set `moved` too early, so the entry remains until the service works at the new provider.
+    The entry is empty if there is no command.
+    """
     entry = resolution.record.of(id_)
     assignment = resolution.mesh.assignments[id_]
     if not (entry.leaving or assignment.from_) or not can_read(resolution.formats, V0_2):
@@ -173,7 +176,7 @@ def _bring(
         for name in arrived
         if name in entry.resources and contracts[entry.resources[name].contract].keeps_content
     }
-    # Nobody copies from a machine that was stolen.
+    # Never copy from a revoked node, which may be compromised.
     origins = {name: at for name, at in {**sources, **entry.data_at}.items() if node_of(at) not in revoked}
     mesh, formats = resolution.mesh.name, resolution.formats
     outside = {
@@ -187,7 +190,7 @@ def _bring(
 
 
 def _moving(entry: AssignmentRecord) -> dict[str, str]:
-    """By requirement, where its data was last known to be: at its own provider, if it may never have left."""
+    """Map moving requirements to their data's last provider: the current one if it may not have left."""
     return {
         name: entry.providers[name] if may_never_have_left(entry, name) else at
         for name, at in entry.data_at.items()
@@ -195,8 +198,10 @@ def _moving(entry: AssignmentRecord) -> dict[str, str]:
 
 
 def _purging(resolution: Resolution, node: str) -> dict[str, Orphan]:
-    """What a node is to purge. An earlier place of a directory names the assignment that has it today, whose
-    report the node waits for."""
+    """Return the orphans that `node` must purge, by ID.
+
+    A directory's former location names its current assignment, whose report the node waits for.
+    """
     found = {id_: each for id_, each in resolution.record.purging.items() if each.node == node}
     if can_read(resolution.formats, V0_2):
         for id_, each in found.items():
@@ -205,7 +210,7 @@ def _purging(resolution: Resolution, node: str) -> dict[str, Orphan]:
 
 
 def _clients(resolution: Resolution) -> dict[tuple[str, str], list[Binding]]:
-    """By (provider, contract): the consumers' requirements it answers, in order."""
+    """Return the consumers' bindings, sorted and grouped by (provider, contract)."""
     clients: dict[tuple[str, str], list[Binding]] = {}
     for _, binding in sorted(resolution.bindings.items(), key=lambda item: item[0]):
         if binding.requirement.kind is ProviderKind.MODULE:
@@ -268,7 +273,7 @@ def _revoked(mesh: Mesh) -> frozenset[str]:
 def _with_jobs_in(
     containers: Mapping[str, ContainerSpec], jobs: Mapping[str, JobSpec]
 ) -> tuple[dict[str, ContainerSpec], dict[str, JobSpec]]:
-    """The files and mounts of a job that runs in a container are the container's, from its start."""
+    """Return (containers, jobs) with each `in` job's files and mounts moved to its container."""
     hosts, guests = dict(containers), dict(jobs)
     for name, job in jobs.items():
         host = hosts.get(job.container or "")
@@ -280,21 +285,23 @@ def _with_jobs_in(
 
 
 def _last_node(entry: AssignmentRecord, name: str) -> str | None:
-    """Where a directory's data is, or was last said to have come from."""
+    """Return the source node of a directory's pending or latest move, or None."""
     last = entry.moving.get(name) or entry.came.get(name)
     return None if last is None else last.node
 
 
 def _before_last(entry: AssignmentRecord, name: str, revoked: Collection[str]) -> tuple[DataOrigin, ...]:
-    """Where else a directory's data may be than at the place that it is, or was last, to come from."""
+    """Return where else a directory's data may be, besides its latest source, newest first."""
     places = entry.unconfirmed.get(name, ())
     last = entry.moving.get(name, places[-1] if places else None)
     return tuple(each for each in reversed(places) if each != last and each.node not in revoked)
 
 
 def _left_here(entry: AssignmentRecord, name: str, id_: str) -> str | None:
-    """The place on its own node that `moved` said a directory's data had left. A node remembers places by
-    the assignment's id, so that it knows none after a rename."""
+    """Return the path on the same node that a directory left according to `moved`, or None.
+
+    Nodes remember paths by assignment ID, so they know none after a rename.
+    """
     places = () if name in entry.moving else entry.unconfirmed.get(name, ())
     return places[-1].location if places and places[-1].node == node_of(id_) else None
 
@@ -369,7 +376,7 @@ def _provision(
 
 
 def _left(resolution: Resolution, provider: Assignment, contract: str) -> dict[str, str]:
-    """Who had a login of that contract there, and left data behind."""
+    """Map the identities of orphaned logins at `provider` to their former requirement IDs."""
     if not can_read(resolution.formats, V0_2) or resolution.mesh.contracts[contract].credential is None:
         return {}
     return {
@@ -380,7 +387,7 @@ def _left(resolution: Resolution, provider: Assignment, contract: str) -> dict[s
 
 
 def _consumer(resolution: Resolution, provision: Provision, client: Binding) -> ConsumerSpec:
-    """The provider's entry for one consumer; every served value is read as the consumer reads it (B20)."""
+    """Build the provider's entry for one consumer, with served values as the consumer sees them (B20)."""
     reader = resolution.reader
     consumer, requirement = client.consumer, client.requirement
     id_, kept = f"{consumer.id}.{requirement.name}", resolution.record.of(consumer.id)
@@ -401,7 +408,8 @@ def _consumer(resolution: Resolution, provision: Provision, client: Binding) -> 
         and can_read(resolution.formats, V0_2)
         and (has_arrived(kept, requirement.name) or consumer.was_copied(requirement.name)),
         awaits=requirement.name in (*kept.data_at, *consumer.awaited) and _adapter(provision) in COPIED,
-        # Until its move is heard to work the provider may never have had it, and `moved` lets nothing begin.
+        # Until the move is confirmed, the provider may never have had the data; `moved` already prevents an
+        # empty start.
         had=None if has_arrived(kept, requirement.name) else kept.had.get(requirement.name),
     )
 
@@ -415,7 +423,7 @@ def _json(value: Json) -> Json:
 
 
 def _checks(resolution: Resolution, mine: Iterable[Binding]) -> dict[str, CheckSpec]:
-    """How this reader authenticates with each credential that waits for its provider (D2)."""
+    """Return, by requirement, how to test each credential that a provider must first apply (D2)."""
     checks = {}
     for each in mine:
         id_ = f"{each.consumer.id}.{each.requirement.name}"
@@ -435,11 +443,11 @@ def _open_fields(reader: FieldReader, binding: Binding) -> dict[str, FillableTex
     }
 
 
-# --- what its holes need -------------------------------------------------------------------------------
+# --- secrets and answers ----------------------------------------------------------------------------
 
 
 def _with_holes(resolution: Resolution, bare: Declaration) -> Declaration:
-    """The declaration with what each of its holes is held against, from the holes themselves."""
+    """Return the declaration with specs for the secrets and answers that it uses."""
     own = [each.credential for each in bare.registries.values() if each.credential is not None]
     found = (
         *(hole for text in own for hole in holes(text)),
@@ -470,7 +478,7 @@ def _with_holes(resolution: Resolution, bare: Declaration) -> Declaration:
 
 
 def _lent(resolution: Resolution, bare: Declaration) -> set[str]:
-    """The secrets that a provider serves from its own, and that another assignment here presents."""
+    """Return the IDs of providers' own secrets that other assignments on this node present."""
     return {
         hole.secret
         for id_, spec in bare.assignments.items()
@@ -482,13 +490,14 @@ def _lent(resolution: Resolution, bare: Declaration) -> set[str]:
 
 
 def _secret_spec(secret: ResolvedSecret, node: str, presents: bool, applies: bool, lent: bool) -> SecretSpec:
+    """Build a secret's spec for a node that logs in with it (`presents`) or sets it (`applies`)."""
     if secret.own:
         role = "own" if secret.assignment.endswith(f"@{node}") else "present"
     elif applies:
         role = "apply+present" if presents else "apply"
     else:
         role = "present"
-    # Its owner says how the owner takes a new value; whoever it lends it to reads it at start.
+    # `takes` describes only the owner. Consumers of a lent secret read it at start.
     takes = str(RotationMode.START) if lent else secret.takes
     return SecretSpec(
         assignment=secret.assignment,
@@ -518,11 +527,10 @@ def _answers(resolution: Resolution, found: Iterable[Hole]) -> dict[str, Answers
 def _accounts_of(
     resolution: Resolution, assignment: Assignment, provisioner: Provisioner
 ) -> AccountsSpec | None:
-    """The nodes' accounts that the provisioner of `assignment` is to grant (C6); None for one that does not
-    hold the mesh's git.
+    """Return the node accounts that the provisioner must grant (C6); None unless it holds `mesh-git`.
 
-    Each node that is enrolled over ssh has an account, and loses it as it is revoked (G14). Where nobody
-    holds `mesh-git`, as with a forge, nothing is asked: its accounts are given there by hand.
+    Every node enrolled over SSH has an account until it is revoked (G14). A mesh on a forge has no holder,
+    and its accounts are managed manually.
     """
     if provisioner.keys is None or resolution.holders.get("mesh-git") != assignment.id:
         return None
@@ -537,7 +545,7 @@ def _accounts_of(
 
 
 def _git_key(node: Node) -> str | None:
-    """The key of a node that may come in, without what follows it: a comment is not the mesh's to write."""
+    """Return the node's SSH key without its comment, or None if it is revoked or has no key."""
     if node.state == "revoked" or node.keys is None or node.keys.git is None:
         return None
     return " ".join(node.keys.git.split()[:2])
