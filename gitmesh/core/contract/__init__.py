@@ -1,1 +1,1 @@
-"""Contracts: their files, their subset of JSON Schema, and which values fit one."""
+"""Contract files, their subset of JSON Schema, and value validation."""

@@ -1,6 +1,6 @@
-"""The contracts of what a host, the mesh and the operator answer, and of `secret`.
+"""Built-in contracts for host, mesh and operator requirements, and for `secret`.
 
-The format: docs/reference/configuration.md.
+See docs/reference/configuration.md for the format.
 """
 
 from __future__ import annotations
@@ -67,13 +67,11 @@ HOST: Mapping[str, Contract] = {
     ),
     "machines": Contract("machines", {"names": Field({"type": "array", "items": _TEXT})}),
 }
-"""What a node answers."""
 
 MESH: Mapping[str, Contract] = {
     "identity": Contract("identity", {"as": Field(_TEXT), "dns": Field(_TEXT), "module": Field(_TEXT)}),
     "facts": Contract("facts", {"name": Field(_TEXT), "domain": Field(_TEXT), "timezone": Field(_TEXT)}),
 }
-"""What the mesh answers."""
 
 SECRET = Contract(
     "secret",
@@ -88,11 +86,11 @@ SECRET = Contract(
     },
     credential=ContractCredential("value", "vault", "in-place", "none"),
 )
-"""The shipped contract of a secret, for a mesh that keeps no copy of it in `contracts/`."""
+"""The default `secret` contract, used if the mesh has no copy in `contracts/`."""
 
 
 def contract_of(requirement: Requirement, contracts: Mapping[str, Contract]) -> Contract | None:
-    """The contract of a requirement; None where that of a module's requirement is not known."""
+    """Return the requirement's contract, or None if it names an unknown contract."""
     match requirement.kind:
         case ProviderKind.MODULE:
             return contracts.get(requirement.contract)

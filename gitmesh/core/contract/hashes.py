@@ -1,4 +1,4 @@
-"""What a contract may hash a secret with, as far as its schemas have to know. Pure."""
+"""The constraints that password hash algorithms place on a contract's schemas."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ EXAMPLES: Mapping[str, str] = {
     "sha512-crypt": "$6$x0qeensHy6w7o5FU"
     "$Ngd3SAzeK1hmoi6GxVMu341EP9sUkmWBomyzdxGkl5ksYNG1gpq.nWhHJklDQNkYfMo7AcoeUM1eXtH9ngn8j0",
 }
-"""One of each as the vault makes them, which are all as long and of the same characters."""
+"""One sample per algorithm. Every hash from the vault has the same length and alphabet."""
 _LONGEST: Mapping[str, int] = {"bcrypt": 72}
-"""How much of a value a hash takes; it would ignore the rest."""
+"""The input length beyond which an algorithm ignores characters."""
 
 
 def hash_fits(schema: Schema, by: str) -> bool:
-    """Whether a hash by `by` fits the schema of the field that holds it."""
+    """Return whether hashes produced by `algorithm` satisfy `schema`."""
     return check_value(schema, EXAMPLES[by]) is None
 
 
 def hash_input_schema(schema: Schema, by: str) -> Schema:
-    """The schema of a field that is hashed by `by`: no longer than that takes."""
+    """Return `schema` with `maxLength` capped at the algorithm's input limit."""
     if by not in _LONGEST:
         return schema
     return {**schema, "maxLength": min(_LONGEST[by], schema.get("maxLength", _LONGEST[by]))}

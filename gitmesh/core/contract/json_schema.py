@@ -1,4 +1,4 @@
-"""A contract's schemas as JSON Schema has them, for an editor or another validator."""
+"""Export contracts as standard JSON Schema for editors and other validators."""
 
 from __future__ import annotations
 
@@ -10,8 +10,7 @@ DIALECT = "https://json-schema.org/draft/2020-12/schema"
 
 
 def json_schema(schema: Schema) -> dict[str, Json]:
-    """A schema of the contracts' subset as JSON Schema: there a pattern is looked for anywhere in a text,
-    and in a contract it holds for the whole."""
+    """Convert a contract schema to JSON Schema, anchoring patterns so that they match whole values."""
     result: dict[str, Json] = dict(schema)
     if "pattern" in schema:
         result["pattern"] = f"^(?:{schema['pattern']})$"
@@ -24,7 +23,7 @@ def json_schema(schema: Schema) -> dict[str, Json]:
 
 
 def closed_object(about: str, properties: Mapping[str, Schema], required: Iterable[str]) -> dict[str, Json]:
-    """A map of just these properties, each a schema of the contracts' subset."""
+    """Return the JSON Schema of an object that allows only `properties`, given as contract schemas."""
     needed = list(required)
     return {
         "description": about,
@@ -36,7 +35,7 @@ def closed_object(about: str, properties: Mapping[str, Schema], required: Iterab
 
 
 def contract_schema(contract: Contract) -> dict[str, Json]:
-    """What is asked of a provider of `contract` and what its consumers read, as `asks` and `fields`."""
+    """Return a JSON Schema that describes the contract's `asks` and `fields`."""
     asks = {
         name: {**ask.schema, "default": ask.default} if ask.has_default else ask.schema
         for name, ask in contract.asks.items()
@@ -59,6 +58,7 @@ def contract_schema(contract: Contract) -> dict[str, Json]:
 
 
 def _described(field: Field) -> Schema:
+    """Return the field's schema, annotated as write-only if the field is secret."""
     if not field.secret:
         return field.schema
     about = "A secret, which is passed to the process as a file."

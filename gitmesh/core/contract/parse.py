@@ -1,6 +1,6 @@
-"""A contract's file, once its schema has passed, into the noun.
+"""Parse a schema-validated contract file into a `Contract`.
 
-The format: docs/reference/configuration.md.
+See docs/reference/configuration.md for the format.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ OPTIONS = frozenset((
     "module", "host", "mesh", "operator", "narrow", "takes", "optional", "as", "was", "seat", "max-age",
     "default",
 ))  # fmt: skip
-"""What a requirement says beside the contract's asks; no ask may be called so."""
+"""A requirement's own keys, which cannot be used as names of asks."""
 _PLACEHOLDER = re.compile(r"\{([^{}]*)\}")
 _NOT_SCHEMA = ("secret", "form", "derived", "hashed")
 
 
 def parse_contract(file: str, value: Mapping[str, Json]) -> tuple[Contract | None, list[Refusal]]:
-    """The contract in `file`, or None and everything it is refused for.
+    """Return (contract, []) for a valid contract file, or (None, refusals).
 
-    `value` fits `schemas/contract.json`; what that can't say is checked here.
+    `value` must satisfy `schemas/contract.json`. This function checks the remaining rules.
     """
     reading = _ContractParser(file, value)
     contract = reading.contract()
@@ -38,7 +38,7 @@ def parse_contract(file: str, value: Mapping[str, Json]) -> tuple[Contract | Non
 
 
 class _ContractParser:
-    """Reads one contract, collecting refusals."""
+    """A parser for one contract that collects refusals."""
 
     def __init__(self, file: str, value: Mapping[str, Json]) -> None:
         self.at = At(file)
@@ -47,7 +47,7 @@ class _ContractParser:
         self.refusals: list[Refusal] = []
 
     def refuse(self, keys: tuple[str | int, ...], message: str, answer: str, lacks: str = "") -> None:
-        """Add a refusal at `keys`. `lacks` is the field or ask that is named here and is not there."""
+        """Add a refusal at `keys`. `missing_name` is the undefined field or ask that caused it, if any."""
         self.refusals.append(
             Refusal(
                 Code.CONTRACT_BAD,
@@ -60,7 +60,7 @@ class _ContractParser:
         )
 
     def contract(self) -> Contract:
-        """The noun, whatever is wrong with it."""
+        """Build the `Contract`, even if parts of it are invalid."""
         section = self.value.get("credential")
         fields = {name: self._field(name, each) for name, each in self.value["fields"].items()}
         return Contract(
@@ -86,7 +86,7 @@ class _ContractParser:
         hashed = entry.get("hashed")
         return Field(
             schema=schema,
-            # Who has a hash can try values against it: it goes where a secret goes.
+            # A hash allows offline guessing, so it is treated as a secret.
             secret=entry.get("secret", False) or hashed is not None,
             form=entry.get("form"),
             derived=self._pattern(name, entry["derived"]) if "derived" in entry else None,
@@ -102,7 +102,7 @@ class _ContractParser:
             )
 
     def _pattern(self, name: str, text: str) -> tuple[str | FieldName, ...]:
-        """`postgresql://{user}@{host}` as literal pieces and names."""
+        """Split a template such as `postgresql://{user}@{host}` into literals and field names."""
         pieces: list[str | FieldName] = []
         position = 0
         for match in _PLACEHOLDER.finditer(text):
@@ -117,10 +117,10 @@ class _ContractParser:
             )
         return tuple(each for each in pieces if each != "")
 
-    # --- what the parts say of each other --------------------------------------------------------------
+    # --- consistency checks -----------------------------------------------------------------------------
 
     def check(self, contract: Contract) -> None:
-        """Refuse what is wrong with the parts together."""
+        """Refuse inconsistencies between the contract's asks, fields and credential."""
         self._check_names(contract)
         self._check_defaults(contract)
         self._check_derived(contract)
@@ -130,6 +130,7 @@ class _ContractParser:
             self._check_secret(contract)
 
     def _check_names(self, contract: Contract) -> None:
+        """Refuse asks with reserved or duplicate names, and unknown names in `unique`."""
         for name in contract.asks:
             if name in OPTIONS:
                 self.refuse(
@@ -185,6 +186,7 @@ class _ContractParser:
             )
 
     def _check_reads(self, contract: Contract, name: str, names: set[str]) -> None:
+        """Refuse inputs of a derived field that are unknown, are not scalar or would leak a secret."""
         keys = ("fields", name, "derived")
         for read in sorted(names):
             if read not in contract.fields and read not in contract.asks:
@@ -235,6 +237,7 @@ class _ContractParser:
                 )
 
     def _check_hash_of(self, contract: Contract, name: str, of: str) -> None:
+        """Refuse the hashed field `name` unless its source, `of`, is the vault-generated secret."""
         credential = contract.credential
         secret = credential.secret if credential is not None and credential.by == "vault" else None
         if of == secret:
@@ -270,7 +273,7 @@ class _ContractParser:
                 )
 
     def _check_secret(self, contract: Contract) -> None:
-        """The resolver and the vault rely on the shape of the shipped contract `secret`."""
+        """Refuse a `secret` contract that lacks the shape that the resolver and the vault rely on."""
         value, credential = contract.fields.get("value"), contract.credential
         fits = value is not None and value.secret and len(contract.fields) == 1
         if not fits or credential is None or (credential.secret, credential.by) != ("value", "vault"):
@@ -283,7 +286,6 @@ class _ContractParser:
 
 
 def _hashable(fields: Mapping[str, Field]) -> dict[str, Field]:
-    """The fields, of which those that are hashed can be."""
     found = dict(fields)
     for each in fields.values():
         if each.hashed is not None and each.hashed[0] in found:
@@ -293,6 +295,7 @@ def _hashable(fields: Mapping[str, Field]) -> dict[str, Field]:
 
 
 def _credential_fault(contract: Contract, part: str, name: str) -> str | None:
+    """Return why field `name` cannot be the credential's `part` (secret or login), or None."""
     field = contract.fields.get(name)
     if field is None:
         return "is not a field of the contract"

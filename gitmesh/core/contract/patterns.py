@@ -1,11 +1,11 @@
-"""Patterns that a contract may use: they match in bounded time, whoever wrote them.
+r"""Restrict contract patterns to regular expressions that match in bounded time.
 
-A pattern is held against a whole value, in ASCII. What is allowed: literals, `.`, classes, groups, `|`,
-`* + ? {n,m}`, `\\d \\w \\s` and their opposites. What can make matching run away is refused: a repeat
-inside a repeat, alternatives of a repeated group that can begin alike, many repeats of the same characters
-with nothing between that would hold them apart, backreferences, and look-arounds.
+Patterns match whole values, in ASCII mode. They may use literals, `.`, classes, groups, `|`, `* + ? {n,m}`,
+`\d \w \s` and their negations.
 
-Python's `re` backtracks: `(a+)+` takes seconds to refuse thirty characters.
+Python's `re` backtracks: `(a+)+` takes seconds to reject thirty characters. This module therefore refuses
+nested repeats, repeated alternatives that can start alike, many adjacent repeats of the same characters,
+backreferences and look-arounds.
 """
 
 from __future__ import annotations
@@ -17,29 +17,32 @@ from math import prod
 from msgspec import Struct
 
 LONGEST_PATTERN = 500
-"""Characters. A longer pattern is refused before it is parsed."""
+"""Longer patterns are refused before parsing."""
 LONGEST_MATCHED = 1024
-"""A string that is held against a pattern with an open repeat may have this many characters."""
+"""The maximum length of a string that is matched against a pattern."""
 _OPEN = 64
-"""A repeat that leaves more room than this counts as open-ended."""
+"""A repeat whose bounds differ by more than this counts as unbounded."""
 _MOST_WAYS = 4096
-"""Repeats of one character may share it out in so many ways, an open one counting as 32: two open ones and
-two optional ones, say. Matching is then quadratic at the worst."""
+"""The maximum number of ways in which adjacent repeats may divide a run of one character.
+
+An unbounded repeat counts as 32, so two unbounded and two optional repeats are allowed. Matching is then at
+worst quadratic.
+"""
 _QUANTIFIER = re.compile(r"[*+?]|\{(\d{1,4})(?:(,)(\d{1,4})?)?\}")
 _CLASS = re.compile(r"\[\^?\]?(?:\\.|[^\]\\])*\]")
 _MEMBER = re.compile(r"(\\.|.)(?:-(\\.|.))?")
 _ESCAPE = re.compile(r"\\(?:[dDwWsSntr]|[^A-Za-z0-9])")
 _LINE = re.compile("[^\x00-\x1f\x7f\x85\u2028\u2029]+")
 _ALL = frozenset(chr(number) for number in range(128))
-"""The ASCII characters, each of which is tried to learn what one atom of a pattern matches."""
+"""Each character is tried against an atom to find the set that the atom matches."""
 
 
 class PatternError(Exception):
-    """What is wrong with a pattern, in words."""
+    """A pattern is invalid or could match too slowly."""
 
 
 class _Part(Struct, frozen=True):
-    """A stretch of a pattern: the characters it can begin with, whether it can be empty or long."""
+    """A subpattern's possible first characters, and whether it can be empty or vary in length."""
 
     first: frozenset[str] = frozenset()
     empty: bool = True
@@ -47,16 +50,16 @@ class _Part(Struct, frozen=True):
 
 
 class _PatternParser:
-    """Reads a pattern from left to right, by recursive descent."""
+    """A recursive-descent parser that raises `PatternError` for unsafe patterns."""
 
     def __init__(self, pattern: str) -> None:
         self.pattern = pattern
         self.position = 0
         self.run: list[tuple[frozenset[str], int]] = []
-        """The repeats that nothing holds apart, each with what it matches and in how many ways."""
+        """The current run of adjacent repeats, as (characters matched, number of possible lengths)."""
 
     def alternatives(self, depth: int) -> tuple[_Part, bool]:
-        """The part up to `)` or the end, and whether two of its alternatives can begin alike."""
+        """Parse up to `)` or the end. Return the part and whether two alternatives can start alike."""
         if depth > 8:
             raise PatternError("has groups nested more than 8 deep")
         branches = [self.sequence(depth)]
@@ -82,7 +85,7 @@ class _PatternParser:
         return _Part(first, empty, varies)
 
     def repeated(self, depth: int) -> _Part:
-        """One atom with its quantifier."""
+        """Parse one atom and its optional quantifier."""
         single = self.pattern[self.position] != "("
         part, alike = self.atom(depth)
         match = _QUANTIFIER.match(self.pattern, self.position)
@@ -111,6 +114,7 @@ class _PatternParser:
         return _Part(part.first, part.empty or low == 0, part.varies or low != high)
 
     def _add(self, characters: frozenset[str], ways: int) -> None:
+        """Add a repeat to the current run, and raise `PatternError` if the run is too ambiguous."""
         self.run.append((characters, ways))
         for each in characters:
             if prod(many for chars, many in self.run if each in chars) > _MOST_WAYS:
@@ -119,6 +123,7 @@ class _PatternParser:
                 )
 
     def atom(self, depth: int) -> tuple[_Part, bool]:
+        """Parse a group, anchor or character. Return it and whether two alternatives can start alike."""
         character = self.pattern[self.position]
         if character == "(":
             return self._group(depth)
@@ -132,6 +137,7 @@ class _PatternParser:
         return _Part(frozenset(each for each in _ALL if one.fullmatch(each)), False), False
 
     def _single(self, character: str) -> str:
+        """Return the class, escape or literal character at the current position."""
         if character == "[":
             return self._expect(_CLASS, "has an unmatched `[`")
         if character == "\\":
@@ -139,6 +145,7 @@ class _PatternParser:
         return character
 
     def _expect(self, form: re.Pattern[str], message: str) -> str:
+        """Return the match of `form` at the current position, or raise `PatternError(message)`."""
         match = form.match(self.pattern, self.position)
         if match is None:
             raise PatternError(message)
@@ -178,7 +185,7 @@ def _bounds(match: re.Match[str]) -> tuple[int, int | None]:
 
 @lru_cache(maxsize=1024)
 def pattern_problem(pattern: str) -> str | None:
-    """What is wrong with a pattern, in words that go on from "the pattern …"; None if it may be used."""
+    """Return the pattern's problem as text that follows "the pattern", or None if it is allowed."""
     if len(pattern) > LONGEST_PATTERN:
         return f"has more than {LONGEST_PATTERN} characters"
     if not _LINE.fullmatch(pattern):
@@ -196,13 +203,12 @@ def pattern_problem(pattern: str) -> str | None:
 
 @lru_cache(maxsize=1024)
 def compile_pattern(pattern: str) -> re.Pattern[str]:
-    """The pattern, ready to be held against whole values with `fullmatch`."""
+    """Compile a contract pattern for use with `fullmatch`."""
     return re.compile(_escaped(pattern), re.ASCII)
 
 
 def _escaped(pattern: str) -> str:
-    """The same pattern, in which Python takes no `[[`, `--`, `&&`, `||` or `~~` of a class for a set
-    operation: it warns of those, and may read them otherwise one day."""
+    """Escape `[[`, `--`, `&&`, `||` and `~~` in classes, which Python reserves for set operations."""
 
     def member(found: re.Match[str]) -> str:
         return "-".join(f"\\{end}" if end in "[-&|~" else end for end in found.groups() if end)
@@ -216,5 +222,5 @@ def _escaped(pattern: str) -> str:
 
 
 def intersect_patterns(first: str, second: str) -> str:
-    """A pattern that matches what both match."""
+    """Return a pattern that matches only the values that both patterns match."""
     return first if first == second else rf"(?=(?:{first})\Z)(?:{second})"

@@ -1,6 +1,6 @@
-"""What a schema of the contracts' subset may say (A6).
+"""Validate schemas against the subset of JSON Schema that contracts may use (A6).
 
-Whole JSON Schema is too much for a stranger's file: a `$ref` may be fetched over the network, and a misspelt
+Full JSON Schema is unsafe in third-party files: a `$ref` may be fetched over the network, and a misspelt
 keyword silently checks nothing.
 """
 
@@ -51,12 +51,11 @@ LEAST = {
 }
 _COUNTS = {"minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties"}
 KEYWORDS = ("type", "enum", "const", *SPEAKS_OF, *NOTES)
-"""Every keyword that a schema may have."""
 SHOWN = re.compile(r"[A-Za-z0-9_.-]{1,60}", re.ASCII)
 
 
 def check_schema(schema: Json) -> list[tuple[Keys, str]]:
-    """What is wrong with a schema: where in it, and what, in words. Empty where it may be used."""
+    """Return (key path, message) for each problem in `schema`."""
     return list(_schema_faults(schema, ()))
 
 

@@ -1,4 +1,4 @@
-"""The formats that a contract may name, each with a check of our own: none asks a network or a locale."""
+"""Validators for the string formats of contracts. None depends on the network or the locale."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _DATE = re.compile(r"[0-9]{4}-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12][0-9]|3[01])", re.
 
 
 def _hostname(value: str) -> bool:
-    """A name of DNS, in Unicode or not, with or without the last dot."""
+    """Return whether `value` is a DNS name. Unicode and a trailing dot are allowed."""
     if has_invalid_character(value):
         return False
     try:
@@ -60,4 +60,4 @@ FORMATS: dict[str, tuple[str, Callable[[str], bool]]] = {
     "ipv6": ("an IPv6 address", _ipv6),
     "date": ("a date such as 2027-01-31", lambda value: _DATE.fullmatch(value) is not None),
 }
-"""A format's name to what it wants, and whether a string is that."""
+"""Each format's description and validator, by name."""

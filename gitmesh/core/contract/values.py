@@ -1,9 +1,9 @@
-"""The contracts' subset of JSON Schema: what a schema may say, what fits one, what narrows one (A6).
+"""Validate values against contract schemas, and narrow those schemas (A6).
 
-Small on purpose, and strict where JSON Schema is lenient: a pattern holds for the whole value and in
-ASCII, `1.0` is no integer, a keyword that nobody knows is refused, a format is checked, nothing is ever
-fetched, and a string has no control characters. `lines: many` in a schema allows line ends and tabs; the
-resolver sets it for a secret of many lines, no file says it.
+The subset is deliberately stricter than JSON Schema: patterns match whole values in ASCII mode, `1.0` is not
+an integer, unknown keywords are refused, formats are checked, nothing is fetched, and strings contain no
+control characters. The internal keyword `lines: many` allows newlines and tabs; only the resolver sets it,
+for multi-line secrets.
 """
 
 from __future__ import annotations
@@ -26,19 +26,19 @@ ALPHABETS: Mapping[str, str] = {
     "base64url": "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_",
     "mixed": "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_.!",
 }
-"""What a value is made of, by its form."""
+"""The characters of generated secrets, by `form`."""
 MADE_LENGTH = 43
-"""Characters of a made value, where nothing says another length. So many letters and digits hold 256 bits."""
+"""43 letters and digits hold 256 bits."""
 
 _CONTROL = "[\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]"
 _CONTROL_BUT_LINES = "[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]"
 
 
-# --- what fits a schema --------------------------------------------------------------------------------
+# --- validation -------------------------------------------------------------------------------------
 
 
 def check_value(schema: Schema, value: Json) -> str | None:
-    """What is wrong with `value`, in words that never quote it; None where it fits `schema`."""
+    """Return why `value` violates `schema`, without quoting the value, or None if it is valid."""
     types = schema.get("type")
     if types is not None and _type_of(value) not in ([types] if isinstance(types, str) else types):
         names = [types] if isinstance(types, str) else types
@@ -81,7 +81,7 @@ def _type_of(value: Json) -> str:
 
 
 def _equal(one: Json, other: Json) -> bool:
-    """Equal as JSON, all the way down: True is not 1, nor [True] [1]."""
+    """Return whether two values are deeply equal as JSON, in which `true` differs from 1."""
     if _type_of(one) != _type_of(other):
         return False
     match one:
@@ -129,6 +129,7 @@ def _wrong_number(schema: Schema, value: int) -> str | None:
 
 
 def _wrong_count(schema: Schema, least: str, most: str, count: int, what: str) -> str | None:
+    """Return a message if `count` violates the schema's minimum or maximum keyword, or None."""
     if count < schema.get(least, 0):
         return f"fewer than {schema[least]} {what}"
     if most in schema and count > schema[most]:
@@ -175,12 +176,14 @@ def _wrong_map(schema: Schema, value: Mapping[str, Json]) -> str | None:
 
 
 class _WideningError(Exception):
-    """Why a narrowing is none."""
+    """A narrowing loosens its base schema or allows no value."""
 
 
 def narrow(base: Schema, narrowing: Schema) -> tuple[Schema, str | None]:
-    """The schema that what fits both fits, and None; or `base` and why the narrowing is refused: it
-    loosens what `base` says, or leaves nothing that could fit (A6)."""
+    """Return (intersection of the schemas, None), or (`base`, reason) if the narrowing is refused.
+
+    A narrowing must not loosen `base` or exclude every value (A6).
+    """
     faults = check_schema(narrowing)
     if faults:
         keys, message = faults[0]
@@ -207,7 +210,7 @@ def _narrowed(base: Schema, narrowing: Schema) -> Schema:
 
 
 def _narrowed_part(name: str, base: Schema, narrowing: Schema) -> Schema:
-    """A part of a list or map, narrowed; a value without that part might fit, so its fault is its own."""
+    """Intersect two subschemas, prefixing any `_WideningError` with `name`."""
     try:
         return _narrowed(base, narrowing)
     except _WideningError as loosens:
@@ -215,7 +218,7 @@ def _narrowed_part(name: str, base: Schema, narrowing: Schema) -> Schema:
 
 
 def _both(keyword: str, base: Json, value: Json) -> Json:
-    """One keyword of the conjunction. Raises `_WideningError`."""
+    """Return one keyword's value in the intersection, or raise `_WideningError`."""
     if keyword in LEAST or keyword in LEAST.values():
         return _bound(keyword, base, value)
     combine: Mapping[str, Callable[[Json, Json], Json]] = {
@@ -257,8 +260,7 @@ def _both_enums(base: list[Json], value: list[Json]) -> list[Json]:
 
 
 def _both_properties(base: Schema, narrowing: Schema) -> dict[str, Schema]:
-    """The properties that either names; a name that one leaves out is among its `additionalProperties`,
-    and one that the narrowing closes out is gone."""
+    """Return the intersected schema of each named property, except those that `narrowing` forbids."""
     names = dict.fromkeys([*base.get("properties", {}), *narrowing.get("properties", {})])
     wanted = {name: _property(narrowing, name) for name in names}
     return {
@@ -269,7 +271,7 @@ def _both_properties(base: Schema, narrowing: Schema) -> dict[str, Schema]:
 
 
 def _property(schema: Schema, name: str) -> Schema | None:
-    """What a schema says of a property, named or not; None where it may not be there."""
+    """Return a property's schema, falling back to `additionalProperties`; None if it is forbidden."""
     rule = schema.get("properties", {}).get(name, schema.get("additionalProperties", True))
     if isinstance(rule, bool):
         return {} if rule else None
@@ -299,7 +301,7 @@ def _refuse_misplaced(result: Schema, narrowing: Schema) -> None:
 
 
 def _refuse_empty(result: Schema) -> None:
-    """Raise `_WideningError` where nothing could fit both; what two patterns have in common is not asked."""
+    """Raise `_WideningError` if no value can satisfy the schema. Patterns are not compared."""
     for least, most in LEAST.items():
         if least in result and most in result and result[least] > result[most]:
             raise _WideningError(
@@ -339,20 +341,20 @@ def _refuse_empty_list(result: Schema) -> None:
         )
 
 
-# --- made values ---------------------------------------------------------------------------------------
+# --- generated values -------------------------------------------------------------------------------
 
 
 def generated_length(schema: Schema, length: int = MADE_LENGTH) -> int:
-    """How many characters a made value has: `length`, clamped into what the schema allows."""
+    """Return `length` clamped to the schema's `minLength` and `maxLength`."""
     wanted: int = max(length, schema.get("minLength", 0))
     longest: int = schema.get("maxLength", wanted)
     return min(wanted, longest)
 
 
 def can_be_generated(schema: Schema, form: str, length: int = MADE_LENGTH) -> bool:
-    """Whether the vault could make a value of `form` that fits: some of many tries do.
+    """Return whether any sample secret of the given `form` satisfies `schema`.
 
-    The tries are the same for everyone, since a refusal has to be.
+    The samples are deterministic so that refusals are reproducible.
     """
     return any(check_value(schema, each) is None for each in _tries(schema, form, length))
 
