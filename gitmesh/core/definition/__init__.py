@@ -1,1 +1,1 @@
-"""What can be said of a module's definition by itself, before it is assigned anywhere."""
+"""Checks of a module definition that do not depend on its assignments."""

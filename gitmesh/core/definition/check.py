@@ -1,7 +1,4 @@
-"""A module's definition against the contracts: everything that can be said of it at parse.
-
-"At parse" is: looking at nothing but the module and the contracts. `check_module` says all at once.
-"""
+"""Validate a module definition against the contracts, collecting all refusals in one pass."""
 
 from __future__ import annotations
 
@@ -37,9 +34,10 @@ def check_module(
     seats: Mapping[str, str | None],
     broken: Collection[str] = (),
 ) -> list[Refusal]:
-    """Everything the definition is refused for (A1–A16, but for what only its schema or a whole catalogue
-    can tell). `seats` are those of the commit and what each delivers; `broken` the contracts whose files
-    were refused."""
+    """Return the module's refusals (A1–A16), except those that need its file schema or a catalogue.
+
+    `seats` maps each seat to the contract that it delivers. `broken` lists the refused contracts.
+    """
     checker = ModuleChecker(module, contracts, seats, broken)
     _check_seats(checker)
     for requirement in module.requires.values():
@@ -58,7 +56,7 @@ def check_module(
 
 
 def _check_seats(checker: ModuleChecker) -> None:
-    """The seats that it can hold are seats, and it provides what they deliver."""
+    """Refuse seats that are unknown or deliver a contract that the module does not provide."""
     module = checker.module
     for number, seat in enumerate(module.seats):
         at = module.at.child("seats", number)
@@ -85,7 +83,7 @@ def _check_seats(checker: ModuleChecker) -> None:
 
 
 def _check_seat(checker: ModuleChecker, requirement: Requirement) -> None:
-    """A requirement's `seat` exists, delivers, and delivers just this (A7, A8)."""
+    """Refuse a requirement's `seat` unless it exists and delivers the required contract (A7, A8)."""
     seat, at = requirement.seat, requirement.at.child("seat").of_value()
     if seat is None:
         return
@@ -206,7 +204,6 @@ _OPTIONS = ("narrow", "takes", "optional", "as", "was", "seat", "max-age")
 
 
 def _nearest_option(name: str, asks: list[str]) -> Fix | None:
-    """The answer to an unknown ask that is a misspelt option."""
     near = nearest(name, [*asks, *_OPTIONS])
     if near is None or near not in _OPTIONS:
         return None
@@ -214,7 +211,6 @@ def _nearest_option(name: str, asks: list[str]) -> Fix | None:
 
 
 def _unasked(checker: ModuleChecker, requirement: Requirement, contract: Contract, name: str) -> str:
-    """The root of an unknown ask: the contract has none of that name, or `optional` is misspelt."""
     if nearest(name, [*contract.asks, *_OPTIONS]) == "optional":
         return f"{checker.module.name} has {requirement.name} optional"
     return "" if name in contract.asks else f"{contract.name} is asked {name}"
@@ -245,7 +241,7 @@ def _check_ask(
 
 
 def _check_narrow(checker: ModuleChecker, requirement: Requirement, contract: Contract) -> None:
-    """A field may be narrowed, never widened, and the vault must be able to meet what is left (A6)."""
+    """Refuse a `narrow` that loosens a field or that the vault cannot satisfy (A6)."""
     for name, narrowing in requirement.narrow.items():
         at = requirement.at.child("narrow", name)
         field = contract.fields.get(name)
@@ -288,12 +284,12 @@ def _check_options(checker: ModuleChecker, requirement: Requirement, contract: C
 
 
 def _check_applied(checker: ModuleChecker, requirement: Requirement) -> None:
-    """What is taken by being applied, a provisioner logs in with: nobody else would apply it (D7)."""
+    """Refuse `takes: apply` except on a provisioner's `admin` secret: nothing else is applied (D7)."""
     provisions = checker.module.provides.values()
     admins = {each.provisioner.admin for each in provisions if each.provisioner is not None}
     unsaid = any(each.answers and each.provisioner is None for each in provisions)
     if unsaid or admins - {None} - checker.module.requires.keys():
-        return  # who logs in is refused itself
+        return  # the provisioner has its own refusal
     if requirement.takes is RotationMode.APPLY and requirement.name not in admins:
         checker.refuse(
             Code.ASK_TYPE,
@@ -310,7 +306,7 @@ def _check_applied(checker: ModuleChecker, requirement: Requirement) -> None:
 
 
 def _check_words(checker: ModuleChecker) -> None:
-    """Requirements of one contract are told apart by their `as`; the first keeps the plain identity (B14)."""
+    """Refuse two requirements of the same contract that do not differ in `as` (B14)."""
     seen: dict[tuple[str, str | None], Requirement] = {}
     for requirement in checker.module.requires.values():
         if requirement.kind is not ProviderKind.MODULE or requirement.contract == "secret":
@@ -333,7 +329,7 @@ def _check_words(checker: ModuleChecker) -> None:
 
 
 def _check_earlier_names(checker: ModuleChecker) -> None:
-    """What `was` names is gone, and went on as one requirement."""
+    """Refuse a `was` that names an existing requirement or repeats another `was`."""
     requires = checker.module.requires
     became: dict[str, Requirement] = {}
     for requirement in requires.values():
@@ -358,7 +354,6 @@ def _check_earlier_names(checker: ModuleChecker) -> None:
 
 
 def _check_circles(checker: ModuleChecker) -> None:
-    """What is asked must not be read from itself, by way of whatever other asks."""
     graph: dict[str, set[str]] = {}
     for requirement in checker.module.requires.values():
         for ask, tree in requirement.asks.items() if requirement.kind is ProviderKind.MODULE else ():
@@ -377,7 +372,7 @@ def _check_circles(checker: ModuleChecker) -> None:
 
 
 def _asks_behind(checker: ModuleChecker, name: str, field: str) -> set[str]:
-    """The asks of the requirement `name` that its `field` is, or is derived from."""
+    """Return the asks that `field` of requirement `name` depends on, as `requirement:ask`."""
     requirement = checker.module.requires.get(name)
     contract = None if requirement is None else checker.contract(requirement)
     if requirement is None or contract is None or requirement.kind is not ProviderKind.MODULE:
@@ -390,7 +385,7 @@ def _asks_behind(checker: ModuleChecker, name: str, field: str) -> set[str]:
 
 
 def _check_unused(checker: ModuleChecker) -> None:
-    """`unused` names fields of the module's requirements (A10)."""
+    """Refuse `unused` entries that are not fields of the module's requirements (A10)."""
     module = checker.module
     for name, fields in module.unused.items():
         requirement = module.requires.get(name)

@@ -1,4 +1,4 @@
-"""What every check of a module's definition has at hand, and how it refuses."""
+"""Shared state of the module checks, and builders of common refusals and fixes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from gitmesh.core.model.wording import first_and_more, nearest
 
 
 class ModuleChecker(Struct, frozen=True):
-    """One module under check. `broken` are contracts whose files were refused: what needs one is silent."""
+    """A module being checked and its refusals. Checks that need a `broken` contract are skipped."""
 
     module: Module
     contracts: Mapping[str, Contract]
@@ -22,11 +22,11 @@ class ModuleChecker(Struct, frozen=True):
     refusals: list[Refusal] = field(default_factory=list)
 
     def contract(self, requirement: Requirement) -> Contract | None:
-        """The requirement's contract, if it is known."""
+        """Return the requirement's contract, or None if it is unknown."""
         return contract_of(requirement, self.contracts)
 
     def host_requirements(self, contracts: Collection[str]) -> list[str]:
-        """The names of what the module requires of its host by one of `contracts`."""
+        """Return the names of the module's host requirements that use any of `contracts`."""
         requires = self.module.requires.values()
         return [
             each.name for each in requires if each.kind is ProviderKind.HOST and each.contract in contracts
@@ -42,8 +42,10 @@ class ModuleChecker(Struct, frozen=True):
         related: tuple[RelatedPlace, ...] = (),
         root: str = "",
     ) -> None:
-        """Add a refusal about `name` in the module (the module itself where it is empty). One mistake that
-        several containers took over is one."""
+        """Add a refusal about `name` in the module, or about the whole module if `name` is empty.
+
+        A mistake that several containers inherit is reported once.
+        """
         if any((each.code, each.at, each.message) == (code, at, message) for each in self.refusals):
             return
         subject = f"{self.module.name}.{name}" if name else f"module {self.module.name}"
@@ -51,27 +53,27 @@ class ModuleChecker(Struct, frozen=True):
         self.refusals.append(Refusal(code, subject, message, at, related=related, answers=fixes, root=root))
 
     def lacks(self, requirement: str) -> str:
-        """The root of what is refused since the module has no such requirement; empty where it has."""
+        """Return the root-cause key for a missing requirement, or an empty string if it exists."""
         return "" if requirement in self.module.requires else f"{self.module.name} requires {requirement}"
 
 
 def module_refusal(module: Module, code: Code, message: str, at: At, *answers: str | Fix) -> Refusal:
-    """A refusal about a module as a whole."""
+    """Return a refusal whose subject is the whole module."""
     return Refusal(code, f"module {module.name}", message, at, answers=as_fixes(answers))
 
 
 def handed_value_fix(name: str, text: str) -> Fix:
-    """The answer to a handed value that is missing or wrong; `text` says what to do."""
+    """Return a fix that runs `gitmesh hand` for a missing or invalid secret."""
     return Fix(text, f"gitmesh hand {name}")
 
 
 def value_fix(assignment: str, key: str, schema: Schema, text: str) -> Fix:
-    """The answer to an operator's value that is missing or wrong, and has to fit `schema`."""
+    """Return a fix that runs `gitmesh set` with a value that satisfies `schema`."""
     return Fix(text, f"gitmesh set {assignment} {key} VALUE", types={"VALUE": schema})
 
 
 def place_fix(assignment: Assignment, requirement: Requirement, text: str) -> Fix:
-    """The answer to a place that is missing or wrong. A command would take one node out of a spread."""
+    """Return a fix that sets a path or port. Spreads get no command, which would detach one node."""
     where = "NUMBER" if requirement.contract == "port" else "PATH"
     if assignment.spread is not None:
         return Fix(f"{text}: `place: {{{requirement.name}: {where}}}` in {assignment.at.file}")
@@ -79,14 +81,16 @@ def place_fix(assignment: Assignment, requirement: Requirement, text: str) -> Fi
 
 
 def address_fix(node: Node, text: str) -> Fix:
-    """The answer to a node's address that can't stay."""
+    """Return a fix that edits the node's address."""
     types = {"<ADDRESS>": {"type": "string", "description": "The node's IP address in the private network."}}
     return Fix(text, edits=(Put(node.at.child("address"), "<ADDRESS>"),), types=types)
 
 
 def suggest(name: str, known: Iterable[str], what: str, within: tuple[str, str] = ("", "")) -> Fix:
-    """The answer to an unknown name: the nearest known one first, then all of them. `within` is what stands
-    before and behind it in a reference."""
+    """Return a fix for an unknown name that offers the closest match and lists the known names.
+
+    `within` is the (prefix, suffix) around the name in a reference.
+    """
     names = list(known)
     if not names:
         return Fix(f"no {what} is available here")

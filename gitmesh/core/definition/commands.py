@@ -1,4 +1,4 @@
-"""Commands and scripts of a module that do not run as they are written."""
+"""Detect commands and scripts of a module that will not run as intended."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _NEEDS_NO_QUOTES = re.compile(r"[\w./-]+")
 
 
 def command_flaws(module: Module) -> Iterator[Flaw]:
-    """Words of a command that nothing reads or that cost a sandbox, and scripts with Windows' line ends."""
+    """Yield flaws for ignored arguments, deploy jobs without a sandbox, and CRLF scripts."""
     yield from _without_sandbox(module)
     for container in module.runs:
         yield from _ignored_words(module, container)
@@ -50,8 +50,10 @@ def _without_sandbox(module: Module) -> Iterator[Flaw]:
 
 
 def _ignored_words(module: Module, container: Container) -> Iterator[Flaw]:
-    """`sh -c` runs one word; those after it are its `$0`, `$1` and so on. Where that word is a shell again,
-    nothing runs at all, and the exit code is 0."""
+    """Yield a flaw if `sh -c` is given extra arguments that its script never reads.
+
+    If the script is only the name of another shell, nothing runs and the exit code is 0.
+    """
     words = _words(container)
     if len(words) < 4 or not (_SHELL.fullmatch(words[0]) and _RUNS_TEXT.fullmatch(words[1])):
         return
@@ -71,8 +73,11 @@ def _ignored_words(module: Module, container: Container) -> Iterator[Flaw]:
 
 
 def _crlf(module: Module, source: str, path: str) -> Iterator[Flaw]:
-    """The kernel and a shell take a carriage return for a part of the last word. Other interpreters don't, so
-    that their scripts fail only where they are started as programs."""
+    """Yield a flaw if the script `source`, mounted at `path`, has CRLF line endings.
+
+    The kernel and shells treat a carriage return as part of the last word. Other interpreters do not, so
+    their scripts fail only if executed directly.
+    """
     first = module.sources.get(source, b"").partition(b"\n")[0].decode("utf-8", "replace")
     interpreter = first[2:].split() if first.startswith("#!") else []
     of_shell = any(map(_SHELL.fullmatch, interpreter)) or source.endswith(".sh")

@@ -1,4 +1,4 @@
-"""A module's containers and jobs: what they name exists, and no path of a host reaches them (A2, A3, A14)."""
+"""Check that containers and jobs use only defined names and no host paths (A2, A3, A14)."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ _PLACES = ("directory", "volume", "access", "device")
 _PATH = re.compile(r"""(?:^|[:,;=\s"'\[]|(?:file|unix)://|sqlite[a-z0-9+]*:///)(/(?!/)[^:,;=\s"'\]?#]+)""")
 """An absolute path in an environment value: at its start, in a list or quotes, after `=`, in the URL of a
 file, a socket or SQLite (whose three slashes come before the path)."""
-_ALWAYS_THERE = ("/run/secrets", "/dev/null", "/dev/stdin", "/dev/stdout", "/dev/stderr", "/dev/shm")  # noqa: S108 - names, not files that are made
+_ALWAYS_THERE = ("/run/secrets", "/dev/null", "/dev/stdin", "/dev/stdout", "/dev/stderr", "/dev/shm")  # noqa: S108 - no file is created
 
 
 def check_containers(checker: ModuleChecker) -> None:
-    """Everything about containers and jobs but what their texts read."""
+    """Check the module's containers and jobs, except for the references in their text values."""
     module = checker.module
     for container in module.containers.values():
         _check_container(checker, container, container.name, container)
@@ -66,7 +66,7 @@ def _check_schedule(checker: ModuleChecker, job: Job) -> None:
 
 
 def _check_container(checker: ModuleChecker, container: Container, name: str, inside: Container) -> None:
-    """`inside` is the container whose file system it sees."""
+    """Check one container or job. `inside` is the container whose file system it uses."""
     place = container.place
     _check_part(checker, name, container, place, None)
     _check_hostname(checker, container, name)
@@ -81,7 +81,7 @@ def _check_container(checker: ModuleChecker, container: Container, name: str, in
 
 
 def refuse_unknown_container(checker: ModuleChecker, name: str, container: str, at: At, *more: Fix) -> None:
-    """Refuse that `name` says a container that the module does not have."""
+    """Add a refusal because `name` refers to a container that the module does not define."""
     checker.refuse(
         Code.CONTAINER_UNKNOWN,
         name,
@@ -93,7 +93,7 @@ def refuse_unknown_container(checker: ModuleChecker, name: str, container: str, 
     )
 
 
-# --- what it names -------------------------------------------------------------------------------------
+# --- names ------------------------------------------------------------------------------------------
 
 
 def _check_part(
@@ -103,7 +103,7 @@ def _check_part(
     place: Callable[..., At],
     used: str | None,
 ) -> None:
-    """Mounts name what has a location (A2), `publish` names ports."""
+    """Refuse mounts without a valid location (A2) and `publish` entries that are not ports."""
     for path, mount in part.mounts.items():
         here = place("mounts", path).of_value()
         requirement = _named(checker, name, mount.requirement, here, used, _PLACES)
@@ -125,7 +125,10 @@ def _check_part(
 def _named(
     checker: ModuleChecker, name: str, requirement: str, at: At, used: str | None, contracts: tuple[str, ...]
 ) -> Requirement | None:
-    """The host requirement called `requirement`, of one of `contracts`; it must be there when it is read."""
+    """Return the named host requirement, or refuse and return None if it uses none of `contracts`.
+
+    An optional requirement is also refused unless it is `used`, the enclosing `when` condition.
+    """
     found = checker.module.requires.get(requirement)
     if found is None or found.kind is not ProviderKind.HOST or found.contract not in contracts:
         what = "port" if contracts == ("port",) else "location"
@@ -154,6 +157,7 @@ def _named(
 
 
 def _check_when(checker: ModuleChecker, name: str, used: str, at: At) -> None:
+    """Refuse the `when` condition `used` unless it names an optional requirement."""
     requirement = checker.module.requires.get(used)
     optional = [each.name for each in checker.module.requires.values() if each.optional]
     if requirement is None:
@@ -178,8 +182,11 @@ def _check_when(checker: ModuleChecker, name: str, used: str, at: At) -> None:
 
 
 def _check_hostname(checker: ModuleChecker, container: Container, name: str) -> None:
-    """The kernel keeps 64 characters of a host name, and a label of DNS has 63. podman also takes `_`,
-    as in the names that containers often had before."""
+    """Refuse an invalid container host name.
+
+    The kernel allows 64 characters and a DNS label 63. podman also accepts `_`, which is common in the names
+    of existing containers.
+    """
     hostname = "x" if container.hostname is None else with_placeholders(container.hostname).replace("_", "-")
     if check_value({"type": "string", "format": "hostname", "maxLength": 63}, hostname) is not None:
         checker.refuse(
@@ -210,6 +217,7 @@ def _check_health(checker: ModuleChecker, container: Container, name: str) -> No
 
 
 def _check_env_from(checker: ModuleChecker, container: Container, name: str) -> None:
+    """Refuse an `env-from` that does not name an operator requirement holding a map of scalars."""
     if container.env_from is None:
         return
     requirement = checker.module.requires.get(container.env_from)
@@ -278,7 +286,7 @@ def _check_after(checker: ModuleChecker) -> None:
 
 
 def _check_paths(checker: ModuleChecker, container: Container, name: str, inside: Container) -> None:
-    """Each absolute path in its environment lies where the container has something of its own (A3)."""
+    """Refuse absolute paths in environment variables that are outside the container's known paths (A3)."""
     always = [*_always(container), *_always(inside)]
     for part in parts(container):
         beside = (other for each in (container, inside) for other in parts(each) if other.used == part.used)
@@ -296,28 +304,27 @@ def _check_paths(checker: ModuleChecker, container: Container, name: str, inside
                     "add a mount for the path, or define the file under `files`",
                     Fix(
                         "if the path is part of the image, list it under `image-paths`",
-                        # Base64 may begin as a path does, and no secret is repeated (C10).
+                        # A Base64 secret can look like a path, and secrets are never echoed (C10).
                         edits=(listed,) if inside is container and "".join(paths).islower() else (),
-                        # What is written there goes with the container.
+                        # Data written to an image path is deleted with the container.
                         cost=Cost.LOSES_DATA,
                     ),
                 )
 
 
 def named_paths(text: Text) -> list[str]:
-    """The absolute paths that a variable's text names."""
+    """Return the absolute paths in an environment variable's value."""
     plain = with_placeholders(text)
     return _PATH.findall(plain) if "/" in plain else []
 
 
 def _always(container: Container) -> list[str]:
-    """Where the container has something of its own, whatever it uses."""
     own = EnvironmentPart(None, container, container.place)
     return [*mount_targets(own), *container.image_paths, *container.plain.get("tmpfs", {}), *_ALWAYS_THERE]
 
 
 def _check_restart_on(checker: ModuleChecker) -> None:
-    """`restart-on` names a secret that reaches a process, or a file in a mounted directory (A14)."""
+    """Refuse `restart-on` paths that are not a container's file, secret or mounted file (A14)."""
     containers = checker.module.containers.values()
     known = [side for each in containers for part in parts(each) for side in mount_targets(part)]
     known += [path for each in containers for _, path, _ in secret_files(each)]
@@ -338,7 +345,7 @@ _NUMBERS = re.compile(r"[0-9]+(?:\.[0-9]+)*")
 
 
 def check_upgrade(checker: ModuleChecker, container: Container) -> None:
-    """Refuse an `upgrade` for which the image's tag tells no version, or another one than is said."""
+    """Refuse an `upgrade` if no version is known or the image tag contradicts its `version`."""
     upgrade = container.upgrade
     if upgrade is None or not container.image:
         return
@@ -362,14 +369,16 @@ def check_upgrade(checker: ModuleChecker, container: Container) -> None:
 
 
 def _tells(tag: str, version: str) -> bool:
-    """Whether a tag has the version among its numbers, or has no numbers that could contradict it."""
+    """Return whether `tag` contains `version` or has no numbers that could contradict it."""
     found = _NUMBERS.findall(tag)
     return not found or any(f"{each}.".startswith(f"{version}.") for each in found)
 
 
 def unpublished_upstreams(module: Module) -> Iterator[Refusal]:
-    """The ports that a route leads to and no container publishes. That is a warning: on the machine's own
-    network a program may listen there itself."""
+    """Yield a warning for each port that a route forwards to but no container publishes.
+
+    This is not an error because a program on the host network may listen on the port directly.
+    """
     published = {name for each in module.runs for part in parts(each) for name in part.of.publish}
     routes = [each.at.keys for each in module.requires.values() if each.contract == "route"]
     led_to = {

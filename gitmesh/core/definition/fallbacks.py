@@ -1,8 +1,7 @@
-"""Absolute paths in a module's own code that stand in for an environment variable (A3, the second check).
+"""Find absolute paths that a module's code uses as defaults for environment variables (A3).
 
-Such a path decides where data lies as soon as the variable is forgotten, and no mount says it. It is looked
-for in the files beside the module, for the lint and a check. That is a search by form, in shell, Python,
-JavaScript, Ruby and PHP: a path that is put together in another way is not found.
+If the variable is unset, such a path stores data outside the declared mounts. The search matches common
+idioms of shell, Python, JavaScript, Ruby and PHP, and misses paths that are built in other ways.
 """
 
 from __future__ import annotations
@@ -27,11 +26,11 @@ _FORMS = (
     ("process.env.", rf"(?P<name>\w+){_ELSE}"),
     *((word, rf"{_NAMED}\]{_ELSE}") for word in ("process.env[", "ENV[")),
 )
-"""The word with which each begins, and the pattern of the rest: most files have none of the words."""
+"""Each idiom as (literal prefix, pattern of the rest). The prefixes rule out most files cheaply."""
 
 
 class Fallback(Struct, frozen=True):
-    """`path` is what the code takes where the environment has no `variable`."""
+    """A `path` that the code uses if `variable` is unset."""
 
     variable: str
     path: str
@@ -39,7 +38,7 @@ class Fallback(Struct, frozen=True):
 
 
 def fallbacks(module: Module) -> tuple[Fallback, ...]:
-    """All of them in the files beside the module, file by file in the order they stand in."""
+    """Return the fallback paths in the module's source files, ordered by file and position."""
     folder = module.at.file.rpartition("/")[0]
     return tuple(
         found
@@ -56,7 +55,7 @@ def _in_code(file: str, code: str) -> Iterator[Fallback]:
 
 
 def _span(code: str, start: int, end: int) -> Span:
-    """The stretch of one line; a path holds no line's end."""
+    """Convert two offsets on the same line of `code` to a line and column span."""
     line = code.count("\n", 0, start) + 1
     column = start - code.rfind("\n", 0, start)
     return Span(line, column, line, column + end - start)

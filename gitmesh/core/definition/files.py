@@ -1,4 +1,4 @@
-"""A container's files: where they lie, and whether their format can say what stands in them (S21)."""
+"""Check the paths of a container's files, and that their formats can hold their content (S21)."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from gitmesh.core.model.refusal import At, Code, RelatedPlace, drop_fix
 
 _STRUCTURED = ("ini", "env", "properties", "yaml", "json", "toml")
 _STANDS_IN: Mapping[str, Json] = {"integer": 1, "boolean": True, "array": ["x"], "object": {}}
-"""What stands for an answer of that type, which is not known yet."""
+"""Placeholders for unresolved references, by type."""
 
 
 def check_files(checker: ModuleChecker, container: Container, name: str) -> None:
-    """Refuse a file inside a mount, one whose format can't say its content, and a bad `each`."""
+    """Refuse files inside mounts, content that its format cannot express, and an invalid `each`."""
     _check_once(checker, container, name)
     mounts = [path for part in parts(container) for path in part.of.mounts]
     for part in parts(container):
@@ -29,7 +29,7 @@ def check_files(checker: ModuleChecker, container: Container, name: str) -> None
 
 
 def _check_once(checker: ModuleChecker, container: Container, name: str) -> None:
-    """Two `when` that may hold together don't say one path; one may say anew what the container says."""
+    """Refuse a path that two `when` sections define. A section may override the container's path."""
     first: dict[tuple[str, str], tuple[EnvironmentPart, At]] = {}
     for part in parts(container):
         for key, path, at in _paths_of(part):
@@ -46,7 +46,7 @@ def _check_once(checker: ModuleChecker, container: Container, name: str) -> None
 
 
 def _paths_of(part: EnvironmentPart) -> Iterator[tuple[str, str, At]]:
-    """What a part mounts and writes: the key, the path, and where it is said."""
+    """Yield ("mounts" or "files", path, source location) for each mount and file of `part`."""
     for path in part.of.mounts:
         yield "mounts", path, part.place("mounts", path)
     for text, content in part.of.files.items():
@@ -54,14 +54,14 @@ def _paths_of(part: EnvironmentPart) -> Iterator[tuple[str, str, At]]:
 
 
 def fixed(path: Text) -> str:
-    """A file's path; of one with `each`, its folder."""
+    """Return a file's path, or only its literal directory if the path contains references."""
     if all(isinstance(each, str) for each in path):
         return with_placeholders(path)
     return str(path[0]).rpartition("/")[0] if path and isinstance(path[0], str) else "/"
 
 
 def mount_targets(part: EnvironmentPart) -> Iterator[str]:
-    """Where a part of a container has something of its own: its mounts and its files."""
+    """Yield the container paths of the part's mounts and files."""
     yield from part.of.mounts
     yield from map(fixed, part.of.files)
 
@@ -78,11 +78,11 @@ def _check_place(checker: ModuleChecker, name: str, path: Text, content: Content
         )
 
 
-# --- its format ----------------------------------------------------------------------------------------
+# --- formats ----------------------------------------------------------------------------------------
 
 
 def _check_format(checker: ModuleChecker, name: str, content: Content) -> None:
-    """What is known of the content can be written in its format; what is answered is checked when filled."""
+    """Refuse literal content that the file's format cannot express. References are checked when filled."""
     if content.format not in _STRUCTURED:
         return
     tree = _filled(checker, content.tree)
@@ -107,7 +107,7 @@ def _unwritable(format_: str, tree: Json) -> str | None:
 
 
 def _place_of_fault(format_: str, tree: Json) -> tuple[str, ...]:
-    """The keys down to what can't be written even alone."""
+    """Return the key path of the innermost value that cannot be rendered even on its own."""
     keys: tuple[str, ...] = ()
     while isinstance(tree, Mapping) and (not keys or _unwritable(format_, _nested(keys, {})) is None):
         for key, each in tree.items():
@@ -126,7 +126,6 @@ def _nested(keys: tuple[str, ...], value: Json) -> Json:
 
 
 def _filled(checker: ModuleChecker, tree: Tree) -> Json:
-    """The tree with something of its type in the place of each answer."""
     if isinstance(tree, tuple):
         lone = tree[0] if len(tree) == 1 else None
         return _stands_in(checker, lone) if isinstance(lone, Ref) else with_placeholders(tree)
@@ -152,11 +151,11 @@ def _stands_in(checker: ModuleChecker, ref: Ref) -> Json:
     return _STANDS_IN.get(type_, "x") if isinstance(type_, str) else "x"
 
 
-# --- one for each consumer -----------------------------------------------------------------------------
+# --- per-consumer files -----------------------------------------------------------------------------
 
 
 def _check_each(checker: ModuleChecker, name: str, path: Text, content: Content) -> None:
-    """A file with `each` is one for each consumer of a provision, told apart by its name in one folder."""
+    """Refuse an `each` file unless it names a provision and yields distinct names in one directory."""
     if content.each is None:
         return
     if content.each not in checker.module.provides:

@@ -1,4 +1,4 @@
-"""Whether the vault can make what a definition asks it for."""
+"""Check that the vault can generate the secrets that a module requires."""
 
 from __future__ import annotations
 
@@ -18,8 +18,10 @@ from gitmesh.core.model.mesh import Contract, Json, Requirement, Schema
 
 
 def can_be_met(requirement: Requirement, contract: Contract, name: str, schema: Schema) -> bool:
-    """Whether the vault can make a value for the requirement whose field `name` fits `schema`; true also of
-    what it does not make, and of an ask that is refused for itself."""
+    """Return whether the vault can generate a value of field `name` that satisfies `schema`.
+
+    Also return True if the vault does not generate the field, or if an ask has its own refusal.
+    """
     credential, hashed = contract.credential, contract.fields[name].hashed
     if hashed is not None:
         return hash_fits(schema, hashed[1])
@@ -34,8 +36,10 @@ def can_be_met(requirement: Requirement, contract: Contract, name: str, schema: 
 
 
 def always_fits(requirement: Requirement, secret: Contract, schema: Schema) -> bool:
-    """Whether every value that the vault makes for a `secret` requirement fits `schema`, which it does not
-    know of. Tried with each character of the form in each place."""
+    """Return whether every value generated for a `secret` requirement satisfies `schema`.
+
+    The vault does not know `schema`, so each character of the alphabet is tried in each position.
+    """
     asks = _asks(requirement, secret)
     if asks is None:
         return True
@@ -48,8 +52,7 @@ def always_fits(requirement: Requirement, secret: Contract, schema: Schema) -> b
 
 
 def _asks(requirement: Requirement, secret: Contract) -> Mapping[str, Json] | None:
-    """What is asked for a secret, with the defaults; None where the vault does not make it, or an ask is
-    refused for itself."""
+    """Return a secret's asks with defaults, or None if it is not generated or an ask is invalid."""
     literals = {key: plain(tree) for key, tree in requirement.asks.items() if not tree_references(tree)}
     asks = {key: literals.get(key, ask.default) for key, ask in secret.asks.items()}
     refused = any(check_value(ask.schema, asks[key]) is not None for key, ask in secret.asks.items())

@@ -1,5 +1,7 @@
-"""What images do that no definition shows: variables that they stopped to read, and data that moved with a
-major version. A module that goes by an earlier one does not start, or begins with an empty directory."""
+"""Detect breaking changes in well-known images: removed variables and moved data directories.
+
+A module written for an earlier version would fail to start or start with an empty directory.
+"""
 
 from __future__ import annotations
 
@@ -22,20 +24,23 @@ _DEAD = (
     *(f"RABBITMQ_{part}SSL_{each}" for part in ("", "MANAGEMENT_") for each in _SSL),
 )
 _DEAD_SINCE = (3, 9)
-"""The first version of RabbitMQ's image that reads a file for all that, and does not start with them."""
+"""The first RabbitMQ image version that refuses to start if these variables are set."""
 
 _SHORT_ID = 7
-"""What is shorter stands for a digest in an example."""
+"""Shorter digests are treated as placeholders in examples."""
 
 _POSTGRES = "docker.io/library/postgres"
 _OLD_DATA = "/var/lib/postgresql/data"
 _MOVED = 18
-"""The first major version of PostgreSQL's image whose data lies in a folder of that version."""
+"""The first PostgreSQL image version that stores data in a version-specific directory."""
 
 
 def image_flaws(module: Module) -> Iterator[Flaw]:
-    """Where an image does not do what the module takes for granted. That is sure where the tag tells the
-    version and the image's own entrypoint runs, for it is the entrypoint that refuses to start."""
+    """Yield flaws for malformed digests and for settings that an image no longer supports.
+
+    A setting is certain to fail only if the tag has a version and the image's own entrypoint runs, because
+    the entrypoint is what rejects it.
+    """
     for container in module.runs:
         image = repository(container.image)
         yield from _wrong_digest(module, container)
@@ -85,6 +90,5 @@ def _moved_cluster(module: Module, container: Container) -> Iterator[Flaw]:
 
 
 def _version(image: str) -> tuple[int, ...]:
-    """The numbers that an image's tag begins with."""
     tag = re.match(r"[0-9]{1,9}(?:\.[0-9]{1,9})*", tag_of(image))
     return () if tag is None else tuple(map(int, tag[0].split(".")))

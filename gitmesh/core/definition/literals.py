@@ -1,10 +1,7 @@
-"""Domain names and given names that a module writes out (A2): the lint refuses them, a check warns.
+"""Find hard-coded domain, node and mesh names in a module (A2). Lint refuses them; `check` warns.
 
-`literals(module)` says each at its place, but for those that the module lists under `exceptions`
-by the very name.
-
-The host of a URL is a domain name whatever it ends in, any other word only with one of `ENDINGS`: texts are
-full of `app.ini` and `run.sh`, and a lint that refuses those gets switched off.
+A URL's host always counts as a domain name. Other words count only if they end in one of `DOMAIN_SUFFIXES`,
+because names such as `app.ini` and `run.sh` would cause too many false alarms.
 """
 
 from __future__ import annotations
@@ -29,19 +26,21 @@ ENDINGS = frozenset([
     "home", "info", "internal", "invalid", "io", "lan", "local", "localdomain", "net",
     "network", "nl", "onion", "org", "se", "test", "uk", "us",
 ])  # fmt: skip
-"""The last labels that make a bare word a domain name; none of them ends a file's name in use."""
+"""Top-level labels that mark a word as a domain name. None is a common file extension."""
 
 
 class Literal(Struct, frozen=True):
-    """A name that a module writes out, and the text that it stands in."""
+    """A hard-coded name and its source location."""
 
     name: str
     at: At
 
 
 def literals(module: Module, names: Collection[str] = ()) -> list[Literal]:
-    """The domain names in the module's texts, and the `names` (of nodes, of the mesh) that stand there as
-    words. Not looked at: `image`, `about` and reasons, and the files beside the module."""
+    """Return the domain names and `names` that the module hard-codes, except its `exceptions`.
+
+    `image`, `about`, reasons and the module's source files are not searched.
+    """
     return [
         Literal(name, at)
         for text, at in _texts(module)
@@ -51,8 +50,7 @@ def literals(module: Module, names: Collection[str] = ()) -> list[Literal]:
 
 
 def literal_text(text: Text) -> str:
-    """The literal pieces of a text. A reference becomes `$`, which no domain name holds: a name that is
-    partly an answer is not written out."""
+    """Return `text` with references replaced by `$`, so partly resolved names do not match as domains."""
     return with_placeholders(text, "$")
 
 

@@ -1,4 +1,4 @@
-"""What a module provides, held against the contracts it claims (A7, A12)."""
+"""Validate a module's `provides` section against its contracts (A7, A12)."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ from gitmesh.core.model.wording import nearest
 
 _AS, _LOGIN = Ref("consumer", "as"), Ref("consumer", "login")
 _NAMED_BY_IDENTITY = {"postgres": "database", "mariadb": "database", "rabbitmq": "vhost"}
-"""By adapter, the field that tells a consumer what was made for it."""
+"""The field that holds the name of a consumer's resource, by adapter."""
 _OWN_LOGIN = {"type": "string", "pattern": r"\$\{consumer:login\}", "examples": [str(_LOGIN)]}
 _ONE_LOGIN = {"type": "string", "not": {"pattern": r"\$\{consumer:"}}
 _OWN = {"vault": "secret", "git": "git-account"}
-"""Adapters that are gitmesh's own, and the one contract that each provides."""
+"""The only contract of each of gitmesh's internal adapters."""
 _REACHED = {"vault": ("directory",), "git": ("access",), "edge": ("directory", "port")}
-"""What an adapter may work at, where that is not just a port."""
+"""The host contracts that `provisioner.at` may name, by adapter. Other adapters need a port."""
 
 
 def check_provides(checker: ModuleChecker) -> None:
-    """Each provision: its contract, the source of every field, what it accepts, who provisions."""
+    """Check each provision's contract, field sources, `accepts` and provisioner."""
     for provision in checker.module.provides.values():
         contract = checker.contracts.get(provision.contract)
         if provision.contract == "secret" and "mesh-vault" not in checker.module.seats:
@@ -64,16 +64,15 @@ def check_provides(checker: ModuleChecker) -> None:
 
 
 def _claim(checker: ModuleChecker, contract: str) -> str:
-    """The root of an unknown contract: a provision of the module is misspelt, or the contract is gone."""
     near = nearest(contract, checker.contracts)
     return f"contract {contract}" if near is None else f"{checker.module.name} provides {near}"
 
 
-# --- every field from one source -----------------------------------------------------------------------
+# --- field sources ----------------------------------------------------------------------------------
 
 
 def _check_fields(checker: ModuleChecker, provision: Provision, contract: Contract) -> None:
-    """What it serves, what the mesh makes and what its provisioner answers are exactly the fields."""
+    """Refuse a provision unless each contract field has one source: `serves`, `answers` or the mesh."""
     named: list[tuple[str, str | int, str]] = [("serves", name, name) for name in provision.serves]
     named += [("answers", number, name) for number, name in enumerate(provision.answers)]
     for part, key, name in named:
@@ -102,8 +101,11 @@ def _check_fields(checker: ModuleChecker, provision: Provision, contract: Contra
 
 
 def _check_credential(checker: ModuleChecker, provision: Provision, contract: Contract) -> None:
-    """A served login is text around `${consumer:login}`, of a credential for each consumer; or the secret is
-    served too, from a secret of the module's own, and then one credential is for all."""
+    """Refuse a served credential that is neither per-consumer nor properly shared.
+
+    A per-consumer login must contain `${consumer:login}`. A shared credential must serve one of the module's
+    own secrets.
+    """
     credential = contract.credential
     if credential is None:
         return
@@ -163,12 +165,12 @@ def _of_own_secret(checker: ModuleChecker, text: Text) -> bool:
         requirement = checker.module.requires.get(ref.requirement)
         contract = None if requirement is None else checker.contract(requirement)
         if contract is None or (ref.field in contract.fields and contract.fields[ref.field].secret):
-            return True  # what is unknown is refused where it is read
+            return True  # unknown references have their own refusal
     return False
 
 
 def _check_lacking(checker: ModuleChecker, provision: Provision, contract: Contract) -> None:
-    """One refusal names all the fields that nothing says; one whose name is misspelt was refused for that."""
+    """Add one refusal for all fields without a source, except those already refused as misspelt."""
     known = _may_serve(contract)
     strange = [each for each in (*provision.serves, *provision.answers) if each not in contract.fields]
     misspelt = {nearest(each, known) for each in strange}
@@ -200,13 +202,13 @@ def _hashed(contract: Contract) -> list[str]:
 
 
 def _alone(checker: ModuleChecker, text: Text) -> bool:
-    """Whether text is the value of a secret of the module's own, and nothing else."""
+    """Return whether `text` is exactly one reference to a secret of the module."""
     own = [checker.module.requires.get(each.requirement) for each in references(text)]
     return len(text) == 1 and own[0] is not None and own[0].contract == "secret"
 
 
 def _fits(checker: ModuleChecker, text: Text, contract: Contract) -> bool:
-    """Whether the module's secret, where it is served as it is, can be what the contract says."""
+    """Return False if `text` serves a generated secret unchanged that may violate the contract."""
     ref, credential = text[0], contract.credential
     own = checker.module.requires.get(ref.requirement) if isinstance(ref, Ref) else None
     secret = None if own is None else checker.contract(own)
@@ -220,7 +222,7 @@ def _may_serve(contract: Contract) -> list[str]:
 
 
 def _fault(provision: Provision, contract: Contract, part: str, name: str) -> str | None:
-    """What is wrong with serving or answering one field."""
+    """Return why field `name` is invalid under `part` (`serves` or `answers`), or None."""
     field = contract.fields.get(name)
     if field is None:
         return f"`{name}` is not a field of `{contract.name}`"
@@ -238,7 +240,7 @@ def _fault(provision: Provision, contract: Contract, part: str, name: str) -> st
 
 
 def _literal_fault(field: Field, name: str, text: Text) -> str | None:
-    """What is wrong with served text that says a value outright."""
+    """Return why a served literal is invalid for `field`; None if it is valid or has references."""
     if references(text):
         return None
     literal = plain(text)
@@ -264,6 +266,7 @@ def _lacking(provision: Provision, contract: Contract) -> list[str]:
 
 
 def _check_accepts(checker: ModuleChecker, provision: Provision, contract: Contract) -> None:
+    """Refuse `accepts` entries that are not asks or that loosen the contract's schema."""
     for name, schema in provision.accepts.items():
         at = provision.at.child("accepts", name)
         ask = contract.asks.get(name)
@@ -292,7 +295,7 @@ def _check_accepts(checker: ModuleChecker, provision: Provision, contract: Contr
 
 
 def edge_apis(module: Module, kind: str) -> Iterator[At]:
-    """Where the module says that the adapter `edge` works at a requirement of that `kind`."""
+    """Yield the location of each `edge` provisioner's `at` that names a requirement of contract `kind`."""
     for provision in module.provides.values():
         provisioner = provision.provisioner
         reached = (
@@ -305,8 +308,11 @@ def edge_apis(module: Module, kind: str) -> Iterator[At]:
 
 
 def provision_warnings(module: Module) -> Iterator[Refusal]:
-    """What 0.1.0 took, and is seldom meant: an edge whose API is a port, and a resource that is served under
-    another name than its adapter gives it, as only a proxy in between could make true."""
+    """Yield warnings for provisions that 0.1.0 accepted but that are rarely intended.
+
+    These are an edge with its admin API on a port, and a resource that is served under a name other than the
+    adapter's, which works only behind a proxy.
+    """
     for provision in module.provides.values():
         adapter = provision.provisioner.adapter if provision.provisioner else ""
         name = _NAMED_BY_IDENTITY.get(adapter, "")
@@ -382,7 +388,7 @@ def _check_provisioner(checker: ModuleChecker, provision: Provision, provisioner
 
 
 def _check_reached(checker: ModuleChecker, name: str, named: str, kinds: tuple[str, ...], at: At) -> None:
-    """What the adapter works at is a requirement of the right kind."""
+    """Refuse the adapter's target, `named`, unless it is a host requirement of one of `kinds`."""
     fit = checker.host_requirements(kinds)
     if named not in fit:
         wanted = " or ".join(kinds)
@@ -398,6 +404,7 @@ def _check_reached(checker: ModuleChecker, name: str, named: str, kinds: tuple[s
 
 
 def _check_admin(checker: ModuleChecker, name: str, provision: Provision, admin: str) -> None:
+    """Refuse a provisioner's `admin` unless it names a secret requirement that can be rotated."""
     at = provision.at.child("provisioner", "admin").of_value()
     requires = checker.module.requires
     requirement = requires.get(admin)
@@ -406,7 +413,7 @@ def _check_admin(checker: ModuleChecker, name: str, provision: Provision, admin:
         and requirement.kind is ProviderKind.MODULE
         and checker.contract(requirement) is None
     ):
-        return  # what it requires is refused itself
+        return  # the unknown contract has its own refusal
     if requirement is None or (requirement.kind, requirement.contract) != (ProviderKind.MODULE, "secret"):
         secrets = [each.name for each in requires.values() if each.contract == "secret"]
         checker.refuse(

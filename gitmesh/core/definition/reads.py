@@ -1,4 +1,4 @@
-"""Where a module's texts read answers, and whether they may there (A3, A4, A5, A9, A11, A16)."""
+"""Find the references in a module, and check that each is allowed (A3, A4, A5, A9, A11, A16)."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ _TAKES_SECRETS = (TextPosition.FILE, TextPosition.ENV_FILE, TextPosition.SERVES)
 
 
 def tree_references(tree: Tree) -> tuple[Ref, ...]:
-    """The references in a structured value, in order."""
+    """Return the references in a structured value, in order."""
     if isinstance(tree, tuple):
         return references(tree)
     return tuple(ref for _, text in _leaves(tree, ()) for ref in references(text))
 
 
 def plain(tree: Tree) -> Json:
-    """A structured value without references as JSON."""
+    """Convert a structured value to JSON, dropping any references."""
     if isinstance(tree, tuple):
         return "".join(each for each in tree if isinstance(each, str))
     if isinstance(tree, Mapping):
@@ -47,6 +47,7 @@ def plain(tree: Tree) -> Json:
 
 
 def _leaves(tree: Tree, keys: tuple[str | int, ...]) -> Iterator[tuple[tuple[str | int, ...], Text]]:
+    """Yield (key path, text) for each text value in `tree`."""
     if isinstance(tree, tuple):
         yield keys, tree
     elif isinstance(tree, Mapping):
@@ -57,12 +58,11 @@ def _leaves(tree: Tree, keys: tuple[str | int, ...]) -> Iterator[tuple[tuple[str
             yield from _leaves(each, (*keys, number))
 
 
-# --- every text ----------------------------------------------------------------------------------------
+# --- collecting text values -------------------------------------------------------------------------
 
 
 def module_texts(module: Module) -> Iterator[ModuleText]:
-    """Every text of the module that may read answers. What a container took over from one that it is
-    like stands where that one says it, and here once."""
+    """Yield every text value that may contain references. Values inherited by `like` appear once."""
     for requirement in module.requires.values():
         if requirement.kind is ProviderKind.MODULE:
             used = requirement.name if requirement.optional else None
@@ -91,7 +91,7 @@ def module_texts(module: Module) -> Iterator[ModuleText]:
 
 
 def requirements_read(container: Container) -> set[str]:
-    """Those of which a container is told any field."""
+    """Return the names of the requirements that the container references."""
     return {ref.requirement for spot in _of_container(container, False) for ref in references(spot.text)}
 
 
@@ -138,11 +138,11 @@ def _of_part(
             )
 
 
-# --- whether it may ------------------------------------------------------------------------------------
+# --- checking references ----------------------------------------------------------------------------
 
 
 def check_reads(checker: ModuleChecker) -> None:
-    """Refuse every reference that reads what there is not, or where it must not."""
+    """Refuse every reference that is unknown or is not allowed in its position."""
     for spot in checker.module.texts:
         for ref in references(spot.text):
             if ref.requirement == "consumer":
@@ -227,7 +227,7 @@ def _check_field(
 
 
 def _readers(module: Module, spot: ModuleText) -> list[Container]:
-    """The containers that get a text; for a job, the one that it runs in."""
+    """Return the containers that receive a text value. An `in` job counts as its container."""
     pairs = [(each, each) for each in module.containers.values()]
     pairs += [
         (job.spec, module.containers.get(job.container or "", job.spec) if job.where == "in" else job.spec)
@@ -237,6 +237,7 @@ def _readers(module: Module, spot: ModuleText) -> list[Container]:
 
 
 def _check_location(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> None:
+    """Refuse a reference to a host path, unless a host job uses it."""
     if spot.on_host:
         return
     paths = {
@@ -244,7 +245,7 @@ def _check_location(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> None:
         for each in _readers(checker.module, spot)
     }
     answer = Fix(f"add `mounts: {{/a/path: {ref.requirement}}}`, and use that path here")
-    # It replaces a part of a scalar, whatever its quotes are.
+    # The edit replaces part of a YAML scalar, so the path must be safe in any quoting style.
     if len(paths) == 1 and re.fullmatch(r"[\w./-]+", path := " ".join(paths.pop())):
         answer = Fix(f"use the mount point `{path}`", edits=(Respell(str(ref), path),))
     checker.refuse(
@@ -259,6 +260,7 @@ def _check_location(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> None:
 def _check_secret(
     checker: ModuleChecker, spot: ModuleText, ref: Ref, requirement: Requirement, field: Field | None
 ) -> None:
+    """Refuse a secret reference in a position that would expose the value or cannot hold it."""
     if field is None or not field.secret:
         return
     if spot.place is TextPosition.SERVES:
@@ -284,8 +286,11 @@ def _check_secret(
 
 
 def _env_file_fix(module: Module, spot: ModuleText, ref: Ref) -> Fix:
-    """The software gets the same variable by it. As a file it would take a path for its secret, so that only
-    who knows the software can write that."""
+    """Return a fix that moves a secret variable to `env-file`.
+
+    The software still receives the same variable. A move to a file cannot be automated, because the software
+    might take the path for the secret.
+    """
     text = "if the software cannot read it from a file, use `env-file` and give a reason"
     keys = spot.at.keys
     if spot.text != (ref,) or keys[::2] != ("containers", "env"):
@@ -296,7 +301,7 @@ def _env_file_fix(module: Module, spot: ModuleText, ref: Ref) -> Fix:
     if container.env_file_reason and container.place("env-file") == there:
         return Fix(text, edits=edits, cost=Cost.WIDENS_ACCESS)
     types = {TEXT: {"type": "string", "description": "Why the software cannot read the secret from a file."}}
-    # The placeholder comes last: filled, it would shift the columns of an edit after it.
+    # The placeholder comes last because filling it would shift the columns of later edits.
     return Fix(text, edits=(*edits, Put(there.child("reason"), TEXT)), types=types, cost=Cost.WIDENS_ACCESS)
 
 
@@ -314,6 +319,7 @@ def _check_served_secret(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> 
 
 
 def _check_scalar(checker: ModuleChecker, spot: ModuleText, ref: Ref, type_: Json) -> None:
+    """Refuse a reference to a list or map unless it is a whole value in structured content."""
     whole = spot.structure and len(spot.text) == 1
     if type_ in ("array", "object") and not whole:
         what = "a list" if type_ == "array" else "a map"
@@ -330,7 +336,7 @@ def _check_scalar(checker: ModuleChecker, spot: ModuleText, ref: Ref, type_: Jso
 
 
 def _check_consumer(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> None:
-    """`as`, `as:dns` and `login` in `serves`; in a file with `each` also asks and fields (A9)."""
+    """Refuse a `${consumer:…}` reference that is not available in its position (A9)."""
     contract = checker.contracts.get(spot.each or "")
     if spot.each is not None and spot.each not in checker.contracts:
         return
@@ -364,6 +370,8 @@ def _check_consumer(checker: ModuleChecker, spot: ModuleText, ref: Ref) -> None:
 
 
 def _consumer_may(spot: ModuleText, contract: Contract | None) -> tuple[str, ...]:
+    """Return the allowed `${consumer:…}` names: the identity, plus the login in `serves` or the asks and
+    fields in an `each` file."""
     if spot.place is TextPosition.SERVES:
         login = contract is not None and contract.credential is not None and contract.credential.login
         return ("as", "as:dns", "login") if login else ("as", "as:dns")

@@ -1,4 +1,4 @@
-"""The forms that a definition once had, and what stands for each now (A16)."""
+"""Reference syntax that is no longer supported, and its replacements (A16)."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ RETIRED: Mapping[str, str] = {
     "settings": "require `workers: {operator: {type: integer}}` and read `${workers:value}`",
     "fact": "require `mesh: {mesh: facts}` and read `${mesh:name}`",
 }
-"""What such a form began with, and the answer that names the new form."""
+"""Advice on the replacement, by retired prefix."""
 
 HOST_PATH = "require `data: {host: directory, owner: '0:0', mode: '0750'}` and mount `data`"
-"""What stands for a path of the host in a mount."""
+"""Advice on replacing a host path in a mount."""
 
 _FIELDS = {"secret": ":value", "setting": ":value", "settings": ":value", "bound": ""}
-"""What follows the rest of a form that named a requirement."""
+"""The suffix that converts a retired reference to the current syntax, by prefix."""
 
 
 def retired_fix(found: str, required: Collection[str]) -> Fix:
-    """The answer to the retired form `found`, with today's where what it names is `required` already."""
+    """Return the fix for a retired reference, with an edit if its requirement is in `required`."""
     head, _, rest = found[2:-1].partition(":")
     is_known = head in _FIELDS and rest.partition(":")[0] in required
     return Fix(RETIRED[head], edits=(Respell(found, f"${{{rest}{_FIELDS[head]}}}"),) if is_known else ())

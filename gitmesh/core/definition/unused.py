@@ -1,8 +1,8 @@
-"""What a module leaves unread of what its providers derive from it (A10).
+"""Check that a module reads the fields that differ for each consumer (A10).
 
-A field whose provider serves `${consumer:…}` differs for each consumer. A module that reads the host of its
-database and writes the database's name as a literal works only until the name is another. A literal can't
-be told from a word that happens to be the same, so nothing is searched for: the field is read, or listed.
+A module that reads its database's host but hard-codes the database's name breaks when the name changes. A
+hard-coded value cannot be distinguished from a coincidence, so each such field must be either read or listed
+under `unused`.
 """
 
 from __future__ import annotations
@@ -18,23 +18,23 @@ from gitmesh.core.model.reference import references
 from gitmesh.core.model.refusal import At, Code, Refusal, RelatedPlace
 
 _ENFORCED = {("redis", "prefix"): "the login can only access keys with this prefix"}
-"""By adapter and field: why a consumer can't do without it."""
+"""Why a consumer must read a field, by (adapter, field)."""
 _OWN_SERVER = "if the software has no such setting, add a dedicated server to the module as a container"
 
 
 class ServedField(Struct, frozen=True):
-    """Where a provider serves a field for each consumer, and why that is `needed`, if it enforces it."""
+    """The location of a per-consumer field, and why it is `needed` if the provider enforces it."""
 
     at: At
     needed: str | None
 
 
 ConsumedFields = Mapping[str, Mapping[str, ServedField]]
-"""By contract, the fields that speak of the consumer."""
+"""Per-consumer fields, by contract and field name."""
 
 
 def consumed_fields(modules: Iterable[Module]) -> ConsumedFields:
-    """The fields that any of `modules` serves with `${consumer:…}`."""
+    """Return the fields that any of `modules` serves with `${consumer:…}`."""
     found: dict[str, dict[str, ServedField]] = {}
     for module in modules:
         for provision in module.provides.values():
@@ -50,8 +50,10 @@ def consumed_fields(modules: Iterable[Module]) -> ConsumedFields:
 def check_unread(
     module: Module, contracts: Mapping[str, Contract], consumed: ConsumedFields
 ) -> list[Refusal]:
-    """Refuse each field of `consumed` that the module neither reads nor lists under `unused`, of every
-    requirement that it reads at all. `consumed` is of all modules of the mesh, or of the catalogue."""
+    """Return refusals for per-consumer fields that the module neither reads nor lists as `unused`.
+
+    Requirements that are not read at all are skipped. `consumed` covers the whole mesh or catalogue.
+    """
     checker = ModuleChecker(module, contracts, {})
     reads = _reads(module)
     for requirement in module.requires.values():
@@ -64,8 +66,10 @@ def check_unread(
 
 
 def needed_yet_unused(module: Module, consumed: ConsumedFields) -> Iterator[Refusal]:
-    """What is listed under `unused` although its provider enforces it. That is a warning: a consumer that
-    keeps nothing there, such as an exporter of metrics, works."""
+    """Yield a warning for each `unused` field that its provider enforces.
+
+    This is not an error because a consumer that stores nothing, such as a metrics exporter, works.
+    """
     for requirement in module.requires.values():
         for name, served in consumed.get(requirement.contract, {}).items():
             if served.needed and name in module.unused.get(requirement.name, {}):
@@ -76,8 +80,10 @@ def needed_yet_unused(module: Module, consumed: ConsumedFields) -> Iterator[Refu
 
 
 def unused_requirements(module: Module) -> set[str]:
-    """Those that no text reads, nothing mounts and no provisioner names, as in the middle of a rename. A
-    first password is not among them, since it may be for people alone."""
+    """Return the requirements that no reference, mount or provisioner uses, as during a rename.
+
+    Initial passwords are excluded because they may be meant only for people.
+    """
     mounts = (part.of.mounts for each in module.runs for part in parts(each))
     mounted = {mount.requirement for each in mounts for mount in each.values()}
     provisioners = (each.provisioner for each in module.provides.values() if each.provisioner)
@@ -107,7 +113,6 @@ def _check_requirement(
 
 
 def _reads(module: Module) -> dict[str, set[str]]:
-    """By requirement, what the module's texts read of it."""
     found: dict[str, set[str]] = {}
     for spot in module.texts:
         for ref in references(spot.text):
@@ -116,7 +121,7 @@ def _reads(module: Module) -> dict[str, set[str]]:
 
 
 def _contained(contract: Contract, read: Iterable[str]) -> set[str]:
-    """The fields of `contract` among `read`, and those that the derived ones are made of."""
+    """Return the contract's fields in `read`, plus the fields that they are derived from."""
     return {each for name in read for each in _pieces(contract, name)}
 
 

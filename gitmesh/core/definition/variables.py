@@ -1,4 +1,4 @@
-"""A container's variables: each is said once, and can be said where it stands (A5, S21)."""
+"""Check that a container's environment variables are unique and can be written (A5, S21)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from gitmesh.core.model.refusal import At, Code, RelatedPlace, drop_fix
 
 
 class EnvironmentPart(Struct, frozen=True):
-    """What a container says of its environment: always, or where the optional requirement `used` is."""
+    """A container's unconditional settings (`used` is None), or its `when` section for `used`."""
 
     used: str | None
     of: Container | ConditionalPart
@@ -23,14 +23,14 @@ class EnvironmentPart(Struct, frozen=True):
 
 
 def parts(container: Container) -> Iterator[EnvironmentPart]:
-    """The container itself, then each of its `when`."""
+    """Yield the container's unconditional part, then each of its `when` sections."""
     yield EnvironmentPart(None, container, container.place)
     for used, when in container.when.items():
         yield EnvironmentPart(used, when, partial(container.place, "when", used))
 
 
 def secret_files(container: Container) -> Iterator[tuple[str, str, At]]:
-    """Each variable that is the path of a file: its name, that path, and where it is said."""
+    """Yield (variable, file path, source location) for each variable that is passed as a file."""
     for part in parts(container):
         for name, value in part.of.env.items():
             if isinstance(value, EnvFile):
@@ -38,7 +38,7 @@ def secret_files(container: Container) -> Iterator[tuple[str, str, At]]:
 
 
 def variables(part: EnvironmentPart) -> Iterator[tuple[str, Text, tuple[str, ...]]]:
-    """Each variable that is no file: its name, its text, and the keys of the map that it stands in."""
+    """Yield (variable, value, keys of its section) for each variable that is not passed as a file."""
     for name, value in part.of.env.items():
         if not isinstance(value, EnvFile):
             yield name, value, ("env",)
@@ -47,7 +47,7 @@ def variables(part: EnvironmentPart) -> Iterator[tuple[str, Text, tuple[str, ...
 
 
 def check_variables(checker: ModuleChecker, container: Container, name: str) -> None:
-    """Refuse a variable that is said twice, that its line can't say, or whose file has another's place."""
+    """Refuse duplicate variables, values that do not fit an env line, and clashing secret files."""
     _check_twice(checker, container, name)
     _check_file_places(checker, container, name)
     for part in parts(container):
@@ -60,7 +60,7 @@ def check_variables(checker: ModuleChecker, container: Container, name: str) -> 
 
 
 def _check_twice(checker: ModuleChecker, container: Container, name: str) -> None:
-    """A variable stands once. Only a `when` may say anew what its container says, in the same way."""
+    """Refuse duplicate variables, unless a `when` section overrides the container under the same key."""
     seen: dict[str, list[tuple[EnvironmentPart, tuple[str, ...]]]] = {}
     for part in parts(container):
         for keys, names in ((("env",), part.of.env), (("env-file", "env"), part.of.env_file)):
@@ -86,14 +86,14 @@ def _refuse_duplicate(checker: ModuleChecker, name: str, variable: str, at: At, 
 
 
 def _where(at: At) -> str:
-    """`env`, `env-file` or `when: {mail: env}` of the container."""
+    """Describe the section that defines a variable: `env`, `env-file` or `when: {mail: env}`."""
     keys = [str(each) for each in at.keys]
     key = "env-file" if "env-file" in keys[:-1] else "env"
     return f"in `when: {{{keys[keys.index('when') + 1]}: {key}}}`" if "when" in keys else f"in `{key}`"
 
 
 def _check_file_places(checker: ModuleChecker, container: Container, name: str) -> None:
-    """Two variables that differ by case alone would have one file; so would one and a file there."""
+    """Refuse a variable whose file path, derived from its lowercased name, is already taken."""
     taken = {with_placeholders(path): "" for part in parts(container) for path in part.of.files}
     for variable, path, at in secret_files(container):
         if taken.setdefault(path, variable) != variable:
