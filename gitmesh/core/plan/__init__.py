@@ -1,1 +1,1 @@
-"""What a commit will do to each node, and why."""
+"""Plans: the changes that a commit causes on each node, with their reasons."""

@@ -1,7 +1,7 @@
-"""What becomes of a container, and why: one comparison, for what a plan says and what a host does (E8).
+"""Decide whether to start, recreate, reload or keep a container. Plans and nodes share this (E8).
 
-Pure. A container's marks are made of what its declaration says and of the versions that fill its holes, never
-of a secret's value, so that no digest of one exists (C10).
+A fingerprint covers the declaration and the versions that fill its holes. It never covers a secret's value,
+so no digest of a secret exists (C10).
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from gitmesh.core.model.mesh import Json
 
 
 class ContainerAction(StrEnum):
-    """What becomes of a container that is declared."""
+    """The action that brings a container to its declared state."""
 
     START = "start"
     RECREATE = "recreate"
@@ -49,32 +49,34 @@ class ContainerAction(StrEnum):
 
 
 class Decision(Struct, frozen=True):
-    """A container's fate; `why` names the parts that say so, never what they hold."""
+    """The action for a container (`fate`). `why` names the changed parts, never their values."""
 
     fate: ContainerAction
     why: tuple[str, ...] = ()
 
 
 class ContainerFingerprint(Struct, frozen=True):
-    """What a container is made of: by part (`image`, `env MODE`, `secret gitea@athens.database`) a mark that
-    changes with it. `content` is what stands in its files, where a reload may do; `frame` is the rest."""
+    """A digest of each part of a container, such as `image`, `env MODE` or `secret ID`.
+
+    `content` covers file contents, for which a reload may suffice. `frame` covers everything else.
+    """
 
     frame: Mapping[str, str] = field(default_factory=dict)
     content: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def identity(self) -> str:
-        """One mark of all."""
+        """A single digest of the whole fingerprint."""
         return _mark([dict(self.frame), dict(self.content)])
 
 
 def decide(
     there: ContainerFingerprint | None, wanted: ContainerFingerprint, *, reloads: bool, drifted: bool = False
 ) -> Decision:
-    """What becomes of a container that is to be `wanted`, where `there` runs now (None: nothing does).
+    """Return the action that turns the `current` container (None if absent) into `wanted`.
 
-    `reloads`: its module says how it takes changed files. `drifted`: what runs, or a file of it, is no longer
-    what was put there.
+    `reloads` means that the module can reload changed files. `drifted` means that the container or its files
+    were changed outside gitmesh.
     """
     if there is None:
         return Decision(ContainerAction.START)
@@ -86,21 +88,21 @@ def decide(
         return Decision(ContainerAction.KEEP)
     if reloads and there.frame == wanted.frame:
         return Decision(ContainerAction.RELOAD, why)
-    # A file that comes or goes is one reason, not two.
+    # Report an added or removed file once, not also as changed content.
     return Decision(ContainerAction.RECREATE, tuple(each for each in why if file_part_for(each) not in why))
 
 
 def differing_keys(before: Mapping[str, object], after: Mapping[str, object]) -> list[str]:
-    """The keys that came, went or have another value, sorted."""
+    """Return the sorted keys that were added, removed or changed."""
     return sorted(each for each in before.keys() | after.keys() if before.get(each) != after.get(each))
 
 
 def container_fingerprint(
     spec: ContainerSpec, secrets: Mapping[str, SecretSpec], version: Callable[[Hole], Json]
 ) -> ContainerFingerprint:
-    """The marks of a container; `version` says with what a hole is filled, by version and never by value.
+    """Return a container's fingerprint. `version` gives the version, never the value, of each hole.
 
-    A secret that is taken without a restart leaves them as they are, where its file holds no other (D6).
+    Versions are ignored in files whose secrets are all applied without a restart (D6).
     """
     bare = replace(spec, files={})
     frame = {part: _mark(value) for part, value in _parts(codec.encode(bare))}
@@ -119,13 +121,13 @@ def container_fingerprint(
 
 
 def is_applied(file: FileSpec, secrets: Mapping[str, SecretSpec]) -> bool:
-    """Whether a file holds secrets, and each of them is taken without a restart (D6)."""
+    """Return whether the file has secrets and all of them are applied without a restart (D6)."""
     found = [hole.secret for hole in file_holes(file) if isinstance(hole, SecretHole)]
     return bool(found) and all(each in secrets and secrets[each].takes == "apply" for each in found)
 
 
 def _parts(encoded: Mapping[str, Json]) -> Iterator[tuple[str, Json]]:
-    """Of a container's JSON each key, and of what has keys of its own each of those."""
+    """Yield (part name, value) for an encoded container, with one part per variable and mount."""
     for key, value in encoded.items():
         if key == "plain":
             yield from value.items()
@@ -140,7 +142,7 @@ def _versions(found: Iterable[Hole], version: Callable[[Hole], Json]) -> dict[st
 
 
 def hole_name(hole: Hole) -> str:
-    """What fills a hole, by name."""
+    """Return the hole's key in a fingerprint, such as `secret gitea@athens.database`."""
     match hole:
         case SecretHole():
             return f"{SECRET_PART}{hole.secret}"
@@ -158,7 +160,7 @@ def _mark(value: Json) -> str:
 
 
 def changed_keys(old: Struct, new: Struct) -> Iterator[str]:
-    """The fields that differ between two nouns of one class."""
+    """Yield the JSON keys of the fields that differ between two structs of the same class."""
     for name in old.__struct_fields__:
         if getattr(old, name) != getattr(new, name):
             yield name.rstrip("_").replace("_", "-")

@@ -1,4 +1,4 @@
-"""What a commit does to a whole mesh, from the resolutions of the commit before and of its own (G2). Pure."""
+"""Plan a commit's effect on the whole mesh by comparing the old and new resolutions (G2)."""
 
 from __future__ import annotations
 
@@ -43,8 +43,7 @@ _RESTORED = "waits for a restore or `fresh`"
 
 
 class SecretPlan(Struct, frozen=True):
-    """What becomes of one secret: its step, who sets it, and who reads it; `restarts` are the containers
-    which that restarts, as `gitea@athens web`."""
+    """A secret's change, its provider, its readers, and the containers (`gitea@athens web`) restarted."""
 
     step: Step
     applier: str | None
@@ -53,12 +52,15 @@ class SecretPlan(Struct, frozen=True):
 
 
 class MeshPlan(Struct, frozen=True):
-    """Everything that a commit does. `nodes` without a change are not in it; `everywhere` is done on every
-    node; `kept` is data that stays, moves, is taken up again or purged; `moved` by their old ids are
-    assignments with another; `dropped` are those that the record had and that are gone; `tentative` is what
-    was given out for the first time, and holds if nothing merges before; `values` are what changes from what
-    to what; `held` the assignments that a rollout holds back; `renamed` has the new names of nodes by their
-    old ones."""
+    """All effects of a commit.
+
+    - `nodes`: the plans of changed nodes. `everywhere`: steps for every node.
+    - `kept`: steps that keep, move, reclaim or purge data.
+    - `moved`, `renamed`: new assignment IDs and node names, by their old ones.
+    - `dropped`: recorded assignments that are removed.
+    - `tentative`: new allocations, which may change if another commit merges first.
+    - `values`: old and new values. `held`: assignments that a rollout delays.
+    """
 
     nodes: Mapping[str, tuple[AssignmentPlan, ...]]
     everywhere: tuple[Step, ...] = ()
@@ -74,12 +76,12 @@ class MeshPlan(Struct, frozen=True):
 
     @property
     def changed(self) -> frozenset[str]:
-        """The assignments for which anything is done."""
+        """The IDs of the assignments that have a plan."""
         return frozenset(each.assignment for planned in self.nodes.values() for each in planned)
 
 
 def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
-    """What deploying `new` over `old` does; neither may have refusals."""
+    """Return the plan for deploying `new` over `old`. Neither may have refusals."""
     before_all, new_nodes = compose(old), compose(new)
     before, after = _versions(old), _versions(new)
     removed = old.mesh.nodes.keys() - new.mesh.nodes.keys()
@@ -88,7 +90,7 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
         for name, each in new.mesh.nodes.items()
         if each.was in removed and name not in old.mesh.nodes
     }
-    # A renamed machine is compared with itself.
+    # Compare a renamed node with its declaration under the old name.
     old_nodes = {renamed.get(node, node): _with_new_ids(each, renamed) for node, each in before_all.items()}
     record = apply_node_renames(new.mesh, old.record)
     planned = {
@@ -101,7 +103,7 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
     stays = _same_secrets(old, new) | dict.fromkeys(_come_back(old, new), "kept with its data")
     carried = {id_: _carried(id_, was, before, after) for id_, was in stays.items()}
     moved = _moved(old.record, new.record)
-    # No node's plan holds an assignment against what it was under another id.
+    # Node plans do not compare a moved assignment with its spec under the old ID.
     had, has = _specs(before_all), _specs(new_nodes)
     unseen = {
         id_: tuple(looks_elsewhere(had[was], has[id_]))
@@ -139,7 +141,7 @@ def plan_mesh(old: Resolution, new: Resolution) -> MeshPlan:
 
 
 def _out_of_reach(node: str, plans: tuple[AssignmentPlan, ...]) -> Iterator[AssignmentPlan]:
-    """The plans of a machine that takes no deploy any more: it ends nothing of what leaves it."""
+    """Adjust the plans of a removed or revoked node, which gets no deploy and so stops nothing."""
     runs_on = Step(
         Verb.CHANGE_NODE,
         "removed from the mesh",
@@ -153,7 +155,7 @@ def _out_of_reach(node: str, plans: tuple[AssignmentPlan, ...]) -> Iterator[Assi
 
 
 def _with_new_ids(declaration: Declaration, nodes: Mapping[str, str]) -> Declaration:
-    """The declaration with the new names of `nodes` in whatever a plan pairs by its id."""
+    """Return the declaration with node renames applied to the IDs by which a plan matches entries."""
     if not nodes:
         return declaration
 
@@ -175,7 +177,7 @@ def _with_new_ids(declaration: Declaration, nodes: Mapping[str, str]) -> Declara
 def _new_logins(
     old: Resolution, new: Resolution, stays: Mapping[str, str], nodes: Mapping[str, str]
 ) -> Iterator[SecretPlan]:
-    """The logins that the vault rotates once, since the node of their provider is renamed."""
+    """Yield a rotation for each login whose provider's node is renamed."""
     for id_, each in sorted(new.secrets.items()) if nodes else ():
         before = old.secrets.get(stays.get(id_, id_))
         by = None if before is None else before.applier
@@ -199,25 +201,26 @@ def _versions(resolution: Resolution) -> dict[str, RequestedVersion]:
 
 
 def _begun(record: Record, secret: str) -> int:
+    """Return how often `fresh` regenerated a fixed secret; 0 for other secrets."""
     assignment, _, name = secret.partition(".")
     entry = record.of(assignment)
     return entry.begun.get(name, 0) if name in entry.secrets else 0
 
 
 def _same_secrets(old: Resolution, new: Resolution) -> dict[str, str]:
-    """By the id of each secret that goes on under another one, the id that it had (G8)."""
+    """Map the new ID of each moved or renamed secret to its old ID (G8)."""
     gone = {old.record.known_as(id_): id_ for id_ in old.secrets.keys() - new.secrets.keys()}
     come = {id_: new.record.known_as(id_) for id_ in new.secrets.keys() - old.secrets.keys()}
     return {id_: gone[known] for id_, known in come.items() if known in gone}
 
 
 def _come_back(old: Resolution, new: Resolution) -> Iterator[str]:
-    """The secrets that the vault has kept for an application which comes back or requires them again."""
+    """Yield the IDs of newly required secrets whose earlier values the vault has kept."""
     for id_ in new.secrets.keys() - old.secrets.keys():
         assignment, _, name = id_.partition(".")
         entry = new.record.of(assignment)
         had = old.record.unassigned.get(entry.as_) or old.record.assignments.get(assignment)
-        # What is handed over may be another value than the one that was kept.
+        # A handed value may differ from the kept value.
         if new.secrets[id_].handed is not None:
             continue
         if had is not None and name in had.secrets and entry.begun.get(name) == had.begun.get(name):
@@ -229,7 +232,7 @@ def _specs(declarations: Mapping[str, Declaration]) -> dict[str, AssignmentSpec]
 
 
 def _carried(id_: str, was: str, before: Versions, after: Versions) -> Step:
-    """What becomes of a secret that the vault has under another id: it may get a new value on its way."""
+    """Return the step for a secret that moves from ID `was`: a renewal if due, otherwise a move."""
     renewal = renewal_step(id_, before[was], after[id_]) if was in before and not after[id_].hashed else None
     step = renewal or Step(Verb.MOVE_SECRET, id_)
     return replace(step, why=(f"was {was}", *step.why))
@@ -238,8 +241,7 @@ def _carried(id_: str, was: str, before: Versions, after: Versions) -> Step:
 def _with_moves(
     planned: AssignmentPlan, stays: Mapping[str, str], carried: Mapping[str, Step], more: tuple[Step, ...]
 ) -> AssignmentPlan:
-    """The plan in which the vault makes nothing that it has, and drops nothing that only changed its id,
-    with `more` steps."""
+    """Return the plan with moved secrets' create and drop steps replaced, and `more` steps added."""
     old_ids = {stays[each.subject] for each in planned.steps if each.subject in stays}
     if not old_ids and not more:
         return planned
@@ -251,11 +253,11 @@ def _with_moves(
 
 
 def _moved_secret(step: Step, carried: Mapping[str, Step]) -> Step:
+    """Replace a step that creates a secret with its `carried` step, if the secret only moved."""
     return carried.get(step.subject, step) if step.verb in (Verb.MAKE_SECRET, Verb.TAKE_SECRET) else step
 
 
 def _hosts(declarations: Mapping[str, Declaration]) -> Mapping[str, str]:
-    """The private names, which are the same on every node."""
     return next((each.hosts for each in declarations.values()), {})
 
 
@@ -268,12 +270,11 @@ def _secrets(
     stays: Mapping[str, str],
     carried: Mapping[str, Step],
 ) -> Iterator[SecretPlan]:
-    """Each secret that comes, goes or gets a new value, with who reads it."""
     before, after = _wanted(old, old_nodes), _wanted(new, new_nodes)
     ids = (before.keys() | after.keys()) - set(stays.values())
     asked = {id_: _secret_step(id_, before.get(id_), after.get(id_)) for id_ in ids}
     steps = {id_: _moved_secret(step, carried) for id_, step in sorted(asked.items()) if step is not None}
-    # What is dropped has the readers it had.
+    # A dropped secret lists its former readers.
     readers = _readers(old_nodes, steps.keys() - after.keys()) | _readers(
         new_nodes, steps.keys() & after.keys()
     )
@@ -291,7 +292,7 @@ def _secrets(
 
 
 def _wanted(resolution: Resolution, declarations: Mapping[str, Declaration]) -> dict[str, RequestedVersion]:
-    """The versions, but of the hashes that a contract has and nobody reads: the vault makes none of those."""
+    """Return the requested secret versions, except unread hashes, which the vault never generates."""
     received = {id_ for declaration in declarations.values() for id_ in declaration.secrets}
     return {
         id_: version
@@ -309,7 +310,6 @@ def _secret_step(id_: str, before: RequestedVersion | None, after: RequestedVers
 
 
 def _readers(declarations: Mapping[str, Declaration], wanted: Set[str]) -> dict[str, list[str]]:
-    """By secret, the assignments that have a hole for it."""
     readers: dict[str, set[str]] = {}
     for declaration in declarations.values():
         if not declaration.secrets.keys() & wanted:
@@ -322,7 +322,7 @@ def _readers(declarations: Mapping[str, Declaration], wanted: Set[str]) -> dict[
 
 
 def _restarts(nodes: Mapping[str, tuple[AssignmentPlan, ...]]) -> dict[str, list[str]]:
-    """By secret, the containers that a new value of it recreates or reloads."""
+    """Return the containers that each secret's new value recreates or reloads."""
     found: dict[str, list[str]] = {}
     for planned in nodes.values():
         for each in planned:
@@ -335,7 +335,7 @@ def _restarts(nodes: Mapping[str, tuple[AssignmentPlan, ...]]) -> dict[str, list
 
 
 def _given(old: Record, new: Record) -> Iterator[str]:
-    """Ports and identities that the record did not have."""
+    """Describe the ports and identities that `new` allocates for the first time."""
     taken = {each.as_ for each in old.assignments.values()}
     for id_, each in sorted(new.assignments.items()):
         before = old.of(id_)
@@ -347,7 +347,7 @@ def _given(old: Record, new: Record) -> Iterator[str]:
 
 
 def _moved(old: Record, new: Record) -> dict[str, str]:
-    """Old id to new id of the assignments whose identity has another (G8)."""
+    """Map old to new assignment IDs for identities that moved (G8)."""
     come = {each.as_: id_ for id_, each in new.assignments.items() if id_ not in old.assignments}
     return {
         id_: come[each.as_]
@@ -357,7 +357,7 @@ def _moved(old: Record, new: Record) -> dict[str, str]:
 
 
 def _copied_in(old: Mesh, old_id: str, new: Mesh, id_: str) -> Iterator[Step]:
-    """The databases that an assignment waits for from now on, which are outside the mesh."""
+    """Yield a step for each external database that the assignment starts waiting for."""
     before = old.assignments[old_id].awaited if old_id in old.assignments else {}
     after = new.assignments[id_].awaited if id_ in new.assignments else {}
     for name in sorted(after.keys() - before.keys()):
@@ -369,8 +369,10 @@ def _copied_in(old: Mesh, old_id: str, new: Mesh, id_: str) -> Iterator[Step]:
 def _kept(
     old: Mesh, before: Record, new: Resolution, declared: Mapping[str, Declaration], moved: Mapping[str, str]
 ) -> Iterator[Step]:
-    """Data that becomes nobody's, is somebody's again, is purged, or lies elsewhere than it is to be (G8).
-    The record `before` has today's names of nodes, and `moved` the new ids by those of the `old` mesh."""
+    """Yield steps for data that is orphaned, reclaimed, purged, moved or started empty (G8).
+
+    `before` must use current node names. `moved` maps IDs in the `old` mesh to new IDs.
+    """
     after, old_ids = new.record, {new_id: old_id for old_id, new_id in moved.items()}
     for id_ in sorted(after.orphans.keys() - before.orphans.keys()):
         orphan = after.orphans[id_]
@@ -397,7 +399,7 @@ def _kept(
     for id_, each in sorted(after.assignments.items()):
         earlier = before.of(names.get(id_, id_))
         for name, why_empty in _begins_empty(new.mesh, id_, earlier, each, renamed):
-            # A store that was there is never begun anew, whatever `fresh` says (S49).
+            # An existing vault store is never reset, regardless of `fresh` (S49).
             again = name in earlier.places and _is_store(declared, id_, name)
             if (id_, name) in taken_up or again:
                 continue
@@ -424,7 +426,7 @@ def _kept(
 
 
 def _handed_on(before: Record, after: Record) -> Iterator[tuple[str, str, Step]]:
-    """The directories, by assignment and name, that were another identity's and become no orphan between."""
+    """Yield (assignment, requirement, step) for directories that pass directly to another identity."""
     was = {
         (node_of(id_), where): (each.as_, f"{id_}.{name}")
         for id_, each in before.assignments.items()
@@ -440,7 +442,7 @@ def _handed_on(before: Record, after: Record) -> Iterator[tuple[str, str, Step]]
 
 
 def _is_store(declared: Mapping[str, Declaration], id_: str, name: str) -> bool:
-    """Whether a directory is the vault's store, which comes from its backup and is copied by nobody."""
+    """Return whether a directory is the vault's store, which is restored from backup, not copied."""
     node = node_of(id_)
     spec = declared[node].assignments.get(id_) if node in declared else None
     return spec is not None and name in spec.directories and marker_of("", spec, name) is None
@@ -449,9 +451,11 @@ def _is_store(declared: Mapping[str, Declaration], id_: str, name: str) -> bool:
 def _begins_empty(
     mesh: Mesh, id_: str, before: AssignmentRecord, after: AssignmentRecord, renamed: Mapping[str, str]
 ) -> Iterator[tuple[str, tuple[str, ...]]]:
-    """The directories and the content at providers that an assignment did not have before, and where.
-    `fresh` removes nothing, and no plan can tell whether what it had at the same place is still there, nor
-    what lies at a place that a person names, as after adopting."""
+    """Yield (requirement, reasons) for each directory or resource that is expected to start empty.
+
+    The reasons warn if data may exist anyway: `fresh` deletes nothing, and a plan cannot see the contents of
+    a path that the operator chose, as after an adoption.
+    """
     assignment = mesh.assignments[id_]
     had = {before.was.get(name, name): name for name in (*before.places, *before.resources)}
     where = dict(after.places)
@@ -474,7 +478,7 @@ def _begins_empty(
 def _had_there(
     before: AssignmentRecord, after: AssignmentRecord, name: str, renamed: Mapping[str, str]
 ) -> bool:
-    """Whether the content of a requirement was at the same place before, whatever that was called then."""
+    """Return whether the requirement's location was already in use by this assignment, under any name."""
     if name in after.places:
         return after.places[name] in before.places.values()
     same = (old for old, resource in before.resources.items() if resource == after.resources[name])

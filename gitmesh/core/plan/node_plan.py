@@ -1,8 +1,7 @@
-"""What a new declaration does to a node that runs an old one, and why (G2). Pure.
+"""Plan the steps that take a node from its old declaration to a new one (G2).
 
-It compares what two declarations say, holes included, so that it needs no secret and shows none: a step
-names keys, ports, places and images, and never what stands at a key. What becomes of a container is decided
-as the host decides it (`core.plan.compare`).
+Declarations are compared with their holes unfilled, so a plan needs and shows no secrets. Steps name keys,
+ports, paths and images, never a key's value. Container actions come from `core.plan.compare`, as on the node.
 """
 
 from __future__ import annotations
@@ -46,12 +45,11 @@ _FATES = {
     ContainerAction.RELOAD: Verb.RELOAD,
 }
 _NO_NODE = Declaration(mesh="", name="", node="", address="", root="")
-"""The side on which a node is not in the mesh: it has nothing."""
+"""The empty declaration of a node that is not in the mesh."""
 
 
 class AssignmentPlan(Struct, frozen=True):
-    """The steps of one assignment, in order; `change` is new, changed or left. The node's own are those of
-    `mesh@<node>`."""
+    """The ordered steps of an assignment, or of `mesh@<node>`. `change` is new, changed or left."""
 
     assignment: str
     change: str
@@ -59,9 +57,11 @@ class AssignmentPlan(Struct, frozen=True):
 
 
 class RequestedVersion(PartialStruct, frozen=True):
-    """Which value of a secret is asked for: its generation, the digest of the file it was handed in, which is
-    compared and never shown, and of a hash what it is of, and by what. `begun` counts how often one that is
-    never rotated was made anew; `fixed` says that data goes by its value."""
+    """The inputs that determine a secret's value.
+
+    `handed` is the digest of its handed file and is never shown. `hashed` names a hash's algorithm and
+    source. `begun` counts regenerations by `fresh`. `fixed` means that data depends on the value.
+    """
 
     NOT_SHOWN = ("handed",)
 
@@ -73,11 +73,11 @@ class RequestedVersion(PartialStruct, frozen=True):
 
 
 Versions = Mapping[str, RequestedVersion]
-"""By the secret's id; one that is not in it was never rotated or handed."""
+"""Keyed by secret ID. A missing secret was never rotated or handed."""
 
 
 class _Change(Struct, frozen=True):
-    """The two sides of a node, and the secrets that they have alike at other versions."""
+    """A node's old and new declarations and secret versions, with a step for each renewed secret."""
 
     old: Declaration
     new: Declaration
@@ -92,17 +92,17 @@ def plan(
     before: Versions | None = None,
     after: Versions | None = None,
 ) -> tuple[AssignmentPlan, ...]:
-    """What changes on one node: its own, then those that leave, then providers before consumers.
+    """Return a node's plans: node settings, removed assignments, then providers before consumers.
 
-    `before` and `after` are the versions that each side asks of its secrets.
+    `before` and `after` are the secret versions that the old and new commits request.
     """
     old, new = old or _NO_NODE, new or _NO_NODE
     # The versions cover the whole mesh: reading all of them for each node would be quadratic.
     ids = old.secrets.keys() | new.secrets.keys()
     before = {id_: before[id_] for id_ in ids if before and id_ in before}
     after = {id_: after[id_] for id_ in ids if after and id_ in after}
-    # The vault keeps its value for a lower generation, and where nothing is handed any more, so that no
-    # reader of it is made anew.
+    # The vault keeps its value if the generation drops or a handed file is removed, so no reader is
+    # recreated.
     for id_, old_version in before.items():
         version = after.get(id_, RequestedVersion())
         if version != old_version:
@@ -128,11 +128,11 @@ def plan(
     return (*_own(change, secrets), *planned)
 
 
-# --- the node's own ------------------------------------------------------------------------------------
+# --- node settings ----------------------------------------------------------------------------------
 
 
 def _own(change: _Change, secrets: Mapping[str, list[Step]]) -> Iterator[AssignmentPlan]:
-    """What changes of the node's own, which no assignment requires."""
+    """Yield the plan for node settings that belong to no assignment, if any changed."""
     old, new = change.old, change.new
     kind = "new" if old is _NO_NODE else "left" if new is _NO_NODE else "changed"
     own = f"mesh@{old.node if kind == 'left' else new.node}"
@@ -154,7 +154,6 @@ def _own(change: _Change, secrets: Mapping[str, list[Step]]) -> Iterator[Assignm
 
 
 def _wireguard(old: Declaration, new: Declaration) -> Iterator[Step]:
-    """Its end of the mesh's own network, and whom it lets in there."""
     if new is _NO_NODE:
         return
     before, after = old.wireguard, new.wireguard
@@ -179,7 +178,6 @@ def _wireguard(old: Declaration, new: Declaration) -> Iterator[Step]:
 
 
 def _registries(old: Declaration, new: Declaration) -> Iterator[Step]:
-    """How the node reaches registries of images."""
     none = RegistrySpec()
     for each in differing_keys(old.registries, new.registries):
         keys = changed_keys(old.registries.get(each, none), new.registries.get(each, none))
@@ -187,7 +185,7 @@ def _registries(old: Declaration, new: Declaration) -> Iterator[Step]:
 
 
 def host_changes(before: Mapping[str, str], after: Mapping[str, str]) -> tuple[Step, ...]:
-    """The private names that every node learns, forgets, or has at another address."""
+    """Return steps for private host names that were added, removed or given a new address."""
     gone = [Step(Verb.FORGET_HOST, name) for name in sorted(before.keys() - after.keys())]
     come = [
         Step(Verb.LEARN_HOST, name, (address,))
@@ -207,7 +205,7 @@ def _providers_first(assignments: Mapping[str, AssignmentSpec]) -> list[str]:
 
 
 def renewal_step(id_: str, before: RequestedVersion, after: RequestedVersion) -> Step | None:
-    """What a secret of another version does: it rotates, or what was handed over anew is taken."""
+    """Return the step that rotates a secret or takes its new handed value, or None if neither applies."""
     if after.begun > before.begun:
         return Step(
             Verb.ROTATE_SECRET, id_, ("regenerated", "data encrypted with the old value becomes unreadable")
@@ -230,7 +228,7 @@ def _renewed(old: Declaration, new: Declaration, before: Versions, after: Versio
 
 
 def _secrets(change: _Change) -> dict[str, list[Step]]:
-    """By the consumer's assignment on this node: the secrets that come, go or get a new value."""
+    """Return the steps for added, removed and renewed secrets, by consumer."""
     before, after = change.old.secrets, change.new.secrets
     steps: dict[str, list[Step]] = {}
     for id_ in sorted(before.keys() ^ after.keys()):
@@ -244,7 +242,7 @@ def _secrets(change: _Change) -> dict[str, list[Step]]:
 
 
 def _accepted(old: Declaration, new: Declaration) -> dict[str, list[Step]]:
-    """By assignment: the requirements whose changed answer is accepted (B12)."""
+    """Return the steps that accept changed provider answers, by assignment (B12)."""
     steps: dict[str, list[Step]] = {}
     for to, after in sorted(new.answers.items()):
         before = old.answers.get(to)
@@ -255,7 +253,7 @@ def _accepted(old: Declaration, new: Declaration) -> dict[str, list[Step]]:
 
 
 def _waits(old: Declaration, new: Declaration) -> dict[str, list[Step]]:
-    """By assignment: whom it waits on for what the old declaration did not have yet (B11)."""
+    """Return wait steps for the secrets and answers that `old` lacked, by assignment (B11)."""
     answers = {to: each.fields for to, each in old.answers.items()}
     steps: dict[str, list[Step]] = {}
     for each in unmet_dependencies(new, old.secrets, answers):
@@ -290,13 +288,13 @@ def _steps(change: _Change, old: AssignmentSpec | None, new: AssignmentSpec | No
 
 
 def looks_elsewhere(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
-    """Software that finds no data where it looks begins anew, and says nothing."""
+    """Yield a step for each container whose data path changes, so that it would silently start empty."""
     if any(each.earlier for each in after.directories.values()):
-        return  # it waits for data of its own version, which is made where it looks
+        return  # a pending upgrade creates the data at the new path
     pairs = [(name, name) for name in sorted(before.containers.keys() & after.containers.keys())]
     gone, come = before.containers.keys() - after.containers, after.containers.keys() - before.containers
     if len(gone) == len(come) == 1:
-        pairs.append((gone.pop(), come.pop()))  # it was renamed
+        pairs.append((gone.pop(), come.pop()))  # assume a rename
     for was, name in pairs:
         old, new = _looks_in(before.containers[was]), _looks_in(after.containers[name])
         if None not in (old, new) and old != new:
@@ -314,7 +312,7 @@ def looks_elsewhere(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[S
 
 
 def _directory_mounts(spec: AssignmentSpec, container: str) -> dict[str, tuple[str, str]]:
-    """By path of a container, the first name of the directory that it may write there, and where that is."""
+    """Map the container's writable directory mounts to (original requirement name, host path)."""
     names = {
         location: (each.was or name, location)
         for name, each in spec.directories.items()
@@ -327,7 +325,7 @@ def _directory_mounts(spec: AssignmentSpec, container: str) -> dict[str, tuple[s
 
 
 def _looks_in(container: ContainerSpec) -> str | None:
-    """Where a database server keeps its data, seen from its mount; None for other containers."""
+    """Describe a database server's data path relative to its mount; None for other containers."""
     server = server_in(container.image)
     folder = None if server is None else container.env.get(server.folder, server.usual)
     if not isinstance(folder, str):
@@ -339,10 +337,10 @@ def _looks_in(container: ContainerSpec) -> str | None:
 
 
 def _directories(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
-    """Nothing of a directory is ever removed: one that is not declared any more is kept (E5). A volume is."""
+    """Yield steps for changed directories. Unlike volumes, undeclared directories are kept (E5)."""
     had, has = _by_first_name(before), _by_first_name(after)
     for first in sorted(had.keys() | has.keys()):
-        # Where one side lacks it, the other's stands in.
+        # If only one side has the directory, use that spec for both.
         (_, old), (name, new) = had.get(first) or has[first], has.get(first) or had[first]
         if first not in has:
             yield Step(Verb.KEEP_DIRECTORY, name, (old.location,))
@@ -356,7 +354,7 @@ def _directories(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step
 
 
 def _by_first_name(spec: AssignmentSpec) -> dict[str, tuple[str, DirectorySpec]]:
-    """A renamed directory is the same one, and so is one whose copy of an earlier version is purged."""
+    """Map original names to (current name, spec), clearing `was` and `earlier` for comparison."""
     return {
         each.was or name: (name, replace(each, was=None, earlier=None))
         for name, each in spec.directories.items()
@@ -374,7 +372,7 @@ def _volumes_of(spec: AssignmentSpec) -> set[str]:
 
 
 def _ports(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
-    """Ports opened, closed, or moved: the same software then answers at another number, address or reach."""
+    """Yield steps for ports that open, close or change their number, address or reach."""
     old, new = _published(before), _published(after)
     for key in sorted(old.keys() | new.keys()):
         if key not in new:
@@ -387,7 +385,7 @@ def _ports(before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
 
 
 def _published(spec: AssignmentSpec) -> dict[tuple[str, int, str], PublishSpec]:
-    """By container, what its software listens on, and protocol."""
+    """Return the published ports by (container, container port, protocol)."""
     return {
         (name, each.listens, each.protocol): each
         for name, container in spec.containers.items()
@@ -409,7 +407,7 @@ def _container(
     else:
         fate, why = _compared(change, old, new)
         if change.old.node != change.new.node:
-            # Its labels name its assignment, and so its node.
+            # Container labels include the assignment ID, and thus the node's name.
             fate, why = ContainerAction.RECREATE, ("the node's name", *why)
         if fate in _FATES:
             yield Step(_FATES[fate], name, why)
@@ -418,7 +416,7 @@ def _container(
 def _compared(
     change: _Change, old: ContainerSpec, new: ContainerSpec
 ) -> tuple[ContainerAction, tuple[str, ...]]:
-    """The fate of a container that both sides have, decided as the host does."""
+    """Return the (action, reasons) that the node will choose for an existing container."""
     if old == new and not change.renewed:
         return ContainerAction.KEEP, ()
     before = container_fingerprint(old, change.old.secrets, _version(change.old, change.before))
@@ -428,7 +426,7 @@ def _compared(
 
 
 def _version(declaration: Declaration, versions: Versions) -> Callable[[Hole], Json]:
-    """With which version a hole is filled; a login changes with the secret only where there are two."""
+    """Return a function that gives a hole's version. A login is versioned only if there are two."""
     none = RequestedVersion()
 
     def version(hole: Hole) -> Json:
@@ -456,11 +454,10 @@ def _jobs(change: _Change, before: AssignmentSpec, after: AssignmentSpec) -> Ite
                 yield Step(Verb.CHANGE_JOB, name, why)
 
 
-# --- what it provides ----------------------------------------------------------------------------------
+# --- provisions -------------------------------------------------------------------------------------
 
 
 def _provisions(change: _Change, before: AssignmentSpec, after: AssignmentSpec) -> Iterator[Step]:
-    """Consumers that this provider begins, or ceases, to serve, and how it reaches its backend."""
     for contract in sorted(before.provides.keys() | after.provides.keys()):
         old = before.provides.get(contract, ProvisionSpec())
         new = after.provides.get(contract, ProvisionSpec())
@@ -473,7 +470,6 @@ def _provisions(change: _Change, before: AssignmentSpec, after: AssignmentSpec) 
 
 
 def _accounts(old: ProvisionSpec, new: ProvisionSpec) -> Iterator[str]:
-    """The nodes that get an account on git, another key for it, or lose it."""
     before = {} if old.accounts is None else old.accounts.nodes
     after = {} if new.accounts is None else new.accounts.nodes
     for node in differing_keys(before, after):
@@ -481,7 +477,7 @@ def _accounts(old: ProvisionSpec, new: ProvisionSpec) -> Iterator[str]:
 
 
 def _consumers(change: _Change, contract: str, old: ProvisionSpec, new: ProvisionSpec) -> Iterator[Step]:
-    """What a login reached stays when it is retired (D5)."""
+    """Yield steps for added, changed and removed consumers. A retired login's data is kept (D5)."""
     before = {each.to: each for each in old.consumers}
     after = {each.to: each for each in new.consumers}
     in_use = {each.as_ for each in new.consumers}  # a consumer that moves keeps its identity
@@ -501,10 +497,9 @@ def _consumers(change: _Change, contract: str, old: ProvisionSpec, new: Provisio
 
 
 def _serves(consumer: ConsumerSpec) -> Verb:
-    """What comes without a credential, as a route does, has no login."""
+    """Return `ENSURE_LOGIN` for a consumer with a credential, otherwise `SERVE`, as for a route."""
     return Verb.ENSURE_LOGIN if consumer.secret else Verb.SERVE
 
 
 def _images(assignments: Iterable[AssignmentSpec]) -> set[str]:
-    """What a node pulls for these assignments; a job on the host has no image."""
     return {each.image for spec in assignments for each in spec.runs if each.image}

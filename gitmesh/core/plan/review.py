@@ -1,4 +1,4 @@
-"""What a reviewer needs beside a plan's steps: from what to what, and who gets it later (G2, G16). Pure."""
+"""Plan details for reviewers: old and new values, and assignments that a rollout delays (G2, G16)."""
 
 from __future__ import annotations
 
@@ -17,13 +17,15 @@ from gitmesh.core.resolve.assignment_schema import value_schemas
 from gitmesh.core.resolve.resolver import Resolution
 
 _SWITCH = re.compile("(?i)true|false|yes|no|on|off|[0-9]{1,5}")
-"""Text that is no secret, whatever it is given for."""
+"""Booleans and small numbers, which cannot be secrets."""
 
 
 class ValueChange(Struct, frozen=True, kw_only=True):
-    """An operator's value, or a variable or the image of a container, before and after. `major`:
-    an image of another major version. `same_digest`: only its tag differs, which no node reads.
-    `downgrade`: an earlier version of it, as after a revert."""
+    """A changed operator value, environment variable or image.
+
+    For images, `major` marks a different major version and `downgrade` an earlier version. `same_digest`
+    means that only the tag changed, which nodes ignore.
+    """
 
     subject: str
     old: str
@@ -32,12 +34,11 @@ class ValueChange(Struct, frozen=True, kw_only=True):
     same_digest: bool = False
     downgrade: bool = False
     module: str = ""
-    """the module whose image changed; empty for other values"""
+    """The module whose image changed; empty for other values."""
 
 
 def changed_values(old: Resolution, new: Resolution, assignments: Collection[str]) -> Iterator[ValueChange]:
-    """The values and the images that differ, of those of `assignments` that both sides have: on whichever
-    node, and under whichever names."""
+    """Yield the changed values and images of existing `assignments`, following moves and renames."""
     by_identity = {each.as_: id_ for id_, each in old.record.assignments.items()}
     modules = set()
     for id_ in sorted(new.mesh.assignments.keys() & set(assignments)):
@@ -60,7 +61,7 @@ def changed_values(old: Resolution, new: Resolution, assignments: Collection[str
 
 
 def _successions(old: Module, new: Module) -> Iterator[tuple[Container, Container]]:
-    """Each container behind the one that it was: by its name, else by its image or by a mount."""
+    """Yield (old, new) container pairs, matched by name, then by image, then by a shared mount."""
     gone = [each for name, each in sorted(old.containers.items()) if name not in new.containers]
     for name, container in sorted(new.containers.items()):
         by_image = (each for each in gone if repository(each.image) == repository(container.image))
@@ -80,6 +81,7 @@ def _differing(old: Mapping[str, str], new: Mapping[str, str]) -> Iterator[Value
 
 
 def _switches(subject: str, container: Container) -> Iterator[tuple[str, str]]:
+    """Yield (label, value) for the environment variables that are booleans or small numbers."""
     for variable, value in container.env.items():
         match value:
             case (str(text),) if _SWITCH.fullmatch(text):
@@ -87,6 +89,7 @@ def _switches(subject: str, container: Container) -> Iterator[tuple[str, str]]:
 
 
 def _values(resolution: Resolution, id_: str) -> Iterator[tuple[str, str]]:
+    """Yield (key, text) for the assignment's operator values that are safe to show."""
     module = resolution.mesh.modules[resolution.mesh.assignments[id_].module]
     for key, schema in value_schemas(resolution.mesh, module).items():
         name, _, ask = key.partition(".")
@@ -95,7 +98,7 @@ def _values(resolution: Resolution, id_: str) -> Iterator[tuple[str, str]]:
 
 
 def _may_be_shown(key: str, schema: Schema) -> bool:
-    """Free text may be a secret that was set by mistake, a URL may hold one, and a plan is posted (C10)."""
+    """Return whether a value is safe in a published plan. Free text and URLs may hold secrets (C10)."""
     if schema.get("type") != "boolean" and key.endswith(("pass", "password", "passwd")):
         return False
     return (
@@ -123,7 +126,7 @@ def _images(module: str, subject: str, before: Container, after: Container) -> I
 
 
 def held_by_rollout(old: Mesh, new: Mesh, assignments: Collection[str]) -> tuple[str, ...]:
-    """Those of `assignments` that wait until their module's change has worked on the first nodes."""
+    """Return the `assignments` that wait until their module's change is healthy on the first nodes."""
     if new.rollout is None:
         return ()
     first = first_nodes(new, new.rollout.first)

@@ -1,7 +1,6 @@
-"""Which shared file of a commit touches which assignments, and why (G4). Pure.
+"""Find the assignments that each changed shared file affects (G4).
 
-It compares the nouns that two commits read as, so that a comment, another order or a default written out
-is no change.
+Parsed models are compared, so comments, ordering and explicit defaults are not changes.
 """
 
 from __future__ import annotations
@@ -21,23 +20,21 @@ from gitmesh.core.resolve.resolver import Resolution, used_requirements
 
 
 class AffectedAssignment(Struct, frozen=True):
-    """An assignment that stands on a changed file; `why` is how."""
+    """An assignment that depends on a changed file, and why."""
 
     assignment: str
     why: str
 
 
 class SharedChange(Struct, frozen=True):
-    """A shared file that changed (of mesh.yaml: a key of it) and every assignment that stands on it, on any
-    node."""
+    """A changed shared file or key of mesh.yaml, and the assignments that it affects."""
 
     file: str
     touches: tuple[AffectedAssignment, ...]
 
 
 def shared_changes(old: Resolution, new: Resolution) -> tuple[SharedChange, ...]:
-    """What changed in modules, contracts, values, spreads, handed and revealed values, catalogues and
-    mesh.yaml."""
+    """Return changes to modules, contracts, values, spreads, secrets, catalogues and mesh.yaml."""
     found = [*_modules(old, new), *_contracts(old.mesh, new.mesh), *_values(old.mesh, new.mesh)]
     found += [*_handed(old, new), *_spreads(old.mesh, new.mesh), *_mesh(old.mesh, new.mesh)]
     found += _reveals(old.mesh, new.mesh)
@@ -45,7 +42,6 @@ def shared_changes(old: Resolution, new: Resolution) -> tuple[SharedChange, ...]
 
 
 def _cause(file: str, touched: Iterable[AffectedAssignment]) -> SharedChange:
-    """The cause, with each assignment once."""
     by_id: dict[str, AffectedAssignment] = {}
     for each in touched:
         by_id.setdefault(each.assignment, each)
@@ -53,7 +49,7 @@ def _cause(file: str, touched: Iterable[AffectedAssignment]) -> SharedChange:
 
 
 def _assignments(old: Mesh, new: Mesh) -> Iterator[tuple[Mesh, Assignment]]:
-    """Every assignment of the new commit, and of the old one what left."""
+    """Yield (mesh, assignment) for every assignment in `new` and every one removed from `old`."""
     for each in new.assignments.values():
         yield new, each
     for id_, each in old.assignments.items():
@@ -72,7 +68,7 @@ def _names(seat: str) -> Callable[[Requirement], bool]:
 def _requiring(
     old: Mesh, new: Mesh, wanted: Callable[[Requirement], bool], how: str
 ) -> Iterator[AffectedAssignment]:
-    """The assignments that use a requirement which is `wanted`; `how` stands before its name."""
+    """Yield the assignments with a requirement that matches `wanted`. `how` starts each reason."""
     for mesh, each in _assignments(old, new):
         for requirement in used_requirements(mesh, each):
             if wanted(requirement):
@@ -83,7 +79,7 @@ def _requiring(
 
 
 def changed_modules(old: Mesh, new: Mesh) -> list[str]:
-    """The modules that came, went or say something else. `texts` only repeats them, in the file's order."""
+    """Return the added, removed and changed modules, ignoring the order-dependent `texts` cache."""
     before, after = (
         {name: replace(each, texts=()) for name, each in mesh.modules.items()} for mesh in (old, new)
     )
@@ -110,7 +106,6 @@ def _modules(old: Resolution, new: Resolution) -> Iterator[SharedChange]:
 
 
 def _served(old: Resolution, new: Resolution, module: str) -> Iterator[AffectedAssignment]:
-    """Who reads what assignments of `module` provide."""
     for resolution in (new, old):
         for (consumer, name), binding in resolution.bindings.items():
             if binding.requirement.kind is ProviderKind.MODULE and module_of(binding.by) == module:
@@ -146,7 +141,7 @@ def _values(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
 
 
 def _reveals(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
-    """Whose secret is shown to a person, and to whom; of one that was, nothing is to be said."""
+    """Yield changes for newly revealed secrets. Removed reveals are not reported."""
     by_file: dict[str, dict[str, list[str]]] = {}
     for id_ in differing_keys(old.reveals, new.reveals):
         if id_ in new.reveals:
@@ -172,7 +167,6 @@ def _handed(old: Resolution, new: Resolution) -> Iterator[SharedChange]:
 
 
 def _spreads(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
-    """A spread is known by the assignments that it gives."""
     touched: dict[str, list[AffectedAssignment]] = {}
     for id_ in differing_keys(old.assignments, new.assignments):
         for each in (new.assignments.get(id_), old.assignments.get(id_)):
@@ -185,7 +179,7 @@ def _spreads(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
 
 
 def _catalogues(found: Iterable[SharedChange]) -> Iterator[SharedChange]:
-    """A moved pin touches what the changed files of its catalogue touch."""
+    """Yield a change for each catalogue pin, affecting the same assignments as its changed files."""
     by_name: dict[str, list[AffectedAssignment]] = {}
     for each in found:
         folder, _, rest = each.file.partition("/")
@@ -199,7 +193,6 @@ def _catalogues(found: Iterable[SharedChange]) -> Iterator[SharedChange]:
 
 
 def _mesh(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
-    """One cause for each key that changed."""
     everyone = [
         AffectedAssignment(each.id, "every private name changes") for _, each in _assignments(old, new)
     ]
@@ -223,7 +216,7 @@ def _mesh(old: Mesh, new: Mesh) -> Iterator[SharedChange]:
 
 
 _OF_NO_ASSIGNMENT = ("origin", "mailbox", "branch", "rollout", "notify", "gitmesh")
-"""Keys that no assignment stands on, and that are named all the same."""
+"""Keys that are reported although they affect no assignment."""
 
 
 def _on_a_calendar(mesh: Mesh) -> Iterator[AffectedAssignment]:
