@@ -1,1 +1,1 @@
-"""One commit and the record in, every binding or every refusal out: stages in `resolver`, then `checks`."""
+"""Resolve a commit and its record into bindings or refusals. Start with `resolver`, then `checks`."""

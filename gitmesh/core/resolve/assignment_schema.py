@@ -1,8 +1,7 @@
-"""What the files of one mesh may say of one module, as JSON Schema: what an editor completes and checks.
+"""Build module-specific JSON Schemas for completion and validation in editors.
 
-`schemas/assignment.json` allows what any assignment could say. Here its maps are closed over a module's own
-requirements, the types of its values (B5), the providers that could answer (B1–B4), the seats that it
-declares (A15) and the grants that it could need (S64). `gitmesh check` says all of it too, and more.
+They restrict `schemas/assignment.json` to a module's requirements, value types (B5), possible providers
+(B1–B4), seats (A15) and grants (S64). `gitmesh check` enforces all of this and more.
 """
 
 from __future__ import annotations
@@ -27,9 +26,9 @@ _MUST_BE_PLACED = ("access", "device")
 def assignment_schema(
     general: Schema, mesh: Mesh, module: Module, assignment: Assignment | None = None
 ) -> dict[str, Json]:
-    """`general`, the schema of every assignment's file, closed over `module`.
+    """Return the `general` assignment schema, specialised for `module`.
 
-    With an `assignment` it also demands the values that neither a label nor the mesh gives it.
+    With an `assignment`, it also requires the values that no label or mesh-wide setting supplies.
     """
     about = _about(mesh, module, assignment)
     return {
@@ -42,7 +41,7 @@ def assignment_schema(
 
 
 def spread_schema(general: Schema, mesh: Mesh) -> dict[str, Json]:
-    """The schema of every spread: `general`, and what its `module` lets it say."""
+    """Return the `general` spread schema, with a conditional section for each module."""
     modules = sorted(mesh.modules)
     of_each = [_if_module(general, mesh, mesh.modules[name]) for name in modules]
     module = {"description": "A module of this mesh.", **_one_of(modules)}
@@ -54,6 +53,7 @@ def spread_schema(general: Schema, mesh: Mesh) -> dict[str, Json]:
 
 
 def _if_module(general: Schema, mesh: Mesh, module: Module) -> dict[str, Json]:
+    """Return the `if`/`then` clause that validates a spread of `module`."""
     about = _about(mesh, module, None)
     own = {name: about[name] for name in about if name in general["properties"]}
     return {
@@ -63,8 +63,7 @@ def _if_module(general: Schema, mesh: Mesh, module: Module) -> dict[str, Json]:
 
 
 def values_schema(general: Schema, mesh: Mesh, module: Module) -> dict[str, Json]:
-    """The schema of `values/<module>.yaml`: the operator's values, less the asks, which each assignment
-    gives for itself (B5)."""
+    """Return the schema of `values/<module>.yaml`. It omits asks, which only assignments set (B5)."""
     known = {key: each for key, each in value_schemas(mesh, module).items() if "." not in key}
     values = _or_empty(closed_object("Values of the module's requirements.", known, ()))
     labels = {**general["properties"]["labels"], "additionalProperties": values}
@@ -76,7 +75,7 @@ def values_schema(general: Schema, mesh: Mesh, module: Module) -> dict[str, Json
 
 
 def value_schemas(mesh: Mesh, module: Module) -> dict[str, Schema]:
-    """The type of each value that an operator gives `module`, by its key: `workers`, `web.name` (B5)."""
+    """Return the schemas of the module's operator values, by keys like `workers` or `web.name` (B5)."""
     schemas: dict[str, Schema] = {}
     for name, requirement in module.requires.items():
         if requirement.kind is ProviderKind.OPERATOR:
@@ -90,7 +89,7 @@ def value_schemas(mesh: Mesh, module: Module) -> dict[str, Schema]:
 
 
 def is_handed(requirement: Requirement) -> bool:
-    """Whether the operator hands over the secret that is required: its value then names a handed file."""
+    """Return whether the requirement is a secret that an operator supplies."""
     source = requirement.asks.get("source")
     return requirement.contract == "secret" and source in ("operator", ("operator",))
 
@@ -130,12 +129,12 @@ def _about(mesh: Mesh, module: Module, assignment: Assignment | None) -> dict[st
 
 
 def _or_empty(section: Schema) -> Schema:
-    """A section may be there with nothing in it, unless it has to say something."""
+    """Return the section's schema with null allowed, unless it has required keys."""
     return section if section.get("required") else {**section, "type": [section["type"], "null"]}
 
 
 def _and_earlier(module: Module, words: Iterable[str]) -> list[str]:
-    """`words` that end in a requirement's name, `media` or `access:media`, and the same by an earlier one."""
+    """Return `words`, such as `media` or `access:media`, plus their forms with previous names."""
     found = list(words)
     for kind, colon, name in [each.rpartition(":") for each in found]:
         if name in module.requires and (was := module.requires[name].was):
@@ -144,7 +143,7 @@ def _and_earlier(module: Module, words: Iterable[str]) -> list[str]:
 
 
 def _or_as_before(module: Module, general: dict[str, Json]) -> dict[str, Json]:
-    """A map by requirement, which may name a renamed one as it was called before."""
+    """Extend a schema keyed by requirement so that it accepts previous names as deprecated keys."""
     old_names = {name: each.was for name, each in module.requires.items() if each.was is not None}
     if not old_names:
         return general
@@ -170,7 +169,7 @@ def _pins(mesh: Mesh, requires: Iterable[Requirement]) -> dict[str, Json]:
 
 
 def _provider(mesh: Mesh, requirement: Requirement) -> dict[str, Json]:
-    """One of those that could answer; any assignment while a refused file may hide one of them."""
+    """Return a schema of the possible providers, or of any assignment if a refused file may hide some."""
     if mesh.broken or requirement.contract not in mesh.contracts:
         return {"$ref": "#/$defs/assignmentId"}
     return _one_of(candidates_of(mesh, requirement).able)
@@ -186,8 +185,10 @@ def _values(mesh: Mesh, module: Module, assignment: Assignment | None) -> dict[s
 
 
 def _must_say(mesh: Mesh, module: Module, key: str, assignment: Assignment | None) -> bool:
-    """Whether the assignment has to give a value: nobody else does. An ask is its own alone; another
-    value may come from a label or the mesh, which only a given assignment tells."""
+    """Return whether the assignment file must set `key` because nothing else supplies a value.
+
+    Values from labels or the mesh can be ruled out only if `assignment` is given.
+    """
     name, _, ask = key.partition(".")
     requirement = module.requires[name]
     if requirement.optional or is_handed(requirement):
@@ -208,7 +209,7 @@ def _places(requires: Iterable[Requirement]) -> dict[str, Json]:
 
 
 def _unplaced(requires: Iterable[Requirement]) -> list[str]:
-    """What lies nowhere unless the assignment says where (B16)."""
+    """Return the requirements that have no default location, so the assignment must place them (B16)."""
     return [each.name for each in requires if each.contract in _MUST_BE_PLACED and not each.optional]
 
 
@@ -220,11 +221,10 @@ def _listed(about: str, words: Iterable[str]) -> dict[str, Json]:
 
 
 def _one_of(words: Iterable[str]) -> dict[str, Json]:
-    """One of `words`; where there is none nothing fits, and an empty `enum` is no JSON Schema."""
+    """Return a schema that allows only `words`, avoiding an empty `enum`, which is invalid."""
     known = list(words)
     return {"enum": known} if known else {"not": {}}
 
 
 def _required(parts: Mapping[str, Json]) -> list[str]:
-    """The parts that have to be there, since something in them has to."""
     return [name for name, each in parts.items() if each.get("required")]

@@ -1,4 +1,4 @@
-"""Answers that need no other assignment: the host's, the mesh's and the operator's (B5, B6, B14–B17)."""
+"""Bind host, mesh and operator requirements, and derive the secrets of bindings (B5, B6, B14–B17)."""
 
 from __future__ import annotations
 
@@ -32,8 +32,11 @@ from gitmesh.core.model.schedule import seconds
 
 
 class Binding(Struct, frozen=True):
-    """One requirement with its answer. `by` is an assignment for a module's, else a node, `mesh` or
-    `operator`; `rule` is how it came to be; `fields` are a local answer's values."""
+    """A requirement and the provider or value that satisfies it.
+
+    `by` is a provider's assignment ID, a node name, `mesh` or `operator`. `rule` explains the choice.
+    `fields` holds the values of a host, mesh or operator requirement.
+    """
 
     consumer: Assignment
     requirement: Requirement
@@ -44,10 +47,12 @@ class Binding(Struct, frozen=True):
 
 
 class ResolvedSecret(Struct, frozen=True):
-    """A secret of the mesh. `kind` made, handed, issued, hashed; `applier` the provider whose provisioner
-    sets it; `rotation` two, in-place, never; `max_age` in seconds, when it is rotated by itself. Its
-    recipients follow from the holes (`core.compose.declarations`). A hash is one of its own, so that its
-    readers need not have the value: `of` is that secret, `form` the hash."""
+    """A secret that the mesh needs. Its recipients follow from the holes in the declarations.
+
+    `kind` is made, handed, issued or hashed. `applier` is the provider that sets the secret. `rotation` is
+    two, in-place or never, and `max_age` is the seconds until automatic rotation. A hash is a separate
+    secret, so that its readers do not need the value: `of` is its source and `form` its algorithm.
+    """
 
     id: str
     kind: str
@@ -68,7 +73,7 @@ class ResolvedSecret(Struct, frozen=True):
 
 
 def runtime_fields(mesh: Mesh, binding: Binding) -> tuple[str, ...]:
-    """The fields without a secret that only its running provider knows, in the module's order (B12)."""
+    """Return the non-secret fields that only the running provider knows, in module order (B12)."""
     if binding.requirement.kind is not ProviderKind.MODULE:
         return ()
     provider = mesh.modules[mesh.assignments[binding.by].module]
@@ -77,19 +82,19 @@ def runtime_fields(mesh: Mesh, binding: Binding) -> tuple[str, ...]:
 
 
 def generation_of(mesh: Mesh, secret: ResolvedSecret) -> int:
-    """The rotation that a commit asks for; one that is never rotated stays, whatever answers are accepted."""
+    """Return the secret's requested generation; 0 if it never rotates, even if answers are accepted."""
     return 0 if secret.rotation == "never" else mesh.rotations.get(secret.of or secret.id, 0)
 
 
 def private_name(mesh: Mesh, node: str) -> str:
-    """The name by which the mesh's machines reach a node."""
+    """Return the node's host name within the mesh."""
     return f"{node}.{mesh.name}.internal"
 
 
 def bind_local(
     mesh: Mesh, assignment: Assignment, requirement: Requirement, port: int | None
 ) -> Binding | Refusal | None:
-    """The answer to a host, mesh or operator requirement; None where its port was refused already."""
+    """Bind or refuse a host, mesh or operator requirement. Return None if its port was refused."""
     node = mesh.nodes[assignment.node]
     match requirement.kind, requirement.contract:
         case ProviderKind.OPERATOR, _:
@@ -135,7 +140,7 @@ def _binding(
 
 @lru_cache
 def _bare(name: str) -> Contract:
-    """What stands for the contract of a local answer: one for all, since a large mesh has very many."""
+    """Return an empty contract for local bindings, shared because large meshes have very many."""
     return Contract(name, {})
 
 
@@ -153,13 +158,15 @@ def _port(mesh: Mesh, node: Node, assignment: Assignment, requirement: Requireme
 
 
 def default_place(node: Node, module: str, requirement: Requirement) -> str:
-    """Where a directory of `module` is that nothing places (B15)."""
+    """Return the host path of a directory that has no `place` (B15)."""
     return f"{node.root.rstrip('/')}/{module}/{requirement.was or requirement.name}"
 
 
 def keep_recorded_spelling(directory: Binding, recorded: str | None, formats: str) -> Binding:
-    """A last slash makes no other place. What is `recorded` keeps its spelling, by which its node knows
-    it."""
+    """Return the binding with its path spelled as `recorded` if only a trailing slash differs.
+
+    The node identifies the directory by that spelling. From 0.2.0, new paths lose their trailing slash.
+    """
     location = str(directory.fields["location"])
     bare = location.rstrip("/")
     if recorded is not None and recorded.rstrip("/") == bare:
@@ -187,7 +194,7 @@ def _placed(node: Node, assignment: Assignment, requirement: Requirement) -> Bin
             answers=(place_fix(assignment, requirement, "set the path"),),
         )
     parts = placed.split("/") if isinstance(placed, str) else []
-    # A directory is owned and has its mode set: the root of the machine is nobody's.
+    # gitmesh sets a directory's owner and mode, which it must never do to `/`.
     whole = requirement.contract == "directory" and placed == "/"
     if parts[:1] != [""] or ".." in parts or "." in parts or "" in parts[1:-1] or whole:
         return Refusal(
@@ -204,9 +211,9 @@ def _placed(node: Node, assignment: Assignment, requirement: Requirement) -> Bin
 
 
 def layered_value(mesh: Mesh, assignment: Assignment, key: str) -> tuple[bool, Json, At]:
-    """The operator's value for `key`: the assignment's, else its label's, else the mesh's (B5).
+    """Look up `key` in the assignment, its node's labels and then the mesh (B5).
 
-    Two labels of the node that say different values were refused when the commit was read.
+    Return (found, value, source location). Conflicting labels were already refused by the loader.
     """
     if key in assignment.values:
         return True, assignment.values[key], assignment.at.child("values", key)
@@ -232,7 +239,7 @@ def _operator(mesh: Mesh, assignment: Assignment, requirement: Requirement) -> B
 
 
 def value_missing(assignment: Assignment, requirement: Requirement, key: str, schema: Schema) -> Refusal:
-    """The refusal of a value that only a person can give (B5); an ask is given by the assignment alone."""
+    """Return the refusal for a missing operator value (B5). Only an assignment can supply an ask."""
     here = value_fix(assignment.id, key, schema, "set a value for this assignment")
     many = Fix(f"set a shared value in values/{assignment.module}.yaml, under `mesh` or a label")
     ask = requirement.kind is ProviderKind.MODULE
@@ -253,10 +260,10 @@ def value_missing(assignment: Assignment, requirement: Requirement, key: str, sc
 def value_type(
     assignment: Assignment, requirement: Requirement, at: At, schema: Schema, value: Json
 ) -> Refusal | None:
-    """The refusal of an operator's value, which stands at `at`, if it is outside its type."""
+    """Return a refusal if the operator's value at `at` violates `schema`, otherwise None."""
     wrong, key = check_value(schema, value), str(at.keys[-1])
     if value == "VALUE" and schema.get("format") == "hostname":
-        # Any other text may be meant as the word.
+        # In other kinds of text, the word may be intended.
         wrong = "`VALUE` is a placeholder for a host name such as git.example.org"
     if wrong is None:
         return None
@@ -271,7 +278,6 @@ def value_type(
 
 
 def _retyped(at: At, schema: Schema, value: Json) -> tuple[Fix, ...]:
-    """The answer to a value that would fit with quotes, or without them."""
     if isinstance(value, int) and check_value(schema, json.dumps(value)) is None:
         return (Fix("if the value is text, quote it", edits=(Quote(),)),)
     bare = isinstance(value, str) and re.fullmatch("true|false|0|-?[1-9][0-9]{0,14}", value)
@@ -281,7 +287,7 @@ def _retyped(at: At, schema: Schema, value: Json) -> tuple[Fix, ...]:
 
 
 def secret_of(mesh: Mesh, binding: Binding) -> ResolvedSecret | None:
-    """The secret that an answered requirement brings into the mesh, if it does (C2)."""
+    """Return the secret that the binding requires, or None (C2)."""
     credential = binding.contract.credential
     requirement = binding.requirement
     if requirement.kind is not ProviderKind.MODULE or credential is None:
@@ -311,27 +317,27 @@ def secret_of(mesh: Mesh, binding: Binding) -> ResolvedSecret | None:
         takes=str(requirement.takes or RotationMode.START),
         rotation=rotation,
         applier=None if provisioner is None else binding.by,
-        # What is changed in place has one login, whichever value is in force.
+        # In-place rotation uses the same login for both slots.
         logins=None if not credential.login else (both[0], both[0]) if rotation == "in-place" else both,
         max_age=_max_age(requirement, credential),
     )
 
 
 def _max_age(requirement: Requirement, credential: ContractCredential) -> int | None:
-    """After how many seconds the secret is rotated: as the requirement says, else as the contract does."""
+    """Return the requirement's `max-age`, or else the contract's, in seconds; None if neither is set."""
     age = requirement.max_age or credential.max_age
     return None if age is None else seconds(age)
 
 
 def hash_id(binding: Binding, name: str) -> str:
-    """The id of the hash in the field `name`: beside the secret's own, and no requirement's."""
+    """Return the secret ID of the hashed field `name`. It cannot clash with a requirement's ID."""
     return f"{binding.consumer.id}.{binding.requirement.name}.{name}"
 
 
 def hashes_of(
     mesh: Mesh, binding: Binding, secrets: Mapping[str, ResolvedSecret]
 ) -> Iterator[ResolvedSecret]:
-    """The hashes that an answered requirement has of one of `secrets`: its own, or the one that is served."""
+    """Yield a secret for each hashed field, based on the consumer's or the provider's shared secret."""
     requirement, credential = binding.requirement, binding.contract.credential
     if credential is None:
         return
@@ -359,22 +365,23 @@ def hashes_of(
 
 
 def consumer_identity(binding: Binding) -> str:
-    """`${consumer:as}`: what the provider's resource for this requirement is called (B14)."""
+    """Return `${consumer:as}`, the name of the binding's resource at its provider (B14)."""
     return requirement_identity(binding.consumer, binding.requirement)
 
 
 def requirement_identity(consumer: Assignment, requirement: Requirement) -> str:
-    """What the resource of a requirement is called, whoever makes it: as recorded, else as it is minted."""
+    """Return the recorded name of the requirement's resource, or derive it from the consumer."""
     return requirement.made_as or identity_of(consumer, requirement.as_word)
 
 
 def _narrowed(requirement: Requirement, field: str, schema: Schema) -> Schema:
-    """A field's schema as the requirement narrows it; that it does so rightly was checked at parse (A6)."""
+    """Return the field's schema after the requirement's `narrow`, which is already validated (A6)."""
     narrowing = requirement.narrow.get(field)
     return schema if narrowing is None else narrow(schema, narrowing)[0]
 
 
 def _own_secret(mesh: Mesh, binding: Binding) -> ResolvedSecret:
+    """Resolve a `secret` requirement, which the vault generates or an operator supplies."""
     requirement, consumer = binding.requirement, binding.consumer
     asks = {name: ask.default for name, ask in binding.contract.asks.items()}
     asks |= {name: _literal(value) for name, value in requirement.asks.items()}
@@ -403,18 +410,18 @@ def _own_secret(mesh: Mesh, binding: Binding) -> ResolvedSecret:
 
 
 def _handed_as(mesh: Mesh, consumer: Assignment, requirement: Requirement) -> str:
-    """The name of its handed file, which may have been written before the requirement was renamed."""
+    """Return the name of the secret's handed file, which may predate a rename of the requirement."""
     current, first = (f"{consumer.id}.{each}" for each in (requirement.name, requirement.was))
     return first if current not in mesh.handed and first in mesh.handed else current
 
 
 def _literal(value: Json) -> Json:
-    """A literal ask: text of one piece is that piece."""
+    """Unwrap a text that consists of one piece, and return other values unchanged."""
     return value[0] if isinstance(value, tuple) and len(value) == 1 else value
 
 
 def waits_on_provider(mesh: Mesh, binding: Binding) -> bool:
-    """Whether the requirement waits on its provider: for a credential or an answer."""
+    """Return whether the consumer must wait for a credential or an answer from its provider."""
     if binding.requirement.kind is not ProviderKind.MODULE or binding.requirement.contract == "secret":
         return False
     provision = mesh.modules[mesh.assignments[binding.by].module].provides[binding.contract.name]

@@ -1,4 +1,4 @@
-"""Who could answer a module requirement, and who is out and why (B3, B4). Pure."""
+"""Find the providers that could satisfy a module requirement, and why others cannot (B3, B4)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from gitmesh.core.resolve.choose import Candidates
 
 
 def loaded_cleanly(mesh: Mesh, assignment: Assignment) -> bool:
-    """Whether nothing that the assignment stands on was refused already: else it is silent."""
+    """Return whether the files of the assignment, its module and its node loaded without refusals."""
     return (
         assignment.module in mesh.modules
         and assignment.node in mesh.nodes
@@ -22,7 +22,7 @@ def loaded_cleanly(mesh: Mesh, assignment: Assignment) -> bool:
 
 
 def offers_of(mesh: Mesh, assignments: Iterable[Assignment]) -> dict[str, list[str]]:
-    """By contract, which of `assignments` provide it."""
+    """Return the IDs of the `assignments` that provide each contract."""
     offers: dict[str, list[str]] = {}
     for each in assignments:
         for contract in mesh.modules[each.module].provides:
@@ -31,7 +31,7 @@ def offers_of(mesh: Mesh, assignments: Iterable[Assignment]) -> dict[str, list[s
 
 
 def candidates_of(mesh: Mesh, requirement: Requirement) -> Candidates:
-    """Who could answer a module requirement whose contract the mesh has, and who is out, with why."""
+    """Return the eligible and excluded providers of a module requirement whose contract exists."""
     assignments = [each for _, each in sorted(mesh.assignments.items()) if loaded_cleanly(mesh, each)]
     contract = mesh.contracts[requirement.contract]
     return candidates_among(mesh, offers_of(mesh, assignments).get(contract.name, []), requirement, contract)
@@ -40,7 +40,7 @@ def candidates_of(mesh: Mesh, requirement: Requirement) -> Candidates:
 def candidates_among(
     mesh: Mesh, offers: list[str], requirement: Requirement, contract: Contract
 ) -> Candidates:
-    """Which of the assignments in `offers`, that provide `contract`, accept what is asked."""
+    """Divide the providers in `offers` into those that accept the requirement's asks and the rest."""
     able: list[str] = []
     out: dict[str, str] = {}
     for provider in offers:
@@ -54,6 +54,7 @@ def candidates_among(
 
 
 def _unfit(mesh: Mesh, requirement: Requirement, contract: Contract) -> dict[str, str]:
+    """Return the modules that provide `contract` but reject the requirement's asks, with reasons."""
     return {
         name: why
         for name, module in mesh.modules.items()
@@ -65,6 +66,7 @@ def _unfit(mesh: Mesh, requirement: Requirement, contract: Contract) -> dict[str
 def _not_accepted(
     accepts: Mapping[str, Mapping[str, Json]], requirement: Requirement, contract: Contract
 ) -> str | None:
+    """Return why a provider's `accepts` rejects the requirement's asks, or None."""
     for ask, schema in accepts.items():
         asked = requirement.asks.get(ask, contract.asks[ask].default if ask in contract.asks else None)
         asked = _literal(asked)
@@ -80,7 +82,7 @@ def _not_accepted(
 
 
 def _literal(value: Json) -> Json:
-    """An ask whose texts are literal, as JSON; text with a reference stays a tuple, which nothing accepts."""
+    """Convert an ask's literal text to JSON. References stay unconverted, so no schema accepts them."""
     if isinstance(value, tuple):
         return value[0] if len(value) == 1 else value
     if isinstance(value, list):
@@ -89,7 +91,7 @@ def _literal(value: Json) -> Json:
 
 
 def may_need_refused_file(mesh: Mesh, choice: Refusal, holder: str | None) -> bool:
-    """Whether a refused file might have answered: then the lack of a provider is no second mistake."""
+    """Return whether a refused file may explain the missing provider, which is then not reported."""
     if holder is not None:
         return not loaded_cleanly(mesh, mesh.assignments[holder])
     if choice.code not in (Code.NO_PROVIDER, Code.PIN_BAD):
@@ -100,7 +102,7 @@ def may_need_refused_file(mesh: Mesh, choice: Refusal, holder: str | None) -> bo
 
 
 def may_be_held(mesh: Mesh, seat: str) -> bool:
-    """Whether an assignment whose file was refused may be the one that holds `seat`."""
+    """Return whether an assignment whose file was refused may hold `seat`."""
     modules = [
         mesh.modules.get(mesh.assignments[each].module) for each in mesh.broken & mesh.assignments.keys()
     ]

@@ -1,4 +1,4 @@
-"""The checks of a resolution: their table, at the end, and those that have no module of their own."""
+"""The list of all checks on a resolution (`CHECKS`), and the checks without their own module."""
 
 from __future__ import annotations
 
@@ -38,8 +38,7 @@ from gitmesh.core.resolve.uniqueness import check_left_places, check_names, chec
 
 
 def check_identities(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Identities and the logins made of them are unique in the mesh (B14). Whoever was deployed with one has
-    it, and not a copy of its file."""
+    """Refuse duplicate identities and logins (B14). A deployed assignment keeps its identity."""
     owners: dict[str, tuple[Assignment, str]] = {}
     earlier = () if draft.earlier is None else draft.earlier.assignments
     for each, requirements in sorted(
@@ -73,9 +72,9 @@ def _identity_held(each: Assignment, identity: str, other: Assignment) -> Refusa
 
 
 def check_cycles(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Requirements that wait must not wait for each other, nor one for itself, in a circle (B21)."""
+    """Refuse assignments that wait for themselves or for each other in a cycle (B21)."""
     waits = {id_: [entry.providers[name] for name in entry.resources] for id_, entry in draft.entries.items()}
-    # Most assignments are waited for by none, and so are in no circle.
+    # Most assignments have no consumers, and so cannot be in a cycle.
     awaited = {provider for providers in waits.values() for provider in providers}
     if path := find_cycle({id_: providers for id_, providers in waits.items() if id_ in awaited}):
         yield Refusal(
@@ -92,7 +91,7 @@ def check_cycles(draft: ResolutionDraft) -> Iterator[Refusal]:
 
 
 def check_handed(draft: ResolutionDraft) -> list[Refusal]:
-    """A secret that only an operator can give must have been handed (C4): once for all that read one file."""
+    """Return one refusal per handed secret that an operator has not supplied yet (C4)."""
     missing: dict[str, list[ResolvedSecret]] = {}
     for secret in draft.secrets.values():
         if secret.handed is not None and secret.handed not in draft.mesh.handed:
@@ -101,7 +100,7 @@ def check_handed(draft: ResolutionDraft) -> list[Refusal]:
 
 
 def unread_handed_warnings(mesh: Mesh, secrets: Mapping[str, ResolvedSecret]) -> Iterator[Refusal]:
-    """A value was handed over for an assignment whose module has been written otherwise since."""
+    """Yield a warning for each handed secret that its assignment's module no longer reads."""
     for id_ in sorted(mesh.handed.keys() - {each.handed for each in secrets.values()}):
         assignment, _, name = id_.rpartition(".")
         if assignment not in mesh.assignments:
@@ -130,7 +129,7 @@ def _handed_missing(mesh: Mesh, name: str, readers: list[ResolvedSecret]) -> Ref
     more = f" (also needed by {len(readers) - 1} more)" if len(readers) > 1 else ""
     named, _, at = layered_value(mesh, assignment, requirement.name)
     if named:
-        # Who mistakes this for the place of the secret itself has written it here: it is not said again.
+        # The user may have written the secret itself here, so do not echo the value.
         return Refusal(
             Code.HANDED_MISSING,
             first.id,
@@ -162,7 +161,7 @@ def _handed_missing(mesh: Mesh, name: str, readers: list[ResolvedSecret]) -> Ref
 
 
 def _handed_before(mesh: Mesh, assignment: Assignment, name: str) -> Iterator[Fix]:
-    """The files that may be this secret's, from before a renaming or a move."""
+    """Yield fixes that reuse handed files which may predate a rename or move of this secret."""
     known = {
         one for each in mesh.modules[assignment.module].requires.values() for one in (each.name, each.was)
     }
@@ -178,14 +177,16 @@ def _handed_before(mesh: Mesh, assignment: Assignment, name: str) -> Iterator[Fi
 
 
 def check_removals(draft: ResolutionDraft) -> list[Refusal]:
-    """Refuse to unassign a provider that is in use, and to drop much at once. One check, since a provider
-    that is refused for its consumers does not count as dropped: one mistake is one refusal (B10)."""
+    """Refuse the removal of providers in use, and mass removals.
+
+    These are one check so that a refused provider does not also count towards a mass removal (B10).
+    """
     in_use = list(check_unassigned(draft.mesh, draft.record, draft.demand.needed))
     return [*in_use, *check_drops(draft.mesh, draft.record, {each.subject for each in in_use})]
 
 
 def check_data(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse what would leave data behind, or take up the wrong data, without anybody having said so."""
+    """Refuse unconfirmed changes that would leave data behind or reuse the wrong data."""
     mesh, record = draft.mesh, draft.record
     yield from check_moves(mesh, draft.demand.known, draft.entries, can_read(draft.formats, V0_2))
     yield from check_orphans(mesh, record, draft.next_record, draft.taken_up)
@@ -193,32 +194,31 @@ def check_data(draft: ResolutionDraft) -> Iterator[Refusal]:
     yield from check_older(mesh, record, draft.next_record, draft.taken_up)
 
 
-# Every check runs, on the same draft, and none sees what another refused: two that depend on each other
-# are one check, as in `check_removals`. So the order here is for the reader, and follows the stages whose
-# values are checked. What people see is sorted by place (`refusal.sort_refusals`); only of two refusals with
-# the same place, code, subject and message does the earlier check's come first.
+# All checks run on the same draft and cannot see each other's refusals, so dependent checks must be combined,
+# as in `check_removals`. The order follows the resolver's stages. Output is sorted by
+# `refusal.sort_refusals`, so this order only breaks exact ties.
 CHECKS: tuple[Callable[[ResolutionDraft], Iterable[Refusal]], ...] = (
-    # Seats and names, against the last deploy.
+    # Seats and names, compared with the last deploy.
     check_guarded,
     check_renames,
-    # Whether the fields can be read. Later checks pass over a field that can't, since it is refused here.
+    # Unreadable fields. They are refused here, so later checks skip them.
     check_readable,
     check_facts,
     check_environments,
-    # What only one may hold.
+    # Uniqueness.
     check_names,
     check_places,
     check_left_places,
     check_identities,
-    # What the nodes' release and the operator allow.
+    # Limits of the nodes' release, and permissions.
     check_newer_keys,
     check_grants,
     check_addresses,
-    # Whether everything can start.
+    # Prerequisites for starting.
     check_cycles,
     check_handed,
     check_secret_requests,
-    # What would be lost of that which runs.
+    # Loss of running services or data.
     check_fixed_secrets,
     check_removals,
     check_data,

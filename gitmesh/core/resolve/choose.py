@@ -1,4 +1,7 @@
-"""Which module answers a requirement (B1–B4, G1): seat, pin, own node, only one, a person; never a guess."""
+"""Choose a requirement's provider without guessing (B1–B4, G1).
+
+The order is: a seat, a pin, the same node, the only candidate, then the mesh-wide choice.
+"""
 
 from __future__ import annotations
 
@@ -15,46 +18,46 @@ from gitmesh.core.resolve.seats import GUARDED, seat_candidates
 
 PINNED, OWN_NODE, RECORDED = "pinned", "own node", "recorded"
 FOR_MESH = "chosen for the mesh"
-"""The rule where `mesh.yaml` says who answers a contract."""
+"""The rule for a provider named under `choose` in mesh.yaml."""
 
 
 class Candidates(Struct, frozen=True):
-    """Who could answer one requirement: `able` by assignment id in order, `out` with why each is none."""
+    """A requirement's eligible providers (`able`, sorted) and excluded ones (`out`, with reasons)."""
 
     able: tuple[str, ...]
     out: Mapping[str, str]
     unfit: Mapping[str, str] = field(default_factory=dict)
-    """Where nobody is able: the modules that provide it and would be out wherever they ran, with why."""
+    """If no provider is eligible, the modules that would be excluded on any node, with reasons."""
     by_node: Mapping[str, list[str]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        """Sort who is able by node: each node may have its own, and each of its consumers looks here."""
+        """Index the eligible providers by node, because every consumer looks for a local one."""
         by_node: dict[str, list[str]] = {}
         for each in self.able:
             by_node.setdefault(node_of(each), []).append(each)
         force_setattr(self, "by_node", by_node)
 
     def includes(self, assignment: str) -> bool:
-        """Whether an assignment is able to answer."""
+        """Return whether `assignment` is an eligible provider."""
         return assignment in self.by_node.get(node_of(assignment), ())
 
 
 class Choice(Struct, frozen=True):
-    """The provider's assignment and the rule that chose it, as `gitmesh explain` says it."""
+    """The chosen provider's ID and the deciding rule, as `gitmesh explain` prints it."""
 
     provider: str
     rule: str
 
 
 class ImplicitProviderChange(Struct, frozen=True):
-    """A rule would choose another provider than the recorded one, and nobody said so (G1)."""
+    """A choice that would replace the recorded provider without the operator's consent (G1)."""
 
     consumer: Assignment
     requirement: Requirement
     recorded: str
     choice: Choice
     able: bool = True
-    """Whether the recorded provider could still answer."""
+    """Whether the recorded provider is still eligible."""
 
 
 def choose(
@@ -65,7 +68,7 @@ def choose(
     candidates: Candidates,
     recorded: str | None,
 ) -> Choice | ImplicitProviderChange | Refusal:
-    """The provider of one module requirement, or why there is none."""
+    """Return the requirement's provider, an unconfirmed change of provider, or a refusal."""
     seat = seat_of(requirement)
     if seat is not None:
         by_seat = _by_seat(mesh, holders, consumer, requirement, seat, candidates)
@@ -88,7 +91,7 @@ def choose(
 
 
 def seat_of(requirement: Requirement) -> str | None:
-    """The seat that a requirement names; a `secret` always names `mesh-vault` (A7)."""
+    """Return the seat that the requirement names, which for a `secret` is always `mesh-vault` (A7)."""
     return "mesh-vault" if requirement.contract == "secret" else requirement.seat
 
 
@@ -123,7 +126,7 @@ def _by_seat(
 
 
 def seat_unheld(mesh: Mesh, seat: str, needed: Sequence[tuple[Assignment, Requirement]]) -> Refusal:
-    """One refusal for a seat that nobody holds, naming all that need it (B2, B10)."""
+    """Return one refusal for an unheld seat, covering all requirements that need it (B2, B10)."""
     consumer, requirement = needed[0]
     count = len(needed)
     more = f" (also needed by {count - 1} more)" if count > 1 else ""
@@ -169,6 +172,7 @@ def _by_pin(
 def _by_rule(
     mesh: Mesh, consumer: Assignment, requirement: Requirement, candidates: Candidates
 ) -> Choice | None:
+    """Return the only local provider, the only provider or the mesh-wide choice; None otherwise."""
     own = candidates.by_node.get(consumer.node, [])
     if len(own) == 1:
         return Choice(own[0], OWN_NODE)
@@ -183,7 +187,7 @@ def _by_rule(
 def _by_record(
     consumer: Assignment, requirement: Requirement, ruled: Choice | None, recorded: str, able: bool
 ) -> Choice | ImplicitProviderChange:
-    """A choice once made stands (G1): ambiguity leaves it, a said choice moves it, a rule is refused."""
+    """Keep the recorded provider unless a rule picks another, which only `choose` may do freely (G1)."""
     if ruled is None:
         return Choice(recorded, RECORDED)
     if ruled.provider == recorded or ruled.rule == FOR_MESH:
@@ -252,7 +256,7 @@ def _none(mesh: Mesh, consumer: Assignment, requirement: Requirement, candidates
 
 
 def cost_of_leaving(mesh: Mesh, requirement: Requirement) -> Cost | None:
-    """What it costs that another provider answers it from now on."""
+    """Return the cost of switching the requirement's provider; None if the provider stores no data."""
     contract = mesh.contracts.get(requirement.contract)
     return Cost.NEEDS_DATA_MOVED if contract is not None and contract.keeps_content else None
 

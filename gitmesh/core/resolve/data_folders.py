@@ -1,7 +1,7 @@
-"""Where in its directory a server looks for its data, and a commit that has it look elsewhere (G8). Pure.
+"""Refuse commits that change where a server looks for data inside its directory (G8).
 
-Such a server begins empty beside its data, and says nothing. This sees what a module and its values tell; the
-node looks at what lies there in any case (`gitmesh.host.runtimes.data_versions`).
+Such a server would silently start empty next to its data. This check sees only the module and its values. The
+node also inspects the actual files (`gitmesh.host.runtimes.data_versions`).
 """
 
 from __future__ import annotations
@@ -21,12 +21,14 @@ from gitmesh.core.resolve.fields import FieldReader, UnreadableFieldError
 from gitmesh.core.resolve.upgrades import with_upgrade
 
 _OUTSIDE = "/"
-"""In the place of a folder: the server has the directory, and looks for its data in no part of it."""
+"""The folder of a server that mounts the directory but looks for its data elsewhere."""
 
 
 def with_folders(reader: FieldReader, before: Record, after: Record) -> tuple[Record, list[Refusal]]:
-    """The record `after` with the folders of its servers, and a refusal for each that is another one than
-    `before`, unsaid. Older formats can't keep them."""
+    """Return `after` with servers' data folders recorded, and refusals for unconfirmed changes.
+
+    Formats before 0.2.0 cannot record folders.
+    """
     if not can_read(after.formats or FIRST, V0_2):
         return after, []
     assignments, refused = dict(after.assignments), list[Refusal]()
@@ -42,7 +44,7 @@ def with_folders(reader: FieldReader, before: Record, after: Record) -> tuple[Re
 
 
 def _servers(module: Module) -> list[Container]:
-    """The containers whose image is known to look for its data in one folder."""
+    """Return the containers whose images have a known data folder: databases and RabbitMQ."""
     databases = {name for name, each in with_upgrade(module).items() if server_in(each.image)}
     return [
         each
@@ -54,20 +56,20 @@ def _servers(module: Module) -> list[Container]:
 def _folders(
     reader: FieldReader, id_: str, servers: Iterable[Container], entry: AssignmentRecord
 ) -> dict[str, str]:
-    """By directory that one server alone writes to, the folder in it that it takes for its data."""
+    """Return the relative data folder in each directory that exactly one server writes to."""
     found: dict[str, list[str]] = {}
     for each in servers:
         try:
             path = _looks_in(reader, id_, each)
         except UnreadableFieldError:
-            continue  # which is refused by itself
+            continue  # the field has its own refusal
         for name, folder in _in_mounts(each, path).items() if path else ():
             found.setdefault(name, []).append(folder)
     return {name: all_[0] for name, all_ in found.items() if name in entry.places and len(all_) == 1}
 
 
 def _in_mounts(container: Container, path: str) -> dict[str, str]:
-    """A path of the container, by each requirement that it mounts to write."""
+    """Map each writably mounted requirement to `path` relative to its root, or to `_OUTSIDE`."""
     mounts = {at: each for at, each in container.mounts.items() if not each.read_only}
     found = {each.requirement: _OUTSIDE for each in mounts.values()}
     if at := innermost(path, mounts):
@@ -77,7 +79,7 @@ def _in_mounts(container: Container, path: str) -> dict[str, str]:
 
 
 def _looks_in(reader: FieldReader, id_: str, container: Container) -> str | None:
-    """Where in its container a server has its data; None where the module does not tell for sure."""
+    """Return the server's data path in its container, or None if the module does not determine it."""
     server = server_in(container.image)
     given = reader.field(id_, container.env_from, "value") if container.env_from else {}
     said = {
@@ -92,7 +94,7 @@ def _looks_in(reader: FieldReader, id_: str, container: Container) -> str | None
         if any(each in command for each in server.options):
             return None
         version = version_of(container.image, server.upgrade)
-        # From 18 on each image of PostgreSQL has a folder of its own. Of `latest` only the mount tells.
+        # From PostgreSQL 18, each version has its own folder. For `latest`, the mount is the only clue.
         is_older = server.usual in container.mounts if version is None else compare(version, "18") < 0
         is_usual = server is not POSTGRESQL or is_older
         folder = env.get(server.folder, server.usual if is_usual else None)
@@ -109,8 +111,11 @@ def _looks_in(reader: FieldReader, id_: str, container: Container) -> str | None
 def _changed(
     assignment: Assignment, before: AssignmentRecord, after: AssignmentRecord, folders: Mapping[str, str]
 ) -> Iterator[Refusal]:
-    """A `moved` of earlier counts too, also for its revert, since the node sees whether it is true. Data
-    that comes to another place or version is laid out by whoever brings it."""
+    """Yield a refusal for each data folder that changed without `moved` or `fresh`.
+
+    An earlier `moved` also counts, even for its revert, because the node verifies it. Directories that change
+    path or version are skipped, because the operator lays out the copy.
+    """
     if before.earlier or before.versions != after.versions:
         return
     for name, new in folders.items():

@@ -1,4 +1,4 @@
-"""What an operator gives as environment (`env-from`), beside what the module says."""
+"""Validate the environment variables that an operator supplies through `env-from`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Bindings = Mapping[tuple[str, str], Binding]
 
 
 def check_environments(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse what an operator gives that no variable can be, or that the module says itself."""
+    """Refuse `env-from` variables that are invalid or that the module already sets."""
     for assignment in draft.demand.assignments:
         for container in draft.mesh.modules[assignment.module].runs:
             binding = draft.bindings.get((assignment.id, container.env_from or ""))
@@ -51,7 +51,7 @@ def _check(
 
 
 def _defined_variables(assignment: Assignment, container: Container, bindings: Bindings) -> dict[str, At]:
-    """What the module says of the environment, with what the assignment uses of it."""
+    """Return the location of each variable that the module sets, including active `when` sections."""
     places: dict[str, At] = {}
     for part in parts(container):
         if part.used is None or (assignment.id, part.used) in bindings:

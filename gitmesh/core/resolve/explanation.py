@@ -1,4 +1,4 @@
-"""Why a requirement has its answer: who gives it, by which rule, and who else could have (B1–B6, G1)."""
+"""Explain how a requirement was resolved: its provider, the rule and the alternatives (B1–B6, G1)."""
 
 from __future__ import annotations
 
@@ -21,12 +21,11 @@ _NOT = {
     RECORDED: "is not the recorded provider",
     FOR_MESH: "is not the provider chosen for the mesh",
 }
-"""Why a provider that could answer does not, by the rule that chose another."""
+"""Why an eligible provider was passed over, by the rule that chose another."""
 
 
 class FieldExplanation(Struct, frozen=True):
-    """One field: its `value`, or the `hole` (secret, login, answer) that the node fills and whom that
-    waits on. All None: it can't be read, which a refusal says."""
+    """A field's `value`, or its kind of `hole` and who supplies it. All are None if it is unreadable."""
 
     name: str
     value: Json = None
@@ -35,8 +34,11 @@ class FieldExplanation(Struct, frozen=True):
 
 
 class Explanation(Struct, frozen=True):
-    """One requirement. `by` and `rule` are None where it is not answered; `others` are the providers
-    that do not answer, each with why; `recorded` is what the record keeps of it."""
+    """How one requirement was resolved.
+
+    `by` and `rule` are None if it is unsatisfied. `others` gives the reason why each other provider was not
+    chosen. `recorded` is the provider or port in the record.
+    """
 
     id: str
     kind: str
@@ -52,9 +54,9 @@ class Explanation(Struct, frozen=True):
 def explain_requirements(
     resolution: Resolution, record: Record, assignment: str, requirement: str | None = None
 ) -> tuple[Explanation, ...]:
-    """Each requirement of an assignment, or the one named, in the module's order.
+    """Explain all requirements of `assignment` in module order, or only `requirement`.
 
-    `record` is what the mesh was resolved with. The assignment, its module and the requirement exist.
+    `record` is the resolution's input. The assignment, its module and the requirement must exist.
     """
     consumer = resolution.mesh.assignments[assignment]
     requires = resolution.mesh.modules[consumer.module].requires.values()
@@ -66,7 +68,7 @@ def explain_requirements(
 
 
 def asks_of(resolution: Resolution, assignment: str, requirement: str) -> tuple[FieldExplanation, ...]:
-    """What the consumer asks of the provider of a requirement, such as the `name` of a route."""
+    """Return the parameters that the requirement passes to its provider, such as a route's `name`."""
     binding = resolution.bindings.get((assignment, requirement))
     if binding is None or binding.requirement.kind is not ProviderKind.MODULE:
         return ()
@@ -95,7 +97,6 @@ def _explained(
 def _others(
     resolution: Resolution, requirement: Requirement, by: str | None, rule: str | None
 ) -> dict[str, str]:
-    """Who does not answer a module requirement, and why not."""
     if requirement.kind is not ProviderKind.MODULE or requirement.contract not in resolution.mesh.contracts:
         return {}
     candidates = candidates_of(resolution.mesh, requirement)
@@ -126,7 +127,7 @@ def _part(resolution: Resolution, binding: Binding, name: str) -> FieldExplanati
 
 
 def _waits(resolution: Resolution, hole: Hole) -> tuple[str, str]:
-    """What kind of hole it is, and whom it waits on: a credential on the one who applies it (D2)."""
+    """Return (kind of hole, supplier). A credential's supplier is the provider that applies it (D2)."""
     if isinstance(hole, AnswerHole):
         return "answer", hole.by
     kind = "secret" if isinstance(hole, SecretHole) else "login"

@@ -1,4 +1,4 @@
-"""Facts that a module reads and nobody has said: of its machine, or of the mesh (B18)."""
+"""Check that the node and mesh facts which modules read are set (B18)."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 _FACTS = {(ProviderKind.HOST, "machine"), (ProviderKind.MESH, "facts")}
 
 Read = tuple[str, str, str | None]
-"""A requirement, its field, and the optional requirement that it is read under."""
+"""(requirement, field, enclosing `when` condition)"""
 
 
 def check_facts(draft: ResolutionDraft) -> list[Refusal]:
-    """Refuse what is read and said nowhere: once for each fact, however many read it."""
+    """Return one refusal for each fact that is read but not set."""
     missing: dict[tuple[str, str], Refusal] = {}
     by_module: dict[str, tuple[Read, ...]] = {}
     for assignment in draft.demand.assignments:

@@ -1,4 +1,4 @@
-"""Whether every ask and every served field can be read, so that what can't is refused here and not later."""
+"""Check that every ask and served field is readable, so that later stages cannot fail on one."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
 def check_readable(draft: ResolutionDraft) -> list[Refusal]:
-    """What the asks and fields of all requirements are refused for (A4, A9, B5).
+    """Return the refusals from reading the asks and fields of all module requirements (A4, A9, B5).
 
-    Most parts read alike for all assignments of a module that one provider answers, and are read for the
-    first of them: in a large mesh that is a tenth of all reading.
+    Most are equally readable for all assignments of a module that share a provider, so they are read only for
+    the first. In a large mesh, that leaves a tenth of the reads.
     """
     refusals: list[Refusal] = []
     left: dict[tuple[str, str, str, bool], list[str]] = {}
@@ -37,7 +37,7 @@ def check_readable(draft: ResolutionDraft) -> list[Refusal]:
 
 
 def _parts(binding: Binding) -> list[str]:
-    """The asks and fields of a contract; what a derived field is made of is read by itself."""
+    """Return the contract's asks and fields, except derived fields, whose inputs are read anyway."""
     fields = binding.contract.fields.items()
     return [*binding.contract.asks, *(each for each, declared in fields if declared.derived is None)]
 
@@ -45,7 +45,7 @@ def _parts(binding: Binding) -> list[str]:
 def _reads(
     reader: FieldReader, assignment: str, requirement: str, part: str, refusals: list[Refusal]
 ) -> bool:
-    """Whether one part can be read; why not goes to `refusals`, unless it was said already."""
+    """Return whether the ask or field `part` is readable, appending any new refusal to `refusals`."""
     try:
         reader.field(assignment, requirement, part)
     except UnreadableFieldError as unread:
@@ -56,8 +56,10 @@ def _reads(
 
 
 def _reads_alike(binding: Binding, part: str) -> bool:
-    """Whether a part that reads well here does for every assignment of this module: an ask that neither an
-    operator nor another answer says, and any field (of its consumer a provider may say the name alone)."""
+    """Return whether one successful read of `part` holds for every assignment of the module.
+
+    That is true of literal asks, and of all fields, which can depend only on the consumer's name.
+    """
     ask = binding.contract.asks.get(part)
     tree = binding.requirement.asks.get(part)
     return ask is None or not (ask.from_operator or tree_references(tree))

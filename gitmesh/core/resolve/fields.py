@@ -1,4 +1,4 @@
-"""Reading fields of bindings, and text made of them, from both ends (A4, A9, B19, B20)."""
+"""Read the fields of bindings and fill references, for consumers and providers (A4, A9, B19, B20)."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ Value = Json
 
 
 class UnreadableFieldError(Exception):
-    """A field that can't be read; `refusal` is None where what it stands on is refused already."""
+    """A field cannot be read. `refusal` is None if the cause was already refused."""
 
     def __init__(self, refusal: Refusal | None) -> None:
         super().__init__(refusal)
@@ -47,13 +47,13 @@ class UnreadableFieldError(Exception):
 
 
 class FieldReader(Struct, frozen=True):
-    """Reads the fields of `bindings`. Nothing is remembered: texts are short and requirements few."""
+    """A reader of bound fields. It caches nothing, because texts are short and requirements few."""
 
     mesh: Mesh
     bindings: Mapping[tuple[str, str], Binding]
 
     def field(self, assignment: str, requirement: str, name: str) -> Value:
-        """One field (or ask) of a requirement, as its consumer reads it. Raises `UnreadableFieldError`."""
+        """Return a field or ask as its consumer sees it, or raise `UnreadableFieldError`."""
         binding = self.bindings.get((assignment, requirement))
         if binding is None:
             raise UnreadableFieldError(None)
@@ -64,7 +64,7 @@ class FieldReader(Struct, frozen=True):
         return self._module_field(binding, name)
 
     def ask(self, binding: Binding, name: str) -> Value:
-        """What the consumer asks: said by the operator, by its module, or by the contract's default."""
+        """Return an ask's value from the operator, the module or the contract's default."""
         requirement, ask = binding.requirement, binding.contract.asks[name]
         if ask.from_operator:
             return self._asked_of_operator(binding, ask, name)
@@ -83,19 +83,19 @@ class FieldReader(Struct, frozen=True):
         return value
 
     def text(self, text: Text, assignment: str, consumer: Binding | None = None) -> FillableText:
-        """`text` of an assignment's module, filled; `consumer` is whom `${consumer:…}` speaks of."""
+        """Fill the references in an assignment's `text`. `${consumer:…}` refers to `consumer`."""
         return join(
             [each if isinstance(each, str) else self._piece(each, assignment, consumer) for each in text]
         )
 
     def value(self, text: Text, assignment: str, consumer: Binding | None = None) -> Value:
-        """The same, but text that is one reference and nothing else keeps the type of what it reads."""
+        """Fill the references in `text`, keeping the value's type if the text is a single reference."""
         if len(text) == 1 and isinstance(text[0], Ref):
             return self._piece(text[0], assignment, consumer)
         return self.text(text, assignment, consumer)
 
     def tree(self, tree: Tree, assignment: str, consumer: Binding | None = None) -> Value:
-        """A structured value with every text in it filled."""
+        """Fill the references in every text of a structured value."""
         if isinstance(tree, tuple):
             return self.value(tree, assignment, consumer)
         if isinstance(tree, list):
@@ -105,7 +105,7 @@ class FieldReader(Struct, frozen=True):
         return tree
 
     def login(self, binding: Binding) -> FillableText:
-        """The login as the consumer presents it, or the empty text where the contract has none."""
+        """Return the consumer's login name, or an empty string if the contract has none."""
         credential = binding.contract.credential
         if credential is None or credential.login is None:
             return ""
@@ -124,6 +124,7 @@ class FieldReader(Struct, frozen=True):
         return self.field(consumer.consumer.id, consumer.requirement.name, ref.field)
 
     def _local(self, binding: Binding, name: str) -> Value:
+        """Return a host, mesh or operator field, or raise `UnreadableFieldError` if it is not set."""
         if name in binding.fields:
             return binding.fields[name]
         requirement, node = binding.requirement, self.mesh.nodes[binding.consumer.node]
@@ -146,6 +147,7 @@ class FieldReader(Struct, frozen=True):
         )
 
     def _module_field(self, binding: Binding, name: str) -> Value:
+        """Return a provider's field: a derived or served value, or a hole that the node fills."""
         contract, provider = binding.contract, self.mesh.assignments[binding.by]
         declared = contract.fields[name]
         provision = self.mesh.modules[provider.module].provides.get(contract.name)
@@ -188,8 +190,7 @@ class FieldReader(Struct, frozen=True):
         return canonical(value) if ask.schema.get("format") == "hostname" else value
 
     def _check_reach(self, binding: Binding, whose: Assignment, read: tuple[Ref, ...]) -> None:
-        """A local port is of no use to the other end of a binding between two nodes: neither the provider's
-        in what it serves, nor the consumer's in what it asks."""
+        """Raise `UnreadableFieldError` if `read` passes a local port of `owner` to another node."""
         requires = self.mesh.modules[whose.module].requires
         for ref in read:
             port = requires.get(ref.requirement)
@@ -198,7 +199,7 @@ class FieldReader(Struct, frozen=True):
 
 
 def join(pieces: list[Value]) -> FillableText:
-    """Pieces put together: plain text where none has a hole."""
+    """Concatenate values into a string, or into `TextWithHoles` if any has a hole."""
     flat: list[str | Hole] = []
     for piece in pieces:
         for each in piece.pieces if isinstance(piece, TextWithHoles) else (scalar(piece),):
@@ -212,12 +213,12 @@ def join(pieces: list[Value]) -> FillableText:
 
 
 def as_text(value: Value) -> FillableText:
-    """A value as text."""
+    """Convert a scalar to a string, and return text with holes unchanged."""
     return value if isinstance(value, TextWithHoles) else scalar(value)
 
 
 def scalar(value: Json) -> str:
-    """A scalar as JSON writes it, text as it is."""
+    """Return a string, boolean or integer as text. Raise `UnreadableFieldError` for other values."""
     if isinstance(value, str):
         return value
     if isinstance(value, bool):
@@ -228,7 +229,7 @@ def scalar(value: Json) -> str:
 
 
 def encoded(value: Value) -> Value:
-    """A value as it stands in a URL: percent-encoded, its holes marked to be so when they are filled."""
+    """Percent-encode a value, marking its holes to be encoded when they are filled."""
     if isinstance(value, TextWithHoles):
         return TextWithHoles(
             tuple(

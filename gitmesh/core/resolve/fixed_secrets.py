@@ -1,6 +1,6 @@
-"""Secrets that an application takes no other value of, as one that encrypts what it stores (G8, D7). Pure.
+"""Protect secrets that can never change, such as keys that encrypt stored data (G8, D7).
 
-The record keeps how each was made, so that a commit is refused that does not allow the one that there is.
+The record stores how each was generated, so a commit that disallows the existing value is refused.
 """
 
 from __future__ import annotations
@@ -23,17 +23,19 @@ from gitmesh.core.resolve.bindings import ResolvedSecret
 from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 _MOST = 8
-"""Assignments whose command a refusal names at most."""
 
 
 def generation_settings(secret: ResolvedSecret) -> FixedSecret:
-    """How the vault makes such a secret."""
+    """Return the form and length with which the vault generates the secret."""
     return FixedSecret(secret.form, generated_length(secret.schema, secret.length or MADE_LENGTH))
 
 
 def check_fixed_secrets(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse what no longer allows the value that an application has, one refusal for each requirement of a
-    module; and to make one anew in `formats` that can't count it, since it would be made whenever they do."""
+    """Refuse schemas that exclude a fixed secret's current value, once per module requirement.
+
+    Also refuse `fresh` for such a secret in formats that cannot count it, because the secret would be
+    regenerated as soon as the formats are upgraded.
+    """
     mesh, before, formats = draft.mesh, draft.demand.known, draft.formats
     unfit: dict[tuple[str, str], list[tuple[Assignment, str]]] = {}
     for id_, entry in draft.entries.items():
@@ -56,15 +58,17 @@ def check_fixed_secrets(draft: ResolutionDraft) -> Iterator[Refusal]:
 
 
 def counts_anew(mesh: Mesh, secret: str) -> bool:
-    """Whether a secret's line in rotations.yaml asks for no rotation, but says how often it is made anew."""
+    """Return whether the secret's number in rotations.yaml counts `fresh` instead of rotations."""
     id_, _, name = secret.partition(".")
     fresh = mesh.assignments[id_].fresh
     return not isinstance(fresh, bool) and name in fresh and mesh.rotations.get(secret, 0) > 1
 
 
 def _check_count(mesh: Mesh, assignment: Assignment, had: AssignmentRecord, name: str) -> Iterator[Refusal]:
-    """From the second time on `fresh` needs a number beside it. A revert brings the word back, and the data
-    would lose its key; it can't bring a number that never stood there."""
+    """Refuse a repeated `fresh` of a secret unless rotations.yaml has the matching count.
+
+    A revert could restore `fresh` and cost the data its key, but cannot restore a count that never existed.
+    """
     secret, anew = f"{assignment.id}.{name}", name not in had.fresh
     count = had.begun.get(name, 0) + anew
     if mesh.rotations.get(secret) == count:
@@ -94,7 +98,7 @@ def _check_count(mesh: Mesh, assignment: Assignment, had: AssignmentRecord, name
 
 
 def _misfit(schema: Schema, secret: FixedSecret) -> str:
-    """Why no value that was made so fits `schema`; empty where some do."""
+    """Return why no value generated as `secret` satisfies `schema`, or an empty string if some do."""
     if generated_length(schema, secret.length) == secret.length and can_be_generated(
         schema, secret.form, secret.length
     ):

@@ -1,4 +1,4 @@
-"""What an assignment must be granted (S64), and traffic that must stay private."""
+"""Check the grants that assignments need (S64), and that private traffic and paths stay private."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _DNS = 53
 
 
 def check_grants(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse what reaches beyond a container without the assignment's grant."""
+    """Refuse privileges beyond the container that the assignment does not grant."""
     mesh, bindings = draft.mesh, draft.bindings
     directories: dict[str, list[Binding]] = {}
     for each in bindings.values():
@@ -51,7 +51,7 @@ def _grant_it(assignment: Assignment, grant: str) -> Fix:
 
 
 def possible_grants(module: Module) -> list[str]:
-    """Every grant that an assignment of `module` could need, wherever its accesses come to lie."""
+    """Return every grant that an assignment of `module` could need, whatever paths it uses."""
     found = [grant for each in module.runs for grant, _ in _of_container(each)]
     reached = [each for each in module.requires.values() if each.contract in ("device", "access")]
     return sorted({*found, *(f"{each.contract}:{each.name}" for each in reached)})
@@ -63,7 +63,7 @@ def _needed(
     bindings: Mapping[tuple[str, str], Binding],
     directories: Iterable[Binding],
 ) -> Iterator[tuple[str, At]]:
-    """`directories` are those of its node."""
+    """Yield (grant, source location) for each needed grant. `directories` are all those on the node."""
     module = mesh.modules[assignment.module]
     for container in module.runs:
         yield from _of_container(container)
@@ -85,8 +85,7 @@ def _needed(
 
 
 def _reaches_beyond(location: str) -> bool:
-    """Whether an access is to the whole machine, to a socket, to where the sockets of daemons lie, or to
-    gitmesh's keys, state and secrets."""
+    """Return whether a path exposes the whole node, a socket, `/run` or gitmesh's own directories."""
     path = location.rstrip("/")
     return (
         path in ("", "/run", "/var/run")
@@ -96,7 +95,7 @@ def _reaches_beyond(location: str) -> bool:
 
 
 def _meets(location: str, folders: Iterable[str]) -> bool:
-    """Whether it is one of them, lies in one, or holds one."""
+    """Return whether `location` equals, is inside or contains any of `folders`."""
     mine = f"{location.rstrip('/')}/"
     theirs = (f"{each.rstrip('/')}/" for each in folders)
     return any(mine.startswith(each) or each.startswith(mine) for each in theirs)
@@ -120,7 +119,7 @@ _PRIVATE = tuple(
         "10.0.0.0/8",
         "172.16.0.0/12",
         "192.168.0.0/16",
-        "100.64.0.0/10",  # where mesh VPNs put their machines
+        "100.64.0.0/10",  # used by mesh VPNs
         "127.0.0.0/8",
         "169.254.0.0/16",
         "fc00::/7",
@@ -131,7 +130,7 @@ _PRIVATE = tuple(
 
 
 def is_private(address: str) -> bool:
-    """Whether an address is a private network's. A name can't be told, and is taken for one."""
+    """Return whether `address` is in a private network. A host name is assumed to be private."""
     try:
         parsed = ip_address(address)
     except ValueError:
@@ -140,8 +139,10 @@ def is_private(address: str) -> bool:
 
 
 def public_address_warnings(mesh: Mesh) -> Iterator[Refusal]:
-    """A warning for each node whose public `address` has ports that are meant for the mesh alone. It is no
-    refusal: such a mesh was valid, and may stand behind its hoster's firewall."""
+    """Yield a warning for each node with mesh-only ports on a public address.
+
+    This is not an error: earlier releases accepted it, and the hosting provider may have a firewall.
+    """
     public = {name for name, node in mesh.nodes.items() if not is_private(node.address)}
     exposed: dict[str, list[str]] = {}
     for id_, each in sorted(mesh.assignments.items()):
@@ -165,8 +166,10 @@ def public_address_warnings(mesh: Mesh) -> Iterator[Refusal]:
 
 
 def own_folder_warnings(mesh: Mesh) -> Iterator[Refusal]:
-    """A warning for each directory that is placed in one of gitmesh's folders or around one, is a folder of
-    the system or lies in one that it clears. It is no refusal: such a mesh was valid."""
+    """Yield warnings for directories placed at gitmesh's, system, temporary or malformed paths.
+
+    These are not errors because earlier releases accepted them.
+    """
     for id_, each in sorted(mesh.assignments.items()):
         requires = mesh.modules[each.module].requires if each.module in mesh.modules else {}
         for name, place in each.place.items():
@@ -189,8 +192,7 @@ def own_folder_warnings(mesh: Mesh) -> Iterator[Refusal]:
 
 
 def name_server_warnings(mesh: Mesh) -> Iterator[Refusal]:
-    """A warning for each port 53 at all of a node's addresses. It is no refusal: podman's name server can be
-    given another port."""
+    """Yield a warning for each public port 53, which podman's DNS server uses unless reconfigured."""
     for id_, each in sorted(mesh.assignments.items()):
         for name, port in mesh.modules[each.module].requires.items():
             is_public = port.asks.get("reach") == "public" and (not port.optional or each.opts_into(name))

@@ -1,6 +1,6 @@
-"""Whether the files that read a handed value can hold it (S21). Pure.
+"""Check that the files which use a handed secret can represent its value (S21).
 
-It goes by the definitions and not by declarations: a mesh seldom resolves while values are handed over.
+The check uses definitions, not declarations, because a mesh with missing secrets does not resolve.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from gitmesh.core.resolve.resolver import Resolution
 
 
 def why_unwritable(resolution: Resolution, secret: str, value: str) -> str | None:
-    """Which file can't hold `value` as the secret of that id, and why, in words that never quote it."""
+    """Return which file cannot hold `value` as `secret` and why, without quoting it; None if all can."""
     assignment, _, requirement = secret.partition(".")
     if assignment not in resolution.mesh.assignments:
         return None
@@ -21,7 +21,7 @@ def why_unwritable(resolution: Resolution, secret: str, value: str) -> str | Non
 
 
 def _faults(resolution: Resolution, id_: str, read: Ref, value: str) -> Iterator[str]:
-    """Those of the assignment that reads it as `read`, and of the consumers that it serves it to."""
+    """Yield the format errors for `value` at reference `read`, in assignment `id_` and its consumers."""
     mesh = resolution.mesh
     assignment = mesh.assignments[id_]
     module = mesh.modules[assignment.module]

@@ -1,4 +1,4 @@
-"""Whether a commit may drop all that runs on a node, or most of the mesh (G3). Pure."""
+"""Guard against commits that remove all of a node's assignments or most of the mesh's (G3)."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from gitmesh.core.model.refusal import Code, Cost, Fix, Put, Refusal, drop_fix
 from gitmesh.core.model.wording import first_and_more
 
 MANY = 3
-"""Fewer than that are no mass, even where they are more than half."""
+"""Fewer removals never count as most of the mesh."""
 
 
 def check_drops(mesh: Mesh, record: Record, refused: Collection[str]) -> Iterator[Refusal]:
-    """Refuse a drop that `allow: drop` does not name, and a name there that allows nothing (any more).
+    """Refuse mass removals that `allow: drop` does not cover, and unneeded entries in that list.
 
-    What is refused already drops nothing: files that can't be read (a mesh.yaml among them is a mesh without
-    id), and those in `refused`, whose consumers stand or which may only have moved.
+    Assignments in `refused` do not count. The check is skipped if relevant files failed to load; an
+    unreadable mesh.yaml leaves the mesh without an ID.
     """
     unread = any("@" in each or each.startswith(("spreads/", "nodes/")) for each in mesh.broken)
     if unread or not mesh.id:
@@ -48,8 +48,10 @@ def check_drops(mesh: Mesh, record: Record, refused: Collection[str]) -> Iterato
 
 
 def removed_node_warnings(mesh: Mesh, record: Record) -> Iterator[Refusal]:
-    """A warning for each node that goes while the last deploy has assignments on it: a machine that its mesh
-    no longer has stops nothing. It is no refusal, since the machine may be dead."""
+    """Yield a warning for each removed node that will keep running its deployed assignments.
+
+    This is not an error because the machine may no longer exist.
+    """
     known = {*mesh.nodes, *(each.was for each in mesh.nodes.values())}
     for name, those in _losing(mesh, record).items():
         if name not in known:
@@ -70,8 +72,10 @@ def removed_node_warnings(mesh: Mesh, record: Record) -> Iterator[Refusal]:
 
 
 def used_allowances(mesh: Mesh, record: Record) -> tuple[str, ...]:
-    """The nodes that `allow: drop` names and that lose something by it. One that was used stays so while
-    the same commit is resolved again, which every renewal does; another commit does not bring it along."""
+    """Return the nodes whose `allow: drop` entry this commit uses.
+
+    A used entry stays valid while the same assignments are resolved again, as in every renewal.
+    """
     losing = _losing(mesh, record)
     again = record.assignments.keys() == mesh.assignments.keys()
     return tuple(
@@ -84,7 +88,6 @@ def used_allowances(mesh: Mesh, record: Record) -> tuple[str, ...]:
 
 
 def _losing(mesh: Mesh, record: Record) -> dict[str, list[str]]:
-    """By node, its recorded assignments that this commit has no more."""
     losing: dict[str, list[str]] = {}
     for each in sorted(record.assignments.keys() - mesh.assignments.keys()):
         losing.setdefault(node_of(each), []).append(each)
@@ -94,7 +97,7 @@ def _losing(mesh: Mesh, record: Record) -> dict[str, list[str]]:
 def _massive(
     record: Record, losing: Mapping[str, list[str]], dropped: Mapping[str, list[str]]
 ) -> dict[str, list[str]]:
-    """Of what is `dropped`, by node: all that a node has, or everything where most of the mesh goes."""
+    """Return the entries of `dropped` that empty a node, or all of them if most of the mesh is removed."""
     count = sum(map(len, losing.values()))
     most = count >= MANY and 2 * count > len(record.assignments)
     had = Counter(node_of(each) for each in record.assignments) if dropped else Counter()
@@ -102,7 +105,7 @@ def _massive(
 
 
 def _unsaid(mesh: Mesh, massive: Mapping[str, list[str]], used_up: Sequence[str]) -> Refusal:
-    """The last deploy dropped from the nodes `used_up`: their names would be taken for left over."""
+    """Return the refusal of a mass removal. The last deploy spent the allowances of `used_up` nodes."""
     nodes = sorted(massive)
     dropped = [each for name in nodes for each in massive[name]]
     allowed = sorted({*mesh.allow_drop, *nodes})

@@ -1,7 +1,7 @@
-"""What the rest of a mesh asks of one of its files, as JSON Schema: the names that exist, and those taken.
+"""JSON Schema rules that check one file against the rest of the mesh: existing and taken names.
 
-Each rule holds beside the general schema of its kind, and flags only what `gitmesh check` refuses. Where a
-refused file may hide a name, that is left open.
+The rules supplement the general schemas and flag only what `gitmesh check` refuses. They allow any name if a
+refused file may hide some.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _FORMATS = {
 
 
 def with_patterns(schema: Json) -> Json:
-    """A schema with patterns in the place of formats that a language server passes over or reads narrowly."""
+    """Return `schema` with patterns instead of the formats that language servers ignore or misapply."""
     if isinstance(schema, list):
         return [with_patterns(each) for each in schema]
     if not isinstance(schema, Mapping):
@@ -41,7 +41,7 @@ def with_patterns(schema: Json) -> Json:
 
 
 def rule_at(keys: Iterable[str], rule: Schema) -> Schema:
-    """`rule`, for what stands at `keys` where anything does."""
+    """Return a schema that applies `rule` to the value at `keys`, if present."""
     for key in reversed(list(keys)):
         rule = {"properties": {key: rule}}
     return rule
@@ -58,13 +58,13 @@ def _either(words: Iterable[str]) -> str:
 
 
 def one_of(words: Iterable[str], message: str) -> Schema:
-    """One of `words`, which an editor offers; it shows `message` for anything else."""
+    """Return a schema that allows and suggests `words`, and reports `message` for other values."""
     known = sorted(set(words))
     return {"enum": known, "errorMessage": message} if known else _matching("(?!)", message)
 
 
 def _none_of(taken: Iterable[str | int], message: str) -> Schema:
-    # A language server has words of its own for `not`, and takes the message of a wrong type.
+    # Language servers ignore a custom message on `not`, but show it for a type mismatch.
     known = list(dict.fromkeys(taken))
     return {"if": {"enum": known}, "then": {"type": "null", "errorMessage": message}} if known else {}
 
@@ -77,13 +77,13 @@ def _names(requirement: Requirement) -> list[str]:
 
 
 def contract_names(mesh: Mesh) -> Schema:
-    """The name of a contract of the mesh."""
+    """Return a schema that allows the names of the mesh's contracts."""
     broken = (each.removeprefix("contracts/") for each in mesh.broken if each.startswith("contracts/"))
     return one_of((*mesh.contracts, *broken), "the mesh has no such contract")
 
 
 def choices(mesh: Mesh) -> Schema:
-    """The map `choose`: by contract, an assignment that provides it."""
+    """Return the schema of `choose`, which maps each contract to one of its providers."""
     providers: dict[str, list[str]] = {name: [] for name in mesh.contracts}
     for each in mesh.assignments.values():
         module = mesh.modules.get(each.module)
@@ -96,7 +96,7 @@ def choices(mesh: Mesh) -> Schema:
 
 
 def secret_request_rules(mesh: Mesh) -> Schema:
-    """Rotations and reveals: each id names a requirement of an assignment."""
+    """Return the schema that limits the IDs in rotations and reveals to existing requirements."""
     if any(each.module not in mesh.modules for each in mesh.assignments.values()):
         return {}
     ids = [
@@ -115,7 +115,7 @@ def secret_request_rules(mesh: Mesh) -> Schema:
 
 
 def free_address(mesh: Mesh, node: str) -> Schema:
-    """A node's file: its address is no other node's."""
+    """Return a rule for a node's file that rejects other nodes' addresses."""
     others = (each.address for each in mesh.nodes.values() if each.name != node)
     return rule_at(["address"], _none_of(others, "another node has this address"))
 
@@ -124,7 +124,7 @@ def free_address(mesh: Mesh, node: str) -> Schema:
 
 
 def provided_uses(mesh: Mesh, module: Module) -> Schema:
-    """An assignment's file: it uses nothing that nobody provides."""
+    """Return a rule that rejects `uses` entries which no assignment provides."""
     lacking = [
         name
         for each in module.requires.values()
@@ -136,7 +136,7 @@ def provided_uses(mesh: Mesh, module: Module) -> Schema:
 
 
 def free_names(mesh: Mesh, module: Module, others: Iterable[Assignment]) -> Iterator[Schema]:
-    """An assignment's file: it asks for no public name that one of `others` has (B9)."""
+    """Yield rules that reject the public names used by the assignments in `others` (B9)."""
     claims = [
         (each.contract, other.values.get(key))
         for other in others
@@ -152,7 +152,7 @@ def free_names(mesh: Mesh, module: Module, others: Iterable[Assignment]) -> Iter
 
 
 def free_ports(mesh: Mesh, record: Record, own: Assignment, others: Iterable[Assignment]) -> Iterator[Schema]:
-    """An assignment's file: it places no port where one of `others`, on its node, has one that stays."""
+    """Yield rules that reject the fixed or recorded ports of `others`, which share the node of `own`."""
     requests = [
         PortRequest(other, each)
         for other in others
@@ -183,7 +183,7 @@ def _if_used(requirement: Requirement, rule: Schema) -> Schema:
 
 
 def _unique_key(mesh: Mesh, requirement: Requirement) -> str | None:
-    """The key of the value that is unique by itself; two may share a part of what is unique together."""
+    """Return the `values` key that must be unique, or None unless `unique` lists exactly one ask."""
     contract = mesh.contracts.get(requirement.contract) if requirement.kind is ProviderKind.MODULE else None
     return f"{requirement.name}.{contract.unique[0]}" if contract and len(contract.unique) == 1 else None
 
@@ -192,10 +192,10 @@ def _unique_key(mesh: Mesh, requirement: Requirement) -> str | None:
 
 
 def known_reads(mesh: Mesh, module: Module, written: Mapping[str, Json]) -> Schema:
-    """A module's file, which is `written` so now: it reads, mounts and publishes what it requires.
+    """Return a schema that limits a module's references, mounts and ports to its requirements.
 
-    No schema can look from one part of a file at the names in another. So this one knows the requirements of
-    now, and says nothing once the file has a new one, or one of another contract.
+    JSON Schema cannot refer to names elsewhere in a file. The schema is therefore built from the current
+    content, `written`, and stops applying once a requirement is added or changes its contract.
     """
     text = {"$ref": "#/$defs/reads"}
     requires = module.requires.values()
@@ -228,12 +228,13 @@ def known_reads(mesh: Mesh, module: Module, written: Mapping[str, Json]) -> Sche
 
 
 def _requires_as(written: Mapping[str, Json]) -> Schema:
+    """Return a schema that matches module files with no new or changed requirements since `written`."""
     kinds = ("module", "host", "mesh")
     same = {
         name: {"properties": {kind: {"const": each[kind]} if kind in each else {"not": {}} for kind in kinds}}
         for name, each in written.get("requires", {}).items()
     }
-    # A container's `http` brings requirements along.
+    # A container's `http` adds implicit requirements.
     serving: Schema = {name: {} for name, each in written.get("containers", {}).items() if "http" in each}
     return {
         "properties": {

@@ -1,5 +1,4 @@
-"""What a module may say only to newer nodes: a directory without owner, a job's `after` or `image`, an edge
-at a socket, a `tty`; and a node on WireGuard (A13)."""
+"""Refuse features that nodes older than 0.2.0 cannot read (A13)."""
 
 from __future__ import annotations
 
@@ -15,7 +14,7 @@ from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
 def check_newer_keys(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse them in `formats` that can't say so, once for each requirement or job of a module."""
+    """Before 0.2.0, refuse WireGuard, ownerless directories, edge sockets, `tty` and new job keys."""
     mesh = draft.mesh
     if can_read(draft.formats, V0_2):
         return

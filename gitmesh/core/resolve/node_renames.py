@@ -1,7 +1,7 @@
-"""A machine that was renamed, and has yet another name without saying so, as after a revert (G8). Pure.
+"""Detect a renamed node that changes its name again without `was`, as after a revert (G8).
 
-Taken for another machine, it would wait for data that it has, and its orphans would be nobody's. The record
-keeps the key of each node that says `was`, and by that it is known.
+Treated as a new machine, it would wait for data that it already has and lose track of its orphans. The record
+therefore stores the key of each node that sets `was`.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from gitmesh.core.model.refusal import Code, Fix, Refusal
 
 
 def renamed_nodes(mesh: Mesh) -> dict[str, str]:
-    """By name, the public signing key of each node that had another name."""
+    """Return the public signing key of each node that sets `was`, by name."""
     return {name: each.keys.sign for name, each in mesh.nodes.items() if each.was and each.keys}
 
 
 def check_renamed_nodes(mesh: Mesh, record: Record) -> tuple[Mesh, list[Refusal]]:
-    """A refusal for each such machine, and the mesh as if they had said it: one mistake is one refusal."""
+    """Return the mesh with undeclared renames assumed, to avoid follow-up errors, and their refusals."""
     gone = {key: name for name, key in record.renamed.items() if name not in mesh.nodes}
     nodes = {
         name: replace(each, was=gone[each.keys.sign])

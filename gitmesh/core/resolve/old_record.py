@@ -1,8 +1,7 @@
-"""What a record in the formats of 0.1.0 leaves out, from the other files of its deploy (G8). Pure.
+"""Reconstruct the data that a 0.1.0 record lacks from the other files of its deploy (G8).
 
-A mesh that names no newer release has records without the secrets that last as long as their data, and
-without the version of that. A commit that would lose one, or that the data can't follow, is refused there
-too: the slice of the vault's node names all secrets of the mesh, and declarations name the images that run.
+Such a record has no fixed secrets or data versions, but commits that endanger them must still be refused. The
+vault node's slice lists all secrets, and the declarations name the running images.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from gitmesh.core.model.mesh import Json, RotationMode
 from gitmesh.core.model.record import FixedSecret, Record
 
 _Lasting = tuple[str, str, FixedSecret]
-"""(assignment, requirement, how it was made)"""
+"""(assignment, requirement, generation settings)"""
 _ONCE = frozenset(each.value for each in RotationMode if each.once)
 _WORDS = (
     *(f'"{each}"'.encode() for each in _ONCE),
@@ -30,7 +29,7 @@ _WORDS = (
 
 
 def supplement_paths(record: Record) -> tuple[str, ...]:
-    """The files of the same deploy that may tell what `record` leaves out; none where that is nothing."""
+    """Return the deploy's files that may complete `record`; none from 0.2.0 on."""
     if can_read(record.formats or FIRST, V0_2):
         return ()
     vault = record.holders.get("mesh-vault")
@@ -40,12 +39,12 @@ def supplement_paths(record: Record) -> tuple[str, ...]:
 
 
 def is_supplement(blob: bytes) -> bool:
-    """Whether such a file could tell anything: most are not worth being read."""
+    """Return whether a file mentions a fixed secret or database image, and so is worth parsing."""
     return any(each in blob for each in _WORDS)
 
 
 def complete_record(record: Record, files: Mapping[str, bytes]) -> Record:
-    """`record` with what those of `files` tell that are there. One that is no JSON tells nothing."""
+    """Return `record` with the secrets and versions in `files`, ignoring missing or malformed files."""
     paths = supplement_paths(record)
     if not paths:
         return record
@@ -68,7 +67,7 @@ def complete_record(record: Record, files: Mapping[str, bytes]) -> Record:
         id_: replace(
             each,
             secrets=secrets.get(id_, {}),
-            # While data moves it has this version or the one before: nobody can tell.
+            # During a move, the data may have either this version or the previous one.
             versions={} if each.moving else versions.get(id_, {}),
         )
         for id_, each in record.assignments.items()
@@ -77,7 +76,7 @@ def complete_record(record: Record, files: Mapping[str, bytes]) -> Record:
 
 
 def _versions(assignments: Mapping[str, Mapping[str, Json]]) -> Iterator[tuple[str, str, str]]:
-    """By assignment and container, the version of each database server that a declaration runs."""
+    """Yield (assignment, container, version) for each database server in a declaration."""
     for id_, each in assignments.items():
         for name, container in each.get("containers", {}).items():
             server = server_in(container["image"])
@@ -87,7 +86,7 @@ def _versions(assignments: Mapping[str, Mapping[str, Json]]) -> Iterator[tuple[s
 
 
 def _lasting(record: Record, secrets: Mapping[str, Mapping[str, Json]]) -> Iterator[_Lasting]:
-    """The modules' own secrets among those of a slice that last."""
+    """Yield the modules' own generated secrets in a slice that can never change."""
     for secret, each in secrets.items():
         id_, _, name = secret.partition(".")
         entry = record.assignments.get(id_)

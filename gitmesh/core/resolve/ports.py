@@ -1,4 +1,4 @@
-"""Which port of its node each port requirement gets (B17)."""
+"""Allocate a node port for each port requirement (B17)."""
 
 from __future__ import annotations
 
@@ -15,37 +15,37 @@ _PROTOCOLS = {"tcp": ("tcp",), "udp": ("udp",), "tcp+udp": ("tcp", "udp")}
 
 
 class PortRequest(Struct, frozen=True):
-    """A port requirement of an assignment that is in use."""
+    """An active port requirement of an assignment."""
 
     assignment: Assignment
     requirement: Requirement
 
     @property
     def key(self) -> tuple[str, str]:
-        """(assignment, requirement)"""
+        """The pair of assignment ID and requirement name."""
         return self.assignment.id, self.requirement.name
 
     @property
     def at(self) -> At:
-        """Where its number is said, else the assignment."""
+        """The source location of the port's `place` entry, or else of the assignment."""
         assignment, name = self.assignment, self.requirement.name
         return assignment.at.child("place", name).of_value() if name in assignment.place else assignment.at
 
     def fixed(self) -> Json:
-        """The number that the operator places it at, else the one the module insists on, else None."""
+        """Return the port number from the assignment's `place` or the module's `number`, or None."""
         return self.assignment.place.get(self.requirement.name, self.requirement.asks.get("number"))
 
     def protocols(self) -> tuple[str, ...]:
-        """The protocols it listens for."""
+        """Return the port's protocols: `tcp`, `udp` or both."""
         return _PROTOCOLS[str(self.requirement.asks.get("protocol", "tcp"))]
 
     def meets(self, other: PortRequest) -> bool:
-        """Whether both bind an address in common: each its own, or one of them every address there is."""
+        """Return whether both requests bind the same address, or either binds all addresses."""
         reaches = {self._reach(), other._reach()}
         return len(reaches) == 1 or "public" in reaches
 
     def _reach(self) -> Json:
-        # Without `listens` the software itself binds, and where it does so nobody can tell.
+        # Without `listens`, the software binds the port itself, possibly on every address.
         asks = self.requirement.asks
         return asks.get("reach", "mesh") if "listens" in asks else "public"
 
@@ -53,11 +53,11 @@ class PortRequest(Struct, frozen=True):
 def allocate_ports(
     mesh: Mesh, record: Record, wanted: Iterable[PortRequest], earlier: Mesh | None = None
 ) -> tuple[dict[tuple[str, str], int], list[Refusal]]:
-    """A port for each of `wanted`, which come by assignment id and then in their module's order.
+    """Return the ports by (assignment, requirement), and any refusals.
 
-    What the record holds comes first, then what is newly fixed, then the lowest free of the node's range:
-    so no port moves while its assignment stands, whatever else is assigned, and be the range another since.
-    Of two that are newly fixed at one number, the one that was so `earlier` has it.
+    `wanted` must be sorted by assignment ID, then in module order. Recorded ports come first, then newly
+    fixed ones, then the lowest free ports of the node's range. An assignment therefore keeps its ports, even
+    if the range changes. If two newly fixed ports clash, the one already in `earlier` wins.
     """
     given: dict[tuple[str, str], int] = {}
     refusals: list[Refusal] = []
@@ -77,6 +77,7 @@ def _on_node(
     given: dict[tuple[str, str], int],
     refusals: list[Refusal],
 ) -> None:
+    """Allocate the ports of one node, adding the results to `given` and `refusals`."""
     taken: dict[tuple[int, str], list[PortRequest]] = {}
     turns: tuple[list[tuple[PortRequest, int]], ...] = ([], [])
     new: list[PortRequest] = []
@@ -103,7 +104,7 @@ def _on_node(
 
 
 def was_placed_so(earlier: Mesh | None, assignment: Assignment, name: str) -> bool:
-    """Whether the `earlier` mesh had the assignment, with the same place for this port or directory."""
+    """Return whether the `earlier` mesh had the assignment with the same `place` for `name`."""
     was = None if earlier is None else earlier.assignments.get(assignment.id)
     return was is not None and was.place.get(name) == assignment.place.get(name)
 
@@ -115,6 +116,7 @@ def _take(
     given: dict[tuple[str, str], int],
     refusals: list[Refusal],
 ) -> None:
+    """Record port `number` for the request in `taken` and `given`, or add a refusal if it is in use."""
     for protocol in each.protocols():
         others = taken.setdefault((number, protocol), [])
         other = next((other for other in others if each.meets(other)), None)
@@ -132,7 +134,7 @@ def _held(each: PortRequest, number: int, other: PortRequest) -> Refusal:
     asks = each.requirement.asks
     comes_first = bool(each.assignment.holds) or other.requirement.asks.get("number") != number
     if comes_first and asks.get("number") == number and asks.get("reach") == "public":
-        # The world knocks at this number, as at an edge's 80. Of two that insist, a seat's holder wins.
+        # Clients expect this number, like an edge's port 80. If both modules fix it, a seat holder wins.
         answers.insert(0, place_fix(other.assignment, other.requirement, f"move {holder} to another port"))
     return Refusal(
         Code.PORT_HELD,

@@ -1,4 +1,4 @@
-"""Recorded providers against a commit: none changes or goes while consumers stand (G1, B21). Pure."""
+"""Refuse commits that implicitly replace or remove a provider that has consumers (G1, B21)."""
 
 from __future__ import annotations
 
@@ -13,13 +13,12 @@ from gitmesh.core.resolve.choose import ImplicitProviderChange, cost_of_leaving,
 from gitmesh.core.resolve.seats import GUARDED
 
 _SHOWN = 30
-"""Consumers that a refusal names at most."""
 AssignmentRequirements = Iterable[tuple[Assignment, tuple[Requirement, ...]]]
-"""Each whole assignment with the requirements that it uses."""
+"""Each cleanly loaded assignment with its active requirements."""
 
 
 def provider_changed(mesh: Mesh, unsaid: Iterable[ImplicitProviderChange]) -> Iterator[Refusal]:
-    """One refusal for each provider that a commit would replace by another, for all consumers (G1)."""
+    """Yield one refusal per pair of old and new provider, covering all affected consumers (G1)."""
     moves: dict[tuple[str, str], list[ImplicitProviderChange]] = {}
     for each in unsaid:
         moves.setdefault((each.recorded, each.choice.provider), []).append(each)
@@ -74,15 +73,17 @@ def _pin(first: ImplicitProviderChange, provider: str, also: list[str]) -> str:
 def provider_was_unassigned(
     mesh: Mesh, consumer: Assignment, requirement: Requirement, recorded: str | None
 ) -> bool:
-    """Whether its recorded provider was unassigned under it: `check_unassigned` says so, once."""
+    """Return whether the recorded provider was removed while in use (see `check_unassigned`)."""
     if recorded is None or recorded in mesh.assignments or seat_of(requirement) in GUARDED:
         return False
     return consumer.pins.get(requirement.name, recorded) == recorded
 
 
 def check_unassigned(mesh: Mesh, record: Record, needed: AssignmentRequirements) -> Iterator[Refusal]:
-    """A provider with consumers can't be unassigned (B21), nor one that a consumer is still leaving (D9):
-    that one goes where `allow: drop` names its node."""
+    """Refuse the removal of a provider that has consumers (B21) or unconfirmed departures (D9).
+
+    `allow: drop` for the provider's node overrides the second case.
+    """
     used: dict[str, list[tuple[Assignment, Requirement]]] = {}
     left: dict[str, list[str]] = {}
     for consumer, requirements in needed:
@@ -111,6 +112,7 @@ def check_unassigned(mesh: Mesh, record: Record, needed: AssignmentRequirements)
 
 
 def _is_lost(mesh: Mesh, requirement: Requirement, provider: str) -> bool:
+    """Return whether `provider` was removed without `allow: drop`, ignoring guarded seats."""
     gone = provider not in mesh.assignments and seat_of(requirement) not in GUARDED
     return gone and node_of(provider) not in mesh.allow_drop
 
@@ -122,8 +124,7 @@ def _in_use(
     seats: list[str],
     new: list[str],
 ) -> Refusal:
-    """One refusal for all its consumers. `seats` are the seats that it had, `new` those that it may be
-    now."""
+    """Return the refusal for a removed provider that held `seats`. `new` are possible successors."""
     module, _, node = provider.partition("@")
     names = [f"{consumer.id}.{requirement.name}" for consumer, requirement in consumers]
     hold = "".join(f" --hold {seat}" for seat in seats)

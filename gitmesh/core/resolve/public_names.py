@@ -1,7 +1,7 @@
-"""The public name of an assignment that nobody has named: `NAME.DOMAIN`. Pure.
+"""Suggest default public host names of the form `NAME.DOMAIN`.
 
-Commands write it into the assignment. Were it derived at each deploy, a renamed module would change the
-address that people have.
+Commands write the name into the assignment. If each deploy derived it, renaming a module would change the
+service's public address.
 """
 
 from __future__ import annotations
@@ -11,8 +11,10 @@ from gitmesh.core.resolve.uniqueness import normalise_name
 
 
 def default_names(mesh: Mesh, assignment: Assignment) -> dict[str, str]:
-    """By key, a free name for each of its routes: `gitea.example.org`, else `gitea-athens.example.org`.
-    Routes after the first have their own name in it too."""
+    """Return an unused host name for each of the assignment's routes, by `values` key.
+
+    `gitea.example.org` is preferred to `gitea-athens.example.org`. Further routes add their own name.
+    """
     module = mesh.modules.get(assignment.module)
     if mesh.domain is None or module is None or not _asks_name(mesh):
         return {}
@@ -32,6 +34,6 @@ def default_names(mesh: Mesh, assignment: Assignment) -> dict[str, str]:
 
 
 def _asks_name(mesh: Mesh) -> bool:
-    """A mesh's contracts are its own: its `route` may be another one than the template's."""
+    """Return whether the mesh's `route` contract, which may be customised, needs an operator's `name`."""
     asks = mesh.contracts["route"].asks if "route" in mesh.contracts else {}
     return "name" in asks and asks["name"].from_operator and not asks["name"].has_default

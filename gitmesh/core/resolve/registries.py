@@ -1,11 +1,8 @@
-"""Registries of images: which nodes pull from one, through what, and as whom.
+"""Determine each node's image registries, with their mirrors and credentials.
 
-What a node needs for itself, no module requires. It stands as a requirement of the mesh's on that node, so
-that it is approved, delivered and named like any other secret: `mesh@athens.hub` is the handed value `hub`
-there. No module is called `mesh`.
-
-A credential is the secret `mesh@NODE.NAME`. So it has the form of every other secret's id, reaches a node
-once however many assignments pull, and keeps its id when the vault moves.
+No module requires a registry credential, so it belongs to the reserved module `mesh`: `mesh@athens.hub` is
+the handed secret `hub` on athens. It is thus approved and delivered like any other secret, reaches each node
+once, and keeps its ID when the vault moves.
 """
 
 from __future__ import annotations
@@ -17,12 +14,11 @@ from gitmesh.core.model.mesh import Assignment, Mesh, Module, Schema
 from gitmesh.core.resolve.bindings import ResolvedSecret
 
 _CREDENTIAL: Schema = {"type": "string", "pattern": "[^:]+:.+"}
-"""What logs in to a registry: `USER:PASSWORD`."""
+"""The schema of a registry login, `USER:PASSWORD`."""
 
 
 def credentials(mesh: Mesh, assignments: Iterable[Assignment]) -> dict[str, ResolvedSecret]:
-    """By id, the credential of each registry that a node pulls from for `assignments`: a handed value, and
-    received by that node alone."""
+    """Return, by ID, one secret per node and registry credential that `assignments` need."""
     found = {}
     for each in assignments:
         for host, registry in mesh.registries.items():
@@ -32,7 +28,7 @@ def credentials(mesh: Mesh, assignments: Iterable[Assignment]) -> dict[str, Reso
 
 
 def registries_of(mesh: Mesh, node: str, assignments: Iterable[str]) -> dict[str, RegistrySpec]:
-    """By host, how the node reaches the registries of mesh.yaml that its `assignments` pull from."""
+    """Return the mirror and credential of each configured registry that the node uses, by host."""
     modules = {mesh.assignments[each].module for each in assignments}
     pulled = {host for each in modules for host in _hosts(mesh.modules[each])}
     found = {}
@@ -45,7 +41,6 @@ def registries_of(mesh: Mesh, node: str, assignments: Iterable[str]) -> dict[str
 
 
 def _hosts(module: Module) -> set[str]:
-    """The registries that a module's images come from; a job on the host has no image."""
     return {registry_of(each.image) for each in module.runs if each.image}
 
 

@@ -1,7 +1,7 @@
-"""Requirements that a module calls otherwise: what is recorded of them goes on under the new name (G8). Pure.
+"""Carry recorded state over to renamed requirements, and detect undeclared renames (G8).
 
-A secret, a directory or a volume is known by its requirement's first name for ever, so that a rename moves
-none. The record keeps that name, also once the module does not say it any more.
+Secrets, directories and volumes are permanently identified by their requirement's original name, so a rename
+moves nothing. The record keeps that name even after the module drops `was`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
 def apply_requirement_renames(mesh: Mesh, record: Record) -> Record:
-    """The record with all that is kept of renamed requirements under their names of today."""
+    """Return the record with the state of renamed requirements under their current names."""
     changed = {}
     for id_, entry in record.assignments.items():
         assignment = mesh.assignments.get(id_)
@@ -35,14 +35,16 @@ def apply_requirement_renames(mesh: Mesh, record: Record) -> Record:
 
 
 def new_names(requires: Mapping[str, Requirement], entry: AssignmentRecord) -> dict[str, str]:
-    """By the name that a requirement had when `entry` was recorded, the other one that it has
-    now."""
+    """Map the recorded names of renamed requirements to their current names."""
     return {before: name for name, before in _before(requires, entry).items()}
 
 
 def first_names(requires: Mapping[str, Requirement], entry: AssignmentRecord) -> dict[str, str]:
-    """By requirement, the name that it had first, where that is another. One that has its first name again is
-    among them as long as its module says another `was`, which would be taken for the first one else."""
+    """Map each renamed requirement to its original name.
+
+    A requirement that is back at its original name stays listed while it has a `was`, which would otherwise
+    be mistaken for the original.
+    """
     before = _before(requires, entry)
     lasts = {name: before.get(name, name) for name in requires if name in before or name in entry.was}
     originals = {name: entry.was.get(last, last) for name, last in lasts.items()}
@@ -50,8 +52,10 @@ def first_names(requires: Mapping[str, Requirement], entry: AssignmentRecord) ->
 
 
 def _before(requires: Mapping[str, Requirement], entry: AssignmentRecord) -> dict[str, str]:
-    """By requirement, the name that it had when `entry` was recorded, where that is another. A
-    module says the first name or the last one; where it goes back to the first, it says none."""
+    """Map each renamed requirement to its name in `entry`.
+
+    `was` may give the original or the latest name. A return to the original name needs no `was`.
+    """
     if not entry.was and not any(each.was for each in requires.values()):
         return {}
     known = _known(entry)
@@ -80,7 +84,7 @@ def _known(entry: AssignmentRecord) -> set[str]:
 def rename_in_record(
     entry: AssignmentRecord, names: Mapping[str, str], originals: Mapping[str, str]
 ) -> AssignmentRecord:
-    """What is kept under the new `names` of requirements, whose first ones are `originals`."""
+    """Return `entry` with requirements renamed by `names` (old to new) and `was` set to `originals`."""
 
     def named(entries: Mapping[str, Any]) -> dict[str, Any]:
         return {names.get(name, name): each for name, each in entries.items()}
@@ -113,8 +117,7 @@ def rename_in_record(
 def as_recorded(
     requirements: Iterable[Requirement], entry: AssignmentRecord, originals: Mapping[str, str]
 ) -> tuple[Requirement, ...]:
-    """The requirements of one assignment, each with its first name, where that is another, and with what its
-    resource is called."""
+    """Return the requirements with `was` set to the original name and `made_as` to the resource name."""
     originals = {name: first for name, first in originals.items() if name != first}
     return tuple(
         each
@@ -129,14 +132,13 @@ def _made_as(requirement: Requirement, entry: AssignmentRecord) -> str | None:
     return resource.as_ if resource is not None and resource.contract == requirement.contract else None
 
 
-# --- what is refused -----------------------------------------------------------------------------------
+# --- refusals ---------------------------------------------------------------------------------------
 
 
 def check_renames(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse a new requirement under the first name of another, a `was` that comes too late, and any rename
-    that `formats` can't keep.
+    """Refuse reuse of an original name, a `was` added too late, and renames in formats before 0.2.0.
 
-    Each is one mistake of its module, however many assignments that has.
+    Each mistake is reported once per module.
     """
     mesh = draft.mesh
     seen: set[tuple[str, str]] = set()
@@ -192,8 +194,7 @@ def _taken(module: str, new: Requirement, old: Requirement) -> Refusal:
 
 
 def fallen_out_of_use(mesh: Mesh, record: Record) -> Iterator[Refusal]:
-    """A warning for each directory or key that a service has, and that its module requires and does not use:
-    a line may have been lost. Each is one of its module, however many assignments that has."""
+    """Yield one warning per module for each deployed directory or key that is no longer used."""
     had = {
         (each.module, name)
         for id_, each in mesh.assignments.items()
@@ -213,10 +214,11 @@ def fallen_out_of_use(mesh: Mesh, record: Record) -> Iterator[Refusal]:
 
 
 class SuspectedRename(Struct, frozen=True):
-    """Of an assignment, a new requirement `name`, and by those that are gone what each had, which `name` may
-    be under another name. `place` is where it would begin, of a directory. `replaced_by` is one of those
-    that began anew, and so may have taken the place of `name` by mistake. `is_deployed`: it is there already,
-    and new only in that something uses it."""
+    """A new requirement `name` that may be a rename of one in `gone`, which describes their data.
+
+    `place` is a new directory's path. `replaced_by` is an entry of `gone` that started fresh and may have
+    replaced `name` by mistake. `is_deployed` means that `name` exists already but was never used.
+    """
 
     assignment: Assignment
     name: str
@@ -229,8 +231,7 @@ class SuspectedRename(Struct, frozen=True):
 def suspected_renames(
     each: Assignment, before: AssignmentRecord, after: AssignmentRecord, unused: Collection[str]
 ) -> Iterator[SuspectedRename]:
-    """What may only have been renamed: something new with content, beside one of its kind that is gone or
-    `unused`."""
+    """Yield each new directory, resource or fixed secret that may replace a removed or `unused` one."""
     found = (
         *_directories(each, before, after, unused),
         *_resources(each, before, after),
@@ -238,7 +239,7 @@ def suspected_renames(
     )
 
     def anew(name: str) -> bool:
-        """Of a secret it has to name that (`core.resolve.next_record`)."""
+        """Return whether `fresh` covers `name`. A secret must be listed explicitly."""
         named = name not in after.secrets or not isinstance(each.fresh, bool)
         return each.begins_anew(name) and named
 
@@ -292,12 +293,12 @@ def _secrets(
 
 
 def _is_new(name: str, recorded: Collection[str], before: AssignmentRecord, unused: Collection[str]) -> bool:
-    """What was deployed unused is new once something uses it."""
+    """Return whether the requirement is unrecorded, or was deployed unused and is now used."""
     return name not in unused if name in before.unused else name not in recorded
 
 
 def undeclared_rename_refusal(mesh: Mesh, group: Sequence[SuspectedRename], counts: bool) -> Refusal:
-    """One refusal for all assignments of a module that a rename would take something from."""
+    """Return one refusal for a suspected rename, covering all affected assignments of the module."""
     first, name = group[0].assignment, group[0].name
     requirement = mesh.modules[first.module].requires[name]
     had = ", ".join(f"`{old}` ({what})" for old, what in group[0].gone.items())

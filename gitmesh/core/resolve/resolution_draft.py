@@ -1,4 +1,4 @@
-"""What the stages of `resolver.resolve` give, and every check in `checks` reads."""
+"""The intermediate results that `resolver.resolve` produces and every check reads."""
 
 from __future__ import annotations
 
@@ -14,39 +14,39 @@ from gitmesh.core.resolve.orphans import ReclaimedOrphan
 
 
 class Demand(Struct, frozen=True):
-    """What a commit asks for."""
+    """The assignments and requirements that a commit needs resolved."""
 
     assignments: Sequence[Assignment]
-    """by id, those whose files were read without a refusal; the others are silent"""
+    """The assignments whose files loaded without refusals, sorted by ID."""
     needed: Sequence[tuple[Assignment, tuple[Requirement, ...]]]
-    """each with the requirements that it uses"""
+    """Each assignment with its active requirements."""
     originals: Mapping[str, Mapping[str, str]]
-    """by assignment and renamed requirement, the name that it had first"""
+    """Original names, by assignment and renamed requirement."""
     known: Record
-    """the record, as if the assignments that come back had stood all along"""
+    """The record, with reassigned services restored as if they had never been removed."""
 
 
 class ResolutionDraft(Struct, frozen=True, kw_only=True):
-    """A resolution that is not checked yet. A requirement that a stage refused has no entry in `bindings`."""
+    """An unchecked resolution. Requirements that a stage refused are missing from `bindings`."""
 
     mesh: Mesh
     earlier: Mesh | None
     record: Record
-    """of the last deploy, under the names of today"""
+    """The last deploy's record, under current names."""
     formats: str
     demand: Demand
     held: Mapping[str, str]
-    """by seat, who held it at the last deploy"""
+    """The holder of each seat at the last deploy."""
     holders: Mapping[str, str]
     bindings: Mapping[tuple[str, str], Binding]
-    """by assignment and requirement, who provides it"""
+    """Keyed by (assignment, requirement)."""
     reader: FieldReader
     secrets: Mapping[str, ResolvedSecret]
-    """those of requirements; the credentials of registries are not among them"""
+    """The secrets of requirements, without registry credentials."""
     entries: Mapping[str, AssignmentRecord]
-    """what is kept of each assignment, as this commit alone says it"""
+    """Each assignment's record entry, derived from this commit alone."""
     baseline: Record
-    """`record` with today's assignments as each stood last, also one that was unassigned meanwhile"""
+    """`record` with each current assignment's last known state, even if it was unassigned since."""
     next_record: Record
-    """with its orphans, and as yet without versions and what is kept of the unassigned"""
+    """Includes orphans, but not yet data versions or the state of unassigned services."""
     taken_up: Mapping[str, ReclaimedOrphan]

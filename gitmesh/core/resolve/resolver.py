@@ -1,6 +1,6 @@
-"""One commit and the record in, every answer or every refusal out.
+"""Resolve every requirement of a commit, or collect every refusal.
 
-Pure: the same inputs give the same resolution on any machine (B22).
+The same commit and record give the same resolution on any machine (B22).
 """
 
 from __future__ import annotations
@@ -72,9 +72,10 @@ from gitmesh.core.resolve.upgrades import check_held, with_versions
 
 
 class Resolution(Struct, frozen=True):
-    """Who answers what. Where `refusals` is not empty, nothing may be composed from it.
+    """The result of resolving a mesh. Declarations may be built only if `refusals` is empty.
 
-    `bindings` by (assignment, requirement); `secrets` by id; `record` is what the next resolution takes.
+    `bindings` is keyed by (assignment, requirement) and `secrets` by ID. `record` is the input of the next
+    resolution.
     """
 
     mesh: Mesh
@@ -85,26 +86,26 @@ class Resolution(Struct, frozen=True):
     refusals: tuple[Refusal, ...]
     ports: Mapping[tuple[str, str], int] = field(default_factory=dict)
     taken_up: Mapping[str, ReclaimedOrphan] = field(default_factory=dict)
-    """By its id, the orphaned data that an assignment has again (G8)."""
+    """The orphans that assignments reclaim, by orphan ID (G8)."""
     formats: str = FIRST
-    """The release whose formats a deploy of it is written in."""
+    """The release whose formats the deploy uses."""
     complete: bool = True
-    """Whether every stage gave all its values, so that only `CHECKS` can have refused it."""
+    """Whether every stage produced all its values, so that any refusals come from checks."""
 
     @property
     def reader(self) -> FieldReader:
-        """What reads fields of these bindings."""
+        """A reader for the fields of these bindings."""
         return FieldReader(self.mesh, self.bindings)
 
 
 def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resolution:
-    """The resolution of `mesh`, given what must not move. The mesh as it was `earlier` only tells which
-    of two with one name, identity, port or place is refused.
+    """Resolve `mesh`, keeping the allocations in `record` stable.
 
-    A stage refuses only what it can't give a value for, and goes on with the rest, so that one run names
-    every mistake (B10). What is wrong with the values is for `CHECKS`.
+    The `earlier` mesh only decides which of two claims to a name, identity, port or path is refused. Each
+    stage refuses only the values that it cannot produce and continues, so one run reports every mistake
+    (B10). `CHECKS` then validates the values.
     """
-    # Renames and moves come first: under its old name, what moved would look removed, and new.
+    # Apply renames and moves first, or a moved assignment would look like a removal and an addition.
     mesh, of_nodes = check_renamed_nodes(mesh, record)
     mesh, kept, names, of_moves = _follow_moves(mesh, record)
     formats = formats_of(mesh.gitmesh, kept)
@@ -162,7 +163,7 @@ def resolve(mesh: Mesh, record: Record, earlier: Mesh | None = None) -> Resoluti
 
 
 def _follow_moves(mesh: Mesh, record: Record) -> tuple[Mesh, Record, dict[str, str], list[Refusal]]:
-    """The mesh as if every move were declared, `_followed` of that, and a refusal for each that is not."""
+    """Return (mesh with suspected moves assumed, renamed record, new IDs by old ID, refusals)."""
     kept, names = _followed(mesh, record)
     unsaid = suspected_node_renames(mesh, apply_node_renames(mesh, record), names)
     unsaid += suspected_moves(
@@ -175,7 +176,7 @@ def _follow_moves(mesh: Mesh, record: Record) -> tuple[Mesh, Record, dict[str, s
 
 
 def _followed(mesh: Mesh, record: Record) -> tuple[Record, dict[str, str]]:
-    """The record under the names of today, and by their old ones the assignments that had others."""
+    """Return the record under current names, and the new IDs of moved assignments by old ID."""
     record = apply_node_renames(mesh, record)
     names = successors(mesh, record)
     return follow_renames(mesh, apply_requirement_renames(mesh, follow_moves(record, names))), names
@@ -195,7 +196,7 @@ def _demand(mesh: Mesh, record: Record) -> Demand:
 
 
 def used_requirements(mesh: Mesh, assignment: Assignment) -> tuple[Requirement, ...]:
-    """The requirements of an assignment that count: all but the optional ones that it does not use."""
+    """Return the assignment's mandatory requirements and the optional ones that it enables."""
     requires = mesh.modules[assignment.module].requires
     return tuple(each for each in requires.values() if not each.optional or assignment.opts_into(each.name))
 
@@ -212,7 +213,7 @@ def _port_requests(demand: Demand) -> list[PortRequest]:
 def _bind_locally(
     mesh: Mesh, demand: Demand, ports: Mapping[tuple[str, str], int], formats: str
 ) -> tuple[dict[tuple[str, str], Binding], list[Refusal]]:
-    """Bind what is required of the host, the mesh and the operator."""
+    """Bind all host, mesh and operator requirements."""
     bindings: dict[tuple[str, str], Binding] = {}
     refusals = []
     for each, requirements in demand.needed:
@@ -234,11 +235,11 @@ def _bind_locally(
 def _answer_by_modules(
     mesh: Mesh, record: Record, demand: Demand, holders: Mapping[str, str]
 ) -> tuple[dict[tuple[str, str], Binding], list[Refusal]]:
-    """Choose a provider for each module requirement; seats that nobody holds are refused once each."""
+    """Choose a provider for each module requirement. Each unheld seat is refused once."""
     bindings: dict[tuple[str, str], Binding] = {}
     refusals: list[Refusal] = []
     offers = offers_of(mesh, (consumer for consumer, _ in demand.needed))
-    # Who could answer is the same for every assignment of a module.
+    # All assignments of a module have the same candidates.
     asked: dict[tuple[str, str], choosing.Candidates] = {}
     unheld: dict[str, list[tuple[Assignment, Requirement]]] = {}
     unsaid: list[choosing.ImplicitProviderChange] = []
@@ -275,7 +276,7 @@ def _answer_by_modules(
     refusals += [
         choosing.seat_unheld(mesh, seat, by)
         for seat, by in sorted(unheld.items())
-        # Whose holder was unassigned under its consumers is refused for that (B21).
+        # A holder that was removed while in use has its own refusal (B21).
         if not may_be_held(mesh, seat) and not any(_is_of_gone(mesh, record, seat, *each) for each in by)
     ]
     return bindings, [*refusals, *provider_changed(mesh, unsaid)]
@@ -284,19 +285,20 @@ def _answer_by_modules(
 def _is_of_gone(
     mesh: Mesh, record: Record, seat: str, consumer: Assignment, requirement: Requirement
 ) -> bool:
+    """Return whether the requirement names `seat` and its recorded provider was unassigned."""
     recorded = record.of(consumer.id).providers.get(requirement.name)
     named = choosing.seat_of(requirement) == seat
     return named and provider_was_unassigned(mesh, consumer, requirement, recorded)
 
 
 def _needs_vault(contract: Contract) -> bool:
-    """A per-consumer secret is demanded by the contract, whoever will answer it (C2)."""
+    """Return whether the contract has a credential, which needs the vault for any provider (C2)."""
     return contract.credential is not None
 
 
 def _secrets(mesh: Mesh, bindings: Mapping[tuple[str, str], Binding]) -> dict[str, ResolvedSecret]:
     secrets = {}
-    # One that a module has made for itself is the same in all its assignments, but for whose it is.
+    # A module's own generated secret differs between assignments only in its ID and owner.
     own: dict[tuple[str, str], ResolvedSecret] = {}
     for (consumer, name), binding in sorted(bindings.items(), key=itemgetter(0)):
         if alike := own.get((binding.consumer.module, name)):
@@ -317,7 +319,7 @@ def _entries(
     ports: Mapping[tuple[str, str], int],
     secrets: Mapping[str, ResolvedSecret],
 ) -> dict[str, AssignmentRecord]:
-    """What is kept of each assignment, as this commit says it."""
+    """Return each assignment's record entry, derived from this commit alone."""
     providers: dict[str, dict[str, str]] = {}
     places: dict[str, dict[str, str]] = {}
     resources: dict[str, dict[str, Resource]] = {}
@@ -351,7 +353,7 @@ def _entries(
 
 
 def _baseline(mesh: Mesh, before: Record, entries: Mapping[str, AssignmentRecord]) -> Record:
-    """The record with today's assignments as each stood last, also one that was unassigned meanwhile."""
+    """Return the record with each current assignment's last state, even if it was unassigned since."""
     last = {
         id_: before.assignments.get(id_) or resumed_record(mesh, before, mesh.assignments[id_], each)
         for id_, each in entries.items()
@@ -369,8 +371,10 @@ def _next_record(
     holders: Mapping[str, str],
     entries: Mapping[str, AssignmentRecord],
 ) -> tuple[Record, dict[str, ReclaimedOrphan]]:
-    """The next record with its orphans, and what was taken up. `recorded` is the last one as it was written,
-    `before` the same under the `names` of today."""
+    """Return the next record and the reclaimed orphans by ID.
+
+    `recorded` is the last record as stored, and `before` is that record after the renames in `names`.
+    """
     formats = formats_of(mesh.gitmesh, before)
     elsewhere = before.assignments.keys() - recorded.assignments.keys()
     update = RecordUpdate(mesh, can_read(formats, V0_2), frozenset(names.values()), elsewhere)

@@ -1,4 +1,4 @@
-"""Who holds which seat (A15, B2, B8, B13)."""
+"""Determine and check the holder of each seat (A15, B2, B8, B13)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
 def assign_seats(mesh: Mesh) -> tuple[dict[str, str], list[Refusal]]:
-    """The assignment that holds each held seat, and what is refused on the way."""
+    """Return the holder's ID for each held seat, and refusals for invalid claims."""
     holders: dict[str, str] = {}
     refusals: list[Refusal] = []
     for assignment in _in_order(mesh):
@@ -33,6 +33,7 @@ def _in_order(mesh: Mesh) -> list[Assignment]:
 def _refuse(
     mesh: Mesh, assignment: Assignment, number: int, seat: str, holders: dict[str, str]
 ) -> Refusal | None:
+    """Return a refusal if `holds[number]` is unknown, undeclared or already held, otherwise None."""
     at = assignment.at.child("holds", number)
     if seat not in mesh.seats:
         return Refusal(
@@ -67,14 +68,15 @@ def _refuse(
 
 
 GUARDED = ("mesh-vault", "mesh-git", "mesh-controller", "mesh-broker")
-"""The seats on which everything else stands; they are not moved by an assignment (B13)."""
+"""The seats that the whole mesh depends on. Editing an assignment cannot move them (B13)."""
 
 
 def check_guarded(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse that a seat everything stands on moves from who `held` it, unless that node is revoked.
+    """Refuse a move of a guarded seat, unless the previous holder's node is revoked.
 
-    Raising one for the first time is no move. The vault is where the root says, whoever held its seat; a root
-    that names another has to reach main to be signed there, and `awaits_root` holds back what came with it.
+    Filling a seat for the first time is not a move. The trust root decides where the vault is. An unsigned
+    root that moves it is accepted here, because it must reach main to be signed; `awaits_root` then delays
+    the approval.
     """
     mesh = draft.mesh
     for seat in GUARDED:
@@ -104,8 +106,7 @@ def check_guarded(draft: ResolutionDraft) -> Iterator[Refusal]:
 
 
 def awaits_root(mesh: Mesh) -> str:
-    """Why main can't be approved yet although it resolves, empty where it can: only a root that waits to be
-    signed names the vault where its seat is."""
+    """Return why approval must wait for a trust root that moves the vault, or an empty string."""
     for each in mesh.assignments.values():
         if "mesh-vault" in each.holds and mesh.vault is not None and each.node != mesh.vault:
             return f"the trust root that moves the vault to {each.node} is not signed yet"
@@ -113,7 +114,6 @@ def awaits_root(mesh: Mesh) -> str:
 
 
 def _leave(mesh: Mesh, holder: Assignment, seat: str, before: str) -> Fix:
-    """What lets the seat stay with who had it `before`."""
     module, _, node = before.partition("@")
     if before not in mesh.assignments and module == holder.module:
         return Fix(f"keep the seat on {node}", f"gitmesh move {holder.id} {node}")
@@ -125,7 +125,6 @@ def _leave(mesh: Mesh, holder: Assignment, seat: str, before: str) -> Fix:
 
 
 def _elsewhere(mesh: Mesh, holder: Assignment, vault: str) -> Refusal:
-    """The seat of the vault is on another node than the one whose keys the root names."""
     node = mesh.nodes.get(holder.node)
     answers = [
         _leave(mesh, holder, "mesh-vault", f"{holder.module}@{vault}"),
@@ -150,8 +149,7 @@ def _elsewhere(mesh: Mesh, holder: Assignment, vault: str) -> Refusal:
 
 
 def recorded_holders(recorded: Mapping[str, str], holders: Mapping[str, str]) -> dict[str, str]:
-    """Who holds each seat, as it is recorded: a guarded one that nobody holds stays its last holder's, so
-    that it can't be moved in two steps."""
+    """Return the holders to record. A vacant guarded seat keeps its last one, to block two-step moves."""
     return {seat: recorded[seat] for seat in GUARDED if seat in recorded} | dict(holders)
 
 
@@ -161,7 +159,7 @@ def _is_revoked(mesh: Mesh, assignment: str) -> bool:
 
 
 def seat_candidates(mesh: Mesh, seat: str) -> tuple[Fix, ...]:
-    """What would fill an unheld seat: assignments whose module declares it, else those modules (B2)."""
+    """Return fixes for an unheld seat: give it to an assignment, or else assign a suitable module (B2)."""
     able = sorted(name for name, module in mesh.modules.items() if seat in module.seats)
     standing = [each for each in _in_order(mesh) if each.module in able]
     if standing:

@@ -1,4 +1,4 @@
-"""An operator's acts on secrets and answers: rotations.yaml and reveals.yaml against the mesh (B12, D7)."""
+"""Validate rotations.yaml and reveals.yaml against the resolved mesh (B12, D7)."""
 
 from __future__ import annotations
 
@@ -13,11 +13,10 @@ from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
 def check_secret_requests(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse acts on what brings no secret, and rotations that nobody would take.
+    """Refuse requests for requirements without a secret, and rotations of secrets that cannot rotate.
 
-    A generation of what its running provider answers accepts a changed answer (B12). Ids of no assignment
-    or requirement were refused when the commit was read; what has no answer is refused for that, and silent
-    here.
+    A generation on a requirement with run-time answers is valid: it accepts a changed answer (B12). Unknown
+    IDs and unsatisfied requirements are refused elsewhere.
     """
     mesh, bindings, secrets = draft.mesh, draft.bindings, draft.secrets
     if not mesh.rotations and not mesh.reveals:

@@ -1,4 +1,4 @@
-"""One mistake of a spread is one refusal, on however many nodes it shows (B10)."""
+"""Report a mistake in a spread once, however many nodes it affects (B10)."""
 
 from __future__ import annotations
 
@@ -12,8 +12,7 @@ from gitmesh.core.model.refusal import Refusal
 
 
 def merge_spread_refusals(mesh: Mesh, refusals: Iterable[Refusal]) -> tuple[Refusal, ...]:
-    """The refusals in their order, those that one spread has for the same on several nodes as one, with how
-    many more there are. What differs by node, such as who holds a port there, stays apart."""
+    """Merge a spread's identical refusals across nodes, in order. Node-specific ones stay separate."""
     groups: dict[object, list[Refusal]] = {}
     for each in refusals:
         assignment, _, rest = each.subject.partition(".")

@@ -1,7 +1,7 @@
-"""Assignments that are gone beside new ones that look like them: moved, or their module or node renamed (G8).
+"""Detect undeclared moves and renames: removed assignments that resemble new ones (G8).
 
-Nobody said so. Each is asked about once, and the rest is resolved as if it had been said: one mistake is one
-refusal, whoever else names what is gone.
+Each is refused once. Resolution then continues as if it were declared, so that other references to the
+removed assignment cause no further refusals.
 """
 
 from __future__ import annotations
@@ -22,20 +22,22 @@ from gitmesh.core.resolve.successors import apply_node_renames
 
 
 class SuspectedMove(Struct, frozen=True):
-    """Assignment `gone`, and those that it may be now. `renamed` is the kind and old name of the node or
-    module that was renamed with it, or None if only the assignment moved."""
+    """A removed assignment (`gone`) and its possible successors (`like`).
+
+    `renamed` is the kind and old name of a node or module renamed with it; None for a plain move.
+    """
 
     gone: str
     like: tuple[Assignment, ...]
     renamed: tuple[Literal["node", "module"], str] | None = None
     moved: bool = False
-    """Whether that it goes on is said, and only not on which machine."""
+    """Whether the successor is declared, and only the machine's identity is in doubt."""
     places: tuple[str, ...] = ()
-    """the directories that it had there"""
+    """The names of the removed assignment's directories."""
 
 
 def suspected_moves(mesh: Mesh, record: Record, whole: Iterable[Assignment]) -> list[SuspectedMove]:
-    """What is to be asked about, of a renamed node or module once. `whole` are the assignments that stand."""
+    """Return removed assignments that resemble new ones in `loaded`, once per renamed node or module."""
     new = [each for each in whole if _begins(each, record)]
     if not new:
         return []
@@ -50,9 +52,11 @@ def suspected_moves(mesh: Mesh, record: Record, whole: Iterable[Assignment]) -> 
 
 
 def suspected_node_renames(mesh: Mesh, record: Record, names: Mapping[str, str]) -> list[SuspectedMove]:
-    """Machines that are gone from the mesh whose assignments, by their old names in `names`, went on at a new
-    one with their directories. Was it only called otherwise, by somebody whose clone did not know its last
-    name, its data would be waited for where it is."""
+    """Return removed nodes whose assignments and directories continue on a new node.
+
+    `names` maps old assignment IDs to new ones. If the node was only renamed, in a clone that did not know
+    its latest name, it would wait for data that it already has.
+    """
     known = {node_of(id_) for id_ in record.assignments}
     found: dict[str, SuspectedMove] = {}
     for old, new in sorted(names.items()):
@@ -66,8 +70,10 @@ def suspected_node_renames(mesh: Mesh, record: Record, names: Mapping[str, str])
 
 
 def left_data_warnings(mesh: Mesh, record: Record) -> Iterator[Refusal]:
-    """A warning for each assignment that begins empty while an earlier one of its module has left data:
-    a move in two commits. It is no refusal, since that data may have been kept for years."""
+    """Yield a warning for each assignment that starts empty although its module has orphaned data.
+
+    This may be a move in two commits. It is not an error because the data may be years old.
+    """
     record = apply_node_renames(mesh, record)
     in_use = {each.as_ for each in record.assignments.values()}
     in_use |= {identity_of(each, None) for each in mesh.assignments.values()}
@@ -88,8 +94,10 @@ def left_data_warnings(mesh: Mesh, record: Record) -> Iterator[Refusal]:
 
 
 def paused_target_warnings(mesh: Mesh, record: Record, now: int) -> Iterator[Refusal]:
-    """A warning for each assignment that moves to a node which is paused at `now`, in seconds. It is no
-    refusal, since what resolves goes by no clock."""
+    """Yield a warning for each assignment that moves to a node which is paused at Unix time `now`.
+
+    This is not an error because resolution must not depend on the clock.
+    """
     record = apply_node_renames(mesh, record)
     was = {each.as_: node_of(id_) for id_, each in record.assignments.items()}
     for each in mesh.assignments.values():
@@ -107,6 +115,7 @@ def paused_target_warnings(mesh: Mesh, record: Record, now: int) -> Iterator[Ref
 
 
 def _begins(each: Assignment, record: Record) -> bool:
+    """Return whether the assignment is new and has no `fresh`, `as` or spread that explains it."""
     is_declared = each.fresh or each.as_ is not None or each.spread is not None
     return not is_declared and each.id not in record.assignments
 
@@ -118,6 +127,7 @@ def _asked(
     gone: str,
     entry: AssignmentRecord,
 ) -> SuspectedMove:
+    """Return the `new` assignments that may succeed `gone`. `known` lists the recorded nodes."""
     module, _, node = gone.partition("@")
     if module in mesh.modules:
         like = tuple(each for each in new if each.module == module)
@@ -132,7 +142,7 @@ def _asked(
 
 
 def assume_moves(mesh: Mesh, record: Record, unsaid: Iterable[SuspectedMove]) -> Mesh:
-    """The mesh in which the first of those that each may be says that it is the same one, or comes back."""
+    """Return the mesh as if each move's first candidate were declared the successor or a return."""
     names: dict[str, str] = {}
     nodes = dict(mesh.nodes)
     for each in unsaid:
@@ -165,7 +175,7 @@ def assume_moves(mesh: Mesh, record: Record, unsaid: Iterable[SuspectedMove]) ->
 def undeclared_move_refusals(
     mesh: Mesh, record: Record, unsaid: Iterable[SuspectedMove]
 ) -> Iterator[Refusal]:
-    """One refusal for each, with the command that says which one it is."""
+    """Yield a refusal for each suspected move, with the commands that declare it."""
     for each in unsaid:
         first = each.like[0]
         if each.moved:
@@ -201,7 +211,10 @@ def undeclared_move_refusals(
 
 
 def _comes_back(new: Assignment, record: Record) -> Fix | None:
-    """The way to what it had itself before it left, as after a revert. It can't begin anew beside that."""
+    """Return a fix that gives `new` its own orphaned data back, as after a revert, or None.
+
+    The assignment cannot start empty while that data exists.
+    """
     own = identity_of(new, None)
     left = [id_ for id_, each in record.orphans.items() if each.as_ == own]
     if not left or any(each.as_ == own for each in record.assignments.values()):
@@ -235,7 +248,7 @@ def _machine(unsaid: SuspectedMove, successor: Assignment) -> Refusal:
 
 
 def _command(unsaid: SuspectedMove, like: Assignment) -> str:
-    """Which works on the files as they lie there."""
+    """Return the command that declares `like` the successor, given the already edited files."""
     module, _, node = unsaid.gone.partition("@")
     if unsaid.renamed == ("node", node_of(unsaid.gone)):
         return f"gitmesh node rename {node} {like.node}"

@@ -1,4 +1,4 @@
-"""What only one may hold: public names (B9) and places on a node (S37)."""
+"""Check that public names (B9) and directory paths on a node (S37) are unique."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from gitmesh.core.resolve.resolution_draft import ResolutionDraft
 
 
 def normalise_name(value: Json) -> Json:
-    """A public name as it is compared: case, a trailing dot, IDN and the default port make no difference."""
+    """Normalise a public name's case, trailing dot, IDN encoding and default port for comparison."""
     return canonical(value.removesuffix(":443")) if isinstance(value, str) else value
 
 
 def _compared(reader: FieldReader, binding: Binding, name: str) -> str:
-    """What is asked, as text that is equal where it counts as the same; a path in capitals is another."""
+    """Return an ask's value as comparable text. Only host names are case-insensitive."""
     value = reader.ask(binding, name)
     if isinstance(value, str):
         hostname = binding.contract.asks[name].schema.get("format") == "hostname"
@@ -34,8 +34,7 @@ def _compared(reader: FieldReader, binding: Binding, name: str) -> str:
 
 
 def check_names(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse asks that a contract calls unique and that two consumers share. Who came later is refused: the
-    answer would otherwise take its name from what runs."""
+    """Refuse duplicate `unique` asks. The newer consumer is refused, so a running one keeps its name."""
     owners: dict[tuple[str, ...], Binding] = {}
     asking = (
         each
@@ -53,6 +52,7 @@ def check_names(draft: ResolutionDraft) -> Iterator[Refusal]:
 
 
 def _seniority(binding: Binding, record: Record, earlier: Mesh | None) -> tuple[bool, bool, str, str]:
+    """Return a sort key that puts unchanged and deployed consumers first."""
     consumer, key = binding.consumer, _operator_key(binding) or ""
     was = None if earlier is None else earlier.assignments.get(consumer.id)
     changed = was is None or was.values.get(key) != consumer.values.get(key)
@@ -82,7 +82,7 @@ def _held(binding: Binding, first: Binding, asked: list[str]) -> Refusal:
 
 
 def _operator_key(binding: Binding) -> str | None:
-    """The key under which the assignment says the first of what is unique; None where its module does."""
+    """Return the `values` key of the first unique ask that an operator sets, or None."""
     asks = binding.contract.asks
     keys = (each for each in binding.contract.unique if asks[each].from_operator)
     return next((f"{binding.requirement.name}.{each}" for each in keys), None)
@@ -94,7 +94,7 @@ def _asked_at(binding: Binding) -> At:
 
 
 def check_places(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse directories of one node that are the same or lie in one another."""
+    """Refuse directories on one node that are identical or nested."""
     for places in _directories(draft).values():
         places.sort(key=lambda each: (each[0], each[1].consumer.id, each[1].requirement.name))
         outer, first = places[0]
@@ -108,9 +108,11 @@ def check_places(draft: ResolutionDraft) -> Iterator[Refusal]:
 
 
 def check_left_places(draft: ResolutionDraft) -> Iterator[Refusal]:
-    """Refuse a new directory where another assignment's data still lies. Only from the formats of 0.2.0 on,
-    since an audit resolves the deploys of 0.1.0 again."""
-    entries = {**draft.record.assignments, **draft.next_record.assignments}  # also what is unassigned now
+    """Refuse a new directory at a path that another assignment's data has not left yet.
+
+    This applies only from 0.2.0 formats, because `audit` must still resolve the deploys of 0.1.0.
+    """
+    entries = {**draft.record.assignments, **draft.next_record.assignments}  # includes removed assignments
     left = [(id_, *each) for id_, entry in entries.items() for each in entry.moving.items()]
     by_node = _directories(draft) if left and can_read(draft.formats, V0_2) else {}
     for id_, name, origin in left:
@@ -144,7 +146,7 @@ def _later(draft: ResolutionDraft, holder: str) -> Fix:
 
 
 def _directories(draft: ResolutionDraft) -> dict[str, list[tuple[str, Binding]]]:
-    """By node, each behind its location, which ends in `/`."""
+    """Return (path with trailing slash, binding) for every directory, by node."""
     by_node: dict[str, list[tuple[str, Binding]]] = {}
     for binding in draft.bindings.values():
         if binding.requirement.kind is ProviderKind.HOST and binding.requirement.contract == "directory":
@@ -154,13 +156,13 @@ def _directories(draft: ResolutionDraft) -> dict[str, list[tuple[str, Binding]]]
 
 
 def _claim(draft: ResolutionDraft, directory: Binding) -> tuple[bool, bool, bool]:
-    """The lesser gives way: one without data there, then one that was changed, then one that is placed."""
+    """Rank a claim to a path: deployed, then unchanged, then at its default path. The higher wins."""
     name, owner = directory.requirement.name, directory.consumer
     return _is_deployed(draft, directory), was_placed_so(draft.earlier, owner, name), name not in owner.place
 
 
 def _is_deployed(draft: ResolutionDraft, directory: Binding) -> bool:
-    """Whether it is where the last deploy had it."""
+    """Return whether the directory has the same path as in the last deploy."""
     was = draft.record.of(directory.consumer.id).places.get(directory.requirement.name, "")
     return was.rstrip("/") == str(directory.fields["location"]).rstrip("/")
 

@@ -1,9 +1,8 @@
-"""The version of data that an image reads, and what a commit means for the data that is there (G8). Pure.
+"""Track the version of each container's data, and refuse images that cannot use it (G8).
 
-A module says it by container: `upgrade: {major: manual}` where a person has to bring the data over, as for
-PostgreSQL, `{minor: automatic}` where the software migrates it at its start and can't go back, and
-`confirmed` where a commit has to say that this is meant, as for MariaDB. The record keeps which version each
-container's data has, so that a revert is seen to be the same kind of change.
+A container's `upgrade` is `manual` if an operator must migrate the data, as for PostgreSQL; `automatic` if
+the software migrates it irreversibly at start; or `confirmed` if a commit must allow that, as for MariaDB.
+The record stores the data's version, so a revert is checked like any other change.
 """
 
 from __future__ import annotations
@@ -36,7 +35,6 @@ from gitmesh.core.resolve.orphans import ReclaimedOrphan
 from gitmesh.core.resolve.upgrade_attempts import data_version, next_attempt
 
 _MOST = 8
-"""Assignments whose command a refusal names at most."""
 _RECIPE = "docs/how-to/upgrade-database.md"
 REBUILT = (
     "the new base system sorts text differently, so the indexes must be rebuilt "
@@ -45,10 +43,11 @@ REBUILT = (
 
 
 def with_upgrade(module: Module) -> dict[str, Container]:
-    """The containers of a module whose image reads one version of data, each with its `upgrade`.
+    """Return the module's containers that have versioned data, each with its `upgrade` rule set.
 
-    Where the module says none, that of a database server is known by its image's name. One of several of that
-    name is the server then, and the others help it."""
+    Known database images get a default rule. If several containers share such an image, only the first with a
+    writable mount is treated as the server.
+    """
     found = {name: each for name, each in module.containers.items() if each.upgrade is not None}
     seen = {repository(each.image) for each in found.values()}
     for name, each in module.containers.items():
@@ -61,7 +60,7 @@ def with_upgrade(module: Module) -> dict[str, Container]:
 
 
 def read_by(module: Module) -> dict[str, str]:
-    """By container of the module, the version of data that it reads."""
+    """Return the data version that each container's image reads, if known."""
     found = {name: _version(each) for name, each in with_upgrade(module).items()}
     return {name: version for name, version in found.items() if version is not None}
 
@@ -70,15 +69,17 @@ def _version(container: Container) -> str | None:
     return None if container.upgrade is None else version_of(container.image, container.upgrade)
 
 
-# --- a commit against the record -----------------------------------------------------------------------
+# --- version changes --------------------------------------------------------------------------------
 
 
 class VersionChange(Struct, frozen=True):
-    """A container of an assignment whose data has the version `old`, and that is to read `new`. `moving`: its
-    directory has another place from this commit on, where nothing starts before the data was brought over.
-    `is_confirmed`: the assignment says that it was, and `again` that it did so before, of something else.
-    `directory` is the requirement of the first one that it has data in, and the place beside which another
-    version's may lie; `data` are all that have its data."""
+    """A container whose data has version `old` and whose image reads version `new`.
+
+    - `moving`: this commit gives its directory a new path, so the image waits for the migration.
+    - `is_confirmed`: this commit adds `moved`. `again`: `moved` is left over from an earlier change.
+    - `directory`: the first data directory's name, and the base path for a new version's directory.
+    - `data`: all requirements that hold the container's data.
+    """
 
     assignment: Assignment
     container: Container
@@ -90,22 +91,22 @@ class VersionChange(Struct, frozen=True):
     directory: tuple[str, str] | None = None
     data: tuple[str, ...] = ()
     is_revert: bool = False
-    """whether it undoes the latest automatic upgrade, which may not have started"""
+    """Whether the change undoes the latest automatic upgrade, which may not have started."""
 
     @property
     def manual(self) -> bool:
-        """Whether a person has to bring the data over."""
+        """Whether an operator must migrate the data."""
         return self.container.upgrade is not None and self.container.upgrade.manual
 
     @property
     def needs_consent(self) -> bool:
-        """Whether the software would migrate the data, and a commit has to say that it may."""
+        """Whether the software would migrate the data but a commit must allow that first."""
         upgrade = self.container.upgrade
         return upgrade is not None and upgrade.confirmed and compare(self.old, self.new) < 0
 
     @property
     def is_refused(self) -> bool:
-        """Whether the data can't follow, or not unasked, and nobody says what becomes of it."""
+        """Whether the change needs a migration or consent that the commit does not declare."""
         upgrade = self.container.upgrade
         follows = upgrade is None or (can_read_data(self.old, self.new, upgrade) and not self.needs_consent)
         return not (follows or self.is_confirmed or (self.manual and self.moving))
@@ -114,7 +115,7 @@ class VersionChange(Struct, frozen=True):
 def version_changes(
     mesh: Mesh, before: Record, after: Record, taken: Mapping[str, ReclaimedOrphan]
 ) -> Iterator[VersionChange]:
-    """The containers that are to read another version than their data has, as far as `before` knows it."""
+    """Yield each container whose image reads a version other than its recorded or reclaimed data's."""
     orphaned: dict[str, dict[str, str]] = {}
     for each in taken.values():
         orphaned.setdefault(each.assignment, {}).update(each.orphan.versions)
@@ -130,7 +131,7 @@ def version_changes(
 
 
 def _tracks_attempts(record: Record, entry: AssignmentRecord) -> bool:
-    """Whether the assignment's node can verify a revert. It cannot know what ran on another machine."""
+    """Return whether the node can verify a revert, which it cannot if the service ran on another node."""
     return can_read(record.formats or FIRST, V0_3) and not entry.ran_as
 
 
@@ -150,17 +151,17 @@ def _attempts(
 
 
 def _newly_moved(assignment: Assignment, before: Assignment | AssignmentRecord, data: Iterable[str]) -> bool:
-    """Whether this commit adds `moved` for any of `data`. One left over from earlier confirms nothing."""
+    """Return whether this commit adds `moved` for any of `data`. A leftover `moved` confirms nothing."""
     return any(assignment.has_moved(each) and not before.has_moved(each) for each in data)
 
 
 def _newly_fresh(before: AssignmentRecord, after: AssignmentRecord, data: tuple[str, ...]) -> bool:
+    """Return whether this commit applies `fresh` to all of `data`."""
     return bool(data) and all(after.begun.get(each, 0) > before.begun.get(each, 0) for each in data)
 
 
 def _outside_volumes(mesh: Mesh, assignment: Assignment, name: str, where: str) -> str:
-    """The directory's default place for one in a volume of docker or podman: whatever lay beside it there
-    would go with `volume rm`."""
+    """Return `where`, or the default path if it is in an engine volume, which `volume rm` would delete."""
     if not re.search(r"/volumes/[^/]+/_data(?:/|$)", where):
         return where
     module = mesh.modules[assignment.module]
@@ -174,6 +175,7 @@ def _changes(
     after: AssignmentRecord,
     had: Mapping[str, str],
 ) -> Iterator[VersionChange]:
+    """Yield one assignment's version changes. `had` is the data's version by container."""
     module = mesh.modules[assignment.module]
     containers, returned = with_upgrade(module), _returned(assignment.node, before, after)
     for name, new in read_by(module).items():
@@ -181,14 +183,14 @@ def _changes(
         if returned and earlier is not None:
             old = earlier
         elif earlier is not None and not compare(earlier, new):
-            # The data still is where it was, as it was.
+            # The image matches the unmigrated data, which is still at its old path.
             continue
         if old is not None and compare(old, new):
             container = containers[name]
             kept_in = _directories(module, container)
             data = _kept_by(mesh, kept_in, after)
             if _newly_fresh(before, after, data):
-                continue  # it has no version yet
+                continue  # fresh data has no version
             yield VersionChange(
                 assignment,
                 container,
@@ -214,13 +216,13 @@ def _changes(
 
 
 def _kept_by(mesh: Mesh, directories: Iterable[str], entry: AssignmentRecord) -> tuple[str, ...]:
-    """The requirements that have the data of a container: its directories, and what providers keep."""
+    """Return `directories` plus the requirements whose providers store the assignment's data."""
     contracts = ((name, mesh.contracts.get(resource.contract)) for name, resource in entry.resources.items())
     return (*directories, *(name for name, each in contracts if each is None or each.keeps_content))
 
 
 def _returned(node: str, before: AssignmentRecord, after: AssignmentRecord) -> bool:
-    """Whether a directory that was to move stays where its data is."""
+    """Return whether a pending directory move was reverted to the data's original location."""
     return any(
         (origin.node, origin.location) == (node, after.places.get(name))
         for name, origin in before.moving.items()
@@ -228,7 +230,6 @@ def _returned(node: str, before: AssignmentRecord, after: AssignmentRecord) -> b
 
 
 def _directories(module: Module, container: Container) -> list[str]:
-    """The requirements of the directories that a container keeps data in."""
     mounts = (each for each in container.mounts.values() if not each.read_only)
     found = (module.requires.get(each.requirement) for each in mounts)
     return [
@@ -239,8 +240,10 @@ def _directories(module: Module, container: Container) -> list[str]:
 
 
 def versions_to_migrate(module: Module, entry: AssignmentRecord, record: Record) -> dict[str, str]:
-    """By directory that a person has to bring over to another version, the one of the data at its last place.
-    That is an orphan once a commit says `moved`, which may be too early."""
+    """Return the data's previous version for each directory that needs a manual migration.
+
+    Orphans count too, because `moved` orphans the old data and may have been set too early.
+    """
     found = {
         directory: version
         for name, version in entry.earlier.items()
@@ -257,7 +260,7 @@ def versions_to_migrate(module: Module, entry: AssignmentRecord, record: Record)
 
 
 def _left_last(record: Record, as_: str, directory: str) -> Mapping[str, str]:
-    """The versions of the newest orphan of a directory; none where it has no orphan."""
+    """Return the data versions of the directory's newest orphan, or an empty mapping."""
     left = {**record.orphans, **record.purging}
     ids = [id_ for id_, each in left.items() if (each.as_, each.requirement) == (as_, directory)]
     return left[max(ids, key=orphan_order)].versions if ids else {}
@@ -266,10 +269,9 @@ def _left_last(record: Record, as_: str, directory: str) -> Mapping[str, str]:
 def with_versions(
     mesh: Mesh, before: Record, after: Record, taken: Mapping[str, ReclaimedOrphan], formats: str
 ) -> tuple[Record, list[Refusal]]:
-    """The record `after` with the versions of all data, and what is refused: data that can't follow its
-    image.
+    """Return `after` with data versions recorded, and refusals for images that cannot use their data.
 
-    A record in older formats has none; the first one that may notes what the modules say.
+    Formats before 0.2.0 store no versions. The first newer record takes them from the modules.
     """
     before = _as_called_now(mesh, before, after)
     changes = list(version_changes(mesh, before, after, taken))
@@ -310,15 +312,14 @@ def _is_upgraded_by_hand(module: Module) -> bool:
 
 
 def _addresses(mesh: Mesh, assignment: Assignment, entry: AssignmentRecord) -> dict[str, str]:
-    """`AssignmentRecord.addresses`, noted before a wait since the commit that begins one may change them."""
+    """Return `AssignmentRecord.addresses`, recorded early because an upgrade commit may change them."""
     nodes = dict.fromkeys(entry.ports, assignment.node)
     nodes |= {name: node_of(each) for name, each in entry.providers.items() if name in entry.resources}
     return {name: mesh.nodes[node].address for name, node in nodes.items() if node in mesh.nodes}
 
 
 def _as_called_now(mesh: Mesh, before: Record, after: Record) -> Record:
-    """The record with the versions of a container under its name of today: where one that had data is gone,
-    and a new one is there that reads a version, it is that one."""
+    """Return `before` with versions renamed if exactly one versioned container replaced another."""
     found = dict(before.assignments)
     for id_ in after.assignments:
         entry = before.of(id_)
@@ -336,14 +337,14 @@ def _as_called_now(mesh: Mesh, before: Record, after: Record) -> Record:
 
 
 def without_versions(orphans: Mapping[str, Orphan]) -> dict[str, Orphan]:
-    """The same orphans, without what older formats and nodes are not told."""
+    """Return the orphans without `versions`, which declarations and older formats omit."""
     return {id_: replace(each, versions={}) if each.versions else each for id_, each in orphans.items()}
 
 
 def _earlier(
     before: AssignmentRecord, after: AssignmentRecord, versions: Mapping[str, str]
 ) -> dict[str, str]:
-    """The versions that are still to be brought over, while a directory moves."""
+    """Return the versions that still need migrating, by container, while a directory is moving."""
     if not after.moving:
         return {}
     return {
@@ -354,19 +355,21 @@ def _earlier(
 
 
 def _of_orphan(before: Record, orphan: Orphan) -> Mapping[str, str]:
-    """What an assignment left behind has the versions that it had there."""
+    """Return the data versions that the orphan's assignment had at the orphan's location."""
     entry = before.of(orphan.assignment)
     is_origin = orphan.kind == "directory" and orphan.where not in entry.places.values()
     return {**entry.versions, **entry.earlier} if is_origin else entry.versions
 
 
-# --- what is refused -----------------------------------------------------------------------------------
+# --- refusals ---------------------------------------------------------------------------------------
 
 
 def check_held(mesh: Mesh, before: Record, now: Record) -> Iterator[Refusal]:
-    """Refuse what would end an old version that is to run on until a person has brought its data over. No
-    change reaches it meanwhile: it keeps its name, and the addresses at which it is reached and reaches
-    others. `before` has today's names of nodes, and the last deploy's of everything else."""
+    """Refuse changes that would break an old version which must run until its data is migrated.
+
+    The old version receives no updates meanwhile, so its name, ports and providers' addresses must not
+    change. `before` is the last record with current node names.
+    """
     called = {each.as_: id_ for id_, each in before.assignments.items()}
     for id_, kept in now.assignments.items():
         old_id, node = called.get(kept.as_, ""), node_of(id_)
@@ -398,7 +401,7 @@ def check_held(mesh: Mesh, before: Record, now: Record) -> Iterator[Refusal]:
 def _cut_off(
     mesh: Mesh, before: Record, was: AssignmentRecord, now: Record, kept: AssignmentRecord
 ) -> Iterator[str]:
-    """The addresses that an assignment which stays as it `was` would go on with, and others would not."""
+    """Describe each port or address that a service frozen at `was` would keep using after it changes."""
     for name, port in was.ports.items():
         if kept.ports.get(name, port) != port:
             yield f"would keep listening on port {port}"
@@ -418,15 +421,15 @@ def _cut_off(
 
 
 def _not_served(mesh: Mesh, provider: str, contract: str, ports: Iterable[str]) -> set[str]:
-    """Those of a provider's ports of which it tells the consumers of a contract nothing."""
+    """Return the provider's `ports` that no field of `contract` exposes to consumers."""
     provision = mesh.modules[mesh.assignments[provider].module].provides.get(contract)
-    if provision is None or provision.answers:  # an answer may name any
+    if provision is None or provision.answers:  # an answer may name any port
         return set()
     return set(ports) - {each.requirement for text in provision.serves.values() for each in references(text)}
 
 
 def _refusals(changes: Iterable[VersionChange]) -> Iterator[Refusal]:
-    """One for each container of a module, whose image is in one place, for all of its assignments."""
+    """Yield one refusal per module container, covering all of the module's assignments."""
     groups: dict[tuple[str, str], list[VersionChange]] = {}
     for each in changes:
         groups.setdefault((each.assignment.module, each.container.name), []).append(each)
@@ -467,8 +470,7 @@ def _answers(group: list[VersionChange]) -> Iterator[Fix]:
 
 
 def _bring_over(change: VersionChange) -> Fix:
-    """How the commit says what becomes of the data. What a person brings over gets another directory, so that
-    the old one is there until the new one works."""
+    """Return the fix that declares a migration. A manual one uses a new directory to keep the old data."""
     id_, file = change.assignment.id, change.assignment.at.file
     if change.manual and change.directory is not None:
         name, where = change.directory
@@ -489,8 +491,7 @@ def _bring_over(change: VersionChange) -> Fix:
 
 
 def _never_brought(change: VersionChange) -> Fix:
-    """The way back from a commit that said `moved` of data which stayed as it was: the newer image does not
-    start on it, and so can't dump it."""
+    """Return the fix for a `moved` set on unmigrated data, which the newer image cannot even dump."""
     each = change.assignment
     condition = f"if the data of {each.id} was never migrated and is still at version {change.new}"
     moved = "".join(f" --moved {name}" for name in change.data)
@@ -500,14 +501,16 @@ def _never_brought(change: VersionChange) -> Fix:
     )
 
 
-# --- what a plan says ----------------------------------------------------------------------------------
+# --- plan steps -------------------------------------------------------------------------------------
 
 
 def upgrade_steps(
     old: Mesh, before: Record, new: Mesh, after: Record, renamed: Mapping[str, str]
 ) -> Iterator[Step]:
-    """What becomes of data whose containers read another version from this commit on; `renamed` has new ids
-    by the old ones. Of a record that knows no versions the images tell."""
+    """Yield a plan step for each container whose data version or collation changes.
+
+    `renamed` maps old assignment IDs to new ones. If the record has no version, the old image's is used.
+    """
     names = {new_id: old_id for old_id, new_id in renamed.items()}
     for id_, entry in sorted(after.assignments.items()):
         old_entry = before.assignments.get(names.get(id_, id_))
